@@ -57,7 +57,11 @@ def test_the_story_of_a_real_table_is_read_from_folders_a_bundle_and_three_of_fo
     # The nodes themselves took such a short one for none.
     code, told = log(nodes, "--replay")
     assert code == 1
-    stall = r"nothing became final: the table waits for .*player [12].*: 3 of 4 nodes have to agree"
+    # The two may fall asleep before a vote, or between the close of the betting and their shares.
+    stall = (
+        r"nothing became final: (the table waits for .*player [12].*: 3 of 4 nodes have to agree"
+        r"|the dice wait for .*player [12].*: 3 of 4 have to open them)"
+    )
     assert re.search(stall, told), told
     assert re.search(r"player 3's node was killed, .*; it was back after", told), told
     assert re.search("player 0's node answered after", told), told

@@ -40,6 +40,8 @@ BYTES_PER_SECOND = float(os.environ.get("AIR_BYTES_PER_SECOND", "inf"))
 INTERVAL_SECONDS = 0.04
 """Then everything waits for the next event of its connection as well."""
 UNIT_BYTES = 517
+PACKET_TURNS = 10
+"""Of asyncio's loop: more than a packet takes from one controller to the task that handles it at another."""
 
 
 # It writes out every packet, in colours, for a log that nobody reads: half of its time.
@@ -66,6 +68,7 @@ class Air(LocalLink):
         self.thread = thread
         self.devices: list[Device] = []
         self._busy_until = defaultdict[str, float](float)
+        self._is_silent = False
         self.out_of_range: set[frozenset[int]] = set()
         """Pairs of devices, by their numbers."""
 
@@ -89,6 +92,8 @@ class Air(LocalLink):
         data: bytes,
     ) -> None:
         """Deliver, as fast as a radio would if this is to be one."""
+        if self._is_silent:
+            return
         deliver = super().send_acl_data
         if math.isinf(BYTES_PER_SECOND):
             deliver(sender_controller, destination_address, transport, data)
@@ -116,6 +121,15 @@ class Air(LocalLink):
         for device in self.devices:
             for connection in list(device.connections.values()):
                 await connection.disconnect()
+
+    async def fall_silent(self) -> None:
+        """Carry no more data, and let what is under way arrive.
+
+        Bumble makes a task for each packet, and one that the loop's end finds unstarted is a warning.
+        """
+        self._is_silent = True
+        for _ in range(PACKET_TURNS):
+            await asyncio.sleep(0)
 
     async def device(self, index: int) -> Device:
         """Return a new device that is switched on."""
@@ -148,6 +162,7 @@ async def computers(count: int) -> AsyncIterator[tuple[Air, list[Bluetooth], tri
             air = Air(thread)
             backends = await thread.call(air.backends(count))
             yield air, [Bluetooth(thread, backend) for backend in backends], nursery
+            await thread.call(air.fall_silent())
             nursery.cancel_scope.cancel()
 
 

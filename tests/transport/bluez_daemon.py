@@ -252,7 +252,8 @@ class BluezDaemon:
             connection.on("disconnection", lambda _: self._stopped(program, path))
 
     def _stopped(self, program: str, path: str) -> None:
-        self._bus.send(Message(program, path, CHARACTERISTIC, "StopNotify"))
+        if self._bus.connected:  # in the end the bus goes before the connections do
+            self._bus.send(Message(program, path, CHARACTERISTIC, "StopNotify"))
 
     def _notify(self, message: Message) -> None:
         one = self._notified.get(message.path or "")
