@@ -3,6 +3,7 @@
 import itertools
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 import trio
@@ -12,7 +13,7 @@ from bench.measures import quantile
 Operation = TypeVar("Operation")
 TICK_SECONDS = 0.001
 """How often operations that are due by now are sent."""
-Done = Callable[[bool], None]
+Done = Callable[[bool], object]
 """Called with whether the operation was accepted and is final."""
 
 
@@ -34,7 +35,7 @@ class Clients(Generic[Operation]):
         """Start all; count what is answered between two readings of `time.perf_counter_ns`."""
         self._begin(window_ns)
         for source in self._sources:
-            self._next(source)
+            self._keep_sending(source)
 
     async def stream(self, window_ns: tuple[int, int], per_s: float) -> None:
         """Send so many operations a second, answered or not, until stopped.
@@ -47,7 +48,7 @@ class Clients(Generic[Operation]):
         while self._running:
             now_ns = time.perf_counter_ns()
             while (due_ns := begin_ns + int(number * 1e9 / per_s)) <= now_ns:
-                self._send(next(sources), due_ns, lambda: None)
+                self._submit(next(next(sources)), partial(self._count, due_ns))
                 number += 1
             await trio.sleep(TICK_SECONDS)
 
@@ -59,25 +60,27 @@ class Clients(Generic[Operation]):
         self._window_ns, self._running = window_ns, True
         self.latencies_us, self.refused = [], 0
 
-    def _next(self, source: Iterator[Operation]) -> None:
-        def go_on() -> None:
-            if self._running:
-                self._next(source)
+    def _keep_sending(self, source: Iterator[Operation]) -> None:
+        sent_ns = time.perf_counter_ns()
 
-        self._send(source, time.perf_counter_ns(), go_on)
-
-    def _send(self, source: Iterator[Operation], due_ns: int, answered: Callable[[], None]) -> None:
         def done(accepted: bool) -> None:
-            now_ns = time.perf_counter_ns()
-            begin_ns, end_ns = self._window_ns
-            if begin_ns <= now_ns < end_ns:
-                if accepted:
-                    self.latencies_us.append((now_ns - due_ns) / 1000)
-                else:
-                    self.refused += 1
-            answered()
+            nonlocal sent_ns
+            sent_ns = self._count(sent_ns, accepted)
+            if self._running:
+                self._submit(next(source), done)
 
         self._submit(next(source), done)
+
+    def _count(self, due_ns: int, accepted: bool) -> int:
+        """Count an answer that has just come; return when that was."""
+        now_ns = time.perf_counter_ns()
+        begin_ns, end_ns = self._window_ns
+        if begin_ns <= now_ns < end_ns:
+            if accepted:
+                self.latencies_us.append((now_ns - due_ns) / 1000)
+            else:
+                self.refused += 1
+        return now_ns
 
     def figures(self) -> dict[str, object]:
         """Return what this node's clients saw, to be joined with the others'."""

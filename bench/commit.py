@@ -7,20 +7,26 @@ is a process of its own with its own store, linked over loopback; every commit i
 
 PySyncObj replicates 100-byte operations to memory, unsigned and among friends: it is what a user of
 Python would pick instead, not an equal. Figures are medians of the runs; nodes and clients share the
-machine's cores.
+machine's cores. Where these are shared with others too, many short runs compare better than few long ones.
 """
 
 import argparse
 import json
+import math
+import shutil
+import subprocess
 import tempfile
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 from bench.clients import joined
 from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
-from bench.processes import free_ports, running
+from bench.processes import Processes, free_ports, running
 
+ROOT = Path(__file__).parent.parent
 PYSYNCOBJ_NODES = 3
 PYSYNCOBJ_VARIANTS: dict[str, dict[str, object]] = {
     "defaults": {},
@@ -40,37 +46,51 @@ def spread(clients: int, nodes: int) -> list[int]:
     return [clients // nodes + (i < clients % nodes) for i in range(nodes)]
 
 
-def measure_table(
-    nodes: int, clients: int, seconds: float, folder: Path, *, is_open: bool = False
-) -> dict[str, float]:
-    """Return the figures of one run of a new table, if `is_open` also of an open loop."""
-    fsync_before_ms = probe_fsync_ms(folder)
-    verify_per_s = probe_verify_per_s()
+def check_out(commit: str, folder: Path) -> Path:
+    """Return a new folder with the code of a commit, and the clients of this one."""
+    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        raise SystemExit(f"cannot measure against {commit}: {archive.stderr.decode().strip()}")
+    folder.mkdir()
+    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+    for name in ("bench/clients.py", "bench/commit_load.py"):
+        shutil.copy(ROOT / name, folder / name)
+    return folder
+
+
+@contextmanager
+def seated(nodes: int, clients: int, folder: Path, checkout: Path) -> Iterator[Processes]:
+    """Run a new table of the code in a checkout, at which everybody sits."""
     ports = free_ports(nodes)
-    shares = spread(clients, nodes)
+    folder.mkdir()
     configurations = [
         {
             "nodes": nodes,
             "me": me,
             "ports": ports,
-            "clients": shares[me],
+            "clients": count,
             "folder": str(folder / str(me)),
         }
-        for me in range(nodes)
+        for me, count in enumerate(spread(clients, nodes))
     ]
-    with running("bench.commit_node", configurations) as processes:
-        processes.phase("open")
-        processes.phase("sit")
-        window = {"warm_s": WARM_SECONDS, "seconds": seconds}
-        figures = processes.phase("run", **window, per_s=0)
-        result = joined(figures, seconds)
-        for name, share in OPEN_SHARES.items() if is_open else ():
-            processes.phase("rest")
-            per_s = result["ops_per_s"] * share / nodes
-            found = joined(processes.phase("run", **window, per_s=per_s), seconds)
-            result |= {f"{name}_{field}": found[field] for field in OPEN_FIELDS}
+    with running("bench.commit_load", configurations, checkout) as table:
+        table.phase("open")
+        table.phase("sit")
+        yield table
+
+
+def measure_table(
+    table: Processes, seconds: float, folder: Path, *, is_open: bool = False
+) -> dict[str, float]:
+    """Return the figures of one run at a table, if `is_open` also of an open loop."""
+    window = {"warm_s": WARM_SECONDS, "seconds": seconds}
+    figures = table.phase("run", **window, per_s=0)
+    result = joined(figures, seconds)
+    for name, share in OPEN_SHARES.items() if is_open else ():
+        per_s = result["ops_per_s"] * share / len(figures)
+        found = joined(table.phase("run", **window, per_s=per_s), seconds)
+        result |= {f"{name}_{field}": found[field] for field in OPEN_FIELDS}
     operations = max(1, result.pop("operations"))
-    fsync_ms = (fsync_before_ms + probe_fsync_ms(folder)) / 2
     return result | {
         "cpu_s_per_1000": _sum(figures, "cpu_s") * 1000 / operations,
         "frames_per_op": _sum(figures, "frames") / operations,
@@ -79,8 +99,8 @@ def measure_table(
         "signed_per_op": _sum(figures, "signed") / operations,
         "verified_per_op": _sum(figures, "verified") / operations,
         "blocks_per_s": figures[0]["blocks"] / seconds,
-        "fsync_ms_p50": fsync_ms,
-        "ed25519_verify_per_s": verify_per_s,
+        "ed25519_verify_per_s": probe_verify_per_s(),
+        "fsync_ms_p50": probe_fsync_ms(folder),
     }
 
 
@@ -109,66 +129,61 @@ def _sum(figures: Sequence[dict[str, Any]], name: str) -> float:
 
 def measure(arguments: argparse.Namespace) -> dict[str, object]:
     """Run everything that was asked for; return it as it is printed."""
-    runs: list[dict[str, float]] = []
-    peer_runs: dict[str, list[dict[str, float]]] = {name: [] for name in PYSYNCOBJ_VARIANTS}
-    for _ in range(arguments.runs):
-        with tempfile.TemporaryDirectory(prefix="bitcraps-bench-", dir=arguments.dir) as folder:
-            runs.append(
-                measure_table(
-                    arguments.nodes,
-                    arguments.clients,
-                    arguments.seconds,
-                    Path(folder),
-                    is_open=arguments.open,
-                )
+    runs: dict[str, list[dict[str, float]]] = defaultdict(list)
+    with ExitStack() as held:
+        place = tempfile.TemporaryDirectory(prefix="bitcraps-bench-", dir=arguments.dir)
+        folder = Path(held.enter_context(place)).absolute()
+        codes = {"now": ROOT}
+        if arguments.against:
+            codes["before"] = check_out(arguments.against, folder / "code")
+        tables = {
+            name: held.enter_context(
+                seated(arguments.nodes, arguments.clients, folder / name, code)
             )
-        if arguments.peer == "pysyncobj":
-            for name, options in PYSYNCOBJ_VARIANTS.items():
-                found = measure_pysyncobj(options, arguments.clients, arguments.seconds)
-                peer_runs[name].append(found)
+            for name, code in codes.items()
+        }
+        for _ in range(arguments.runs):
+            for name, table in tables.items():
+                found = measure_table(table, arguments.seconds, folder, is_open=arguments.open)
+                runs[name].append(found)
+            for name, options in PYSYNCOBJ_VARIANTS.items() if arguments.peer else ():
+                runs[name].append(measure_pysyncobj(options, arguments.clients, arguments.seconds))
     result: dict[str, object] = {
         "benchmark": "commit",
         "nodes": arguments.nodes,
         "clients": arguments.clients,
         "seconds": arguments.seconds,
         "runs": arguments.runs,
-        **rounded(medians(runs)),
+        **rounded(medians(runs["now"])),
     }
+    if arguments.against:
+        result["against"] = {"commit": arguments.against, **rounded(medians(runs["before"]))}
     if arguments.peer:
         result["peers"] = [
             {
                 "peer": "pysyncobj",
                 "variant": name,
                 "nodes": PYSYNCOBJ_NODES,
-                **rounded(medians(found)),
+                **rounded(medians(runs[name])),
             }
-            for name, found in peer_runs.items()
+            for name in PYSYNCOBJ_VARIANTS
         ]
     return result
 
 
 def show(result: dict[str, Any]) -> str:
     """Return the figures as a table for people."""
-    rows = [(f"BitCraps, {result['nodes']} nodes, signed, durable", result)]
-    rows += [
-        (f"PySyncObj, {peer['nodes']} nodes, {peer['variant']}", peer)
-        for peer in result.get("peers", [])
-    ]
     lines = [
-        f"{result['clients']} clients, {result['seconds']:g} s, medians of {result['runs']} runs"
+        f"{result['clients']} clients, {result['seconds']:g} s, medians of {result['runs']} runs",
+        f"{'':44}{'op/s':>10}{'p50 ms':>10}{'p99 ms':>10}{'cpu-s/1000':>12}",
+        *_lines(f"BitCraps, {result['nodes']} nodes, signed, durable", result),
     ]
-    lines += [f"{'':44}{'op/s':>10}{'p50 ms':>10}{'p99 ms':>10}{'cpu-s/1000':>12}"]
-    lines += [
-        f"{name:44}{row['ops_per_s']:>10,.0f}{row['p50_ms']:>10.2f}{row['p99_ms']:>10.2f}"
-        f"{row['cpu_s_per_1000']:>12.4f}"
-        for name, row in rows
-    ]
-    lines += [
-        f"{f'the same, sent whatever is answered: {share:.0%}':44}{result[f'{name}_ops_per_s']:>10,.0f}"
-        f"{result[f'{name}_p50_ms']:>10.2f}{result[f'{name}_p99_ms']:>10.2f}"
-        for name, share in OPEN_SHARES.items()
-        if f"{name}_p50_ms" in result
-    ]
+    if before := result.get("against"):
+        lines += _lines(f"the code of {before['commit']}", before)
+        times = (result[field] / (before[field] or math.nan) for field in OPEN_FIELDS)
+        lines += [f"{'this code, times that':44}" + "".join(f"{one:>10.2f}" for one in times)]
+    for peer in result.get("peers", []):
+        lines += _lines(f"PySyncObj, {peer['nodes']} nodes, {peer['variant']}", peer)
     lines += [
         f"refused {result['refused']:g}; per operation: {result['frames_per_op']:.4g} frames, "
         f"{result['commits_per_op']:.4g} commits, {result['signatures_per_op']:.4g} signatures",
@@ -176,6 +191,17 @@ def show(result: dict[str, Any]) -> str:
         f"{result['ed25519_verify_per_s']:,.0f} Ed25519 verifications/s",
     ]
     return "\n".join(lines)
+
+
+def _lines(name: str, row: dict[str, Any]) -> Iterator[str]:
+    def columns(prefix: str) -> str:
+        rate, p50, p99 = (row[prefix + field] for field in OPEN_FIELDS)
+        return f"{rate:>10,.0f}{p50:>10.2f}{p99:>10.2f}"
+
+    yield f"{name:44}{columns('')}{row['cpu_s_per_1000']:>12.4f}"
+    for part, share in OPEN_SHARES.items():
+        if f"{part}_p50_ms" in row:
+            yield f"{f'the same, sent whatever is answered: {share:.0%}':44}{columns(f'{part}_')}"
 
 
 def main() -> None:
@@ -190,6 +216,7 @@ def main() -> None:
     parser.add_argument(
         "--open", action="store_true", help="also send at half and nine tenths of the rate reached"
     )
+    parser.add_argument("--against", metavar="COMMIT", help="let the code of a commit take turns")
     parser.add_argument("--peer", choices=("pysyncobj",), help="measure this as well")
     parser.add_argument("--dir", help="where the stores lie; a disk, or nothing is durable")
     parser.add_argument("--json", action="store_true", help="print one JSON object")

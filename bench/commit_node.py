@@ -1,6 +1,5 @@
-"""One node of a real table with clients: real links, real rules, every step durable."""
+"""One node of a real table: real links, real rules, every step durable."""
 
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -8,9 +7,7 @@ from typing import Any
 
 import trio
 
-from bench.clients import Clients, Done
-from bench.phases import run_led
-from bench.processes import read_line
+from bench.clients import Done
 from bench.table import make_keys, make_table
 from consensus.effects import LogRecord
 from consensus.signing import PublicKey, Signer, key_id, verify
@@ -112,9 +109,6 @@ class MeasuredNode:
         journal = CountedJournal(self.journal, self.counts)
         self.runtime = ProtocolRuntime(replica, journal, table, credentials_of(keys[me]))
         self.listen = Address("127.0.0.1", config["ports"][me])
-        count = config["clients"]
-        alone = count <= SESSIONS * len(POINTS)
-        self.clients = Clients(self.submit, [bets(client, alone) for client in range(count)])
 
     def _verify(self, key: PublicKey, message: bytes, signature: bytes) -> bool:
         self.counts.verified += 1
@@ -145,29 +139,6 @@ class MeasuredNode:
         """Return the frames sent so far."""
         return sum(peer.counters.frames_sent for peer in self.runtime.mesh.statistics())
 
-    async def run(self, warm_s: float, seconds: float, per_s: float) -> object:
-        """Let the clients bet through one window: at their own pace, or at a rate."""
-        begin_ns = time.perf_counter_ns() + int(warm_s * 1e9)
-        window_ns = begin_ns, begin_ns + int(seconds * 1e9)
-        async with trio.open_nursery() as nursery:
-            if per_s:
-                nursery.start_soon(self.clients.stream, window_ns, per_s)
-            else:
-                self.clients.start(window_ns)
-            await trio.sleep(warm_s)
-            before = (time.process_time(), self.frames(), *self.totals())
-            await trio.sleep(seconds)
-            after = (time.process_time(), self.frames(), *self.totals())
-            self.clients.stop()
-        names = ("cpu_s", "frames", "commits", "signed", "verified", "blocks")
-        spent = {name: b - a for name, a, b in zip(names, before, after, strict=True)}
-        return {**self.clients.figures(), **spent}
-
-    async def rest(self) -> None:
-        """Wait until everything is answered."""
-        while self.runtime.statistics().waiting:  # noqa: ASYNC110  (nothing is measured meanwhile)
-            await trio.sleep(0.05)
-
     def totals(self) -> tuple[int, int, int, int]:
         counts = self.counts
         return counts.commits, counts.signed, counts.verified, self.journal.final_height()
@@ -181,14 +152,6 @@ class MeasuredNode:
                 await self.must([CreateSession(CRAPS)] * SESSIONS)
             case "sit":
                 await self.must([Sit(session) for session in range(SESSIONS)])
-            case "run":
-                return await self.run(phase["warm_s"], phase["seconds"], phase["per_s"])
-            case "rest":
-                await self.rest()
             case _:
                 pass
         return "done"
-
-
-if __name__ == "__main__":
-    run_led(MeasuredNode(read_line()))

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 
@@ -38,11 +39,20 @@ class Processes:
 
 
 @contextmanager
-def running(module: str, configurations: Sequence[dict[str, object]]) -> Iterator[Processes]:
-    """Run one process of a module for each configuration; all have answered once when it begins."""
+def running(
+    module: str, configurations: Sequence[dict[str, object]], checkout: Path | None = None
+) -> Iterator[Processes]:
+    """Run one process of a module for each configuration; all have answered once when it begins.
+
+    They run the code of `checkout`, if there is one.
+    """
     children = [
         subprocess.Popen(
-            [sys.executable, "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+            [sys.executable, "-m", module],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+            cwd=checkout,
         )
         for _ in configurations
     ]
