@@ -85,10 +85,11 @@ def measure_table(
     """Return the figures of one run at a table, if `is_open` also of an open loop."""
     window = {"warm_s": WARM_SECONDS, "seconds": seconds}
     figures = table.phase("run", **window, per_s=0)
-    result = joined(figures, seconds)
+    result = joined(table.phase("tell"), seconds)
     for name, share in OPEN_SHARES.items() if is_open else ():
         per_s = result["ops_per_s"] * share / len(figures)
-        found = joined(table.phase("run", **window, per_s=per_s), seconds)
+        table.phase("run", **window, per_s=per_s)
+        found = joined(table.phase("tell"), seconds)
         result |= {f"{name}_{field}": found[field] for field in OPEN_FIELDS}
     operations = max(1, result.pop("operations"))
     return result | {

@@ -29,9 +29,13 @@ class LoadedNode:
 
     async def perform(self, phase: dict[str, Any]) -> object:
         """Carry out one phase."""
-        if phase["phase"] == "run":
-            return await self._run(phase["warm_s"], phase["seconds"], phase["per_s"])
-        return await self._node.perform(phase)
+        match phase["phase"]:
+            case "run":
+                return await self._run(phase["warm_s"], phase["seconds"], phase["per_s"])
+            case "tell":  # apart, for a node stands still until so long an answer is read
+                return self._clients.figures()
+            case _:
+                return await self._node.perform(phase)
 
     async def _run(self, warm_s: float, seconds: float, per_s: float) -> object:
         """Let the clients bet through one window, at their own pace or at a rate, and be answered."""
@@ -51,8 +55,7 @@ class LoadedNode:
         while self.runtime.statistics().waiting:  # noqa: ASYNC110  (nothing is measured meanwhile)
             await trio.sleep(0.05)
         names = ("cpu_s", "frames", "commits", "signed", "verified", "blocks")
-        spent = {name: b - a for name, a, b in zip(names, before, after, strict=True)}
-        return {**clients.figures(), **spent}
+        return {name: b - a for name, a, b in zip(names, before, after, strict=True)}
 
 
 if __name__ == "__main__":

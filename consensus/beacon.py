@@ -287,6 +287,8 @@ class Beacon:
 
         A roll that `state` has just closed counts as well: its block is final here.
         """
+        if not (state.pending or self._certificates):
+            return ()
         settles = []
         for pending in state.pending:
             running = self._running.get(pending.roll)

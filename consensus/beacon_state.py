@@ -194,10 +194,7 @@ class BeaconState:
             self._tree = MerkleTree(self.leaves())
             self._root = self._tree.root()
         elif self._stale:
-            # Forks share the tree, so it is replaced.
-            self._tree = self._tree.copy()
-            for index in self._stale:
-                self._tree.set(index, self._leaf(index))
+            self._tree = self._tree.changed({index: self._leaf(index) for index in self._stale})
             self._root = self._tree.root()
         self._stale = ()
         return self._root

@@ -217,6 +217,8 @@ class Dissemination:
         now_ms, view = now.mono_ms, self._rounds.view
         if not self.peers.others:
             return
+        if self._relay_ms is not None or self._relay_all_ms is not None:
+            self._end_relaying()
         if self._relay_ms is not None and now_ms >= self._relay_ms:
             self._relay_ms = None
             turn, n = self._me - view, self._validators.n
@@ -260,12 +262,17 @@ class Dissemination:
         for peer, known in peers:
             if known.view < view or known.final_view < final_view:
                 self._help(peer)
-        newest = view, final_view = self._mark()
-        if all(one.view >= view and one.final_view >= final_view for _, one in self.peers.others):
-            self._relay_ms = self._relay_all_ms = None  # nobody is to be looked after
-            self._old_mark = newest
-        elif mark != newest:
+        if mark != self._mark():
             self.relay_soon(now)
+
+    def _end_relaying(self) -> None:
+        """Look after nobody, and so wake for nothing, once all are seen to be where this node is."""
+        newest = view, final_view = self._mark()
+        for _, peer in self.peers.others:
+            if peer.view < view or peer.final_view < final_view:
+                return
+        self._relay_ms = self._relay_all_ms = None
+        self._old_mark = newest
 
     def _help(self, to: ValidatorIndex) -> bool:
         """Send the certificates that bring a peer to where this node is, if it is behind."""

@@ -1,11 +1,12 @@
 """One strict door for bytes: deterministic CBOR and domain-separated hashing (PROTOCOL 2).
 
 Values are integers 0..2**63-1, byte strings, text and arrays of these, nothing else. What is decoded
-must re-encode to the bytes that came in, so a value has one encoding and a hash has one meaning.
+must have come in its shortest form, so a value has one encoding and a hash has one meaning.
 This module alone imports the CBOR library.
 """
 
 import functools
+import re
 from collections.abc import Callable, Hashable, Sequence
 from hashlib import sha256
 from typing import Annotated, Any, NewType, NoReturn, TypeAlias, TypeVar
@@ -26,6 +27,8 @@ DIGEST_BYTES = 32
 ITEMS_MAX = 1 << 16
 """Data items of one value. The greatest honest one, a block of small actions, has some 5,000; an
 empty array costs one byte on the wire and 64 in memory, so a megabyte of them is not built."""
+ENCODINGS_REMEMBERED = 1_024
+"""Of each kind: the library takes ten times as long as to look one up."""
 
 Uint = Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
 Bytes32 = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
@@ -45,6 +48,12 @@ def encode(value: object) -> bytes:
     The caller owns the types: only what a `Record` schema or `Value` allows may be passed.
     """
     return cbor2.dumps(msgspec.to_builtins(value, builtin_types=(bytes,)))
+
+
+@functools.lru_cache(ENCODINGS_REMEMBERED)
+def encode_common(record: Record) -> bytes:
+    """Return the same for a small record that is like many others: an operation, a receipt."""
+    return encode(record)
 
 
 def encode_values(values: Sequence[Value]) -> bytes:
@@ -69,15 +78,15 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_array(items: Sequence[bytes]) -> bytes:
-    """Return the encoding of an array whose items, fewer than 2^16, are encoded already."""
-    size = len(items)
-    if size < 24:
-        head = bytes((0x80 + size,))
-    elif size < 1 << 8:
-        head = bytes((0x98, size))
-    else:
-        head = b"\x99" + size.to_bytes(2, "big")
-    return head + b"".join(items)
+    """Return the encoding of an array whose items are encoded already."""
+    return array_head(len(items)) + b"".join(items)
+
+
+@functools.lru_cache(ENCODINGS_REMEMBERED)
+def array_head(size: int) -> bytes:
+    """Return what stands before so many items (RFC 8949 section 3)."""
+    number = encode_uint(size)
+    return bytes((0x80 | number[0],)) + number[1:]
 
 
 def decode(data: bytes) -> Value:
@@ -143,22 +152,37 @@ def convert_as(value: object, kind: type[T]) -> T:
         raise DecodeError(str(error)) from None
 
 
+_SHORT_NUMBERS = re.compile(
+    rb"""(?: [\x00-\x17\x80-\x97]+ | [\x18\x98][\x18-\xff] | [\x19\x99][^\0].
+           | \x1a(?!\0{2}).{4} | \x1b(?!\0{4}).{8} )*""",
+    re.DOTALL | re.VERBOSE,
+)
+"""Integers and heads of arrays, each in its shortest form (RFC 8949 section 4.2.1)."""
+
+
 def _load(data: bytes) -> Any:  # noqa: ANN401  (the schema check gives it a type)
     if len(data) > ITEMS_MAX:  # a shorter one has no room for so many
         _check_items(data)
+    numbers = _SHORT_NUMBERS.match(data)
     try:
-        value = cbor2.loads(
-            data,
-            max_depth=DEPTH_MAX,
-            allow_indefinite=False,
-            allow_duplicate_keys=False,
-            strict_hashable_types=True,
-            tag_hook=_deny_tag,
-            object_hook=_deny_map,
-            semantic_decoders=_DENIED_TAGS,
-        )
-        # Catches trailing bytes, lengths and integers that are longer than they need to be.
-        same = cbor2.dumps(value) == data
+        if numbers and numbers.end() == len(data):
+            # As most actions, which take longer to encode again than to read. Only what stands
+            # behind the value is in doubt: as the first of a pair it has to end before a null.
+            value, behind = cbor2.loads(b"\x82%b\xf6" % data, max_depth=DEPTH_MAX + 1)
+            same = behind is None
+        else:
+            value = cbor2.loads(
+                data,
+                max_depth=DEPTH_MAX,
+                allow_indefinite=False,
+                allow_duplicate_keys=False,
+                strict_hashable_types=True,
+                tag_hook=_deny_tag,
+                object_hook=_deny_map,
+                semantic_decoders=_DENIED_TAGS,
+            )
+            # Catches trailing bytes, lengths and integers that are longer than they need to be.
+            same = cbor2.dumps(value) == data
     except (cbor2.CBORDecodeError, cbor2.CBOREncodeError, ValueError, RecursionError) as error:
         raise DecodeError(f"not deterministic CBOR: {error}") from None
     if not same:

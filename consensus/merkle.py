@@ -4,7 +4,7 @@ The shape is that of RFC 9162 section 2.1 (left subtree = the largest power of t
 project's hash: leaf and node digests have tags of their own, and the root binds the leaf count.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 
 from consensus.encoding import Digest, digest, domain
@@ -31,45 +31,49 @@ def _seal(count: int, top: bytes) -> Digest:
 
 
 class MerkleTree:
-    """Layers of digests, bottom first. Cheap to copy, updated leaf by leaf, re-hashed on demand."""
+    """Layers of digests, bottom first. It never changes, so states may share one."""
 
-    __slots__ = ("_dirty", "_layers")
+    __slots__ = ("_layers",)
 
     def __init__(self, leaves: Iterable[bytes] = ()) -> None:
         """Build the tree over leaf contents, in order."""
-        self._layers: list[list[bytes]] = [[leaf_digest(leaf) for leaf in leaves]]
-        self._dirty: dict[int, None] = dict.fromkeys(range(len(self._layers[0])))
+        self._layers = _layers_over(_leaf_row(leaves))
 
     def __len__(self) -> int:
         return len(self._layers[0])
 
-    def copy(self) -> "MerkleTree":
-        """Return an independent tree with the same leaves."""
+    def changed(self, leaves: Mapping[int, bytes]) -> "MerkleTree":
+        """Return a tree with these leaves at their places, of which new ones follow on the last.
+
+        Unless it grows, only their paths are hashed.
+        """
         twin: MerkleTree = MerkleTree.__new__(MerkleTree)
-        twin._layers = [list(layer) for layer in self._layers]
-        twin._dirty = dict(self._dirty)
+        below = self._layers[0][:]
+        for index in sorted(leaves):
+            if index == len(below):
+                below.append(b"")
+            below[index] = sha256(_LEAF + leaves[index]).digest()
+        if len(below) > len(self._layers[0]) or len(below) == len(leaves):
+            twin._layers = _layers_over(below)
+            return twin
+        twin._layers = [below]
+        places: Iterable[int] = leaves
+        for layer in self._layers[1:]:
+            above, places = layer[:], {index >> 1: None for index in places}
+            for index in places:
+                pair = below[2 * index : 2 * index + 2]
+                above[index] = _node(*pair) if len(pair) == 2 else pair[0]
+            twin._layers.append(below := above)
         return twin
 
-    def set(self, index: int, leaf: bytes) -> None:
-        """Replace leaf `index`, or append it when `index == len(self)`."""
-        bottom = self._layers[0]
-        assert 0 <= index <= len(bottom), f"leaf {index} of {len(bottom)}"
-        if index == len(bottom):
-            bottom.append(b"")
-        bottom[index] = leaf_digest(leaf)
-        self._dirty[index] = None
-
     def root(self) -> Digest:
-        """Return the root; hashes only the paths of leaves set since the last call."""
-        if not self._layers[0]:
-            return EMPTY_ROOT
-        self._rehash()
-        return _seal(len(self), self._layers[-1][0])
+        """Return the root."""
+        layers = self._layers
+        return _seal(len(layers[0]), layers[-1][0]) if layers[0] else EMPTY_ROOT
 
     def proof(self, index: int) -> tuple[Digest, ...]:
         """Return the siblings of leaf `index`, bottom first, for `verify_proof`."""
         assert 0 <= index < len(self), f"leaf {index} of {len(self)}"
-        self._rehash()
         path: list[Digest] = []
         for layer in self._layers[:-1]:
             sibling = index ^ 1
@@ -78,38 +82,20 @@ class MerkleTree:
             index >>= 1
         return tuple(path)
 
-    def _rehash(self) -> None:
-        if not self._dirty:
-            return
-        dirty, self._dirty = self._dirty, {}
-        layers, level, below = self._layers, 0, self._layers[0]
-        while (count := len(below)) > 1:
-            level += 1
-            if level == len(layers):
-                layers.append([])
-            above = layers[level]
-            if 2 * len(above) < count:
-                above.extend([b""] * ((count + 1) // 2 - len(above)))
-            dirty = {index >> 1: None for index in dirty}
-            for parent in dirty:
-                right = 2 * parent + 1
-                left = below[right - 1]
-                # A lone last node moves up unchanged, as in RFC 9162.
-                above[parent] = _node(left, below[right]) if right < count else left
-            below = above
+
+def _layers_over(below: list[bytes]) -> list[list[bytes]]:
+    layers = [below]
+    while len(below) > 1:
+        above = [_node(below[at - 1], below[at]) for at in range(1, len(below), 2)]
+        if len(below) & 1:  # a lone last node moves up unchanged, as in RFC 9162
+            above.append(below[-1])
+        layers.append(below := above)
+    return layers
 
 
 def merkle_root(leaves: Sequence[bytes]) -> Digest:
     """Return the root over leaf contents."""
-    if not leaves:
-        return EMPTY_ROOT
-    layer: list[bytes] = [leaf_digest(leaf) for leaf in leaves]
-    while len(layer) > 1:
-        above: list[bytes] = [_node(*layer[at : at + 2]) for at in range(0, len(layer) - 1, 2)]
-        if len(layer) & 1:
-            above.append(layer[-1])
-        layer = above
-    return _seal(len(leaves), layer[0])
+    return MerkleTree(leaves).root()
 
 
 class Forest:
@@ -150,7 +136,7 @@ def roots_above(count: int, index: int, leaves: Row, siblings: Iterable[Row]) ->
     return _seal_row(count, nodes)
 
 
-def _leaf_row(row: Row) -> list[bytes]:
+def _leaf_row(row: Iterable[bytes]) -> list[bytes]:
     return [sha256(_LEAF + leaf).digest() for leaf in row]
 
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 from consensus.effects import (
+    ActionLogged,
     BlockLogged,
     CertificateLogged,
     Committed,
@@ -61,7 +62,7 @@ class ViolatedError(AssertionError):
     """An invariant does not hold; the text names it."""
 
 
-_CERTIFICATE = int(Number.CERTIFICATE)
+_ACTION, _CERTIFICATE = int(Number.ACTION), int(Number.CERTIFICATE)
 _WITH_VOTE = frozenset(map(int, (Number.VOTE, Number.PROPOSAL)))
 # A member of an Enum is found slowly.
 _NOTARIZE, _NULLIFY, _FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
@@ -97,6 +98,12 @@ class Invariants:
         self.byzantine = tuple(byzantine)
         self.foreign: dict[int, None] = {}
         """Hosts that spoke another version: their messages may be found wrong, and nothing proven."""
+        self.players: dict[bytes, int] = {}
+        """The host that signs actions with each key id."""
+        self._acted: dict[bytes, None] = {}  # actions that were stored or sent
+        self._unstored: dict[
+            int, bytes
+        ] = {}  # by host: its action that a crash would make it forget
         self._root_of = root_of
         self._durable: dict[tuple[int, EpochView, int], bytes] = {}  # host, round, kind -> digest
         self._sent: dict[tuple[int, EpochView, int], Envelope] = {}
@@ -182,6 +189,7 @@ class Invariants:
             )
         if height and root != self._chain[height - 1][1].state_root:
             raise ViolatedError(f"G6 host {host} restarts with another state at {height}")
+        self._unstored.pop(host, None)
         self._shown[host] = height
 
     def observe(self, host: int, effect: object) -> None:
@@ -192,6 +200,8 @@ class Invariants:
             number = effect.frame[0]
             if number == _CERTIFICATE:
                 self._valid("G1", host, "sends", effect.frame[1:])
+            elif number == _ACTION:
+                self._sent_action(host, effect.frame[1:])
             elif number in _WITH_VOTE:
                 _, message = self._parse(effect.frame)
                 vote = parse_envelope(message.vote) if isinstance(message, Proposal) else message
@@ -253,11 +263,25 @@ class Invariants:
                 self._blocks[record.hash] = (record.header, record.body)
             elif isinstance(record, FinalLogged):
                 self._final(host, record, records)
+            elif isinstance(record, ActionLogged):
+                self._acted[record.envelope] = None
+                if self._unstored.get(host) == record.envelope:
+                    del self._unstored[host]
         if any(isinstance(record, VoteLogged) for record in records):
             self._took_along(host)
 
+    def _sent_action(self, host: int, envelope: bytes) -> None:
+        """Of its own actions a host may have sent one that it has not stored."""
+        if envelope not in self._acted:
+            self._acted[envelope] = None
+            is_own = self.players.get(parse_envelope(envelope).kid) == host
+            if is_own and self._unstored.setdefault(host, envelope) != envelope:
+                raise ViolatedError(f"I7 host {host} has sent two actions that it has not stored")
+
     def _took_along(self, host: int) -> None:
-        """What a host had shown before it votes is on its disk with the vote."""
+        """What a host had shown or done before it votes is on its disk with the vote."""
+        if host in self._unstored:
+            raise ViolatedError(f"I7 host {host} votes and has not stored its last action")
         if self._shown[host] > self._stored[host]:
             raise ViolatedError(
                 f"I7 host {host} shows height {self._shown[host]} and has {self._stored[host]}"

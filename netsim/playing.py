@@ -233,6 +233,7 @@ class PlayingTable:
             verify=self.verify,
             parse=self._parse,
         )
+        self.invariants.players[key_id(player.public_key)] = index
         floor = self.floors.get(index, disk.forgotten)
         resumed = setup, disk.load(), disk.block, floor
         if self.keep is None:

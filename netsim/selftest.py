@@ -27,6 +27,7 @@ from consensus.beacon import Beacon
 from consensus.beacon_state import BeaconState
 from consensus.dissemination import Dissemination
 from consensus.effects import (
+    ActionLogged,
     CertificateLogged,
     FinalLogged,
     LogRecord,
@@ -44,7 +45,6 @@ from netsim.takings import EVERYBODY, Sums, alarm_of, combined
 from netsim.throws import alarm
 from node.game.craps.board import POINT
 from node.game.craps.rules import rules_under
-from node.game.operations import PlaceBet
 from node.game.players import Account
 from node.game.rules import Odds
 from node.game.session import GameSession
@@ -325,19 +325,20 @@ def _stake_not_taken(planter: Planter) -> None:
 
 
 def _on_credit(planter: Planter) -> None:
-    place = GameState._place_bet
+    place = GameState._restake
 
-    def lent(self: GameState, player: int, operation: Any, index: int) -> Any:
+    def lent(self: GameState, player: int, operations: Any, first: int) -> Any:
         self._own_account(player).chips += 100_000
-        receipt = place(self, player, operation, index)
+        receipts = place(self, player, operations, first)
         self._own_account(player).chips -= 100_000
-        return receipt
+        return receipts
 
-    planter.put(GameState, "_HANDLERS", {**GameState._HANDLERS, PlaceBet: lent})
+    planter.put(GameState, "_restake", lent)
 
 
 def _bank_overdrawn(planter: Planter) -> None:
     planter.put(TreasuryManager, "covers", lambda *_args: True)
+    planter.put(GameState, "_over_share", lambda *_args: None)
     planter.put(SharedState, "is_solvent", lambda _self: True)
 
 
@@ -542,6 +543,7 @@ BUGS: tuple[Bug, ...] = (
     Bug("quorum", "two of four votes make a certificate", _small_quorum, "party4", 3),
     Bug("vote-lost", "a restart forgets its votes", _vote_lost, "stormy", 40),
     Bug("sent-early", "a vote is sent before it is durable", _sent_before_durable, "party4", 3),
+    Bug("action-late", "no own action is stored", _never_stored(ActionLogged), "party4", 3),
     Bug("final-late", "what is final is never stored", _never_stored(FinalLogged), "party4", 3),
     Bug(
         "certificate-late",

@@ -15,6 +15,8 @@ _HEAD = struct.Struct(">I")
 
 def join_frames(frames: Sequence[bytes]) -> bytes:
     """Return the frames as one piece of a stream."""
+    if len(frames) == 1:
+        return _HEAD.pack(len(frames[0])) + frames[0]
     return b"".join([part for frame in frames for part in (_HEAD.pack(len(frame)), frame)])
 
 
@@ -33,21 +35,23 @@ class FrameReader:
         """Whether the stream would end inside a frame now."""
         return bool(self._buffer)
 
-    def feed(self, data: bytes | bytearray) -> list[bytes]:
-        """Take the next bytes and return the frames that they complete, each copied once.
+    def feed(self, data: bytes) -> list[bytes]:
+        """Take the next bytes and return the frames that they complete.
 
         Raises:
             LinkClosed: A length is above the limit; nothing was allocated for it.
         """
-        if self._buffer:
-            self._buffer += data
-            with memoryview(self._buffer) as view:
-                frames, used = self._cut(view)
-            del self._buffer[:used]  # moves a start offset, not the bytes
-        else:
-            with memoryview(data) as view:
-                frames, used = self._cut(view)
-                self._buffer += view[used:]
+        size = len(data) - HEAD_BYTES
+        if (
+            not self._buffer
+            and 0 <= size <= self._frame_bytes_max
+            and data[:HEAD_BYTES] == _HEAD.pack(size)
+        ):
+            return [data[HEAD_BYTES:]]  # nearly always
+        self._buffer += data
+        with memoryview(self._buffer) as view:
+            frames, used = self._cut(view)
+        del self._buffer[:used]  # moves a start offset, not the bytes
         return frames
 
     def _cut(self, view: memoryview) -> tuple[list[bytes], int]:

@@ -8,9 +8,9 @@ many small frames share one record, a large one spans several.
 import contextlib
 import logging
 import os
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import trio
 
@@ -23,8 +23,10 @@ from transport.base import (
     LinkRefused,
     Road,
 )
+from transport.bell import Bell
 from transport.framing import FrameReader, join_frames
 from transport.noise import CipherState, Handshake, NoiseError
+from transport.stream import StreamCarrier
 
 log = logging.getLogger(__name__)
 
@@ -59,6 +61,15 @@ class Credentials:
     sign: Callable[[bytes], bytes]
     check: Callable[[bytes, bytes, bytes], bool]
     """`check(identity, handshake_hash, signature)`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Shortcut:
+    """The way of frames to who waits for a bell, past the task of their link."""
+
+    bell: Bell
+    take: Callable[[Sequence[bytes]], bool]
+    """Takes all of them or none, and says which."""
 
 
 async def open_link(
@@ -176,10 +187,12 @@ class Link:
         self._sending, self._receiving = sending, receiving
         self._counters = counters
         self._reader = FrameReader(MESSAGE_BYTES_MAX)
-        self._ready: deque[bytes] = deque()
+        self._ready: list[bytes] = []
+        self._pings = 0
         self._send_lock = trio.Lock()
         self._ended: LinkClosed | None = None
-        self._sent_at = self._heard_at = trio.current_time()
+        self._now = trio.lowlevel.current_clock().current_time
+        self._sent_at = self._heard_at = self._now()
         self._writing_since: float | None = None
         self._owes_send = False
 
@@ -205,9 +218,7 @@ class Link:
     def ask_again(self) -> None:
         """Ask the other end once more, at once, before it is given up."""
         if self.road.name == "tcp" and not self.is_sending and self._ended is None:
-            self._owes_send = not self._carrier.send_nowait(
-                self._seal(memoryview(join_frames([b""])))
-            )
+            self._owes_send = not self._carrier.send_nowait(self._seal(join_frames([b""])))
         self._carrier.ask_again()
 
     async def send(self, frames: Sequence[bytes]) -> None:
@@ -237,36 +248,50 @@ class Link:
             assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"a frame of {len(frame)} bytes"
         if self._ended:
             return False
-        stream = memoryview(join_frames(frames))
+        stream = join_frames(frames)
         self._owes_send = not self._carrier.send_nowait(self._seal(stream))
         self._count_write(len(stream))
         self._counters.frames_sent += len(frames)
         return not self._owes_send
 
-    async def receive(self) -> list[bytes]:
+    async def receive(self, shortcut: Shortcut | None = None) -> list[bytes]:
         """Wait for a frame and return all that have arrived whole, up to 100 in order.
+
+        Those that a `shortcut` takes meanwhile are not returned, and do not wake this task.
 
         Raises:
             LinkClosed: The link has ended; the fault was counted and logged.
         """
-        ready = self._ready
+        ready, carrier = self._ready, self._carrier
         while not ready:
+            self._pings = 0
             try:
-                pings = 0
-                for record in await self._carrier.receive_frames():
-                    frames = self._open(record)
-                    ready += filter(None, frames)
-                    pings += frames.count(b"")
+                if shortcut is not None and isinstance(carrier, StreamCarrier):
+                    await carrier.lend(shortcut.bell, partial(self._hand_on, shortcut.take))
+                else:
+                    self._open(await carrier.receive_frames())
             except LinkClosed as error:
                 ready.clear()  # whole frames beside a bad record are as suspect
                 raise await self._end(error) from None
-            self._heard_at = trio.current_time()
-            if pings > 1:  # nobody in order says so much of nothing: it costs who says it
-                await trio.sleep(pings * PING_PAUSE_SECONDS)
+            if self._pings > 1:  # nobody in order says so much of nothing: it costs who says it
+                await trio.sleep(self._pings * PING_PAUSE_SECONDS)
         self.has_spoken = True
-        batch = [ready.popleft() for _ in range(min(len(ready), BATCH_FRAMES_MAX))]
+        batch = ready[:BATCH_FRAMES_MAX]
+        del ready[:BATCH_FRAMES_MAX]
         self._counters.frames_received += len(batch)
         return batch
+
+    def _hand_on(self, take: Callable[[Sequence[bytes]], bool], records: list[bytes]) -> bool:
+        """Offer the frames in records; say whether that leaves nothing to do for who receives."""
+        self._open(records)
+        ready = self._ready
+        if self._pings > 1:
+            return False
+        if ready and take(ready):
+            self.has_spoken = True
+            self._counters.frames_received += len(ready)
+            ready.clear()
+        return not ready
 
     async def keep_alive(self) -> None:
         """Ping when nothing was sent for a moment; end the link when nothing comes or goes for long.
@@ -277,7 +302,7 @@ class Link:
             nursery.start_soon(self._ping)  # apart, for it may wait behind a stalled write
             while self._ended is None:
                 await trio.sleep(WATCH_SECONDS)
-                now = trio.current_time()
+                now = self._now()
                 if now - self._heard_at >= SILENCE_SECONDS:
                     await self._end(LinkClosed(LinkFault.SILENT))
                 since = self._writing_since
@@ -289,25 +314,32 @@ class Link:
         with contextlib.suppress(LinkClosed):
             while True:
                 await trio.sleep(WATCH_SECONDS)
-                if trio.current_time() - self._sent_at >= PING_SECONDS:
+                if self._now() - self._sent_at >= PING_SECONDS:
                     await self._write([b""])
 
     async def aclose(self) -> None:
         """Close at once."""
         await self._end(LinkClosed(LinkFault.LOCAL))
 
-    def _open(self, record: bytes) -> list[bytes]:
-        try:
-            plain = self._receiving.decrypt(b"", record)
-        except NoiseError as error:
-            raise LinkClosed(LinkFault.BAD_RECORD, str(error)) from None
-        if self._receiving.nonce % REKEY_RECORDS == 0:
-            self._receiving.rekey()
-        self._counters.bytes_received += len(record)
-        return self._reader.feed(plain)
+    def _open(self, records: list[bytes]) -> None:
+        """Make the frames in records ready, and count the pings among them."""
+        self._pings = 0
+        for record in records:
+            try:
+                plain = self._receiving.decrypt(b"", record)
+            except NoiseError as error:
+                raise LinkClosed(LinkFault.BAD_RECORD, str(error)) from None
+            if self._receiving.nonce % REKEY_RECORDS == 0:
+                self._receiving.rekey()
+            self._counters.bytes_received += len(record)
+            frames = self._reader.feed(plain)
+            self._ready += filter(None, frames)
+            # An honest record that ends no frame is full: any other says as little as a ping.
+            self._pings += frames.count(b"") if frames else len(plain) < RECORD_PLAIN_BYTES_MAX
+        self._heard_at = self._now()
 
     async def _write(self, frames: Sequence[bytes]) -> None:
-        stream = memoryview(join_frames(frames))
+        stream = join_frames(frames)
         async with self._send_lock:
             if self._ended:
                 raise LinkClosed(self._ended.fault, self._ended.detail)
@@ -315,7 +347,7 @@ class Link:
             records = self._seal(stream)
             try:
                 for at in range(0, len(records) or 1, WRITE_RECORDS):
-                    self._writing_since = trio.current_time()
+                    self._writing_since = self._now()
                     await self._carrier.send_frames(records[at : at + WRITE_RECORDS])
             except LinkClosed as error:
                 raise await self._end(error) from None
@@ -328,7 +360,7 @@ class Link:
                 self._writing_since = None
         self._count_write(len(stream))
 
-    def _seal(self, stream: memoryview) -> list[bytes]:
+    def _seal(self, stream: bytes) -> list[bytes]:
         records = []
         for start in range(0, len(stream), RECORD_PLAIN_BYTES_MAX):
             piece = stream[start : start + RECORD_PLAIN_BYTES_MAX]
@@ -338,7 +370,7 @@ class Link:
         return records
 
     def _count_write(self, size: int) -> None:
-        self._sent_at = trio.current_time()
+        self._sent_at = self._now()
         self._counters.writes += 1
         self._counters.bytes_sent += size
 

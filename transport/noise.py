@@ -7,6 +7,7 @@ that a handshake payload may be made from the handshake hash at its place, to si
 import hashlib
 import hmac
 from collections.abc import Callable
+from struct import Struct
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
@@ -15,7 +16,8 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 PROTOCOL = b"Noise_XX_25519_ChaChaPoly_SHA256"
 KEY_BYTES = 32
 TAG_BYTES = 16
-REKEY_NONCE = b"\0\0\0\0" + b"\xff" * 8
+_NONCE = Struct("<4xQ")
+REKEY_NONCE = _NONCE.pack(2**64 - 1)
 
 
 class NoiseError(Exception):
@@ -25,32 +27,28 @@ class NoiseError(Exception):
 class CipherState:
     """One direction's key and its implicit counter (section 5.1)."""
 
-    __slots__ = ("_cipher", "_nonce")
+    __slots__ = ("_cipher", "nonce")
 
     def __init__(self, key: bytes) -> None:
         """Start at nonce 0."""
         self._cipher = ChaCha20Poly1305(key)
-        self._nonce = 0
-
-    @property
-    def nonce(self) -> int:
+        self.nonce = 0
         """Messages so far."""
-        return self._nonce
 
-    def encrypt(self, associated: bytes, plain: bytes | memoryview) -> bytes:
+    def encrypt(self, associated: bytes, plain: bytes) -> bytes:
         """Seal the next message."""
-        nonce = b"\0\0\0\0" + self._nonce.to_bytes(8, "little")
-        self._nonce += 1
+        nonce = _NONCE.pack(self.nonce)
+        self.nonce += 1
         return self._cipher.encrypt(nonce, plain, associated)
 
     def decrypt(self, associated: bytes, sealed: bytes) -> bytes:
         """Open the next message; raises `NoiseError`."""
-        nonce = b"\0\0\0\0" + self._nonce.to_bytes(8, "little")
+        nonce = _NONCE.pack(self.nonce)
         try:
             plain = self._cipher.decrypt(nonce, sealed, associated)
         except InvalidTag:
-            raise NoiseError(f"message {self._nonce} does not verify") from None
-        self._nonce += 1
+            raise NoiseError(f"message {self.nonce} does not verify") from None
+        self.nonce += 1
         return plain
 
     def rekey(self) -> None:

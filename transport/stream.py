@@ -4,12 +4,13 @@ import contextlib
 import os
 import socket
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import trio
 
 from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, Road
+from transport.bell import CAN_WATCH, Bell
 from transport.framing import FrameReader, join_frames
 
 _TCP_INFO_BYTES = 160
@@ -19,6 +20,8 @@ _TCP_HEARD = struct.Struct("=2xB49xII")
 """There too: how often the same was repeated in vain, milliseconds since data and an answer came."""
 UNANSWERED_MAX = 2
 """Over TCP who has not answered to so many repetitions is silent: 0.6 s after the first try, mostly."""
+RECEIVE_BYTES = 1 << 16
+"""Read at once, as by trio."""
 LOOK_SECONDS = 0.2
 """How often that is looked for."""
 
@@ -61,14 +64,25 @@ class OwnStream(Protocol):
         ...
 
 
+def _system_socket(stream: object) -> trio.socket.SocketType | None:
+    """Return the socket of a stream if it can be read and written like a file; a simulated one cannot."""
+    if isinstance(stream, trio.SocketStream) and os.name == "posix":
+        with contextlib.suppress(OSError):
+            os.fstat(stream.socket.fileno())
+            return stream.socket
+    return None
+
+
 class StreamCarrier:
     """A carrier over any reliable byte stream."""
 
     def __init__(self, stream: trio.abc.Stream | OwnStream, remote: str) -> None:
         """Take over the stream."""
         self._stream = stream
+        self._socket = _system_socket(stream)
         self._reader = FrameReader(RECORD_BYTES_MAX)
         self._ready: list[bytes] = []
+        self._recall: Callable[[], None] = lambda: None
         self._unsent = b""
         self._remote = remote
         self.has_spoken = False
@@ -136,38 +150,78 @@ class StreamCarrier:
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
         """Take all and send what the system takes at once; say whether that is all."""
-        data = self._unsent + join_frames(frames)
-        self._unsent = data
-        if not isinstance(self._stream, trio.abc.Stream):
-            self._unsent = b"" if self._stream.send_nowait(data) else data
-        elif isinstance(self._stream, trio.SocketStream) and os.name == "posix":
-            # trio has no send that never waits. Errors are left to `send_frames`, which names them.
-            with contextlib.suppress(OSError):
-                self._unsent = data[os.write(self._stream.socket.fileno(), data) :]
+        self._unsent = data = self._unsent + join_frames(frames)
+        if self._socket is not None:
+            try:  # trio has no send that never waits
+                self._unsent = data[os.write(self._socket.fileno(), data) :]
+            except OSError:
+                return False  # `send_frames` will name it
+        elif not isinstance(self._stream, trio.abc.Stream) and self._stream.send_nowait(data):
+            self._unsent = b""
         return not self._unsent
 
     async def receive_frames(self) -> list[bytes]:
         """Wait for at least one frame and return all that arrived; raises `LinkClosed`."""
         while not self._ready:
             try:
-                data = await self._stream.receive_some()
+                self._ready = self._frames_in(bytes(await self._stream.receive_some()))
             except trio.ClosedResourceError:
                 raise LinkClosed(LinkFault.LOCAL) from None
             except trio.BrokenResourceError as error:
                 raise LinkClosed(LinkFault.CUT, str(error)) from None
-            if not data:
-                raise LinkClosed(LinkFault.CUT if self._reader.is_mid_frame else LinkFault.CLOSED)
-            self.has_spoken = True
-            self._ready = self._reader.feed(data)
         frames, self._ready = self._ready, []
         return frames
+
+    def _frames_in(self, data: bytes) -> list[bytes]:
+        if not data:
+            raise LinkClosed(LinkFault.CUT if self._reader.is_mid_frame else LinkFault.CLOSED)
+        self.has_spoken = True
+        return self._reader.feed(data)
+
+    async def lend(self, bell: Bell, take: Callable[[list[bytes]], bool]) -> None:
+        """Let who waits for a bell read, and hand the frames to `take`, as long as that asks for more.
+
+        Where there is no socket to lend, this task does so once. Raises `LinkClosed`, as `take` may.
+        """
+        if not CAN_WATCH or self._ready or self._socket is None or self._socket.fileno() < 0:
+            take(await self.receive_frames())
+            return
+        file, returned, errors = self._socket.fileno(), trio.Event(), list[Exception]()
+
+        def recall() -> None:
+            if not returned.is_set():
+                returned.set()
+                bell.forget(file)
+
+        def read() -> None:
+            try:
+                frames = self._frames_in(os.read(file, RECEIVE_BYTES))
+                if not frames or take(frames):
+                    return
+            except BlockingIOError:
+                return
+            except OSError as error:
+                errors.append(LinkClosed(LinkFault.CUT, str(error)))
+            except Exception as error:  # noqa: BLE001  (raised below: it ends this link, not who reads)
+                errors.append(error)
+            recall()
+
+        bell.watch(file, read)
+        self._recall = recall
+        try:
+            await returned.wait()
+        finally:
+            recall()
+        if errors:
+            raise errors.pop()
 
     def unread(self, frames: Sequence[bytes]) -> None:
         """Give frames back for the next `receive_frames`."""
         self._ready = [*frames, *self._ready]
 
     async def aclose(self) -> None:
-        """Close at once; ends a waiting `receive_frames`."""
+        """Close at once; ends a waiting `receive_frames` or `lend`."""
+        self._recall()
         with trio.CancelScope() as at_once:
             at_once.cancel()
             await self._stream.aclose()

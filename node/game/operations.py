@@ -1,7 +1,7 @@
 """The operations of a player: the wire form of everything a click can mean (PROTOCOL 11)."""
 
 from collections.abc import Sequence
-from typing import Annotated, TypeAlias
+from typing import Annotated, TypeAlias, final
 
 import msgspec
 
@@ -50,6 +50,7 @@ class Reduce(Record, frozen=True, tag=5):
     amount: Amount
 
 
+@final
 class TakeDown(Record, frozen=True, tag=6):
     """Take a whole bet down."""
 
@@ -136,11 +137,18 @@ Operation: TypeAlias = (
     | Withdraw
     | PlaceBets
 )
+Restaking: TypeAlias = PlaceBet | Reduce | TakeDown
+"""More or fewer chips on one bet: nearly all that is done at a busy table."""
 
 
 def weight(operation: object) -> int:
     """Return as how many operations one counts: it may place several bets."""
     return len(operation.parts) if type(operation) is PlaceBets else 1
+
+
+def weight_of(operations: Sequence[object]) -> int:
+    """Return as how many they count together."""
+    return sum(map(weight, operations)) if PlaceBets in map(type, operations) else len(operations)
 
 
 def place(session: int, bets: Sequence[tuple[tuple[int, int], int]]) -> PlaceBet | PlaceBets:

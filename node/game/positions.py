@@ -1,6 +1,6 @@
 """What a seat has on the layout as one value, and what becomes of it, worked out once.
 
-The bets of a seat without their ids are a `Position`. What one more bet makes of it, and what a
+The bets of a seat without their ids are a `Position`. What chips more or less make of it, and what a
 roll does to it, follow from the rules, the position and what its bets see of the board, and from
 nothing else; so players who bet alike, and one who bets as before, are answered from memory. Equal
 positions are one object for as long as they are remembered, so to find one compares no bets.
@@ -18,8 +18,9 @@ from typing import Final
 
 import msgspec
 
-from node.game.operations import PlaceBet
-from node.game.params import BASIS
+from node.game.operations import PlaceBet, Restaking, TakeDown
+from node.game.params import BASIS, CHIPS_MAX
+from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Refusal, Settlement, key_of
 
 REMEMBERED: Final = 1 << 14
@@ -40,18 +41,33 @@ class Position:
         self.bets = bets
 
 
-class Placed(msgspec.Struct, frozen=True, gc=False):
-    """What putting chips on a bet does: the bet as it is then, and what changes by it."""
+class Restaked(msgspec.Struct, frozen=True, gc=False):
+    """What more or fewer chips on a bet do: the bet as it is then, and what changes by it."""
 
     key: BetKey
     stake: int
     vig: int
     chips: int
-    """From the rack to the layout, more vig included."""
+    """From the rack to the layout, vig included; negative the other way."""
     prize: int
     """What can be won more."""
-    is_new: bool
-    after: Position | None
+    bets: int
+    """Bets more than before."""
+    gone: tuple[BetKey, ...] = ()
+    """The bet if nothing is left of it, and those that come down with it."""
+    receipt: Receipt = DONE
+    after: Position | None = None
+
+    def apply(self, bets: dict[BetKey, Bet], now: int) -> None:
+        """Do it to these bets, at this moment."""
+        if self.gone:
+            for key in self.gone:
+                del bets[key]
+        elif self.bets:
+            bets[self.key] = Bet(self.stake, now, 0, self.vig)
+        else:
+            there = bets[self.key]
+            bets[self.key] = Bet(self.stake, there.id, there.working, self.vig)
 
 
 class SeatSettlement(msgspec.Struct, frozen=True, gc=False):
@@ -87,47 +103,80 @@ class Positions:
         self._glance = rules.glance
         self._empty = Position({})
         self._known: dict[Hashable, Position] = {}
-        self._placed: dict[Hashable, Placed] = {}
+        self._restaked: dict[Hashable, Restaked] = {}
         self._settled: dict[Hashable, dict[Position | None, SeatSettlement]] = {}
         self._asked: dict[Hashable, None] = {}
         self._kept = self._missed = 0
 
-    def place(
-        self, bets: Bets, position: Position | None, board: Board, operation: PlaceBet
-    ) -> Placed | Refusal:
-        """Return what more chips on a bet make of these bets, or why they may not lie there.
+    def restake(
+        self, bets: Bets, position: Position | None, board: Board, operation: Restaking
+    ) -> Restaked | Refusal:
+        """Return what an operation makes of these bets, or why the rules do not let it.
 
         `position` is that of the bets, if it is known.
         """
-        kind, number, amount = operation.kind, operation.number, operation.amount
         if position is None and not bets:
             position = self._empty
-        name: tuple[Hashable, ...] = ()
-        if position is not None:
-            name = (position, self._glance(board), kind, number, amount)
-            found = self._placed.get(name)
-            if found is not None:
-                return found
-        rules, key = self.rules, key_of(kind, number)
-        refusal = rules.check_bet(board, bets, key, amount)
-        if refusal is not None:
-            return refusal
-        there = bets.get(key)
-        if there is None:
-            vig = rules.vig(key, amount)
-            placed = Placed(key, amount, vig, amount + vig, rules.prize(key, amount), True, None)
+        amount = None if type(operation) is TakeDown else operation.amount
+        glance = self._glance(board)
+        name = (position, glance, type(operation), operation.kind, operation.number, amount)
+        known = self._restaked.get(name)
+        if known is not None:
+            return known
+        key = key_of(operation.kind, operation.number)
+        if type(operation) is PlaceBet:
+            found = self._raised(bets, board, key, operation.amount)
         else:
-            stake = there.stake + amount
-            vig, more = rules.vig(key, stake), rules.prize(key, stake)
-            more -= rules.prize(key, there.stake)
-            placed = Placed(key, stake, vig, amount + vig - there.vig, more, False, None)
-        if position is None or key in rules.far_sighted or not self._is_asked_again(name):
-            return placed
-        working = 0 if there is None else there.working
-        after = self._of({**position.bets, key: Bet(placed.stake, 0, working, placed.vig)})
-        placed = self._placed[name] = msgspec.structs.replace(placed, after=after)
-        self._kept += 1
-        return placed
+            found = self._lowered(bets, board, key, amount)
+        if position is None or type(found) is Refusal or key in self.rules.far_sighted:
+            return found
+        if self._is_asked_again(name):
+            after = dict(position.bets)
+            found.apply(after, 0)
+            found = self._restaked[name] = msgspec.structs.replace(found, after=self._of(after))
+            self._kept += 1
+        return found
+
+    def _raised(self, bets: Bets, board: Board, key: BetKey, amount: int) -> Restaked | Refusal:
+        """Work out `amount` more on a bet."""
+        if not 0 < amount <= CHIPS_MAX:
+            return Refusal(ReceiptCode.AMOUNT, (max(amount, 0), CHIPS_MAX))
+        rules, there = self.rules, bets.get(key)
+        if refusal := rules.check_bet(board, bets, key, amount):
+            return refusal
+        if there is not None:
+            return self._staked(key, there, there.stake + amount)
+        vig = rules.vig(key, amount)
+        return Restaked(key, amount, vig, amount + vig, rules.prize(key, amount), 1)
+
+    def _lowered(
+        self, bets: Bets, board: Board, key: BetKey, amount: int | None
+    ) -> Restaked | Refusal:
+        """Work out `amount` off a bet, or all of it; what depends on a whole bet comes down too."""
+        rules, there = self.rules, bets.get(key)
+        if there is None:
+            return Refusal(ReceiptCode.NO_BET)
+        amount = there.stake if amount is None else amount
+        if not 0 < amount <= there.stake:
+            return Refusal(ReceiptCode.STAKE, (max(amount, 0), there.stake))
+        if refusal := rules.check_reduce(board, bets, key, amount):
+            return refusal
+        if amount < there.stake:
+            return self._staked(key, there, there.stake - amount)
+        gone, chips, prize = (key, *rules.dependents(bets, key)), 0, 0
+        for each in gone:
+            chips += bets[each].stake + bets[each].vig
+            prize += rules.prize(each, bets[each].stake)
+        return Restaked(key, 0, 0, -chips, -prize, -len(gone), gone, _came_back(chips))
+
+    def _staked(self, key: BetKey, there: Bet, stake: int) -> Restaked:
+        """Work out another stake for a bet that stays."""
+        vig, prize = self.rules.vig(key, stake), self.rules.prize
+        chips = stake + vig - there.stake - there.vig
+        receipt = DONE if stake > there.stake else _came_back(-chips)
+        return Restaked(
+            key, stake, vig, chips, prize(key, stake) - prize(key, there.stake), 0, (), receipt
+        )
 
     def remembered(self, board: Board, outcome: int) -> dict[Position | None, SeatSettlement]:
         """Return what is remembered of an outcome; a seat without a position finds nothing."""
@@ -207,7 +256,7 @@ class Positions:
             self._missed += 1
             if self._missed < MISSED:
                 return False
-            self._known, self._placed, self._settled, self._asked = {}, {}, {}, {}
+            self._known, self._restaked, self._settled, self._asked = {}, {}, {}, {}
             self._kept = self._missed = 0
         if name in self._asked:
             del self._asked[name]
@@ -216,6 +265,11 @@ class Positions:
         self._asked[name] = None
         self._kept += 1
         return False
+
+
+@lru_cache
+def _came_back(chips: int) -> Receipt:
+    return Receipt(DONE.code, (chips,))
 
 
 def move(bets: dict[BetKey, Bet], row: Settlement, now: int) -> None:

@@ -80,7 +80,7 @@ class ReceiptCode(enum.IntEnum):
 
 
 @final
-class Receipt(Record, frozen=True):
+class Receipt(Record, frozen=True, cache_hash=True):
     """What became of one operation. Code 0 is done; `values` are named by `describe`."""
 
     code: int

@@ -209,8 +209,8 @@ class GameRules(Hashable, Protocol):
     def glance(self, board: Board) -> Hashable:
         """Return what the bets that are not `far_sighted` see of a board, nearly always little.
 
-        To a seat with no other bets, `check_bet` and `settle` say the same on all boards with one
-        glance: what they said is remembered by it.
+        To a seat with no other bets, `check_bet`, `check_reduce` and `settle` say the same on all boards
+        with one glance: what they said is remembered by it.
         """
         ...
 

@@ -1,14 +1,17 @@
 """A player's place in a session, and the leaf that the table's root commits to for it (PROTOCOL 12.2)."""
 
+from functools import lru_cache
 from typing import Annotated
 
 import msgspec
 
-from consensus.encoding import Uint, decode_as, encode_values
+from consensus.encoding import ENCODINGS_REMEMBERED, Uint, array_head, decode_as, encode_uint
 from node.game.positions import Position
 from node.game.rules import Bet, BetKey
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
+_SIX = array_head(6)
+"""A seat has so many fields, and so has a bet."""
 
 
 class Seat(msgspec.Struct, gc=False):
@@ -29,21 +32,25 @@ class Seat(msgspec.Struct, gc=False):
 
     def leaf(self) -> bytes:
         """Return what the session's seats root commits to; bets in key order."""
-        return encode_values(
-            (
-                self.player,
-                self.last_ms,
-                int(self.riding),
-                int(self.ready),
-                int(self.out),
-                [(*key, *bet_values(self.bets[key])) for key in sorted(self.bets)],
-            )
-        )
+        parts = [
+            _head(self.player, self.last_ms, self.riding, self.ready, self.out, len(self.bets))
+        ]
+        for key, bet in sorted(self.bets.items()):
+            before, behind = _around_id(key, bet.stake, bet.working, bet.vig)
+            parts += before, encode_uint(bet.id), behind
+        return b"".join(parts)
 
 
-def bet_values(bet: Bet) -> tuple[int, int, int, int]:
-    """Return the fields of a bet in leaf order."""
-    return bet.stake, bet.id, bet.working, bet.vig
+@lru_cache(ENCODINGS_REMEMBERED)
+def _head(*fields: int) -> bytes:
+    """Return a leaf up to its bets, whose number comes last: a player's seats in all games are alike."""
+    return _SIX + b"".join(map(encode_uint, fields[:-1])) + array_head(fields[-1])
+
+
+@lru_cache(ENCODINGS_REMEMBERED)
+def _around_id(key: BetKey, stake: int, working: int, vig: int) -> tuple[bytes, bytes]:
+    """Return a bet as a leaf has it, but for its id: in all else it is like many others."""
+    return _SIX + b"".join(map(encode_uint, (*key, stake))), encode_uint(working) + encode_uint(vig)
 
 
 def parse_seat(leaf: bytes) -> Seat | None:

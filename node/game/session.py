@@ -19,10 +19,11 @@ from typing import ClassVar
 import msgspec
 from msgspec.structs import replace
 
-from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
+from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode_values
 from consensus.merkle import MerkleTree
 from node.game.lanes import greatest, unpack
 from node.game.params import GameParams
+from node.game.positions import Restaked
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Bit, Seat, parse_seat
@@ -564,33 +565,23 @@ class GameSession(msgspec.Struct, gc=False):
         bet = seat.bets.pop(key)
         seat.position = seat.reserved = None
         if self.known is not None:
-            self._expose(key, bet, -bet.stake)
+            self.set_exposure(self.exposure + self.asked(key, bet.working, -bet.stake))
         self.prizes -= self.rules.prize(key, bet.stake)
         self.layout -= bet.stake + bet.vig
         return bet
 
-    def lower(self, seat: Seat, key: BetKey, amount: int) -> int:
-        """Take part of a bet off the layout; return the chips for the rack, vig included."""
-        bet, rules = seat.bets[key], self.rules
-        stake = bet.stake - amount
-        vig = rules.vig(key, stake)
-        seat.bets[key] = Bet(stake, bet.id, bet.working, vig)
-        seat.position = seat.reserved = None
-        if self.known is not None:
-            self._expose(key, bet, -amount)
-        self.prizes += rules.prize(key, stake) - rules.prize(key, bet.stake)
-        chips = amount + bet.vig - vig
-        self.layout -= chips
-        return chips
+    def restaked(self, seat: Seat, change: Restaked) -> int:
+        """Return the exposure with more or fewer chips on a bet of a seat."""
+        exposure = self.exposure
+        for key in change.gone or (change.key,):
+            bet = seat.bets.get(key) or Bet(0, 0)
+            exposure += self.asked(key, bet.working, change.stake - bet.stake)
+        return exposure
 
     def reworked(self, key: BetKey, bet: Bet, working: int) -> int:
         """Return the exposure with a bet called on, off, or as the rules say."""
         before, after = (self.asked(key, call, bet.stake) for call in (bet.working, working))
         return self.exposure + after - before
-
-    def _expose(self, key: BetKey, bet: Bet, stake: int) -> None:
-        """Keep a known exposure true for `stake` chips more or less on a bet."""
-        self.set_exposure(self.exposure + self.asked(key, bet.working, stake))
 
     def worst_of(self, exposure: int) -> int:
         """Return the most that an outcome asks with this exposure, at least 0."""
@@ -661,9 +652,14 @@ class GameSession(msgspec.Struct, gc=False):
         """Return when the dice go on, None if nobody else would throw them."""
         if self.phase != _BETTING:
             return None
-        holder = self.holder()
-        others = (i for i in range(len(self.seats)) if i != holder and not self.sits_out(i))
-        if not any(map(self.is_willing, others)):
+        willing = [
+            index
+            for index, seat in enumerate(self.seats)
+            if seat
+            and not (seat.out or seat.riding)
+            and self.rules.may_throw(self.board, seat.bets)
+        ]
+        if not willing or willing == [self.holder()]:
             return None
         return max(self.since_ms, self.dice_ms) + params.thrower_ms
 
@@ -725,16 +721,15 @@ class GameSession(msgspec.Struct, gc=False):
     # Roots.
 
     def leaf(self) -> bytes:
-        """Return what the sessions root commits to, the root of its seats included."""
+        """Return what the sessions root commits to: a `_SessionLeaf`."""
         assert self.phase not in _WITHIN_BLOCK, self.phase
         if self.touched:
-            self.tree = self.tree.copy()
-            for index in sorted(self.touched):
-                seat = self.seats[index]
-                self.tree.set(index, b"" if seat is None else seat.leaf())
+            self.tree = self.tree.changed(
+                {at: seat.leaf() if (seat := self.seats[at]) else b"" for at in self.touched}
+            )
             self.touched = {}
-        return encode(
-            _SessionLeaf(
+        return encode_values(
+            (
                 self.game,
                 self.serial,
                 self.creator,

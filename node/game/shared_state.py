@@ -124,7 +124,7 @@ class SharedState:
     def seqs(self) -> tuple[int, ...]:
         """Return the number of every player's last action."""
         if self._seqs is None:
-            self._seqs = tuple(account.seq for account in self.accounts)
+            self._seqs = tuple([account.seq for account in self.accounts])
         return self._seqs
 
     def has_place(self) -> bool:
@@ -248,16 +248,14 @@ class SharedState:
     def _take_leaves(self) -> None:
         """Bring both trees up to date; from here on every part may be shared."""
         if self._touched_accounts:
-            self._account_tree = self._account_tree.copy()
-            for player in sorted(self._touched_accounts):
-                self._account_tree.set(player, self.accounts[player].leaf())
-            self._touched_accounts = {}
+            leaves = {player: self.accounts[player].leaf() for player in self._touched_accounts}
+            self._account_tree, self._touched_accounts = self._account_tree.changed(leaves), {}
         if self._touched_sessions:
-            self._session_tree = self._session_tree.copy()
-            for slot in sorted(self._touched_sessions):
-                session = self.sessions[slot]
-                self._session_tree.set(slot, b"" if session is None else session.leaf())
-            self._touched_sessions = {}
+            leaves = {
+                slot: session.leaf() if (session := self.sessions[slot]) else b""
+                for slot in self._touched_sessions
+            }
+            self._session_tree, self._touched_sessions = self._session_tree.changed(leaves), {}
 
     def accounts_root(self) -> Digest:
         """Return the root over the accounts, one leaf a player."""

@@ -3,15 +3,15 @@
 An operation is checked whole before anything is written, so a refused one changes nothing.
 """
 
-from collections.abc import Callable, Mapping
-from typing import Any, ClassVar, TypeAlias
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, ClassVar, TypeAlias, get_args
 
 from msgspec.structs import replace
 
 from consensus.encoding import Record, digest
 from node.game import operations as op
 from node.game.params import CHIPS_MAX, BankMode
-from node.game.positions import Placed
+from node.game.positions import Restaked
 from node.game.receipts import (
     DONE,
     FAILURE_CHARS_MAX,
@@ -37,6 +37,8 @@ INDEX_MAX = 0xFFFF
 
 # Looked up for every bet, and a member of an Enum is found slowly.
 _OPEN, _CLOSING, _CLOSED = Phase.OPEN, Phase.CLOSING, Phase.CLOSED
+_BET, _EMPTIED = SessionEvent.BET, SessionEvent.EMPTIED
+_RESTAKING = frozenset(get_args(op.Restaking))
 
 _NOT_SEATED = Receipt(ReceiptCode.NOT_SEATED)
 _NO_MORE_BETS = Receipt(ReceiptCode.NO_MORE_BETS)
@@ -75,6 +77,20 @@ class GameState(SharedState):
         self._counts[player] = count + 1
         return handler(self, player, operation, index)
 
+    def apply_at_once(
+        self, player: int, operations: Sequence[Any], first: int
+    ) -> list[Receipt] | None:
+        """Do as `apply` with each operation of a member, from index `first` on, in half the time.
+
+        Returns None, with nothing done, unless all are `Restaking` and within the bounds of a block.
+        """
+        count = self._counts.get(player, 0) + len(operations)
+        fits = count <= self.params.operations_per_block and first + len(operations) <= INDEX_MAX
+        if not (fits and _RESTAKING.issuperset(map(type, operations))):
+            return None
+        self._counts[player] = count
+        return self._restake(player, operations, first)
+
     def end_block(self) -> tuple[int, ...]:
         """Close the betting where the roll was called, assert the books, return those sessions."""
         layouts = prizes = 0
@@ -112,9 +128,10 @@ class GameState(SharedState):
 
     def _hear(self, session: GameSession, index: int, seat: Seat) -> None:
         """Take note that a player is there. Dice that lie before who sat out come with that word."""
-        if seat.out and session.dice == index:
-            session.dice_ms = self.time_ms
-        seat.ready = seat.out = False
+        if seat.out or seat.ready:
+            if seat.out and session.dice == index:
+                session.dice_ms = self.time_ms
+            seat.ready = seat.out = False
         seat.last_ms = self.time_ms
 
     # Sessions and seats.
@@ -190,22 +207,15 @@ class GameState(SharedState):
         chips = sum(bet.stake + bet.vig for bet in back)
         if back:
             self._give_back(player, chips, len(back))
-            self._came_down(slot, session, prizes)
+            self.treasury.prizes += session.prizes - prizes
+            if session.layout == 0 and session.phase != _OPEN:
+                self._must(slot, SessionEvent.EMPTIED)
         return chips
 
     def _give_back(self, player: int, chips: int, bets: int) -> None:
         account = self._own_account(player)
         self.treasury.unstake(account, chips)
         account.open_bets -= bets
-
-    def _came_down(self, slot: int, session: GameSession, prizes: int) -> None:
-        """After bets came off a layout: see whether any lie. `prizes` are those of the session before.
-
-        The bank covers the rest: what comes down had offset nothing.
-        """
-        self.treasury.prizes += session.prizes - prizes
-        if session.layout == 0 and session.phase != Phase.OPEN:
-            self._must(slot, SessionEvent.EMPTIED)
 
     def _cover(
         self, slot: int, won: Mapping[tuple[int, BetKey], None], before: GameSession
@@ -235,61 +245,69 @@ class GameState(SharedState):
 
     # Bets.
 
-    def _place_bet(self, player: int, operation: op.PlaceBet, index: int) -> Receipt:
-        # The hot path: nothing is looked up twice, and nothing is written before all is checked.
-        slot = operation.session
-        found = self._change(player, slot)
-        if type(found) is Receipt:
-            return found
-        session, seat_index, seat = found
-        amount = operation.amount
-        if not 0 < amount <= CHIPS_MAX:
-            return Receipt(ReceiptCode.AMOUNT, (max(amount, 0), CHIPS_MAX))
-        game = self._games[session.game]
-        placed = game.place(seat.bets, seat.position, session.board, operation)
-        if type(placed) is Refusal:
-            return Receipt(placed.code, placed.values)
-        key, chips, prize, is_new = placed.key, placed.chips, placed.prize, placed.is_new
-        if is_new:
-            if len(seat.bets) >= self.params.bets_per_seat:
-                return Receipt(ReceiptCode.BETS, (self.params.bets_per_seat,))
-            bet = Bet(placed.stake, ordinal(self.height, index), 0, placed.vig)
-        else:
-            there = seat.bets[key]
-            bet = Bet(placed.stake, there.id, there.working, placed.vig)
-        account = self.accounts[player]
-        if chips > account.chips:
-            return Receipt(ReceiptCode.RACK, (chips, account.chips))
-        treasury, exposure = self.treasury, None
-        # A bank that could pay every prize as often as there are players has a share for each.
-        sure = treasury.covers((treasury.prizes + prize) * len(self.accounts))
-        if not sure or session.known is not None:
-            exposure = session.exposure + session.asked(key, bet.working, amount)
-            if not sure and (
-                refused := self._uncovered(session, exposure)
-                or self._over_share(player, session, placed, amount)
+    def _restake_one(self, player: int, operation: op.Restaking, index: int) -> Receipt:
+        return self._restake(player, (operation,), index)[0]
+
+    def _restake(
+        self, player: int, operations: Sequence[op.Restaking], first: int
+    ) -> list[Receipt]:
+        """Put chips on bets and take them off; the bank covers the rest, for these had offset nothing.
+
+        The hot path. None of it closes a session or moves the bank, so who has changed a bet at a
+        seat is not asked again whether it may.
+        """
+        treasury, account, receipts = self.treasury, self.accounts[player], []
+        share = treasury.free(0) // len(self.accounts)
+        own: dict[int, tuple[GameSession, int, Seat]] = {}
+        for now, operation in enumerate(operations, ordinal(self.height, first)):
+            slot = operation.session
+            found = own.get(slot) or self._change(player, slot)
+            if type(found) is Receipt:
+                receipts.append(found)
+                continue
+            session, index, seat = found
+            change = self._games[session.game].restake(
+                seat.bets, seat.position, session.board, operation
+            )
+            if type(change) is Refusal:
+                receipts.append(Receipt(change.code, change.values))
+                continue
+            if type(operation) is op.PlaceBet and (
+                refused := self._beyond_means(session, seat, change, share)
             ):
-                return refused
-        if player not in self._touched_accounts:
-            account = self._own_account(player)
-        if slot not in self._touched_sessions:
-            session = self._own_session(slot)
-        if seat_index not in session.touched:
-            seat = session.own_seat(seat_index)
-        treasury.stake(account, chips, prize)
-        if is_new:
-            account.open_bets += 1
-        session.layout += chips
-        session.prizes += prize
-        if exposure is not None:
-            session.set_exposure(exposure)
-        seat.bets[key] = bet
-        seat.position, seat.reserved = placed.after, None
-        self._hear(session, seat_index, seat)
-        session.due_known = False
-        if session.phase == _OPEN:
-            self._must(slot, SessionEvent.BET)
-        return DONE
+                receipts.append(refused)
+                continue
+            if slot not in own:
+                account, session = self._own_account(player), self._own_session(slot)
+                seat = session.own_seat(index)
+                own[slot] = session, index, seat
+                self._hear(session, index, seat)
+            if session.known is not None:
+                session.set_exposure(session.restaked(seat, change))
+            treasury.stake(account, change.chips, change.prize)
+            account.open_bets += change.bets
+            session.layout += change.chips
+            session.prizes += change.prize
+            change.apply(seat.bets, now)
+            seat.position, seat.reserved = change.after, None
+            if session.phase is _OPEN or not session.layout:
+                self._must(slot, _BET if session.layout else _EMPTIED)
+            receipts.append(change.receipt)
+        return receipts
+
+    def _beyond_means(
+        self, session: GameSession, seat: Seat, change: Restaked, share: int
+    ) -> Receipt | None:
+        """Refuse more chips that seat, rack or bank have no room for; each player has a `share` of that."""
+        if change.bets and len(seat.bets) >= self.params.bets_per_seat:
+            return Receipt(ReceiptCode.BETS, (self.params.bets_per_seat,))
+        chips = self.accounts[seat.player].chips
+        if change.chips > chips:
+            return Receipt(ReceiptCode.RACK, (change.chips, chips))
+        if self.treasury.prizes + change.prize <= share:
+            return None  # one share could pay every prize
+        uncovered = self._uncovered(session, session.restaked(seat, change))
+        return uncovered or self._over_share(session, seat, change)
 
     def _place_bets(self, player: int, operation: op.PlaceBets, index: int) -> Receipt:
         """Place every part; if one is refused, what was written for those before it is put back."""
@@ -305,7 +323,7 @@ class GameState(SharedState):
         # A block's bound on a player's operations is one on the work they make.
         self._counts[player] += len(operation.parts) - 1
         for part in op.bets_of(operation):
-            receipt = self._place_bet(player, part, index)
+            receipt = self._restake_one(player, part, index)
             if receipt.code:
                 chips = self.accounts[player].chips
                 self.accounts[player], self.sessions[slot], session.seats[at] = before
@@ -319,15 +337,14 @@ class GameState(SharedState):
         if type(found) is Receipt:
             return bet.amount
         session, _, seat = found
-        placed = self._games[session.game].place(seat.bets, seat.position, session.board, bet)
+        placed = self._games[session.game].restake(seat.bets, seat.position, session.board, bet)
         return bet.amount if type(placed) is Refusal else placed.chips
 
-    def _over_share(
-        self, player: int, session: GameSession, placed: Placed, amount: int
-    ) -> Receipt | None:
+    def _over_share(self, session: GameSession, seat: Seat, change: Restaked) -> Receipt | None:
         """Refuse what would let one player's bets reserve more of the bank than a share (R29)."""
-        key, stake = placed.key, placed.stake
-        more = session.beyond(key, stake) - session.beyond(key, stake - amount)
+        player, key = seat.player, change.key
+        before = 0 if change.bets else seat.bets[key].stake
+        more = session.beyond(key, change.stake) - session.beyond(key, before)
         players = len(self.accounts) - (self.params.bank_mode == BankMode.BANKER)
         if not more or players == 1:
             return None
@@ -345,49 +362,6 @@ class GameState(SharedState):
         if self.treasury.covers(exposed + more):
             return None
         return Receipt(ReceiptCode.BANK, (more, max(self.treasury.free(exposed), 0)))
-
-    def _take_down(self, player: int, operation: op.TakeDown, _index: int) -> Receipt:
-        return self._take(player, operation.session, operation.kind, operation.number, None)
-
-    def _reduce(self, player: int, operation: op.Reduce, _index: int) -> Receipt:
-        amount = operation.amount
-        return self._take(player, operation.session, operation.kind, operation.number, amount)
-
-    def _take(self, player: int, slot: int, kind: int, number: int, amount: int | None) -> Receipt:
-        """Take `amount` off a bet, or all of it; what depends on a whole bet comes down too."""
-        found = self._change(player, slot)
-        if type(found) is Receipt:
-            return found
-        session, index, seat = found
-        key = key_of(kind, number)
-        bet = seat.bets.get(key)
-        if bet is None:
-            return _NO_BET
-        taken = bet.stake if amount is None else amount
-        if not 0 < taken <= bet.stake:
-            return Receipt(ReceiptCode.STAKE, (max(taken, 0), bet.stake))
-        rules = session.rules
-        refusal = rules.check_reduce(session.board, seat.bets, key, taken)
-        if refusal is not None:
-            return Receipt(refusal.code, refusal.values)
-        if slot not in self._touched_sessions:
-            session = self._own_session(slot)
-        if index not in session.touched:
-            seat = session.own_seat(index)
-        self._hear(session, index, seat)
-        session.due_known = False
-        prizes, bets = session.prizes, len(seat.bets)
-        if taken < bet.stake:
-            chips = session.lower(seat, key, taken)
-        else:
-            session.remove(seat, key)
-            chips = bet.stake + bet.vig
-            for other in rules.dependents(seat.bets, key):
-                hanging = session.remove(seat, other)
-                chips += hanging.stake + hanging.vig
-        self._give_back(player, chips, bets - len(seat.bets))
-        self._came_down(slot, session, prizes)
-        return Receipt(ReceiptCode.DONE, (chips,))
 
     def _working(self, player: int, operation: op.Working, _index: int) -> Receipt:
         slot = operation.session
@@ -516,10 +490,10 @@ class GameState(SharedState):
         op.CreateSession: _create_session,
         op.Sit: _sit,
         op.Leave: _leave,
-        op.PlaceBet: _place_bet,
+        op.PlaceBet: _restake_one,
         op.PlaceBets: _place_bets,
-        op.Reduce: _reduce,
-        op.TakeDown: _take_down,
+        op.Reduce: _restake_one,
+        op.TakeDown: _restake_one,
         op.Working: _working,
         op.Ready: _ready,
         op.Roll: _roll,

@@ -84,7 +84,7 @@ class TreasuryManager:
         return exposed * self.reserve_bp <= self.bank * BASIS
 
     def stake(self, account: Account, chips: int, prize: int) -> None:
-        """Move chips from a rack to the layout, for a bet that can win `prize` more."""
+        """Move chips from a rack to the layout, for a bet that can win `prize` more; negative ones back."""
         account.chips -= chips
         self.layout += chips
         self.prizes += prize

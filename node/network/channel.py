@@ -69,6 +69,7 @@ class Channel:
         "counters",
         "is_known_place",
         "is_punched",
+        "is_slow",
         "link",
         "owed_bytes",
         "queued_bytes",
@@ -83,6 +84,7 @@ class Channel:
         self.link = link
         self._opened_at = trio.current_time()
         self.reach = _REACH.get(link.road.name, Reach.DIRECT)
+        self.is_slow = self.reach is not Reach.DIRECT  # it may be a radio: nothing is sent twice
         self.is_punched = False  # whether it leads through home routers that both ends opened
         self.is_known_place = False  # whether the other one listens where the link leads
         self.counters = counters
@@ -114,11 +116,6 @@ class Channel:
         """Let a frame go out behind those that wait, with the next `flush` or when `run` starts."""
         self.waiting.append(frame)
         self.queued_bytes += len(frame) + FRAME_COST_BYTES
-
-    @property
-    def is_slow(self) -> bool:
-        """Whether the road may be a radio, where nothing is worth sending twice."""
-        return self.reach is not Reach.DIRECT
 
     def flush(self) -> None:
         """Send what waits at once if that needs no waiting, else let the task of the link do it."""

@@ -49,7 +49,8 @@ from transport.base import (
     Road,
     parse_address,
 )
-from transport.link import MESSAGE_BYTES_MAX, Credentials, Link, open_link
+from transport.bell import Bell
+from transport.link import MESSAGE_BYTES_MAX, Credentials, Link, Shortcut, open_link
 from transport.roads import Door, dial
 
 log = logging.getLogger(__name__)
@@ -96,6 +97,7 @@ FAREWELL_SECONDS = 60.0
 """How long a link with a member that has left lasts: enough to see that the table let it go."""
 
 
+_NUMBER = operator.itemgetter(0)
 _OF_LINKS = frozenset({int(Number.PEER_ADDRS), RELAYED, PLACES, INVITED})
 """First bytes of what the owner never sees."""
 _CLAIMS = frozenset({int(Number.PEER_ADDRS), PLACES, INVITED})
@@ -173,6 +175,8 @@ class Mesh:
         self.gate: Gate | None = None
         """Takes the links of those who ask to join; None lets nobody in but members."""
         self.neighbours: Neighbours | None = None
+        self.bell: Bell | None = None
+        """What the owner waits for, if it reads the sockets of links itself."""
         self._chain_id = chain_id
         self._book = book
         self._credentials = credentials
@@ -262,9 +266,10 @@ class Mesh:
     @property
     def has_input(self) -> bool:
         """Whether there is something to take."""
-        return bool(self._changes) or any(
-            peer.inbox and peer.index not in self.waiting for peer in self._others
-        )
+        for peer in self._others:
+            if peer.inbox and peer.index not in self.waiting:
+                return True
+        return bool(self._changes)
 
     def take_changes(self) -> Sequence[tuple[PeerId, bool]]:
         """Return (peer, is up) since the last call, in order; a new link repeats its `True`."""
@@ -281,17 +286,15 @@ class Mesh:
             return batch
         self._turn = (self._turn + 1) % len(waiting)
         ring = waiting[self._turn :] + waiting[: self._turn]
-        while ring and len(batch) < limit:
-            for peer in ring:
-                frame = peer.inbox.popleft()
-                peer.inbox_bytes -= len(frame)
-                batch.append((peer.index, frame))
-            ring = [peer for peer in ring if peer.inbox]
-            if len(ring) > limit - len(batch):
-                del ring[limit - len(batch) :]
-        for peer in waiting:
-            if not peer.is_full:
-                peer.drained.set()
+        for peer in ring:
+            if len(batch) == limit:
+                break
+            frame = peer.inbox.popleft()
+            peer.inbox_bytes -= len(frame)
+            batch.append((peer.index, frame))
+            if peer.inbox:
+                ring.append(peer)  # it has another turn, behind all others
+            peer.drained.set()
         return batch
 
     def send(self, to: PeerId | None, frame: bytes) -> None:
@@ -648,17 +651,13 @@ class Mesh:
             self._relays.lost(link, is_gone=is_gone)
 
     async def _read(self, peer: PeerState, link: Link, first: Sequence[bytes]) -> None:
-        counters = peer.counters
+        shortcut = Shortcut(self.bell, partial(self._take_plain, peer)) if self.bell else None
         try:
             while True:
-                received = first or await link.receive()
+                received = first or await link.receive(shortcut)
                 first = ()
                 frames = self._for_owner(peer, link, received)
-                size = sum(map(len, frames))
-                counters.frames_received += len(frames)
-                counters.bytes_received += size
-                peer.inbox.extend(frames)
-                peer.inbox_bytes += size
+                peer.hear(frames, sum(map(len, frames)))
                 self._wake()
                 if frames is not received:
                     announced = sum(frame[0] in _CLAIMS for frame in received)
@@ -666,18 +665,27 @@ class Mesh:
                 if peer.lent_bytes > LENT_BYTES:
                     await trio.sleep(peer.lent_bytes / BYTES_PER_SECOND)
                     peer.lent_bytes = 0
-                while peer.is_full:
+                while not peer.has_room():
                     peer.drained = trio.Event()
                     await peer.drained.wait()
         except LinkClosed as error:
             log.info("link down peer=%d name=%s reason=%s", peer.index, peer.name, error)
+
+    def _take_plain(self, peer: PeerState, frames: Sequence[bytes]) -> bool:
+        """Take frames if all are for the owner, and the peer need not wait behind them."""
+        size = sum(map(len, frames))
+        if not (peer.has_room(len(frames), size) and _OF_LINKS.isdisjoint(map(_NUMBER, frames))):
+            return False
+        peer.hear(frames, size)
+        self._wake()
+        return True
 
     def _for_owner(self, peer: PeerState, link: Link, frames: Sequence[bytes]) -> Sequence[bytes]:
         """Take out what members say of their addresses, and relayed records; pass on what is news.
 
         What proves nothing stays in: the owner counts it as a fault like any that does not parse.
         """
-        if not any(frame[0] in _OF_LINKS for frame in frames):
+        if _OF_LINKS.isdisjoint(map(_NUMBER, frames)):
             return frames
         left = []
         for frame in frames:

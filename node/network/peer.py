@@ -2,6 +2,7 @@
 
 import math
 from collections import deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 import trio
@@ -79,7 +80,16 @@ class PeerState:
         """Whether nobody has to relay."""
         return self.reach is Reach.DIRECT
 
-    @property
-    def is_full(self) -> bool:
-        """Whether it is read no further until the owner has taken some."""
-        return len(self.inbox) >= INBOX_FRAMES_MAX or self.inbox_bytes >= INBOX_BYTES_MAX
+    def has_room(self, frames: int = 0, size: int = 0) -> bool:
+        """Say whether it is read on, with so much more in its inbox; else the owner has to take some."""
+        return (
+            len(self.inbox) + frames < INBOX_FRAMES_MAX
+            and self.inbox_bytes + size < INBOX_BYTES_MAX
+        )
+
+    def hear(self, frames: Sequence[bytes], size: int) -> None:
+        """Keep frames of so many bytes together for the owner."""
+        self.counters.frames_received += len(frames)
+        self.counters.bytes_received += size
+        self.inbox += frames
+        self.inbox_bytes += size

@@ -14,7 +14,7 @@ import msgspec
 from consensus.chain import LoadBlock
 from consensus.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
 from consensus.effects import NOTHING_RECOVERED, Now, Recovered
-from consensus.encoding import Value, encode
+from consensus.encoding import Value, encode, encode_common
 from node.game.params import encode_params
 from node.recording.account import Observer
 from node.recording.entries import (
@@ -186,7 +186,7 @@ class RecordedReplica(Replica):
 
     def submit(self, batch: Sequence[Submission], now: Now) -> list[ReplicaEffect]:
         """Take operations of the player here."""
-        given = [(one.ticket, encode(one.operation)) for one in batch]
+        given = [(one.ticket, encode_common(one.operation)) for one in batch]
         with self.tape.hears(_SUBMIT, now, given):
             return super().submit(batch, now)
 

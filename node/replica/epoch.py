@@ -94,6 +94,8 @@ class Epoch:
         self._peers = [*membership.voters]
         self._index = {voter: ValidatorIndex(at) for at, voter in enumerate(self._peers)}
         self.voting_keys = own
+        self.votes = own is not None
+        """Whether this node votes in this epoch."""
         if own is not None and slot is not None:
             self._me = self._index[slot]
         else:  # a follower, wherever its slot will be; also a voter that has lost its key
@@ -134,7 +136,8 @@ class Epoch:
 
     def _grow(self, membership: Membership) -> None:
         self._members = len(membership.members)
-        own = membership.slot_of(self._kid)
+        self.slot = own = membership.slot_of(self._kid)
+        """That of this node's member, None while the table has not admitted it."""
         for slot in range(max(self._slots, len(membership.members))):
             if slot == own:
                 self._index[slot] = self._me
@@ -144,18 +147,12 @@ class Epoch:
                 self._peers.append(slot)
 
     @property
-    def votes(self) -> bool:
-        """Whether this node votes in this epoch."""
-        return self.beacon is not None
-
-    @property
     def is_left(self) -> bool:
         """Whether this node's member has left, and the voters showed that they have the last seal.
 
         Before, what made it final may be held here alone.
         """
-        membership = self.execution.final.membership
-        slot = membership.slot_of(self._kid)
+        membership, slot = self.execution.final.membership, self.slot
         if slot is None or slot in membership.voters or not membership.has_left(slot):
             return False
         return self.engine.is_attended
@@ -255,7 +252,8 @@ class Epoch:
             if engine.own_key.remembers is not beacon.remembers:
                 beacon.remember(now, everything=engine.own_key.remembers)
             spoken = beacon.advance(now)
-            if news or effects:  # whom the engine proves anything of, it reports as well
+            # Whom the engine proves anything of, it reports as well.
+            if (news or effects) and (engine.evidence or beacon.evidence):
                 spoken += self._show_found()
             if spoken:  # there may be an item for a block now
                 effects += spoken
@@ -270,17 +268,15 @@ class Epoch:
         if self._said:
             effects += self._said
             self._said = []
-        return [self._outward(effect) for effect in effects]
+        return [*map(self._outward, effects)]
 
     def _outward(self, effect: Effect) -> ReplicaEffect:
         """Name peers as everybody outside of the epoch does."""
-        match effect:
-            case Send(to, data):
-                return Send(None if to is None else PeerId(self._peers[to]), data)
-            case PeerFault(peer, fault):
-                return PeerFault(PeerId(self._peers[peer]), fault)
-            case _:
-                return effect
+        if type(effect) is Send and effect.to is not None:
+            return Send(PeerId(self._peers[effect.to]), effect.frame)
+        if type(effect) is PeerFault:
+            return PeerFault(PeerId(self._peers[effect.peer]), effect.fault)
+        return effect  # type: ignore[return-value]  # it names nobody
 
     def _items(self, state: ChainState) -> Sequence[bytes]:
         """Return the system items that this node could put behind a state."""

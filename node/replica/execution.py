@@ -218,10 +218,11 @@ class Execution:
         """Keep when the final blocks were executed whose betting may still be too short."""
         seen_ms, past_ms = self._seen_ms, self._now_ms - self.terms.params.betting_min_ms
         self._seen_ms = {block: seen_ms[block] for block in self._parents if block in seen_ms}
-        for time_ms in [at for at, opened_ms in self._opened_ms.items() if opened_ms <= past_ms]:
-            del self._opened_ms[time_ms]
+        opened_ms = self._opened_ms
+        while opened_ms and opened_ms[oldest := next(iter(opened_ms))] <= past_ms:
+            del opened_ms[oldest]
         if final in seen_ms:
-            self._opened_ms[self.final.time_ms] = seen_ms[final]
+            opened_ms[self.final.time_ms] = seen_ms[final]
 
     def take_finalized(self) -> ChainState:
         """Return the next state that became final and was not taken yet, lowest height first."""
@@ -360,28 +361,36 @@ class _Change:
             if free_ms > self.time_ms:
                 return f"player {action.player} has to wait for {free_ms - self.time_ms} ms more"
             game.next_seq(action.player)
-            receipts, idle = [], 0
-            left = self.membership.has_left(action.player)
-            for operation in action.operations:
-                if left:
-                    receipt = Receipt(ReceiptCode.HAS_LEFT)
-                elif type(operation) in MEMBER_OPERATIONS:
-                    receipt = self._apply_member(action.player, operation)
-                    left = self.membership.has_left(action.player)
-                else:
-                    receipt = game.apply(action.player, operation, index)
-                    if receipt.code == ReceiptCode.NO_DICE and self._voters_change():
-                        receipt = Receipt(ReceiptCode.VOTERS_CHANGE)
-                receipts.append(receipt)
-                index += 1
-                if receipt.code or type(operation) not in _MOVES_CHIPS:
-                    idle += weight(operation)
-            if idle:
-                game.accounts[action.player].owe(
-                    idle, self.time_ms
-                )  # `next_seq` has made it our own
-            self._actions.append((action.player, action.seq, tuple(receipts)))
+            self._actions.append((action.player, action.seq, self._apply(action, index)))
+            index += len(action.operations)
         return None
+
+    def _apply(self, action: Action, first: int) -> tuple[Receipt, ...]:
+        """Apply the operations of an action, which stand in the block from `first` on."""
+        game, player, operations = self.game, action.player, action.operations
+        has_left = self.membership.has_left(player)
+        receipts = None if has_left else game.apply_at_once(player, operations, first)
+        if receipts is not None:
+            idle = len([receipt for receipt in receipts if receipt.code])
+        else:
+            receipts, idle = [], 0
+            for index, operation in enumerate(operations, first):
+                receipts.append(self._apply_one(player, operation, index))
+                if receipts[-1].code or type(operation) not in _MOVES_CHIPS:
+                    idle += weight(operation)
+        if idle:
+            game.accounts[player].owe(idle, self.time_ms)  # `next_seq` has made it our own
+        return tuple(receipts)
+
+    def _apply_one(self, player: int, operation: AnyOperation, index: int) -> Receipt:
+        if self.membership.has_left(player):
+            return Receipt(ReceiptCode.HAS_LEFT)
+        if type(operation) in MEMBER_OPERATIONS:
+            return self._apply_member(player, operation)
+        receipt = self.game.apply(player, operation, index)
+        if receipt.code == ReceiptCode.NO_DICE and self._voters_change():
+            return Receipt(ReceiptCode.VOTERS_CHANGE)
+        return receipt
 
     def _apply_member(self, player: int, operation: AnyOperation) -> Receipt:
         count = self._member_operations.get(player, 0)

@@ -8,11 +8,12 @@ whatever it holds. People are never waited for: nobody says so many things at a 
 from node.game.receipts import BlockResult
 from node.replica.mempool import Mempool
 
-GATHERED = range(4, 200)
-"""Operations in one action: more than a person says at a time, and not so many that they take the time
-themselves, which is better used to work on one block while the votes for the last one come in."""
+GATHERED = range(4, 2_049)
+"""Operations in one action: more than a person says at a time, and so few that a block holds several such."""
 STREAK = 8
 """Such actions without a pause after which a player is waited for."""
+STREAK_MAX = 3 * STREAK
+"""So many count. To be waited for in vain costs a `STREAK`, so who is rarely late is still waited for."""
 PAUSE_BLOCKS = 4
 """Without a pause is who has the next one in one of so many blocks."""
 GATHER_DELTAS = 2
@@ -37,7 +38,7 @@ class Gathering:
             height, count = self._streaks.get(player, (0, 0))
             if height != parent.height:
                 is_one = len(receipts) in GATHERED and parent.height <= height + PAUSE_BLOCKS
-                count = count + 1 if is_one else 0
+                count = min(count + 1, STREAK_MAX) if is_one else 0
                 self._streaks[player] = parent.height, count
             if count >= STREAK:
                 self._awaited[player] = seq + 1
@@ -51,7 +52,8 @@ class Gathering:
         return self._until_ms if self._awaited else 0
 
     def give_up(self) -> None:
-        """Go on without who is missing; it is not waited for again until it was quick for a while."""
+        """Go on without who is missing; it has to have been quick for a while for each such time."""
         for player in self._awaited:
-            del self._streaks[player]
+            height, count = self._streaks[player]
+            self._streaks[player] = height, count - STREAK
         self._awaited = {}

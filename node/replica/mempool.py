@@ -9,7 +9,14 @@ from typing import Annotated, Protocol, TypeAlias
 
 import msgspec
 
-from consensus.encoding import DecodeError, Record, decode_as, encode
+from consensus.encoding import (
+    DecodeError,
+    Record,
+    decode_as,
+    encode_array,
+    encode_common,
+    encode_uint,
+)
 from consensus.messages import ACTION_BYTES_MAX
 from consensus.signing import (
     Domain,
@@ -22,7 +29,7 @@ from consensus.signing import (
     sign_envelope,
     verify_envelope,
 )
-from node.game.operations import Operation, weight
+from node.game.operations import Operation, weight_of
 from node.game.players import Account
 from node.replica.membership import MemberOperation
 
@@ -66,11 +73,8 @@ class Action(msgspec.Struct, frozen=True, gc=False):
     seq: int
     operations: tuple[AnyOperation, ...]
     envelope: bytes
-
-    @property
-    def weight(self) -> int:
-        """As how many operations it counts."""
-        return sum(map(weight, self.operations))
+    weight: int
+    """As how many operations it counts."""
 
     def is_same(self, envelope: bytes) -> bool:
         """Say whether an envelope signs the same; its signature may be another (PROTOCOL 3)."""
@@ -146,7 +150,10 @@ class Mempool:
 
     def add(self, action: Action) -> None:
         """Keep a verified action until a final block is past it."""
-        self._waiting[action.player][action.seq] = action
+        waiting = self._waiting[action.player]
+        if action.seq in waiting:  # an own one that was forgotten, or another device's
+            del self._known[waiting[action.seq].envelope]
+        waiting[action.seq] = action
         self._known[action.envelope] = action
         self.changes += 1
 
@@ -181,7 +188,7 @@ class Mempool:
         if player is None:
             return "action of no player at this table"
         body = decode_as(parsed.payload, ActionBody)
-        action = Action(player, body.seq, body.operations, envelope)
+        action = Action(player, body.seq, body.operations, envelope, weight_of(body.operations))
         if action.weight > OPERATIONS_PER_ACTION_MAX:
             return f"action of {action.weight} operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
         return action
@@ -191,12 +198,12 @@ class Mempool:
 
     def next_ms(self, accounts: Sequence[Account]) -> int | None:
         """Return the agreed time from which a block may hold what waits, None if nothing does."""
-        free_ms = (
+        free_ms = [
             account.free_ms
             for waiting, account in zip(self._waiting, accounts, strict=False)
             if waiting and account.seq + 1 in waiting
-        )
-        return min(free_ms, default=None)
+        ]
+        return min(free_ms) if free_ms else None
 
     def next_actions(
         self, seqs: Sequence[int], height: int, bytes_max: int, *, free: Callable[[int], bool]
@@ -243,17 +250,16 @@ class Mempool:
                     yield action.envelope
 
 
-def rotation(players: int, height: int) -> Iterator[int]:
-    """Yield the players in the order of a block: nobody is first for ever."""
+def rotation(players: int, height: int) -> Sequence[int]:
+    """Return the players in the order of a block: nobody is first for ever."""
     start = height % players
-    yield from range(start, players)
-    yield from range(start)
+    return (*range(start, players), *range(start))
 
 
 def sign_action(
     signer: Signer, chain_id: bytes, player: int, seq: int, operations: Sequence[AnyOperation]
 ) -> Action:
-    """Return a new action of this node's player."""
-    body = ActionBody(seq, tuple(operations))
-    envelope = sign_envelope(signer, Domain.ACTION, chain_id, encode(body))
-    return Action(player, seq, body.operations, envelope)
+    """Return a new action of this node's player: it signs an `ActionBody`."""
+    body = encode_array((encode_uint(seq), encode_array([*map(encode_common, operations)])))
+    envelope = sign_envelope(signer, Domain.ACTION, chain_id, body)
+    return Action(player, seq, tuple(operations), envelope, weight_of(operations))

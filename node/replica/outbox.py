@@ -5,6 +5,7 @@ and is answered when a final block holds that action. Nothing else in a replica 
 what (PROTOCOL 11.8).
 """
 
+from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 
@@ -53,7 +54,7 @@ class Outbox:
         self.waiting: list[Submission] = []
         """What waits to be signed."""
         self._signed: dict[int, Action] = {}
-        self._tickets: dict[int, tuple[int, ...]] = {}
+        self._tickets: dict[int, Sequence[int]] = {}
         self._preview: tuple[ChainState, GameState] | None = None
         self._last_seq = 0 if player is None else final.game.accounts[player].seq
         for record in logged:
@@ -62,6 +63,13 @@ class Outbox:
                 assert isinstance(action, Action), f"own action in the journal: {action}"
                 self._signed[action.seq] = action
         self._last_seq = max((self._last_seq, *self._signed))
+        # An action may have gone out under this number before a crash took its record.
+        self._unsure_seq = self._last_seq + 1
+
+    @property
+    def next_seq(self) -> int:
+        """The number behind the last one that this node knows to have used."""
+        return self._last_seq + 1
 
     @property
     def pending(self) -> tuple[AnyOperation, ...]:
@@ -80,18 +88,16 @@ class Outbox:
 
         What a block of `time_ms` behind `tip` would refuse is, while few operations are under way.
         """
-        refused = []
+        if player is None:
+            return [Answer(one.ticket, 0, Receipt(ReceiptCode.STRANGER, (0,))) for one in batch]
         # Once some were not tried, none is until they are final; the tip is another one by then.
-        tried = len(batch) + self._under_way() <= PREVIEWED_MAX
+        if len(batch) + self._under_way() > PREVIEWED_MAX:
+            room = max(WAITING_MAX - len(self.waiting), 0)
+            self.waiting += batch[:room]
+            return [Answer(one.ticket, 0, Receipt(ReceiptCode.BLOCK_FULL)) for one in batch[room:]]
+        refused = []
         for submission in batch:
-            if player is None:
-                receipt = Receipt(ReceiptCode.STRANGER, (0,))
-            elif len(self.waiting) >= WAITING_MAX:
-                receipt = Receipt(ReceiptCode.BLOCK_FULL)
-            elif tried:
-                receipt = self._try(player, submission.operation, tip, time_ms)
-            else:
-                receipt = DONE
+            receipt = self._try(player, submission.operation, tip, time_ms)
             if receipt.code:
                 refused.append(Answer(submission.ticket, 0, receipt))
             else:
@@ -130,6 +136,8 @@ class Outbox:
         """
         if tip.is_sealed or self._last_seq > tip.game.accounts[player].seq:
             return False
+        if self._unsure_seq in self._signed:
+            return False  # it may have to be signed anew, and nothing is to overtake it
         last = self._signed.get(self._last_seq)
         return last is None or len(last.operations) not in GATHERED
 
@@ -137,8 +145,8 @@ class Outbox:
         """Sign what waits as one action, behind it `next_keys`, if there are any."""
         # One place is for the next keys; what a block would refuse waits for the next one.
         most = min(OPERATIONS_PER_ACTION_MAX - 1, self._terms.params.operations_per_block)
-        sums = accumulate(weight(submission.operation) for submission in self.waiting[:most])
-        taken = self.waiting[: sum(weighed <= most for weighed in sums) or 1]
+        sums = [*accumulate([weight(submission.operation) for submission in self.waiting[:most]])]
+        taken = self.waiting[: bisect_right(sums, most) or 1]
         del self.waiting[: len(taken)]
         if next_keys is not None:
             taken.append(Submission(NO_TICKET, next_keys))
@@ -147,7 +155,7 @@ class Outbox:
         operations = [submission.operation for submission in taken]
         chain_id = self._terms.chain_id
         action = sign_action(self._identity, chain_id, player, self._last_seq, operations)
-        self._tickets[action.seq] = tuple(submission.ticket for submission in taken)
+        self._tickets[action.seq] = [submission.ticket for submission in taken]
         self._signed[action.seq] = action
         self._mempool.add(action)
         return action
@@ -157,10 +165,15 @@ class Outbox:
     ) -> list[Answer]:
         """Return what became of an action that is final, for those who wait.
 
-        Another one with the same number may have ousted it: then somebody else signs as this player.
+        Another one with the same number may have ousted it: one that a crash made this node forget, and
+        then it is signed anew (PROTOCOL 9.1), or else somebody else signs as this player.
         """
         signed, tickets = self._signed.pop(seq, None), self._tickets.pop(seq, ())
         if signed is not None and not signed.is_same(envelope):
+            if seq == self._unsure_seq:
+                self.waiting[:0] = map(Submission, tickets, signed.operations)
+                self._preview = None
+                return []
             height, receipts = 0, [Receipt(ReceiptCode.OTHER_DEVICE, (seq,))] * len(tickets)
         # After a restart nobody waits for the answers.
         answered = zip(tickets, receipts, strict=False)

@@ -32,7 +32,7 @@ from consensus.effects import (
     SnapshotLogged,
 )
 from consensus.encoding import Digest, encode
-from consensus.engine import Engine, genesis
+from consensus.engine import genesis
 from consensus.light import Trusted
 from consensus.messages import (
     Anchor,
@@ -83,8 +83,9 @@ QUIET_BLOCKS = 50
 """So soon behind a snapshot a restart takes less time than a voter is waited for."""
 REST_MS = 50
 """So long a record waits for a vote to take it along, at most."""
-_MAY_WAIT = frozenset({CertificateLogged, FinalLogged})
-"""Records that a crash may take: the votes of a quorum say the same (PROTOCOL 9.1)."""
+_MAY_WAIT = frozenset({ActionLogged, CertificateLogged, FinalLogged})
+"""Records that a crash may take: nobody was promised anything yet, or the votes of a quorum say the same
+(PROTOCOL 9.1)."""
 # Messages that are not for the epoch, and a member of an Enum is found slowly.
 _ACTION = Number.ACTION
 _OF_PLACES = frozenset({Number.STATUS, Number.GET_CERT})
@@ -145,6 +146,8 @@ class Replica:
         base, state = self._base(recovered.snapshot)
         self._mempool.prune(state.game.seqs())
         self._epoch = self._begin(base, state, recovered)
+        self.engine = self._epoch.engine
+        """The agreement of the current epoch, for those who watch it."""
         self._outbox = Outbox(
             setup.identity, self._terms, self._mempool, self.final, self.player, recovered.actions
         )
@@ -203,7 +206,7 @@ class Replica:
         return self._step(now)
 
     def _hear(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> None:
-        self.workload.members = len(self.final.membership.members)
+        self.workload.members = len(self._epoch.execution.final.membership.members)
         for sender, data in self.workload.turns(batch, now.mono_ms):
             taken = self.pipeline.take(data)
             if isinstance(taken, str):
@@ -252,11 +255,6 @@ class Replica:
         return self._mempool.open(envelope, self.final.membership)
 
     @property
-    def engine(self) -> Engine:
-        """The agreement of the current epoch, for those who watch it."""
-        return self._epoch.engine
-
-    @property
     def validators(self) -> Validators:
         """The voters of the current epoch."""
         return self._epoch.execution.validators
@@ -289,7 +287,7 @@ class Replica:
     @property
     def player(self) -> int | None:
         """The slot of this node's member, None while the table has not admitted it."""
-        return self.final.membership.slot_of(self._kid)
+        return self._epoch.slot
 
     @property
     def is_done(self) -> bool:
@@ -360,12 +358,13 @@ class Replica:
         """Let every part act until none has more to do; each round needs news of the last."""
         if self._transfer.is_over or self._is_at_rest(now):
             # Whoever has to wait, with a frame that was the only news, has a turn all the same.
-            self.deadline_ms = earliest(self.deadline_ms, self.workload.deadline_ms)
+            if self.workload.waiting:
+                self.deadline_ms = earliest(self.deadline_ms, self.workload.deadline_ms)
             return []
         if self._transfer.fetch is not None:
             self._collect(self._transfer.advance(self.final.height, now), now)
         if not self._transfer.is_syncing:
-            voter = self.player if self.votes else None
+            voter = self._epoch.slot if self._epoch.votes else None
             due = self._timers.announce(self.final, voter, self.engine.timing, now)
             if voter is None and due is None and not self.engine.own_key.muted:
                 due = self._timers.ask_back(self.final.membership, self.player)
@@ -375,14 +374,16 @@ class Replica:
             while busy:
                 tip = self.engine.tip
                 if self._outbox.waiting:
-                    self._sign()
+                    self._sign(now)
                 made = self._epoch.advance(now)
                 busy = self._collect(made, now) if made else False
                 if self._outbox.waiting and self.engine.tip is not tip:
                     busy = True
             newest = self._tip
             waits = self._epoch.execution.has_actions(newest)
-            self._effects += self._relay.repeat(newest, self.engine.delta_ms, now, waits=waits)
+            self._effects += self._relay.repeat(
+                newest, self.engine.timing.delta_ms, now, waits=waits
+            )
         effects, self._effects = self._effects, []
         if self._records or self._resting:
             effects[:0] = self._persist(now)
@@ -395,7 +396,7 @@ class Replica:
         self._resting += fresh
         if self._rest_ms is None:
             self._rest_ms = now.mono_ms + REST_MS
-        if now.mono_ms < self._rest_ms and all(type(record) in _MAY_WAIT for record in fresh):
+        if now.mono_ms < self._rest_ms and _MAY_WAIT.issuperset(map(type, fresh)):
             return ()
         return self.rest()
 
@@ -426,14 +427,14 @@ class Replica:
         """Take effects over; say whether a block became final."""
         committed = False
         for effect in effects:
-            if isinstance(effect, Persist):
+            if type(effect) is Persist:
                 self._records.extend(effect.records)
                 continue
             self._effects.append(effect)
-            if isinstance(effect, Send):
+            if type(effect) is Send:
                 if effect.to is not None:
                     self.workload.send(effect.to, effect.frame)
-            elif isinstance(effect, Committed):
+            elif type(effect) is Committed:
                 committed = True
                 self._finish_block(effect, now)
         return committed
@@ -495,6 +496,7 @@ class Replica:
         self._transfer.server.sealed(number, step, seal, encode_snapshot(state))
         self._forgotten = ended.engine.own_key.left_behind()
         self._epoch = self._begin(seal, open_epoch(state, seal))
+        self.engine = self._epoch.engine
         self._epoch.inherit(ended)
         self._epoch.start(now)
         self._effects += self._relay.push(None, self._tip)
@@ -510,7 +512,7 @@ class Replica:
     def _tip(self) -> ChainState:
         return self._epoch.execution.state_of(self.engine.tip.hash)
 
-    def _sign(self) -> None:
+    def _sign(self, now: Now) -> None:
         """Sign what waits as one action, unless one is under way: then it gathers meanwhile."""
         player, tip = self.player, self._tip
         if player is None or not self._outbox.may_sign(player, tip):
@@ -520,6 +522,9 @@ class Replica:
         if isinstance(keys, RequestEntropy):
             self._effects.append(keys)
             keys = None
+        next_seq = self._outbox.next_seq
         action = self._outbox.sign(player, tip, keys)
+        if action.seq != next_seq or ActionLogged in map(type, (*self._resting, *self._records)):
+            self._rest_ms = now.mono_ms  # a restart knows of one number alone that it may have used
         self._records.append(ActionLogged(seq=action.seq, envelope=action.envelope))
         self._effects.append(Send(None, frame(Number.ACTION, action.envelope)))

@@ -4,7 +4,6 @@ Four trees, members, accounts, sessions and beacon, and one leaf for the chain s
 root. `execution.py` says how a block leads from one state to the next.
 """
 
-import functools
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated
@@ -22,6 +21,7 @@ from consensus.encoding import (
     digest,
     encode,
     encode_array,
+    encode_common,
     encode_uint,
 )
 from consensus.merkle import merkle_root
@@ -37,8 +37,6 @@ NO_SESSION = -1
 """What is due is no game's."""
 RECEIPTS_PER_LEAF = 64
 """One leaf of the receipts tree: small enough for a proof, large enough to hash rarely."""
-RECEIPTS_REMEMBERED = 1_024
-"""Encodings of receipts kept: most of a block's are like others."""
 _PLAIN = BlockFlag.PLAIN  # asked for in every step, and a member of an Enum is found slowly
 
 
@@ -285,17 +283,12 @@ def receipts_root(result: BlockResult) -> Digest:
     return merkle_root(receipt_leaves(result))
 
 
-@functools.lru_cache(RECEIPTS_REMEMBERED)
-def _encode_receipt(receipt: Receipt) -> bytes:
-    return encode(receipt)
-
-
 def receipt_leaves(result: BlockResult) -> list[bytes]:
     """Return receipts, 64 to a leaf (`ActionReceipts`), then what each roll settled, then a seal's next voters."""
     leaves, index = [], 0
     for player, seq, receipts in result.actions:
         named = (encode_uint(player), encode_uint(seq))
-        encoded = [_encode_receipt(receipt) for receipt in receipts]
+        encoded = [*map(encode_common, receipts)]
         for start in range(0, len(receipts), RECEIPTS_PER_LEAF):
             part = encode_array(encoded[start : start + RECEIPTS_PER_LEAF])
             places = (encode_uint(index + start), encode_uint(start))

@@ -152,7 +152,9 @@ class Workload:
     @property
     def deadline_ms(self) -> int | None:
         """When the next one that waits has its turn, monotonic milliseconds."""
-        return min((-(-self._paid_us[peer] // 1_000) for peer in self.waiting), default=None)
+        if not self.waiting:
+            return None
+        return min(-(-self._paid_us[peer] // 1_000) for peer in self.waiting)
 
 
 def _size_us(size: int) -> int:

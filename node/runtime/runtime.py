@@ -63,12 +63,15 @@ from node.views.fairness import Fairness, fairness_facts
 from node.views.players import LocalHalf, PlayerSession, agreed_half, staked
 from node.views.table import TableView, build_view, games_of
 from transport.base import Address
+from transport.bell import Bell
 from transport.link import Credentials
 
 log = logging.getLogger(__name__)
 
 BATCH_FRAMES_MAX = 100
 """Frames handed to the replica at once: enough to share a commit, little enough to stay prompt."""
+TURNS_IN_A_ROW_MAX = 4
+"""Of the owner, while there is more to do at once; then the other tasks have theirs."""
 ENTROPY_BYTES_MAX = 1024
 FAULTS_PER_MINUTE_MAX = 100
 """Faults of one peer in a minute after which its link is closed for a while."""
@@ -85,6 +88,7 @@ SETTLE_SECONDS = 1.0
 """When the journal was not written for a moment, it settles, and after so long in any case: what others read of it is
 no further behind the node."""
 _MINUTE_MS = 60_000
+_ACTION = Number.ACTION  # asked of every frame, and a member of an Enum is found slowly
 
 
 class Journal(Protocol):
@@ -129,12 +133,13 @@ class ProtocolRuntime:
         `is_long`, the next quiet moment begins another one, by `resume`.
         """
         self.table = table
+        self._bell = Bell()
         self.book = book or AddressBook(table.chain_id, founders_of(table))
         contacts = [
             Contact(slot, identity, nickname)
             for slot, (identity, nickname) in enumerate(self.book.members)
         ]
-        self.mesh = Mesh(table.chain_id, contacts, self.book, credentials, self._wake)
+        self.mesh = Mesh(table.chain_id, contacts, self.book, credentials, self._bell.ring)
         self.events = EventDispatcher()
         self.reception = Reception(
             table,
@@ -144,7 +149,7 @@ class ProtocolRuntime:
             self.mesh.say,
             self.mesh.doors,
         )
-        self.mesh.gate = self.reception
+        self.mesh.gate, self.mesh.bell = self.reception, self._bell
         self.halted: str | None = None
         """Why this node stopped voting, if it did."""
         self.bound: tuple[Address, ...] = ()
@@ -163,14 +168,13 @@ class ProtocolRuntime:
         self._limits = limits
         self._gossip: dict[PeerId, TokenBucket] = {}
         self._tally = tally or RuntimeCounters()
-        self._awaited = trio.Event()
         self._written = trio.Event()
-        self._alarm = trio.CancelScope()
-        self._submissions = PendingSubmissions(self._wake)
-        self._relayed = RelayedActions(self._wake)
+        self._submissions = PendingSubmissions(self._bell.ring)
+        self._relayed = RelayedActions(self._bell.ring)
         self._rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self._scope = trio.CancelScope()
         self._no_vote = self._clock = ""
+        self._seen: tuple[object, ...] = ()
         self._faults: defaultdict[int, _FaultMeter] = defaultdict(_FaultMeter)
         self._followed: tuple[object, ...] = (None, None, None)
 
@@ -191,7 +195,7 @@ class ProtocolRuntime:
                     bound = await nursery.start(self.mesh.run, listen)
                     self.bound = tuple(bound)
                     task_status.started(bound)
-                    nursery.start_soon(self._ring)
+                    nursery.start_soon(self._bell.keep_time)
                     nursery.start_soon(self._settle)
                     await self._own()
                     self._journal.settle()
@@ -484,9 +488,6 @@ class ProtocolRuntime:
 
     # The owner.
 
-    def _wake(self) -> None:
-        self._awaited.set()
-
     def _now(self) -> Now:
         return Now(round(trio.current_time() * 1000), self._wall_ms())
 
@@ -497,8 +498,14 @@ class ProtocolRuntime:
             self._tally.started_ms = now.mono_ms
             self._perform(self._replica.start(now), now)
             self._look_at_itself()
+            turns = 0
             while self.halted is None and not self._replica.is_done:
-                await self._wait()
+                turns += 1
+                if not self._has_input():
+                    turns = 0
+                    await self._bell.wait(self._replica.deadline_ms)
+                elif turns % TURNS_IN_A_ROW_MAX == 0:
+                    await trio.lowlevel.checkpoint()
                 self._step()
                 if self._is_long() and self._is_quiet:
                     now = self._now()
@@ -510,28 +517,9 @@ class ProtocolRuntime:
             log.critical("the node ends: its replica, disk or driver failed", exc_info=True)
             raise
 
-    async def _wait(self) -> None:
-        """Wait for an input or the replica's deadline; let the other tasks run in any case."""
-        if self._submissions.has_more or self._relayed.has_more or self.mesh.has_input:
-            await trio.lowlevel.checkpoint()
-            return
-        self._awaited = trio.Event()
-        deadline_ms = self._replica.deadline_ms
-        if deadline_ms is not None and deadline_ms / 1000 < self._alarm.deadline:
-            self._alarm.deadline = deadline_ms / 1000
-        await self._awaited.wait()
-
-    async def _ring(self) -> None:
-        """Wake the owner when something is due.
-
-        Nearly every turn puts its deadline off, and to set a timer costs as much as a turn: so it rings
-        when it was to, and only then is looked at what the time is now.
-        """
-        while True:
-            with self._alarm:
-                await trio.sleep_forever()
-            self._alarm = trio.CancelScope()
-            self._wake()
+    def _has_input(self) -> bool:
+        self._bell.look()
+        return self.mesh.has_input or self._submissions.has_more or self._relayed.has_more
 
     async def _settle(self) -> None:
         """Let the journal settle when there is time, or it is high time."""
@@ -580,7 +568,7 @@ class ProtocolRuntime:
         """Drop gossip that exceeds a peer's rate, and count it against the peer."""
         kept = []
         for peer, frame in frames:
-            if frame[0] == Number.ACTION:
+            if frame[0] == _ACTION:
                 rate = self._gossip.get(peer)
                 if rate is None:
                     rate = self._gossip[peer] = TokenBucket(GOSSIP_PER_SECOND, GOSSIP_BURST)
@@ -628,9 +616,7 @@ class ProtocolRuntime:
         shares the next commit, and a view can never show what is not durable yet.
         """
         while effects:
-            records = [
-                r for effect in effects if isinstance(effect, Persist) for r in effect.records
-            ]
+            records = [r for effect in effects if type(effect) is Persist for r in effect.records]
             if records:
                 self._journal.append(records)
                 self._written.set()
@@ -645,10 +631,10 @@ class ProtocolRuntime:
             has_rolled = False
             for effect in effects:
                 match effect:
-                    case Send(to, frame):
-                        self.mesh.send(to, frame)
                     case Answer():
                         self._answer(effect, answered_ns)
+                    case Send():
+                        self.mesh.send(effect.to, effect.frame)
                     case Persist():
                         pass
                     case Committed():
@@ -728,6 +714,10 @@ class ProtocolRuntime:
         """Tell when this node begins or ceases to vote, or has a wrong clock: no block does."""
         engine = self._replica.engine
         key, lead_ms = engine.own_key, engine.timing.lead_ms
+        seen = (engine, key.muted, key.floor, lead_ms, self.halted)
+        if seen == self._seen:
+            return
+        self._seen = seen
         no_vote = vote_text(key.muted, key.floor, self._replica.validators.n)
         if self.halted:
             no_vote = f"this node has stopped for good: {self.halted}"

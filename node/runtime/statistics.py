@@ -39,7 +39,7 @@ class Latencies:
         """Count one duration of `us` >= 0 microseconds."""
         shift = us.bit_length() - _SUB_BUCKET_BITS - 1
         index = us if shift < 0 else (shift << _SUB_BUCKET_BITS) + (us >> shift)
-        self._counts[min(index, _BUCKETS - 1)] += 1
+        self._counts[index if index < _BUCKETS else -1] += 1
         self.count += 1
 
     def kept(self) -> dict[int, int]:

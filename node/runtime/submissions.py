@@ -29,7 +29,7 @@ class PendingSubmissions:
         self._wake = wake
         self._asked: dict[int, tuple[Callback, int]] = {}
         self._untaken: list[Submission] = []
-        self._last_ticket = 0
+        self._last_ticket = self._since_ns = 0
         self._end: Callable[[], OperatorError] | None = None
 
     def __len__(self) -> int:
@@ -72,9 +72,11 @@ class PendingSubmissions:
                 f"{len(self._asked)} operations have no answer yet; the limit is {SUBMITTED_MAX}"
             )
         self._last_ticket += 1
-        self._asked[self._last_ticket] = (callback, time.perf_counter_ns())
         self._untaken.append(Submission(self._last_ticket, operation))
-        self._wake()
+        if len(self._untaken) == 1:  # the others come in the same moment
+            self._since_ns = time.perf_counter_ns()
+            self._wake()
+        self._asked[self._last_ticket] = (callback, self._since_ns)
         return self._last_ticket
 
     def take(self) -> list[Submission]:

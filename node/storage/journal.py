@@ -23,6 +23,8 @@ from consensus.effects import (
     RollLogged,
     VoteLogged,
 )
+from consensus.encoding import decode_as
+from consensus.messages import Body
 from node.errors import OperatorError
 from node.storage.files import is_held
 from node.storage.steps import STEPS_FILE, StepLog, has_steps, steps_behind
@@ -129,7 +131,7 @@ def _place(vote: VoteLogged) -> tuple[int, int, int]:
 
 
 def _lasting(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
-    """Leave out votes and certificates that a final block among the records has passed long ago.
+    """Leave out votes, certificates and own actions that a final block among the records has long passed.
 
     The newest vote stays, as in the store. Views begin anew with an epoch, but then there are records of other kinds.
     """
@@ -137,11 +139,25 @@ def _lasting(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
         return records
     final = max((one.view for one in records if isinstance(one, FinalLogged)), default=0)
     kept = min(final - VIEWS_KEPT, newest_vote(records)[1] - 1)
+    played = _last_played(records)
     return [
         one
         for one in records
         if not isinstance(one, VoteLogged | CertificateLogged) or one.view > kept
+        if not isinstance(one, ActionLogged) or one.seq >= played
     ]
+
+
+def _last_played(records: Sequence[LogRecord]) -> int:
+    """Return the number of the last own action among the records that a final block there holds, or 0."""
+    own = {one.envelope: one.seq for one in records if isinstance(one, ActionLogged)}
+    finals = {one.hash for one in records if isinstance(one, FinalLogged)}
+    for one in reversed(records) if own else ():
+        if isinstance(one, BlockLogged) and one.hash in finals:
+            held = own.keys() & decode_as(one.body, Body).actions
+            if held:
+                return max(own[envelope] for envelope in held)
+    return 0
 
 
 def _read(step: bytes) -> list[LogRecord]:

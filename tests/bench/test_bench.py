@@ -51,6 +51,15 @@ def test_a_table_of_four_nodes_agrees_on_bets_and_leaves_nothing_behind(tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="there are no commits here")
+def test_the_code_of_a_commit_takes_turns_with_this_one() -> None:
+    result = run("bench.commit", "--nodes", "1", "--seconds", "0.5", "--against", "HEAD")
+    assert isinstance(before := result["against"], dict)
+    assert (before["commit"], before["refused"]) == ("HEAD", 0)
+    assert before["ops_per_s"] > 0
+
+
+@pytest.mark.slow
 def test_a_peer_is_measured_by_the_same_clients() -> None:
     figures = measure_pysyncobj(PYSYNCOBJ_VARIANTS["batched every 2 ms"], clients=8, seconds=0.5)
     assert figures["ops_per_s"] > 0

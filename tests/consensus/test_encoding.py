@@ -4,6 +4,7 @@ import hashlib
 import json
 import time
 import tracemalloc
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -72,6 +73,15 @@ def test_every_other_example_of_rfc_8949_appendix_a_is_refused(encoded: str) -> 
     [
         "1801",  # 1 in two bytes
         "1b0000000000000001",  # 1 in nine bytes
+        "1817",  # the greatest that has a shorter form, of each width
+        "1900ff",
+        "1a0000ffff",
+        "1b00000000ffffffff",
+        "9817" + "00" * 23,
+        "9900ff" + "00" * 255,
+        "8201",  # an array that lacks an item
+        "810101",  # a value behind an array
+        "8118f6f6",  # a null behind it
         "580141",  # a one-byte string with a long length
         "01ff",  # trailing break
         "0101",  # two values
@@ -96,6 +106,19 @@ def test_every_other_example_of_rfc_8949_appendix_a_is_refused(encoded: str) -> 
 def test_a_second_encoding_of_a_value_is_refused(encoded: str) -> None:
     with pytest.raises(DecodeError):
         decode(bytes.fromhex(encoded))
+
+
+@given(st.lists(st.sampled_from("00 17 18 19 1a 1b 80 81 82 98 99 f6 ff".split()), max_size=7))  # noqa: SIM905
+def test_what_looks_like_numbers_alone_is_refused_or_reencodes_to_itself(parts: list[str]) -> None:
+    data = bytes.fromhex("".join(parts))
+    with suppress(DecodeError):
+        assert encode(decode(data)) == data
+
+
+def test_arrays_of_numbers_may_be_as_deep_as_any() -> None:
+    for innermost in (b"\x00", b"\x40"):
+        data = b"\x81" * DEPTH_MAX + innermost
+        assert encode(decode(data)) == data
 
 
 @given(values)

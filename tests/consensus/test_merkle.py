@@ -8,20 +8,23 @@ from consensus.merkle import EMPTY_ROOT, MerkleTree, merkle_root, verify_proof
 
 @given(
     st.lists(st.binary(max_size=3), max_size=20),
-    st.lists(st.tuples(st.integers(0, 30), st.binary(max_size=3)), max_size=12),
+    st.lists(st.dictionaries(st.integers(0, 30), st.binary(max_size=3)), max_size=6),
 )
 def test_an_updated_tree_has_the_root_of_one_built_anew(
-    leaves: list[bytes], updates: list[tuple[int, bytes]]
+    leaves: list[bytes], updates: list[dict[int, bytes]]
 ) -> None:
     tree = MerkleTree(leaves)
-    for where, leaf in updates:
-        index = where % (len(leaves) + 1)
-        before = tree.root()
-        twin = tree.copy()
-        leaves[index : index + 1] = [leaf]
-        tree.set(index, leaf)
+    for update in updates:
+        old, before, changes = tree, merkle_root(leaves), {}
+        for where, leaf in update.items():
+            index = where % (len(leaves) + 1)
+            leaves[index : index + 1] = [leaf]
+            changes[index] = leaf
+        tree = old.changed(dict(reversed(changes.items())))
         assert tree.root() == merkle_root(leaves)
-        assert twin.root() == before
+        assert old.changed({}).root() == before
+        for index, leaf in enumerate(leaves):
+            assert verify_proof(tree.root(), len(leaves), index, leaf, tree.proof(index))
 
 
 @pytest.mark.parametrize("count", range(1, 18))

@@ -4,6 +4,7 @@ import random
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.encoding import digest
 from node.game.craps.bets import ALL_KEYS, FLAT_OF, bet_key
@@ -23,7 +24,7 @@ from node.game.operations import (
     Working,
 )
 from node.game.params import TIMER_MS_MAX, GameParams
-from node.game.positions import Placed, Positions
+from node.game.positions import Positions, Restaked
 from node.game.receipts import Receipt, RollResult
 from node.game.rules import Bet, BetKey, Board
 from node.game.session import Phase
@@ -114,7 +115,7 @@ def test_a_table_that_remembers_plays_as_one_that_does_not(
         assert state.leaves() == bare.leaves()
         positions = state._games[CRAPS]
         assert len(positions._known) > 20
-        assert len(positions._placed) >= 40
+        assert len(positions._restaked) >= 40
         assert sum(map(len, positions._settled.values())) > 20
 
 
@@ -136,7 +137,43 @@ def test_a_bet_that_is_changed_is_no_longer_in_the_position_it_was_in(change: Op
     assert seat.position is not None
     assert seat.position.bets == {six: Bet(12, 0)}
     assert state.apply(0, change, 91).code == 0
-    assert seat.position is None
+    assert seat.position is (state._games[CRAPS]._empty if type(change) is TakeDown else None)
+
+
+@pytest.mark.parametrize("bank", [2_000, 100_000_000])
+def test_bets_changed_at_once_and_from_memory_are_as_if_worked_out_one_by_one(
+    bank: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    terms = replace(params(CrapsParams()), buy_in=300, bank=bank, bets_per_seat=3)
+    state, chance, codes = GameState.genesis(terms, 2), random.Random(bank), set[int]()
+    state.begin_block(1, 1_000, can_close=True)
+    for player in range(2):
+        for operation in (CreateSession(CRAPS), Sit(0), Sit(1)):
+            state.apply(player, operation, 0)
+    for height in range(2, BLOCKS):
+        quick, slow, player = state.fork(), GameState.from_leaves(terms, state.leaves()), height % 2
+        slow._games = {CRAPS: Positions(slow._games[CRAPS].rules, 0)}
+        operations: list[Operation] = []
+        for kind, number, chips in chance.choices(STEADY, k=12):
+            where, many = (
+                (chance.choice([0, 0, 1, 2]), kind, number),
+                chips * chance.choice([1, 1, 9]),
+            )
+            choices: list[Operation] = [PlaceBet(*where, many), Reduce(*where, many)]
+            operations.append(chance.choice([*choices, TakeDown(*where)]))
+        for one in (quick, slow):
+            one.begin_block(height, height * 1_000, can_close=True)
+        with monkeypatch.context() as patch:
+            patch.setattr(KEPT, 0)
+            receipts = [slow.apply(player, one, at) for at, one in enumerate(operations, 5)]
+        assert quick.apply_at_once(player, operations, 5) == receipts
+        assert (quick.end_block(), quick.leaves()) == (slow.end_block(), slow.leaves())
+        assert (quick.exposed(), quick.due()) == (slow.exposed(), slow.due())
+        state = quick
+        codes |= {receipt.code for receipt in receipts}
+    assert len(codes) >= 8
+    assert state.apply_at_once(0, [Roll(0)], 0) is None
+    assert state.apply_at_once(player, [TakeDown(0, 9, 6)] * (64 - 12 + 1), 20) is None
 
 
 def boards(options: CrapsParams) -> list[Board]:
@@ -163,6 +200,7 @@ def test_the_puck_is_all_that_a_bet_sees_that_is_not_far_sighted(name: str) -> N
             stake = 1 if off else rules.exposure(board, key, 0).unit
             bets = {flat: Bet(stake, 0), key: Bet(stake, 0, 0, rules.vig(key, stake))}
             checks = [rules.check_bet(board, lying, key, stake) for lying in ({}, bets)]
+            checks.append(rules.check_reduce(board, bets, key, stake))
             rows = [] if off else [rules.settle(board, bets, outcome) for outcome in range(21)]
             said = checks, rows
             differ |= seen.setdefault(rules.glance(board), said) != said
@@ -196,7 +234,7 @@ def size(positions: Positions) -> int:
     """What a memory holds, counted as it counts."""
     return (
         sum(1 + len(position.bets) for position in positions._known.values())
-        + len(positions._placed)
+        + len(positions._restaked)
         + sum(1 + len(page) for page in positions._settled.values())
         + sum(len(one.rows) for page in positions._settled.values() for one in page.values())
         + len(positions._asked)
@@ -212,8 +250,8 @@ def test_memory_is_bounded_and_begins_anew_when_it_misses_too_much(
 
     def ask(chips: int) -> bool:
         """Bet and roll, as a seat does; say whether there was a position."""
-        placed = positions.place({}, None, OPENING, PlaceBet(0, 1, 0, chips))
-        assert type(placed) is Placed
+        placed = positions.restake({}, None, OPENING, PlaceBet(0, 1, 0, chips))
+        assert type(placed) is Restaked
         position = placed.after
         if position is not None:
             rows = positions.rules.settle(OPENING, position.bets, 14)

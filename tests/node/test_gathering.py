@@ -83,3 +83,16 @@ def test_who_puts_two_actions_into_each_block_is_waited_for_and_given_up_once() 
     assert quick.until_ms(mempool) > 0
     quick.give_up()
     assert quick.until_ms(mempool) == 0
+
+
+def test_one_block_in_a_streak_waits_in_vain_for_who_is_late_as_often_as_it_can() -> None:
+    quick, mempool, waited = Gathering(), Mempool(b"", lambda *_: True), []
+    mempool.prune([0])
+    for height in range(1, 201):
+        quick.follow(
+            BlockResult(height, height, ((0, height, (DONE,) * 8),), (), ()), 0, delta_ms=1
+        )
+        if height > 100 and quick.until_ms(mempool):
+            quick.give_up()
+            waited.append(height)
+    assert waited == [101, 102, 103, *range(101 + STREAK, 201, STREAK)]

@@ -9,13 +9,21 @@ from pathlib import Path
 
 import pytest
 
-from consensus.effects import CertificateLogged, FloorLogged, LogRecord, SealLogged, VoteLogged
+from consensus.effects import (
+    ActionLogged,
+    CertificateLogged,
+    FinalLogged,
+    FloorLogged,
+    LogRecord,
+    SealLogged,
+    VoteLogged,
+)
 from node.errors import OperatorError
 from node.storage.journal import NodeJournal, open_to_read
 from node.storage.steps import SECTOR_BYTES, STEPS_BYTES, STEPS_FILE, StepLog, steps_behind
 from node.storage.store import SCHEMA_VERSION, NodeStore, Store
 from node.storage.watermark import SigningWatermark
-from tests.node.store_child import CHAIN_ID, OWNER, step
+from tests.node.store_child import CHAIN_ID, OWNER, block_at, step
 from tests.node.test_store_crashes import check_steps
 
 
@@ -148,6 +156,14 @@ def test_no_other_vote_is_taken_for_a_view_whether_it_was_settled_or_not(
     for view in (1, 2):
         with pytest.raises(AssertionError, match="another vote was cast"):
             journal.append(vote(view, b"\1" * 32))
+
+
+def test_an_own_action_stays_until_a_block_that_holds_it_is_final(journal: NodeJournal) -> None:
+    actions = [ActionLogged(seq=seq, envelope=b"a%d" % seq) for seq in range(1, 6)]
+    final, above = block_at(1, 1, (b"a1", b"a2", b"not a5")), block_at(2, 2, (b"a3", b"a4"))
+    ended = FinalLogged(height=1, view=1, hash=final.hash, certificate=b"")
+    journal.append([*actions, final, above, ended])
+    assert journal.every(ActionLogged) == actions[2:]
 
 
 def test_votes_that_the_chain_has_passed_reach_no_store_but_the_newest_does(

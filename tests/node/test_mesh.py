@@ -23,6 +23,7 @@ from node.storage.table import Table
 from tests.node.tables import HOST, make_table, mesh_of
 from transport import link as link_module
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
+from transport.bell import Bell
 from transport.link import MESSAGE_BYTES_MAX, Link
 from transport.roads import dial
 from transport.udp import DatagramStream
@@ -86,8 +87,12 @@ class MeshPeer:
     async def run(
         self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
     ) -> None:
+        bell = self.mesh.bell = Bell()
         with self.scope:
-            await self.mesh.run(self.address, task_status)
+            async with trio.open_nursery() as nursery:
+                task_status.started(await nursery.start(self.mesh.run, self.address))
+                while True:
+                    await bell.wait(None)
 
 
 @contextlib.asynccontextmanager

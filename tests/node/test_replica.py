@@ -2,15 +2,23 @@
 
 import pytest
 
-from consensus.effects import PeerFault, Send
-from consensus.messages import Certificate, Number, Status, VoteKind, frame, vote_payload
-from consensus.signing import KeyId, build_envelope
+from consensus.effects import ActionLogged, PeerFault, Send
+from consensus.messages import (
+    Certificate,
+    Number,
+    Status,
+    VoteKind,
+    frame,
+    parse_vote,
+    vote_payload,
+)
+from consensus.signing import KeyId, build_envelope, parse_envelope
 from netsim.playing import CRAPS, PlayingTable
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams
-from node.game.receipts import GAME_CODES, ReceiptCode
-from node.replica.effects import PeerId
+from node.game.receipts import GAME_CODES, Receipt, ReceiptCode
+from node.replica.effects import PeerId, Submission
 from node.replica.mempool import sign_action
 from node.replica.outbox import PREVIEWED_MAX
 from node.replica.replica import REST_MS
@@ -111,6 +119,80 @@ def test_an_action_whose_number_another_device_used_gets_no_receipt_of_the_other
     table.submit(0, BET)
     table.settle()
     assert [one.receipt.code for one in table.answers[0]] == [ReceiptCode.DONE]
+
+
+def stored_actions(table: PlayingTable, host: int) -> list[int]:
+    return [one.seq for one in table.network.hosts[host].disk.records if type(one) is ActionLogged]
+
+
+def cut_off_after_an_action(operation: PlaceBet) -> tuple[PlayingTable, int]:
+    """Return a table whose player 0 has just sent an action to all and is heard no more, and its number."""
+    table = seated(players=4)
+    replica, network = table.replicas[0], table.network
+    while replica.final.height < 12 or replica.validators.leader(replica.engine.view) == 0:
+        table.submit(0, BET)  # a leader would store its action with its block
+        table.settle()
+    table.answers[0].clear()
+    network.partition((0,), (1, 2, 3))
+    [sent] = replica.submit([Submission(0, operation)], network.clock(0))
+    assert isinstance(sent, Send)
+    network.perform(0, [sent])
+    for host in (1, 2, 3):
+        heard = table.replicas[host].receive([(PeerId(0), sent.frame)], network.clock(host))
+        network.perform(host, heard)
+    return table, replica.final.game.accounts[0].seq + 1
+
+
+def test_an_own_action_is_durable_a_moment_after_it_is_sent() -> None:
+    table, seq = cut_off_after_an_action(BET)
+    assert seq not in stored_actions(table, 0)
+    table.network.run(table.network.now_ms + REST_MS)
+    assert seq in stored_actions(table, 0)
+
+
+def test_a_bet_under_the_number_of_one_that_a_crash_took_is_played_behind_it() -> None:
+    table, seq = cut_off_after_an_action(PlaceBet(0, CrapsBet.FIELD, 0, 7))
+    chips, network = table.replicas[0].final.game.accounts[0].chips, table.network
+    network.crash(0)
+    network.boot(0)
+    assert table.replicas[0].pending == ()
+    table.submit(0, PlaceBet(0, CrapsBet.FIELD, 0, 11))
+    network.run(network.now_ms + 2_000)
+    table.settle()
+    account = table.replicas[0].final.game.accounts[0]
+    assert (account.seq, account.chips) == (seq + 1, chips - 7 - 11)
+    assert [one.receipt.code for one in table.answers[0]] == [ReceiptCode.DONE]
+
+
+def test_nothing_overtakes_a_bet_that_has_to_be_signed_anew() -> None:
+    table, _ = cut_off_after_an_action(BET)
+    network = table.network
+    network.crash(0)
+    network.boot(0)
+    table.submit(0, PlaceBet(0, CrapsBet.PLACE, 6, 12))
+    table.submit(0, TakeDown(0, CrapsBet.PLACE, 6))
+    network.heal()
+    network.drops = lambda _sender, _to, data: (
+        data[0] == Number.VOTE
+        and parse_vote(parse_envelope(data[1:]).payload).kind == VoteKind.FINALIZE
+    )
+    network.run(network.now_ms + 1_000)  # the forgotten one is notarized, and not final
+    network.drops = lambda *_: False
+    table.settle()
+    assert [one.receipt for one in table.answers[0]] == [Receipt(0), Receipt(0, (12,))]
+
+
+def test_who_casts_no_votes_to_take_them_along_has_stored_all_its_actions_but_the_last(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("node.replica.replica.REST_MS", 60_000)
+    table = seated(players=5)
+    table.change_vote(0, 0)
+    for _ in range(6):
+        table.submit(0, BET)
+        table.submit(0, BET)
+        table.settle()
+        assert max(stored_actions(table, 0)) >= table.replicas[0].final.game.accounts[0].seq - 1
 
 
 def test_that_a_block_is_final_is_durable_a_moment_after_it_is_shown() -> None:

@@ -337,11 +337,25 @@ async def test_empty_frames_are_pings_and_are_not_delivered(autojump_clock: Mock
     assert trio.current_time() - start >= 2, "who sends so many waits"
 
 
+@pytest.mark.parametrize("empty", [True, False])
+async def test_short_records_that_end_no_frame_cost_as_much_as_pings(
+    autojump_clock: MockClock, *, empty: bool
+) -> None:
+    pair = await shake_hands()
+    left, right = pair.links
+    stream = join_frames([bytes(1_000)])
+    pieces = [*[b""] * 1_003, stream] if empty else [bytes((byte,)) for byte in stream]
+    await pair.carriers[0].send_frames([left._sending.encrypt(b"", piece) for piece in pieces])
+    start = trio.current_time()
+    assert await right.receive() == [bytes(1_000)]
+    assert trio.current_time() - start >= 1
+
+
 async def test_keys_are_renewed_on_both_sides_at_the_same_record(
     autojump_clock: MockClock,
 ) -> None:
     left, right = (await shake_hands()).links
-    left._sending._nonce = right._receiving._nonce = REKEY_RECORDS - 2
+    left._sending.nonce = right._receiving.nonce = REKEY_RECORDS - 2
     before = left._sending._cipher
     for word in (b"a", b"b", b"c", b"d"):
         await left.send([word])
