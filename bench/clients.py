@@ -12,7 +12,7 @@ from bench.measures import quantile
 
 Operation = TypeVar("Operation")
 TICK_SECONDS = 0.001
-"""How often operations that are due by now are sent."""
+"""How often at most operations that are due by now are sent."""
 Done = Callable[[bool], object]
 """Called with whether the operation was accepted and is final."""
 
@@ -50,7 +50,7 @@ class Clients(Generic[Operation]):
             while (due_ns := begin_ns + int(number * 1e9 / per_s)) <= now_ns:
                 self._submit(next(next(sources)), partial(self._count, due_ns))
                 number += 1
-            await trio.sleep(TICK_SECONDS)
+            await trio.sleep(max(TICK_SECONDS, (due_ns - now_ns) / 1e9))
 
     def stop(self) -> None:
         """Let no client send another operation."""

@@ -69,6 +69,7 @@ def seated(nodes: int, clients: int, folder: Path, checkout: Path) -> Iterator[P
             "me": me,
             "ports": ports,
             "clients": count,
+            "share": count / max(clients, 1),
             "folder": str(folder / str(me)),
         }
         for me, count in enumerate(spread(clients, nodes))
@@ -80,15 +81,14 @@ def seated(nodes: int, clients: int, folder: Path, checkout: Path) -> Iterator[P
 
 
 def measure_table(
-    table: Processes, seconds: float, folder: Path, *, is_open: bool = False
+    table: Processes, seconds: float, folder: Path, *, is_open: bool, per_s: float
 ) -> dict[str, float]:
     """Return the figures of one run at a table, if `is_open` also of an open loop."""
     window = {"warm_s": WARM_SECONDS, "seconds": seconds}
-    figures = table.phase("run", **window, per_s=0)
+    figures = table.phase("run", **window, per_s=per_s)
     result = joined(table.phase("tell"), seconds)
     for name, share in OPEN_SHARES.items() if is_open else ():
-        per_s = result["ops_per_s"] * share / len(figures)
-        table.phase("run", **window, per_s=per_s)
+        table.phase("run", **window, per_s=result["ops_per_s"] * share)
         found = joined(table.phase("tell"), seconds)
         result |= {f"{name}_{field}": found[field] for field in OPEN_FIELDS}
     operations = max(1, result.pop("operations"))
@@ -145,7 +145,9 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
         }
         for _ in range(arguments.runs):
             for name, table in tables.items():
-                found = measure_table(table, arguments.seconds, folder, is_open=arguments.open)
+                found = measure_table(
+                    table, arguments.seconds, folder, is_open=arguments.open, per_s=arguments.rate
+                )
                 runs[name].append(found)
             for name, options in PYSYNCOBJ_VARIANTS.items() if arguments.peer else ():
                 runs[name].append(measure_pysyncobj(options, arguments.clients, arguments.seconds))
@@ -217,11 +219,14 @@ def main() -> None:
     parser.add_argument(
         "--open", action="store_true", help="also send at half and nine tenths of the rate reached"
     )
+    parser.add_argument("--rate", type=float, default=0, help="send so many a second, as people do")
     parser.add_argument("--against", metavar="COMMIT", help="let the code of a commit take turns")
     parser.add_argument("--peer", choices=("pysyncobj",), help="measure this as well")
     parser.add_argument("--dir", help="where the stores lie; a disk, or nothing is durable")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
+    if arguments.rate and arguments.peer:
+        parser.error("a peer is measured at its own pace: leave out --rate or --peer")
     result = measure(arguments)
     print(json.dumps(result, indent=2) if arguments.json else show(result))
 

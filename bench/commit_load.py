@@ -23,6 +23,7 @@ class LoadedNode:
         self._node = node = make(config)
         self.runtime, self.journal, self.listen = node.runtime, node.journal, node.listen
         count = config["clients"]
+        self._share = config["share"]  # of all clients, and so of a rate
         alone = count <= commit_node.SESSIONS * len(POINTS)
         sources = [commit_node.bets(client, alone) for client in range(count)]
         self._clients = Clients(node.submit, sources)
@@ -43,8 +44,8 @@ class LoadedNode:
         begin_ns = time.perf_counter_ns() + int(warm_s * 1e9)
         window_ns = begin_ns, begin_ns + int(seconds * 1e9)
         async with trio.open_nursery() as nursery:
-            if per_s:
-                nursery.start_soon(clients.stream, window_ns, per_s)
+            if per_s and self._share:
+                nursery.start_soon(clients.stream, window_ns, per_s * self._share)
             else:
                 clients.start(window_ns)
             await trio.sleep(warm_s)

@@ -86,7 +86,9 @@ class MerkleTree:
 def _layers_over(below: list[bytes]) -> list[list[bytes]]:
     layers = [below]
     while len(below) > 1:
-        above = [_node(below[at - 1], below[at]) for at in range(1, len(below), 2)]
+        above = [
+            sha256(_NODE + below[at - 1] + below[at]).digest() for at in range(1, len(below), 2)
+        ]
         if len(below) & 1:  # a lone last node moves up unchanged, as in RFC 9162
             above.append(below[-1])
         layers.append(below := above)
