@@ -79,6 +79,7 @@ class _Said:
     text: str
     view: int = 0
     block: int = 0
+    hash: bytes = b""
 
 
 class Narrator:
@@ -90,6 +91,7 @@ class Narrator:
         """Whose node it is, once that is known."""
         self.slot: int | None = None
         self.names: tuple[str, ...] = ()
+        self._heights: dict[bytes, int] = {}  # of proposed blocks: a vote has the hash alone
         self._resumed = 0
         self._ms = 0
 
@@ -151,9 +153,11 @@ class Narrator:
             kind = number.name.lower()
         except DecodeError as error:
             kind, said = "junk", _Said(str(error))
+        if said.hash and said.block:
+            self._heights[said.hash] = said.block
         return LogMoment(
             ms=self._ms, node=self.name, kind=kind, way=way, peer=peer,
-            view=said.view, block=said.block, text=said.text,
+            view=said.view, block=self._heights.get(said.hash, said.block), text=said.text,
             frame=blake2b(frame, digest_size=FRAME_NAME_BYTES).digest(),
         )  # fmt: skip
 
@@ -198,10 +202,11 @@ def _said_in(number: Number, message: Message, replica: Replica) -> _Said:
         case Proposal(header, body, _):
             block, items = decode_as(header, Header), decode_as(body, Body)
             counts = f"{_count(len(items.actions), 'action')}, {_count(len(items.system), 'item')}"
-            return _Said(f"{_short(block_hash(header))} with {counts}", block.view, block.height)
+            name = block_hash(header)
+            return _Said(f"{_short(name)} with {counts}", block.view, block.height, name)
         case Certificate(kind, _, view, digest, signers):
             many = sum(byte.bit_count() for byte in signers)
-            return _Said(f"{_vote(kind, digest)} by {many}", view)
+            return _Said(f"{_vote(kind, digest)} by {many}", view, hash=digest)
         case Status(ask=ask, view=view, final_height=height):
             return _Said("asks, and stands here" if ask else "stands here", view, height)
         case DealMessage(deal):
@@ -219,7 +224,7 @@ def _signed_in(number: Number, message: Envelope, replica: Replica) -> _Said:
     match number:
         case Number.VOTE:
             vote = parse_vote(message.payload)
-            return _Said(_vote(vote.kind, vote.digest), vote.view)
+            return _Said(_vote(vote.kind, vote.digest), vote.view, hash=vote.digest)
         case Number.ACTION:
             rules = rules_of_table(replica.setup.params.rules)
             assert not isinstance(rules, str), rules

@@ -65,8 +65,15 @@ def tell(accounts: Sequence[NodeAccount], live: Sequence[bool]) -> EveningStory:
     names = max((account.names for account in accounts), key=len)
     happened: list[Happened] = []
     end_ms = max(account.runs[-1].until_ms for account in accounts)
+    # The evening was not ending yet where a stall ended later, or a node started.
+    ending_ms = max(
+        end_ms - END_MS,
+        *(account.runs[-1].since_ms - 1 for account in accounts),
+        *(stall.until_ms - 1 for account in accounts for stall in account.stalls if stall.until_ms),
+    )
     for account, runs_on in zip(accounts, live, strict=True):
-        happened += _of_node(account, _name(names, account.me), end_ms, runs_on=runs_on)
+        last_ms = end_ms - END_MS if runs_on else ending_ms
+        happened += _of_node(account, _name(names, account.me), last_ms, runs_on=runs_on)
     happened += _stalls(accounts)
     told = {account.me for account in accounts}
     happened += _absences(accounts, names, told)
@@ -101,7 +108,7 @@ def _head(accounts: Sequence[NodeAccount], names: Sequence[str]) -> tuple[str, .
         local_time(min(run.since_ms for run in runs)),
         local_time(max(run.until_ms for run in runs)),
     )
-    seen = _join(sorted(_name(names, account.me) for account in accounts))
+    seen = _join(sorted({_name(names, account.me) for account in accounts}))
     voters = _join([names[slot] for slot in newest.voters])
     return (
         f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, as the node{'s' * (len(accounts) > 1)} "
@@ -115,13 +122,15 @@ def _is_bad(run: NodeRun, *, is_last: bool, runs_on: bool) -> bool:
     return run.end not in {STOPPED, LOST} and not (is_last and runs_on and run.end is None)
 
 
-def _of_node(account: NodeAccount, name: str, end_ms: int, *, runs_on: bool) -> Iterator[Happened]:
+def _of_node(
+    account: NodeAccount, name: str, ending_ms: int, *, runs_on: bool
+) -> Iterator[Happened]:
     """Yield how a node's runs ended, and when its computer stood still.
 
     That a node was stopped as the evening ended is no news.
     """
     for run, later in zip(account.runs, (*account.runs[1:], None), strict=True):
-        is_last = later is None and run.until_ms > end_ms - END_MS
+        is_last = later is None and run.until_ms > ending_ms
         if is_last and (run.end == STOPPED or (run.end is None and runs_on)):
             break
         match run.end:

@@ -123,6 +123,7 @@ class ProtocolRuntime:
         limits: PersonalLimits | None = None,
         resume: Callable[[], Replica] | None = None,
         is_long: Callable[[], bool] = lambda: False,
+        on_unlinked: Callable[[Now, PeerId], None] = lambda _now, _peer: None,
         tally: RuntimeCounters | None = None,
         rolls: Iterable[RollResult] = (),
     ) -> None:
@@ -130,7 +131,8 @@ class ProtocolRuntime:
 
         Without a `book` the addresses are those of the table file. `limits` are those of the player
         here; `tally` and `rolls` are what was counted and settled before this start. Once a run
-        `is_long`, the next quiet moment begins another one, by `resume`.
+        `is_long`, the next quiet moment begins another one, by `resume`. The replica is not told of a
+        link that is gone; `on_unlinked` is, in the order of its inputs.
         """
         self.table = table
         self._bell = Bell()
@@ -163,6 +165,7 @@ class ProtocolRuntime:
         self._replica = replica
         self._resume = resume
         self._is_long = is_long
+        self._on_unlinked = on_unlinked
         self._journal = journal
         self._wall_ms = wall_ms
         self._limits = limits
@@ -541,6 +544,8 @@ class ProtocolRuntime:
             self.events.publish(LinkChanged(peer, up))
             if up:
                 effects += replica.peer_up(peer, now)
+            else:
+                self._on_unlinked(now, peer)
         frames = self._within_rates(self.mesh.take(BATCH_FRAMES_MAX), now)
         submitted = self._submissions.take()
         if log.isEnabledFor(logging.DEBUG):

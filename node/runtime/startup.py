@@ -3,14 +3,15 @@
 import logging
 import time
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing
+from functools import partial
 
 import trio
 
 from consensus.dice_key import BoxKey
 from consensus.effects import Now
 from consensus.signing import Signer, SigningKey, key_id, verify
-from node.errors import LeftTableError, NodeEndedError, OperatorError
+from node.errors import LeftTableError, OperatorError
 from node.network.address_book import AddressBook, load_book
 from node.network.home_router import keep_passed_on
 from node.network.mesh import ByBluetooth
@@ -22,7 +23,6 @@ from node.replica.membership import founders_of
 from node.replica.replica import Replica, Setup
 from node.replica.workload import Stopwatch
 from node.runtime.control_socket import serve_control
-from node.runtime.events import LinkChanged
 from node.runtime.logbook import ORDERLY, keep_logbook, write_start
 from node.runtime.logs import logging_to
 from node.runtime.personal_limits import PersonalLimits
@@ -122,7 +122,7 @@ async def serve_node(
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
             book=book, limits=PersonalLimits(folder.root), resume=resume,
-            is_long=ring.is_long,
+            is_long=ring.is_long, on_unlinked=partial(tape.notes, Kind.PEER_DOWN),
             tally=known.tally, rolls=known.rolls,
         )  # fmt: skip
         runtime.mesh.neighbours = bluetooth and bluetooth(table.chain_id)
@@ -134,7 +134,6 @@ async def serve_node(
         write_start(runtime, folder.root)
         async with _ending_in(tape, runtime), trio.open_nursery() as nursery:
             nursery.start_soon(ring.run)
-            nursery.start_soon(_note_links, runtime, tape)
             nursery.start_soon(_tell_moves, runtime, keys.identity, listen, config.public)
             if not config.public:
                 nursery.start_soon(keep_passed_on, listen, runtime.let_in_at)
@@ -149,15 +148,6 @@ async def serve_node(
 
 def _now() -> Now:
     return Now(round(trio.current_time() * 1_000), wall_clock_ms())
-
-
-async def _note_links(runtime: ProtocolRuntime, tape: RecordingTape) -> None:
-    """Let the recording know of links that are gone, as the replica does not."""
-    with suppress(NodeEndedError), runtime.events.subscribe(LinkChanged) as links:
-        while True:
-            change = await links.receive()
-            if isinstance(change, LinkChanged) and not change.up:
-                tape.notes(Kind.PEER_DOWN, _now(), change.peer)
 
 
 @asynccontextmanager

@@ -1,12 +1,15 @@
 """What happened last night, for a person: from folders, from a bundle, from some of the nodes."""
 
 import re
+from collections import Counter
 from contextlib import closing
 from pathlib import Path
 
 import msgspec
 import pytest
 
+from node.evening.story import tell
+from node.recording.account import STOPPED, NodeAccount, NodeRun, Stall
 from node.recording.entries import Entry, Input, RunBegins
 from node.recording.ring import RING_FOLDER, Gap, RecordingRing, read_entries, ring_files
 from tests.evening.evenings import CALM, Spoken, flipped, named_otherwise, simulated
@@ -29,6 +32,22 @@ def test_each_thing_that_went_wrong_is_told_with_its_time_and_reason(
     assert "waits for player 1 and player 2: 3 of 4 nodes have to agree and 2 do" in stall[1]
     assert re.search(r"player 3's node was killed, .*; it was back after 1\.\d s", told)
     assert "clock     player 2: the clock of this computer is 7 minutes ahead of those" in told
+
+
+@pytest.mark.parametrize("until_ms", [None, 30_000])
+def test_who_stopped_shortly_before_the_end_is_named_if_the_others_played_on(
+    until_ms: int | None,
+) -> None:
+    stall = Stall(15_000, until_ms, Counter({("it waits", True): 1}))
+    anna = NodeAccount(0, ("anna", "ben"), runs=[NodeRun(1_000, 50_000, STOPPED)], stalls=[stall])
+    ben = NodeAccount(1, anna.names, runs=[NodeRun(1_000, 10_000, STOPPED)])
+    stopped = re.findall(r"(\w+)'s node was stopped", tell([anna, ben], [False, False]).text)
+    assert stopped == (["ben"] if until_ms else [])
+
+
+def test_the_votes_for_a_block_are_shown_with_it(calm: Path, log: Spoken) -> None:
+    shown = log("show", calm / "node-0", "--kind", "vote", "--block", "3")[1]
+    assert set(re.findall(r"block (\d+) +(\w+)", shown)) == {("3", "notarize"), ("3", "finalize")}
 
 
 def test_a_slow_round_is_told_with_whom_it_waited_for(log: Spoken, tmp_path: Path) -> None:

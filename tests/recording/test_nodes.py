@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from consensus.effects import Send
 from node.cli.main import run_command
@@ -68,3 +69,18 @@ async def test_what_nodes_heard_of_each_other_is_what_their_recordings_say_again
     for link, frames in heard.items():
         rest = iter(said[link])
         assert all(frame in rest for frame in frames)  # in order, each once
+
+
+async def test_a_link_that_goes_and_comes_within_one_turn_is_recorded_in_that_order(
+    tmp_path: Path,
+) -> None:
+    node = RestartableNode(tmp_path, 0)
+    async with trio.open_nursery() as nursery:
+        mesh = (await nursery.start(node.run)).mesh
+        for up in (True, False, True):  # as a node finds it that has slept
+            mesh._changed(mesh._peers[1], up=up)
+        await wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+    [account] = accounts_of([Recording(node.folder.root)])
+    [(since_ms, until_ms)] = account.away[1]
+    assert until_ms == since_ms
