@@ -54,6 +54,8 @@ class Timing:
         self._answered = [-1] * validators.n
         self._questions: dict[int, int] = {}  # wall ms of asking -> monotonic ms
         self._offset_ms = 0
+        self.longest_trip_ms = 0
+        """No round trip that is known is longer."""
         self.lead_ms: int | None = None
         """By how much the own clock is ahead of most others', once a quorum is known; for people."""
         self.delta_ms = self._estimate()
@@ -136,5 +138,6 @@ class Timing:
         )
         if self._q < 2:
             return DELTA_MS_DEFAULT
+        self.longest_trip_ms = trips[-1] // _SMOOTHING
         delta_ms = trips[self._q - 2] // (2 * _SMOOTHING)
         return min(max(delta_ms, DELTA_MS_MIN), DELTA_MS_MAX)

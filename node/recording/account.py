@@ -231,7 +231,8 @@ class Observer:
         self._last = mono_ms, wall_ms
         if kind == _RECEIVE:
             self._round.append((mono_ms, given))
-            self._round_bytes += sum([len(frame) for _, frame in given])
+            for _, frame in given:
+                self._round_bytes += len(frame)
             if self._round_bytes > ROUND_BYTES_MAX:  # then nobody is named for it
                 self._round, self._round_bytes = [], 0
         elif kind in _LINKS:
@@ -287,8 +288,8 @@ class Observer:
             case Committed():
                 self._finish(effect, mono_ms)
                 self._end_stall(wall_ms)
-            case Played(result=result):
-                account.rolls += len(result.rolls)
+            case Played():
+                account.rolls += len(effect.result.rolls)
             case PeerFault(peer, fault):
                 account.faults[peer, fault] += 1
             case Halt(reason):
@@ -317,16 +318,19 @@ class Observer:
         self._round_before, self._round, self._round_bytes = self._round, [], 0
         timing = replica.engine.timing
         account.clock = clock_text(timing.lead_ms or 0) or account.clock
-        trips = timing.trips_ms()
+        if timing.longest_trip_ms >= TRIP_MS_MIN:
+            self._note_late(voters, timing.trips_ms())
+        self._moved_ms, self.look_ms = now_ms, now_ms + STALL_MS
+        if voters is not self._voters:
+            self._count_linked()
+
+    def _note_late(self, voters: Sequence[int], trips: Sequence[int | None]) -> None:
         known = sorted(trip_ms for trip_ms in trips if trip_ms is not None)
         usual_ms = known[(len(known) - 1) // 2] if known else 0
         for slot, trip_ms in zip(voters, trips, strict=False):  # a seal may change the voters
             if trip_ms is not None and trip_ms >= max(TRIP_MS_MIN, MUCH * usual_ms):
-                late_ms = account.late_ms.setdefault(slot, Counter())
+                late_ms = self.account.late_ms.setdefault(slot, Counter())
                 late_ms[(trip_ms + LATE_STEP_MS // 2) // LATE_STEP_MS * LATE_STEP_MS] += 1
-        self._moved_ms, self.look_ms = now_ms, now_ms + STALL_MS
-        if voters is not self._voters:
-            self._count_linked()
 
     def end(self) -> list[RunAccount]:
         """Return the accounts as they are by now, with who is who."""

@@ -34,7 +34,7 @@ class PlayedTape:
         """Take the answers of the next input."""
         self._answers, self._odd, self._expected = deque(answers), dict(odd), 0
 
-    def expect(self, usual: int, _really: Callable[..., int], /, *_args: object) -> int:
+    def expect(self, usual: int, _said: int, /) -> int:
         """Return what was answered then."""
         self._expected += 1
         return self._odd.get(self._expected, usual) if self._odd else usual

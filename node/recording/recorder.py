@@ -61,10 +61,9 @@ class RecordingTape:
         self._answers.append(said)
         return said
 
-    def expect(self, usual: int, really: Callable[..., int], /, *args: object) -> int:
+    def expect(self, usual: int, said: int, /) -> int:
         """Return what is really answered, and take it down if it is not the usual."""
         self._expected += 1
-        said = really(*args)
         if said != usual:
             self._odd.append((self._expected, int(said)))  # a signature is true or false
         return said
@@ -90,11 +89,12 @@ class RecordingTape:
         """
         if self._observer is None:
             return
+        kind, mono_ms, wall_ms, given = self._input
         try:
             if error is None:
-                self._observer.look(self._input[1])
+                self._observer.look(mono_ms)
             else:
-                self._observer.take(*self._input, self.effects, error)
+                self._observer.take(kind, mono_ms, wall_ms, given, self.effects, error)
         except Exception:
             log.exception("the account of the evening ends, the node goes on")
             self._observer = None
@@ -109,12 +109,12 @@ class RecordingTape:
         _where: TracebackType | None,
     ) -> None:
         """Take down the input, with what it raised, and let the account have what came of it."""
-        self._expected = 0
-        self._observe("" if error is None else describe(error))
+        self._expected, raised = 0, "" if error is None else describe(error)
+        self._observe(raised)
         if not self._answers and not self._odd and error is None:
             self._keep((BARE_INPUT, *self._input))
             return
-        self._keep((INPUT, *self._input, self._answers, self._odd, describe(error)))
+        self._keep((INPUT, *self._input, self._answers, self._odd, raised))
         self._answers, self._odd = [], []
 
     def notes(self, kind: Kind, now: Now, peer: int = 0, error: str = "") -> None:
@@ -166,7 +166,7 @@ class RecordedReplica(Replica):
         tape.begins(begun, self)
 
     def _step(self, now: Now) -> list[ReplicaEffect]:
-        self.tape.effects = effects = super()._step(now)
+        self.tape.effects = effects = Replica._step(self, now)  # noqa: SLF001  (`super()` takes as long as a call)
         return effects
 
     def start(self, now: Now) -> list[ReplicaEffect]:
@@ -182,7 +182,7 @@ class RecordedReplica(Replica):
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Take frames from authenticated peers."""
         with self.tape.hears(_RECEIVE, now, batch):
-            return super().receive(batch, now)
+            return Replica.receive(self, batch, now)
 
     def submit(self, batch: Sequence[Submission], now: Now) -> list[ReplicaEffect]:
         """Take operations of the player here."""

@@ -31,7 +31,7 @@ class Tape(Protocol):
         """
         ...
 
-    def expect(self, usual: int, really: Callable[..., int], /, *args: object) -> int:
+    def expect(self, usual: int, said: int, /) -> int:
         """Return an answer that is nearly always the `usual` one: only another is on the tape."""
         ...
 
@@ -54,7 +54,7 @@ def taped(setup: Setup, load_block: LoadBlock, tape: Tape) -> tuple[Setup, LoadB
     check, expect = setup.verify, tape.expect
 
     def verify(key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        return expect(1, check, key, message, signature) == 1
+        return expect(1, check(key, message, signature)) == 1
 
     def load(wanted: bytes) -> tuple[bytes, bytes, bytes] | None:
         found = tape.ask(tuple, lambda: load_block(wanted) or ())
@@ -107,7 +107,7 @@ class TapedStopwatch(Stopwatch):
 
     def took_us(self, price_us: int) -> int:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return what it took."""
-        return self._expect(price_us, self._really, price_us)
+        return self._expect(price_us, self._really(price_us))
 
 
 class TapedDiceKey:
