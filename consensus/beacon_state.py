@@ -131,6 +131,7 @@ class BeaconState:
     __slots__ = (
         "_context",
         "_cursors",
+        "_is_stocked",
         "_next_roll",
         "_root",
         "_slots",
@@ -150,6 +151,7 @@ class BeaconState:
         self._tree: MerkleTree | None = None
         self._root = EMPTY_ROOT
         self._stale: tuple[int, ...] = ()
+        self._is_stocked: bool | None = None  # None: nobody asked since the last change
 
     @classmethod
     def genesis(cls, context: BeaconContext) -> "BeaconState":
@@ -182,6 +184,7 @@ class BeaconState:
         twin._context, twin._slots, twin._cursors = self._context, self._slots, self._cursors
         twin._next_roll, twin.pending = self._next_roll, self.pending
         twin._tree, twin._root, twin._stale = self._tree, self._root, self._stale
+        twin._is_stocked = self._is_stocked
         return twin
 
     def leaves(self) -> tuple[bytes, ...]:
@@ -289,14 +292,15 @@ class BeaconState:
 
     def _touch(self, *leaves: int) -> None:
         self._stale = tuple(dict.fromkeys((*self._stale, *leaves)))
+        self._is_stocked = None
 
     # Rolls.
 
     def can_close(self) -> bool:
         """Say whether a roll may be fixed: t dealers have a secret left, and not too many wait."""
-        if len(self.pending) >= PENDING_ROLLS_MAX:
-            return False
-        return sum(map(self._is_usable, range(len(self._slots)))) >= self._context.t
+        if self._is_stocked is None:
+            self._is_stocked = len(self._usable()) >= self._context.t
+        return self._is_stocked and len(self.pending) < PENDING_ROLLS_MAX
 
     def close(self, height: int) -> int:
         """Fix the next roll, once in a block at most, and return its number.

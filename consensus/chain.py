@@ -6,7 +6,6 @@ executed blocks have a state in the application; final blocks stay for a while t
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Protocol, TypeAlias
 
 import msgspec
@@ -25,8 +24,7 @@ LoadBlock: TypeAlias = Callable[[bytes], tuple[bytes, bytes, bytes] | None]
 """Finds header, body and own finalization of a stored block; the last is empty without one."""
 
 
-@dataclass(frozen=True, slots=True)
-class Built:
+class Built(msgspec.Struct, frozen=True, gc=False):
     """What a leader's application put into a block, executed on the parent's state."""
 
     system: tuple[bytes, ...]

@@ -7,7 +7,7 @@ nothing is sent that could be forgotten (PROTOCOL 9).
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Generic, TypeAlias, TypeVar
+from typing import Generic, TypeAlias, TypeVar, final
 
 import msgspec
 
@@ -244,6 +244,7 @@ NOTHING_RECOVERED = Recovered()
 """The journal of a first start."""
 
 
+@final
 class Persist(msgspec.Struct, frozen=True, gc=False):
     """Make these durable, all or none, before the next effect."""
 

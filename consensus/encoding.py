@@ -61,20 +61,24 @@ def encode_values(values: Sequence[Value]) -> bytes:
     return cbor2.dumps(values)
 
 
-_TINY = tuple(bytes((value,)) for value in range(24))
+@functools.lru_cache(ENCODINGS_REMEMBERED)
+def encode_items(*values: Hashable) -> bytes:
+    """Return the encodings of some `Value`s in a row: a part of a leaf that seldom changes."""
+    return cbor2.dumps(values)[len(array_head(len(values))) :]
+
+
+_SMALL = tuple(map(cbor2.dumps, range(1 << 8)))
 
 
 def encode_uint(value: int) -> bytes:
     """Return the encoding of an integer 0..2**63-1."""
-    if value < 24:
-        return _TINY[value]
     if value < 1 << 8:
-        return bytes((0x18, value))
+        return _SMALL[value]
     if value < 1 << 16:
-        return b"\x19" + value.to_bytes(2, "big")
+        return (0x19 << 16 | value).to_bytes(3)
     if value < 1 << 32:
-        return b"\x1a" + value.to_bytes(4, "big")
-    return b"\x1b" + value.to_bytes(8, "big")
+        return (0x1A << 32 | value).to_bytes(5)
+    return (0x1B << 64 | value).to_bytes(9)
 
 
 def encode_array(items: Sequence[bytes]) -> bytes:
@@ -153,8 +157,9 @@ def convert_as(value: object, kind: type[T]) -> T:
 
 
 _SHORT_NUMBERS = re.compile(
-    rb"""(?: [\x00-\x17\x80-\x97]+ | [\x18\x98][\x18-\xff] | [\x19\x99][^\0].
-           | \x1a(?!\0{2}).{4} | \x1b(?!\0{4}).{8} )*""",
+    rb"""[\x00-\x17\x80-\x97]*
+         (?: (?: [\x18\x98][\x18-\xff] | [\x19\x99][^\0]. | \x1a(?!\0{2}).{4} | \x1b(?!\0{4}).{8} )
+             [\x00-\x17\x80-\x97]* )*""",
     re.DOTALL | re.VERBOSE,
 )
 """Integers and heads of arrays, each in its shortest form (RFC 8949 section 4.2.1)."""

@@ -48,22 +48,30 @@ class MerkleTree:
         Unless it grows, only their paths are hashed.
         """
         twin: MerkleTree = MerkleTree.__new__(MerkleTree)
-        below = self._layers[0][:]
-        for index in sorted(leaves):
-            if index == len(below):
-                below.append(b"")
-            below[index] = sha256(_LEAF + leaves[index]).digest()
-        if len(below) > len(self._layers[0]) or len(below) == len(leaves):
+        below, places = self._layers[0].copy(), sorted(leaves)
+        count = len(below)
+        for at in places:
+            if at < count:
+                below[at] = sha256(_LEAF + leaves[at]).digest()
+            else:
+                assert at == len(below), f"leaf {at} behind {len(below)}"
+                below.append(sha256(_LEAF + leaves[at]).digest())
+        if len(below) > count:
             twin._layers = _layers_over(below)
             return twin
         twin._layers = [below]
-        places: Iterable[int] = leaves
         for layer in self._layers[1:]:
-            above, places = layer[:], {index >> 1: None for index in places}
-            for index in places:
-                pair = below[2 * index : 2 * index + 2]
-                above[index] = _node(*pair) if len(pair) == 2 else pair[0]
-            twin._layers.append(below := above)
+            above, parents, parent, last = layer.copy(), [], -1, len(below) - 1
+            for at in places:
+                if at >> 1 != parent:
+                    parents.append(parent := at >> 1)
+                    above[parent] = (
+                        below[at]
+                        if at | 1 > last
+                        else sha256(_NODE + below[at & ~1] + below[at | 1]).digest()
+                    )
+            twin._layers.append(above)
+            below, places = above, parents
         return twin
 
     def root(self) -> Digest:
@@ -97,7 +105,7 @@ def _layers_over(below: list[bytes]) -> list[list[bytes]]:
 
 def merkle_root(leaves: Sequence[bytes]) -> Digest:
     """Return the root over leaf contents."""
-    return MerkleTree(leaves).root()
+    return _seal(len(leaves), _layers_over(_leaf_row(leaves))[-1][0]) if leaves else EMPTY_ROOT
 
 
 class Forest:

@@ -167,6 +167,20 @@ async def _one_frame(carrier: Carrier) -> bytes:
     return frame
 
 
+class _Pause:
+    """For how long no record went one way, told by their number: so none has to read the clock."""
+
+    def __init__(self, cipher: CipherState) -> None:
+        self._cipher = cipher
+        self._records, self._since = cipher.nonce, trio.current_time()
+
+    def seconds(self, now: float) -> float:
+        """Return that, too short by no more than the time between two calls."""
+        if self._records != self._cipher.nonce:
+            self._records, self._since = self._cipher.nonce, now
+        return now - self._since
+
+
 class Link:
     """An open link. One task receives, any task sends, one task runs `keep_alive`."""
 
@@ -191,8 +205,6 @@ class Link:
         self._pings = 0
         self._send_lock = trio.Lock()
         self._ended: LinkClosed | None = None
-        self._now = trio.lowlevel.current_clock().current_time
-        self._sent_at = self._heard_at = self._now()
         self._writing_since: float | None = None
         self._owes_send = False
 
@@ -298,24 +310,22 @@ class Link:
 
         Returns when the link has ended.
         """
+        sent, heard = _Pause(self._sending), _Pause(self._receiving)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._ping)  # apart, for it may wait behind a stalled write
             while self._ended is None:
                 await trio.sleep(WATCH_SECONDS)
-                now = self._now()
-                if now - self._heard_at >= SILENCE_SECONDS:
+                now, since = trio.current_time(), self._writing_since
+                if heard.seconds(now) >= SILENCE_SECONDS:
                     await self._end(LinkClosed(LinkFault.SILENT))
-                since = self._writing_since
-                if since is not None and now - since >= STALL_SECONDS:
+                elif since is not None and now - since >= STALL_SECONDS:
                     await self._end(LinkClosed(LinkFault.STALLED))
+                elif sent.seconds(now) + WATCH_SECONDS >= PING_SECONDS and since is None:
+                    nursery.start_soon(self._ping)  # apart, for its write may stall
             nursery.cancel_scope.cancel()
 
     async def _ping(self) -> None:
         with contextlib.suppress(LinkClosed):
-            while True:
-                await trio.sleep(WATCH_SECONDS)
-                if self._now() - self._sent_at >= PING_SECONDS:
-                    await self._write([b""])
+            await self._write([b""])
 
     async def aclose(self) -> None:
         """Close at once."""
@@ -336,7 +346,6 @@ class Link:
             self._ready += filter(None, frames)
             # An honest record that ends no frame is full: any other says as little as a ping.
             self._pings += frames.count(b"") if frames else len(plain) < RECORD_PLAIN_BYTES_MAX
-        self._heard_at = self._now()
 
     async def _write(self, frames: Sequence[bytes]) -> None:
         stream = join_frames(frames)
@@ -347,7 +356,7 @@ class Link:
             records = self._seal(stream)
             try:
                 for at in range(0, len(records) or 1, WRITE_RECORDS):
-                    self._writing_since = self._now()
+                    self._writing_since = trio.current_time()
                     await self._carrier.send_frames(records[at : at + WRITE_RECORDS])
             except LinkClosed as error:
                 raise await self._end(error) from None
@@ -370,7 +379,6 @@ class Link:
         return records
 
     def _count_write(self, size: int) -> None:
-        self._sent_at = self._now()
         self._counters.writes += 1
         self._counters.bytes_sent += size
 

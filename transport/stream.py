@@ -23,7 +23,7 @@ UNANSWERED_MAX = 2
 RECEIVE_BYTES = 1 << 16
 """Read at once, as by trio."""
 LOOK_SECONDS = 0.2
-"""How often that is looked for."""
+"""No repetition follows sooner on the last, so that is looked for no oftener."""
 
 
 class OwnStream(Protocol):
@@ -129,7 +129,7 @@ class StreamCarrier:
             return
         repeated = 0
         while repeated < UNANSWERED_MAX:
-            await trio.sleep(LOOK_SECONDS)
+            await trio.sleep(LOOK_SECONDS * (UNANSWERED_MAX - repeated))
             if info := self._tcp_info():
                 repeated = _TCP_HEARD.unpack_from(info)[0]
 

@@ -5,9 +5,16 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.encoding import ENCODINGS_REMEMBERED, Uint, array_head, decode_as, encode_uint
+from consensus.encoding import (
+    ENCODINGS_REMEMBERED,
+    Uint,
+    array_head,
+    decode_as,
+    encode_items,
+    encode_uint,
+)
 from node.game.positions import Position
-from node.game.rules import Bet, BetKey
+from node.game.rules import Bet, BetKey, Bets
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 _SIX = array_head(6)
@@ -32,13 +39,11 @@ class Seat(msgspec.Struct, gc=False):
 
     def leaf(self) -> bytes:
         """Return what the session's seats root commits to; bets in key order."""
-        parts = [
-            _head(self.player, self.last_ms, self.riding, self.ready, self.out, len(self.bets))
-        ]
-        for key, bet in sorted(self.bets.items()):
-            before, behind = _around_id(key, bet.stake, bet.working, bet.vig)
-            parts += before, encode_uint(bet.id), behind
-        return b"".join(parts)
+        bets, position = self.bets, self.position
+        leaf = _head(self.player, self.last_ms, self.riding, self.ready, self.out, len(bets))
+        for key, before, behind in _around_ids(bets) if position is None else _known(position):
+            leaf += before + encode_uint(bets[key].id) + behind
+        return leaf
 
 
 @lru_cache(ENCODINGS_REMEMBERED)
@@ -47,10 +52,17 @@ def _head(*fields: int) -> bytes:
     return _SIX + b"".join(map(encode_uint, fields[:-1])) + array_head(fields[-1])
 
 
+def _around_ids(bets: Bets) -> list[tuple[BetKey, bytes, bytes]]:
+    """Return bets as a leaf has them, but for their ids: in all else they are like many others."""
+    return [
+        (key, _SIX + encode_items(*key, bet.stake), encode_items(bet.working, bet.vig))
+        for key, bet in sorted(bets.items())
+    ]
+
+
 @lru_cache(ENCODINGS_REMEMBERED)
-def _around_id(key: BetKey, stake: int, working: int, vig: int) -> tuple[bytes, bytes]:
-    """Return a bet as a leaf has it, but for its id: in all else it is like many others."""
-    return _SIX + b"".join(map(encode_uint, (*key, stake))), encode_uint(working) + encode_uint(vig)
+def _known(position: Position) -> list[tuple[BetKey, bytes, bytes]]:
+    return _around_ids(position.bets)
 
 
 def parse_seat(leaf: bytes) -> Seat | None:

@@ -19,7 +19,15 @@ from typing import ClassVar
 import msgspec
 from msgspec.structs import replace
 
-from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode_values
+from consensus.encoding import (
+    Bytes32,
+    DecodeError,
+    Record,
+    Uint,
+    array_head,
+    decode_as,
+    encode_items,
+)
 from consensus.merkle import MerkleTree
 from node.game.lanes import greatest, unpack
 from node.game.params import GameParams
@@ -243,6 +251,10 @@ class _SessionLeaf(Record, frozen=True):
     held: Bit
 
 
+_LEAF_HEAD = array_head(len(_SessionLeaf.__struct_fields__))
+_ROOT_HEAD = b"\x58\x20"  # 32 bytes follow
+
+
 class GameSession(msgspec.Struct, gc=False):
     """One game. Lists, the tree and the seats are shared between copies until `own_seat`.
 
@@ -308,7 +320,7 @@ class GameSession(msgspec.Struct, gc=False):
         """
         assert not self.touched, "copied between two roots"
         twin = replace(self)
-        twin.seats = list(self.seats)
+        twin.seats = self.seats.copy()
         twin.touched = {}
         return twin
 
@@ -412,7 +424,7 @@ class GameSession(msgspec.Struct, gc=False):
         if index not in self.touched:
             self.touched[index] = None
             seat = replace(seat)
-            seat.bets = dict(seat.bets)
+            seat.bets = seat.bets.copy()
             self.seats[index] = seat
         return seat
 
@@ -728,21 +740,15 @@ class GameSession(msgspec.Struct, gc=False):
                 {at: seat.leaf() if (seat := self.seats[at]) else b"" for at in self.touched}
             )
             self.touched = {}
-        return encode_values(
+        return b"".join(
             (
-                self.game,
-                self.serial,
-                self.creator,
-                self.board,
-                int(self.phase),
-                self.rolls,
-                self.dice,
-                self.since_ms,
-                self.dice_ms,
-                self.active_ms,
-                self.idle_ms,
+                _LEAF_HEAD,
+                encode_items(self.game, self.serial, self.creator, self.board),
+                encode_items(int(self.phase), self.rolls, self.dice),
+                encode_items(self.since_ms, self.dice_ms, self.active_ms, self.idle_ms),
+                _ROOT_HEAD,
                 self.tree.root(),
-                int(self.held),
+                encode_items(int(self.held)),
             )
         )
 

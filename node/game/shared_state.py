@@ -162,7 +162,7 @@ class SharedState:
         """Return time and session of the next timer; unless betting `can_close`, of one without dice."""
         params, now_ms, first = self.params, self.time_ms, None
         for slot, one in enumerate(self.sessions):
-            if one is not None:
+            if one is not None and one.layout:
                 due_ms = one.due_ms(params) if can_close else one.due_diceless_ms(now_ms, params)
                 if due_ms is not None and (first is None or due_ms < first[0]):
                     first = due_ms, slot

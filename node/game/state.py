@@ -278,7 +278,8 @@ class GameState(SharedState):
                 receipts.append(refused)
                 continue
             if slot not in own:
-                account, session = self._own_account(player), self._own_session(slot)
+                account = account if own else self._own_account(player)
+                session = self._own_session(slot)
                 seat = session.own_seat(index)
                 own[slot] = session, index, seat
                 self._hear(session, index, seat)

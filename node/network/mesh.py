@@ -281,11 +281,10 @@ class Mesh:
     def take(self, limit: int) -> list[tuple[PeerId, bytes]]:
         """Return up to `limit` frames: one of each peer in turn, in order of arrival per peer."""
         batch: list[tuple[PeerId, bytes]] = []
-        waiting = [peer for peer in self._others if peer.inbox and peer.index not in self.waiting]
-        if not waiting:
-            return batch
-        self._turn = (self._turn + 1) % len(waiting)
-        ring = waiting[self._turn :] + waiting[: self._turn]
+        ring = [peer for peer in self._others if peer.inbox and peer.index not in self.waiting]
+        if len(ring) > 1:
+            self._turn = (self._turn + 1) % len(ring)
+            ring = ring[self._turn :] + ring[: self._turn]
         for peer in ring:
             if len(batch) == limit:
                 break

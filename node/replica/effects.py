@@ -1,11 +1,12 @@
 """What a replica takes from its player, and what it answers beside the effects of the core."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import NewType, TypeAlias
+from typing import NewType, TypeAlias, final
 
 import msgspec
 
-from consensus.effects import Committed, Halt, PeerFault, Persist, RequestEntropy, Send
+from consensus.effects import Committed, Halt, LogRecord, PeerFault, Persist, RequestEntropy, Send
 from node.game.receipts import BlockResult, Receipt
 from node.replica.mempool import AnyOperation
 
@@ -21,6 +22,7 @@ class Submission(msgspec.Struct, frozen=True, gc=False):
     operation: AnyOperation
 
 
+@final
 class Answer(msgspec.Struct, frozen=True, gc=False):
     """What became of a submission: at once with height 0 if refused here, else when final."""
 
@@ -29,8 +31,7 @@ class Answer(msgspec.Struct, frozen=True, gc=False):
     receipt: Receipt
 
 
-@dataclass(frozen=True, slots=True)
-class Played:
+class Played(msgspec.Struct, frozen=True, gc=False):
     """A final block's result, behind its `Committed`."""
 
     height: int
@@ -44,14 +45,24 @@ class Rebased:
     height: int
 
 
-ReplicaEffect: TypeAlias = (
-    Persist
-    | Send[PeerId]
-    | RequestEntropy
-    | PeerFault[PeerId]
-    | Committed
-    | Halt
-    | Answer
-    | Played
-    | Rebased
+SingleEffect: TypeAlias = (
+    Send[PeerId] | RequestEntropy | PeerFault[PeerId] | Committed | Halt | Played | Rebased
 )
+ReplicaEffect: TypeAlias = Persist | Answer | SingleEffect
+
+
+def sort_effects(
+    effects: Iterable[ReplicaEffect],
+) -> tuple[list[LogRecord], list[Answer], list[SingleEffect]]:
+    """Return records and answers, of which many are performed as one, and the rest; each in order."""
+    records: list[LogRecord] = []
+    answers: list[Answer] = []
+    others: list[SingleEffect] = []
+    for effect in effects:
+        if type(effect) is Answer:
+            answers.append(effect)
+        elif type(effect) is Persist:
+            records += effect.records
+        else:
+            others.append(effect)
+    return records, answers, others

@@ -151,6 +151,7 @@ class Replica:
         self._outbox = Outbox(
             setup.identity, self._terms, self._mempool, self.final, self.player, recovered.actions
         )
+        self.workload.count_members(len(self.final.membership.members))
         self._relay = ActionRelay(self._mempool)
         self._timers = TableTimers()
         self._transfer = StateTransfer(self._terms, recovered)
@@ -206,7 +207,6 @@ class Replica:
         return self._step(now)
 
     def _hear(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> None:
-        self.workload.members = len(self._epoch.execution.final.membership.members)
         for sender, data in self.workload.turns(batch, now.mono_ms):
             taken = self.pipeline.take(data)
             if isinstance(taken, str):
@@ -416,12 +416,10 @@ class Replica:
         )
 
     def _next_deadline(self) -> int | None:
-        fetching_ms = earliest(self._transfer.deadline_ms, self.workload.deadline_ms, self._rest_ms)
-        if self._transfer.is_syncing:
-            return fetching_ms
-        return earliest(
-            self._epoch.deadline_ms, fetching_ms, self._relay.deadline_ms, self._timers.deadline_ms
-        )
+        due = [self._transfer.deadline_ms, self.workload.deadline_ms, self._rest_ms]
+        if not self._transfer.is_syncing:
+            due += self._epoch.deadline_ms, self._relay.deadline_ms, self._timers.deadline_ms
+        return earliest(*due)
 
     def _collect(self, effects: Sequence[ReplicaEffect], now: Now) -> bool:
         """Take effects over; say whether a block became final."""
@@ -469,6 +467,7 @@ class Replica:
             self._transfer.server.committed(encode(block.header), block.certificate)
         self._effects.append(Played(block.height, result))
         self._epoch.take_members(state.membership)
+        self.workload.count_members(len(state.membership.members))
         if sealed:
             self._enter_epoch(BlockHash(block.hash), state, now)
             return

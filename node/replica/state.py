@@ -5,10 +5,11 @@ root. `execution.py` says how a block leads from one state to the next.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.beacon_items import BeaconContext
 from consensus.beacon_state import BeaconState
@@ -63,8 +64,7 @@ class BlockPosition(Record, frozen=True):
     leader_seed: Bytes32
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ChainState:
+class ChainState(msgspec.Struct, frozen=True, kw_only=True):
     """Everything replicated, after one block."""
 
     place: BlockPosition

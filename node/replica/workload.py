@@ -67,10 +67,10 @@ class Workload:
     __slots__ = (
         "_load_block",
         "_paid_us",
+        "_shares",
         "_stopwatch",
         "_verify",
         "done_us",
-        "members",
         "waiting",
     )
 
@@ -80,8 +80,7 @@ class Workload:
         self._verify = verify
         self._load_block = load_block
         self._paid_us: dict[int, int] = {}  # until when a peer has had its share, monotonic
-        self.members = 0
-        """How many belong to the table: of these, that many may cheat."""
+        self.count_members(0)
         self.done_us = 0
         """All work so far, whoever asked for it."""
         self.waiting: dict[int, deque[bytes]] = {}
@@ -118,10 +117,9 @@ class Workload:
         self.done_us += work_us
         self._paid_us[peer] = self._paid_us.get(peer, 0) + work_us * self._shares
 
-    @property
-    def _shares(self) -> int:
-        """How many peers together could take all of this node's time."""
-        return THIRD * max(1, faults_tolerated(self.members))
+    def count_members(self, members: int) -> None:
+        """Take note of how many belong to the table: all who may cheat get a third of the time."""
+        self._shares = THIRD * max(1, faults_tolerated(members))
 
     def turns(self, batch: Frames, now_ms: int) -> Iterator[tuple[PeerId, bytes]]:
         """Yield what may be handled now, first what has waited; its handling is charged to its sender.
@@ -129,7 +127,6 @@ class Workload:
         A message is charged when it is done, so a peer may owe for one.
         """
         now_us, paid_us = now_ms * 1_000, self._paid_us
-        shares = self._shares
         for peer, frame in (*self._released(now_us), *batch) if self.waiting else batch:
             if paid_us.get(peer, 0) > now_us:
                 waiting = self.waiting.setdefault(peer, deque())
@@ -142,7 +139,7 @@ class Workload:
             self.done_us += MESSAGE_US + _size_us(len(frame))
             work_us = self._stopwatch.took_us(self.done_us - before_us)
             since_us = max(paid_us.get(peer, 0), now_us - BURST_MS * 1_000)
-            paid_us[peer] = since_us + work_us * shares
+            paid_us[peer] = since_us + work_us * self._shares
 
     def _released(self, now_us: int) -> Frames:
         """Return what those have said who need not wait any more, or not for all of it."""

@@ -23,7 +23,6 @@ from consensus.effects import (
     LogRecord,
     Now,
     PeerFault,
-    Persist,
     RequestEntropy,
     Send,
 )
@@ -36,7 +35,15 @@ from node.network.address_book import AddressBook, founders_of
 from node.network.admission import Reception
 from node.network.invite import Invite
 from node.network.mesh import Contact, Mesh
-from node.replica.effects import Answer, PeerId, Played, Rebased, ReplicaEffect, Submission
+from node.replica.effects import (
+    Answer,
+    PeerId,
+    Played,
+    Rebased,
+    ReplicaEffect,
+    Submission,
+    sort_effects,
+)
 from node.replica.membership import MEMBER_OPERATIONS, member_facts
 from node.replica.mempool import AnyOperation
 from node.replica.rate_limit import TokenBucket
@@ -83,10 +90,9 @@ ROLLS_KEPT = 256
 """Settled rolls of all games that a view may show; a hundred games show their last ones."""
 FAREWELL_SECONDS = 1
 """Between the end of a node whose member has left and its links: for answers on their way."""
-QUIET_SECONDS = 0.1
-SETTLE_SECONDS = 1.0
-"""When the journal was not written for a moment, it settles, and after so long in any case: what others read of it is
-no further behind the node."""
+QUIET_SECONDS = (0.1, 0.1, 0.3, 0.5)
+"""The journal settles after the first of these pauses in which it was not written, and after the last in any case: what
+others read of it is no further behind the node."""
 _MINUTE_MS = 60_000
 _ACTION = Number.ACTION  # asked of every frame, and a member of an Enum is found slowly
 
@@ -172,7 +178,7 @@ class ProtocolRuntime:
         self._gossip: dict[PeerId, TokenBucket] = {}
         self._tally = tally or RuntimeCounters()
         self._written = trio.Event()
-        self._submissions = PendingSubmissions(self._bell.ring)
+        self._submissions = PendingSubmissions(self._bell.ring, self._tally)
         self._relayed = RelayedActions(self._bell.ring)
         self._rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self._scope = trio.CancelScope()
@@ -528,10 +534,11 @@ class ProtocolRuntime:
         """Let the journal settle when there is time, or it is high time."""
         while True:
             await self._written.wait()
-            latest, commits = trio.current_time() + SETTLE_SECONDS, 0
-            while commits != self._tally.commits and trio.current_time() < latest:
+            for seconds in QUIET_SECONDS:
                 commits = self._tally.commits
-                await trio.sleep(QUIET_SECONDS)
+                await trio.sleep(seconds)
+                if commits == self._tally.commits:
+                    break
             self._written = trio.Event()
             self._journal.settle()
 
@@ -606,7 +613,7 @@ class ProtocolRuntime:
             standing = DayBalance(account.won, account.lost, at_stake)
             refusal = limits.refuse(chips, standing, now.wall_ms) if chips else None
             if refusal is not None:
-                self._answer(Answer(submission.ticket, 0, refusal), 0)
+                self._submissions.answer([Answer(submission.ticket, 0, refusal)])
                 continue
             at_stake += chips
             kept.append(submission)
@@ -621,7 +628,7 @@ class ProtocolRuntime:
         shares the next commit, and a view can never show what is not durable yet.
         """
         while effects:
-            records = [r for effect in effects if type(effect) is Persist for r in effect.records]
+            records, answers, others = sort_effects(effects)
             if records:
                 self._journal.append(records)
                 self._written.set()
@@ -630,18 +637,15 @@ class ProtocolRuntime:
             if log.isEnabledFor(logging.DEBUG):
                 for effect in effects:
                     log.debug("effect %s", describe_effect(effect))
-            answered_ns = time.perf_counter_ns()
+            if answers:
+                self._submissions.answer(answers)
             further: list[ReplicaEffect] = []
             envelopes: Sequence[bytes] = ()
             has_rolled = False
-            for effect in effects:
+            for effect in others:
                 match effect:
-                    case Answer():
-                        self._answer(effect, answered_ns)
                     case Send():
                         self.mesh.send(effect.to, effect.frame)
-                    case Persist():
-                        pass
                     case Committed():
                         envelopes = effect.body.actions
                         self._tally.count_block(effect)
@@ -737,15 +741,6 @@ class ProtocolRuntime:
     def _is_alarmed(self) -> bool:
         meter = self._tally.fairness
         return meter is not None and meter.is_alarmed
-
-    def _answer(self, answer: Answer, now_ns: int) -> None:
-        waited_ns = self._submissions.answer(answer, now_ns)
-        if waited_ns is None:
-            return  # who asked no longer waits
-        if answer.height:
-            self._tally.latencies.add(waited_ns // 1000)
-        else:
-            self._tally.counts.refused_here += 1
 
     def _report(self, peer: PeerId, fault: str, now: Now) -> None:
         self._tally.count_fault(fault)

@@ -35,12 +35,12 @@ class Latencies:
         self._counts = [0] * _BUCKETS
         self.count = 0
 
-    def add(self, us: int) -> None:
-        """Count one duration of `us` >= 0 microseconds."""
+    def add(self, us: int, times: int = 1) -> None:
+        """Count durations of `us` >= 0 microseconds."""
         shift = us.bit_length() - _SUB_BUCKET_BITS - 1
         index = us if shift < 0 else (shift << _SUB_BUCKET_BITS) + (us >> shift)
-        self._counts[index if index < _BUCKETS else -1] += 1
-        self.count += 1
+        self._counts[index if index < _BUCKETS else -1] += times
+        self.count += times
 
     def kept(self) -> dict[int, int]:
         """Return what `restore` takes: the buckets that hold something."""

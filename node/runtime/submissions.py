@@ -5,6 +5,7 @@ The replica decides what becomes of an operation; who waits for that, and since 
 
 import time
 from collections.abc import Callable, Sequence
+from itertools import groupby
 from typing import TypeAlias
 
 import trio
@@ -12,6 +13,7 @@ import trio
 from node.errors import OperatorError
 from node.replica.effects import Answer, Submission
 from node.replica.mempool import AnyOperation
+from node.runtime.statistics import RuntimeCounters
 
 SUBMITTED_MAX = 65_536
 """Operations without an answer yet; more than any table settles in the time that a person waits."""
@@ -24,9 +26,10 @@ Callback: TypeAlias = Callable[[Answer | None], None]
 class PendingSubmissions:
     """Operations between a player and the replica."""
 
-    def __init__(self, wake: Callable[[], None]) -> None:
+    def __init__(self, wake: Callable[[], None], tally: RuntimeCounters) -> None:
         """Begin without any; `wake` is called when there is something to `take`."""
         self._wake = wake
+        self._tally = tally
         self._asked: dict[int, tuple[Callback, int]] = {}
         self._untaken: list[Submission] = []
         self._last_ticket = self._since_ns = 0
@@ -84,13 +87,19 @@ class PendingSubmissions:
         taken, self._untaken = self._untaken, []
         return taken
 
-    def answer(self, answer: Answer, now_ns: int) -> int | None:
-        """Hand an answer to who waits; return for how many ns they did, None if nobody does."""
-        callback, since_ns = self._asked.pop(answer.ticket, (None, 0))
-        if callback is None:
-            return None
-        callback(answer)
-        return now_ns - since_ns
+    def answer(self, answers: Sequence[Answer]) -> None:
+        """Hand answers to those who still wait, and count for how long they did."""
+        now_ns, since = time.perf_counter_ns(), list[int]()
+        for answer in answers:
+            if asked := self._asked.pop(answer.ticket, None):
+                callback, since_ns = asked
+                callback(answer)
+                if answer.height:
+                    since.append(since_ns)
+                else:
+                    self._tally.counts.refused_here += 1
+        for since_ns, alike in groupby(since):
+            self._tally.latencies.add((now_ns - since_ns) // 1000, len([*alike]))
 
     def drop(self) -> None:
         """Let nobody wait for an answer that cannot come."""

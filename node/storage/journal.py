@@ -43,14 +43,11 @@ _PLAIN: tuple[type[LogRecord], ...] = (
 _NUMBERS = {kind: number for number, kind in enumerate(_PLAIN)}
 _STEP = msgpack.Decoder(list[tuple[int, Raw]])
 VOTES_REMEMBERED = 1_024
-"""So many own votes are held against a new one: more than the views in which a node may vote."""
+"""So many own votes are held against a new one at least: more than the views in which a node may vote."""
 
 
 class NodeJournal(NodeStore):
     """See the module's text. All of it belongs to one thread."""
-
-    _behind: Sequence[LogRecord] = ()
-    """Records that are durable in the log alone."""
 
     def __init__(
         self, folder: Path, chain_id: bytes, owner: bytes, mark: SigningWatermark | None = None
@@ -60,6 +57,7 @@ class NodeJournal(NodeStore):
         Raises:
             OperatorError: As a `NodeStore` does, or the log is damaged.
         """
+        self._behind: list[LogRecord] = []  # durable in the log alone
         super().__init__(folder, chain_id, owner, mark)
         try:
             self._behind = [
@@ -88,9 +86,9 @@ class NodeJournal(NodeStore):
             if isinstance(record, VoteLogged):
                 known = self._votes.setdefault(_place(record), record.digest)
                 assert known == record.digest, f"another vote was cast than {record}"
-        while len(self._votes) > VOTES_REMEMBERED:
-            del self._votes[next(iter(self._votes))]
-        self._behind = [*self._behind, *records]
+        if len(self._votes) > 2 * VOTES_REMEMBERED:
+            self._votes = dict([*self._votes.items()][-VOTES_REMEMBERED:])
+        self._behind += records
         if not (set(map(type, records)) <= _NUMBERS.keys() and self._log_step(records)):
             self.settle()
 
@@ -113,7 +111,7 @@ class NodeJournal(NodeStore):
 
     def settle(self) -> None:
         """Bring all that is durable into the store, where it is read; raises `OperatorError`."""
-        behind, self._behind = _lasting(self._behind), ()
+        behind, self._behind = _lasting(self._behind), []
         if behind:
             self._seal.position += 1  # so what is in the log is old even if all of it was here
             super().append(behind)

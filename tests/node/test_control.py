@@ -117,7 +117,7 @@ async def test_requests_of_one_client_overtake_each_other(tmp_path: Path) -> Non
             while not (await client.status())["waiting"]:
                 await trio.testing.wait_all_tasks_blocked(0.01)
             assert answers == []
-            runtime._answer(Answer(1, 7, Receipt(0)), 0)
+            runtime._submissions.answer([Answer(1, 7, Receipt(0))])
         assert answers == [Answer(0, 7, Receipt(0))]
 
 
@@ -320,7 +320,7 @@ async def test_a_client_with_too_many_requests_under_way_is_not_read_until_one_i
             await ask.stream.send_all(b'{"do":"submit","operations":[[8,0]]}\n')
         await trio.testing.wait_all_tasks_blocked(0.02)
         assert submitted(machine) == REQUESTS_MAX
-        runtime._answer(Answer(1, 0, Receipt(1)), 0)
+        runtime._submissions.answer([Answer(1, 0, Receipt(1))])
         assert (await ask.reply())["answers"] == [[0, [1, []]]]
         await trio.testing.wait_all_tasks_blocked(0.02)
         assert submitted(machine) == REQUESTS_MAX + 1

@@ -1,6 +1,5 @@
 """PROTOCOL 12.1: what a leader puts into a block fits it, and what only a lying leader puts there."""
 
-import dataclasses
 from collections.abc import Callable
 
 import pytest
@@ -69,7 +68,7 @@ class Machine:
         self.pool.prune([0] * players)
         state = genesis_state(terms, Membership.genesis(members, range(min(players, voters))))
         if sealed:
-            state = dataclasses.replace(state, place=replace(state.place, flags=BlockFlag.SEAL))
+            state = replace(state, place=replace(state.place, flags=BlockFlag.SEAL))
         self.tip = genesis(CHAIN).hash
         self.height = 0
         self.execution = Execution(terms, self.tip, state, self.pool, lambda _state: items)
