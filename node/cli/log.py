@@ -21,10 +21,10 @@ from node.evening.account import accounts_of
 from node.evening.bet import explain_bet
 from node.evening.bundle import write_bundle
 from node.evening.merge import moments_of
-from node.evening.moments import Filter, facts_of_moment, line_of
+from node.evening.moments import KINDS, Filter, facts_of_moment, line_of
 from node.evening.parting import compare
 from node.evening.picture import trace_events
-from node.evening.pseudonyms import as_written, with_pseudonyms
+from node.evening.pseudonyms import as_written, pseudonyms_for, with_pseudonyms
 from node.evening.sources import Recording, find_sources, span_of
 from node.evening.stepping import Break, Stepper
 from node.evening.story import plain, tell
@@ -167,6 +167,8 @@ def show(  # noqa: PLR0917  (its options)
 
     Those of several nodes come in one order: what was sent stands before what came of it.
     """
+    if unknown := [kind for kind in kinds if kind not in KINDS]:
+        raise VerdictUsageError(f"{unknown[0]!r} is no kind; there are {', '.join(sorted(KINDS))}")
     with _judging():
         sources = _sources(places, folder)
         if follow and len(sources) > 1:
@@ -203,16 +205,16 @@ def _to_ms(text: str | None, end_ms: int) -> int | None:
 @log.command()
 @_places
 def diff(places: tuple[Path, ...]) -> int:
-    """Find where two nodes part: the first decision or state that differs.
+    """Find where nodes part: the first decision or state that differs.
 
-    PLACES are the folders of both, or a bundle of both. What a node signed is held against what this program would have
+    PLACES are the folders of two or more, or a bundle of them. What a node signed is held against what this program would have
     signed, so a node with another rule is found as well.
     """
     with _judging():
         sources = find_sources(places)
-        if len(sources) != 2:
-            raise VerdictUsageError(f"{len(sources)} nodes are there: name the folders of two")
-        found = compare(*sources)
+        if len(sources) < 2:
+            raise VerdictUsageError("name the folders of two or more nodes, or a bundle of them")
+        found = compare(sources)
     _say("\n".join(found.lines))
     return FINE if found.is_same else WRONG
 
@@ -297,9 +299,13 @@ def bundle(file: Path, places: tuple[Path, ...], folder: Folder, *, names: bool)
     """
     with _judging():
         nodes = [[run.of for run in source.runs()] for source in _sources(places, folder)]
-        write_bundle(file, as_written(nodes) if names else with_pseudonyms(nodes))
-    if names:
+        others = None if names else pseudonyms_for(nodes)
+        write_bundle(file, as_written(nodes) if others is None else with_pseudonyms(nodes, others))
+    if others is None:
         click.echo(NAMES_INSIDE, err=True)
+    elif others.names:
+        who = ", ".join(f"{true} is {other}" for true, other in sorted(others.names.items()))
+        click.echo(f"in it {who}", err=True)
     return FINE
 
 

@@ -5,6 +5,7 @@ finds in the folder. The first one tells it every half second that it moves. Nev
 whoever has stood still is ended before its place is taken, and the folder's lock keeps everybody else off.
 """
 
+import logging
 import os
 import select
 import signal
@@ -19,6 +20,8 @@ from node.errors import OperatorError
 from node.storage.config import Folder
 from node.storage.files import hold_folder
 
+log = logging.getLogger(__name__)
+
 BEAT_SECONDS = 0.5
 SILENT_BEATS_MAX = 6
 """Counted one by one, so that a computer that slept ends nobody."""
@@ -32,13 +35,16 @@ _BEAT, _OVER = b".", b"!"
 class Pulse:
     """Tells the process that stands by that the node moves, or is over."""
 
-    def __init__(self, pipe: int) -> None:
-        """Write into `pipe`."""
+    def __init__(self, pipe: int, failed: str) -> None:
+        """Write into `pipe`; `failed` says how the process before this one did, if there was one."""
+        self._failed = failed
         self._pipe = pipe
         os.set_blocking(pipe, False)
 
     async def beat(self) -> None:
         """Tell it for ever."""
+        if self._failed:
+            log.warning("taken over reason=%s", f"the process before {self._failed}")
         while True:
             self._say(_BEAT)
             await trio.sleep(BEAT_SECONDS)
@@ -68,12 +74,13 @@ def stand_by(folder: Folder) -> Pulse:
 
     To be called before there is any thread or event loop.
     """
+    reason = ""
     while True:
         listening, speaking = os.pipe()
         first = os.getpid()
         if os.fork():
             os.close(listening)
-            return Pulse(speaking)
+            return Pulse(speaking, reason)
         os.close(speaking)
         reason = _watch(listening, first)
         os.close(listening)

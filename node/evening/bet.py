@@ -193,7 +193,8 @@ class _Life:
                 self._rolls.clear()
                 if trail.row_of(roll) is None:
                     self._told.clear()
-                    self._say(f"the dice were {_dice(roll)}, which decided nothing for it")
+                    news = _news(roll, before)
+                    self._say(f"the dice were {_dice(roll)}{news}, which decided nothing for it")
                 else:
                     self.lines += self._told
                     self._told.clear()
@@ -234,6 +235,13 @@ class _Life:
             self.lines.append(
                 f"proof: bitcraps prove --bet {name} > bet.proof; bitcraps verify bet.proof"
             )
+
+
+def _news(roll: RollResult, game: ProvedGame) -> str:
+    """Return what a roll has changed of the game, such as the point that a bet waits for from now on."""
+    assert game.session is not None, "dice are thrown in a game"
+    was, now = (game.session.rules.board_texts(one)[:1] for one in (roll.board_before, roll.board))
+    return f" ({now[0]})" if now and now != was else ""
 
 
 def _dice(roll: RollResult) -> str:

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from msgspec.msgpack import decode
 
+from node.errors import OperatorError
 from node.evening.moments import Filter, LogMoment, Narrator, RunMoments, moments_of_run
 from node.evening.runs import work_out
 from node.evening.sources import Recording, follow, play
@@ -21,6 +22,9 @@ def moments_of(
     """Yield the chosen moments, each with the names of the members.
 
     One recording may be followed, as a node writes it.
+
+    Raises:
+        OperatorError: The chosen peer is no member; while following, it may yet become one.
     """
     if follows:
         yield from _followed(sources[0], chosen)
@@ -41,9 +45,15 @@ def moments_of(
             else:
                 moments += told.chosen(chosen)
                 last = told
-        nodes[slot] = moments
+        # A seat that has moved is in two folders, and a copy has the same moments again.
+        early, late = sorted(
+            (nodes.get(slot, []), moments), key=lambda one: one[0].ms if one else 0
+        )
+        nodes[slot] = early + [one for one in late if not early or one.ms > early[-1].ms]
         if len(sources) > 1 and last is not None:
             ends[slot] = last
+    if names and chosen.peer not in {"", *names}:
+        raise OperatorError(f"nobody here is called {chosen.peer!r}; there are {', '.join(names)}")
     if len(sources) > 1:
         # All send votes to all, and often: some that all of them still had tell how their clocks go.
         view = min((end.last_view for end in ends.values()), default=0)

@@ -50,6 +50,12 @@ HASH_CHARS = 8
 FRAME_NAME_BYTES = 8
 PACKED_MOMENTS = 1_000
 """Read together: few enough that a block or a view is found at once."""
+KINDS = (
+    *(number.name.lower() for number in Number),
+    "junk", "start", "link", "submit", "relay", "entropy", "deadline", "end", "error",
+    "final", "roll", "answer", "fault", "halt", "leap", "gap", "parted",
+)  # fmt: skip
+"""Of moments: messages, what else a node is told, and what comes of it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,6 +117,7 @@ class Narrator:
     def _moment(
         self, kind: str, text: str, *, peer: int = -1, view: int = 0, block: int = 0
     ) -> LogMoment:
+        assert kind in KINDS, f"nobody could ask for {kind}"
         return LogMoment(
             ms=self._ms, node=self.name, kind=kind, text=text, peer=peer, view=view, block=block
         )

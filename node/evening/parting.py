@@ -1,10 +1,10 @@
-"""Where two nodes part: the first decision or state that differs, and what led there at both.
+"""Where nodes part: the first decision or state that differs, and what led there at each.
 
 A decision is what a node signed. This program plays each recording again, so it finds where a node signed
 something else than it would have done here; that names a changed rule at once, before any state differs.
 """
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -15,6 +15,7 @@ from consensus.signing import Domain
 from node.errors import OperatorError
 from node.evening.moments import LogMoment, Narrator, line_of
 from node.evening.sources import Parted, Recording, Step, play, within
+from node.evening.story import listed
 from node.evening.times import clock
 from node.recording.ring import read_entries
 from node.recording.surroundings import PartedError
@@ -27,6 +28,7 @@ LED_THERE = 8
 class _Path:
     """What one node's recording says of its way."""
 
+    source: Recording
     name: str = "?"
     names: Sequence[str] = ()
     blocks: dict[int, tuple[str, str]] = field(default_factory=dict)
@@ -40,37 +42,43 @@ class _Path:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """Whether two nodes went the same way, and the lines that say so or not."""
+    """Whether nodes went the same way, and the lines that say so or not."""
 
     is_same: bool
     lines: tuple[str, ...]
 
 
-def compare(first: Recording, second: Recording) -> Comparison:
-    """Compare two nodes of one table; raises `OperatorError` if they have nothing in common."""
-    ways = [_follow(source) for source in (first, second)]
-    parted = sorted((way for way in ways if way.parted), key=lambda way: way.parted_ms)
-    if parted:
-        way = parted[0]
-        at = ways.index(way)
-        other = _follow((first, second)[1 - at], until_ms=way.parted_ms)
-        led = [line_of(one, each.names) for each in (way, other) for one in each.last]
-        return Comparison(False, (way.parted, *led))
-    one, other = ways
-    both = sorted(one.blocks.keys() & other.blocks.keys())
-    for height in both:
-        if one.blocks[height] != other.blocks[height]:
-            return Comparison(False, tuple(_differ(height, ways, (first, second))))
-    if not both:
-        raise OperatorError(f"{first.where} and {second.where} tell of no block in common")
+def compare(sources: Sequence[Recording]) -> Comparison:
+    """Compare two or more nodes of one table.
+
+    Raises:
+        OperatorError: None differs, and one has no block in common with any other.
+    """
+    ways = [_follow(source) for source in sources]
+    if parted := [way for way in ways if way.parted]:
+        first = min(parted, key=lambda way: way.parted_ms)
+        others = [_follow(way.source, until_ms=first.parted_ms) for way in ways if way is not first]
+        led = [line_of(one, way.names) for way in (first, *others) for one in way.last]
+        return Comparison(False, (first.parted, *led))
+    seen = Counter(height for way in ways for height in way.blocks)
+    common = sorted(height for height, nodes in seen.items() if nodes > 1)
+    for height in common:
+        there = [way for way in ways if height in way.blocks]
+        if len({way.blocks[height] for way in there}) > 1:
+            return Comparison(False, tuple(_differ(height, there)))
+    for way in ways:
+        if way.blocks.keys().isdisjoint(common):
+            raise OperatorError(f"{way.source.where} tells of no block in common with another node")
     behind = "; ".join(f"{way.name} is at block {max(way.blocks)}" for way in ways)
-    told = f"{one.name} and {other.name} decided the same up to block {both[-1]}, to the byte"
-    return Comparison(True, (told, behind))
+    who = listed([way.name for way in ways])
+    return Comparison(
+        True, (f"{who} decided the same up to block {common[-1]}, to the byte", behind)
+    )
 
 
 def _follow(source: Recording, until: int | None = None, until_ms: int | None = None) -> _Path:
     """Play a recording again, up to a height or a time of the day if one is given."""
-    way, narrator = _Path(), Narrator()
+    way, narrator = _Path(source), Narrator()
     last: deque[LogMoment] = deque(maxlen=LED_THERE)
     for told in play(within(read_entries(source.files), None, until_ms)):
         last.extend(narrator.moments(told))
@@ -87,13 +95,13 @@ def _follow(source: Recording, until: int | None = None, until_ms: int | None = 
     return way
 
 
-def _differ(height: int, ways: Sequence[_Path], sources: Sequence[Recording]) -> list[str]:
-    """Return what both have at a height, and what led there."""
+def _differ(height: int, ways: Sequence[_Path]) -> list[str]:
+    """Return what each has at a height, and what led there."""
     lines = [f"the first block that differs is {height}"]
-    for way, source in zip(ways, sources, strict=True):
+    for way in ways:
         name, root = way.blocks[height]
         lines.append(f"{way.name}: block {name[:16]}, state root {root[:16]}")
-        lines += [line_of(one, way.names) for one in _follow(source, height).last]
+        lines += [line_of(one, way.names) for one in _follow(way.source, height).last]
     return lines
 
 

@@ -99,14 +99,21 @@ def as_written(nodes: Sequence[Sequence[RecordedRun]]) -> Iterator[Iterator[byte
         )
 
 
-def with_pseudonyms(nodes: Sequence[Sequence[RecordedRun]]) -> Iterator[Iterator[bytes | Gap]]:
-    """Yield the pieces of each node's runs with other names; the runs are played again for that."""
+def pseudonyms_for(nodes: Sequence[Sequence[RecordedRun]]) -> Pseudonyms:
+    """Return other names for all players in the runs of some nodes."""
     runs = [run for some in nodes for run in some]
     pieces = [part for run in runs for part in run.parts if isinstance(part, Piece)]
     told = (one for run in runs for one in run.told() or ())
-    others = invent(
+    return invent(
         (piece.content() for piece in pieces), {name for one in told for name in one.account.names}
     )
+
+
+def with_pseudonyms(
+    nodes: Sequence[Sequence[RecordedRun]], others: Pseudonyms
+) -> Iterator[Iterator[bytes | Gap]]:
+    """Yield the pieces of each node's runs with other names; the runs are played again for that."""
+    runs = [run for some in nodes for run in some]
     hashes = work_out(f"hashes-{others.mark}", partial(hashes_of_run, others), runs, plays=True)
     for some in nodes:
         yield (

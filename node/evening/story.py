@@ -97,7 +97,8 @@ def _name(names: Sequence[str], slot: int | None) -> str:
     return names[slot] if slot is not None and slot < len(names) else "a newcomer"
 
 
-def _join(names: Sequence[str]) -> str:
+def listed(names: Sequence[str]) -> str:
+    """Return names as a sentence has them: a, b and c."""
     return " and ".join((", ".join(names[:-1]), names[-1])) if len(names) > 1 else "".join(names)
 
 
@@ -108,14 +109,27 @@ def _head(accounts: Sequence[NodeAccount], names: Sequence[str]) -> tuple[str, .
         local_time(min(run.since_ms for run in runs)),
         local_time(max(run.until_ms for run in runs)),
     )
-    seen = _join(sorted({_name(names, account.me) for account in accounts}))
-    voters = _join([names[slot] for slot in newest.voters])
+    seen = sorted({_name(names, account.me) for account in accounts})
+    voters = listed([names[slot] for slot in newest.voters])
     return (
-        f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, as the node{'s' * (len(accounts) > 1)} "
-        f"of {seen} saw it",
-        f"{newest.height:,} blocks, {newest.rolls:,} rolls; {newest.needed} of {len(newest.voters)} "
-        f"have to agree: {voters}",
+        f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, as the node{'s' * (len(seen) > 1)} "
+        f"of {listed(seen)} saw it",
+        f"{_rolls(accounts):,} rolls, up to block {newest.height:,}; {newest.needed} of "
+        f"{len(newest.voters)} have to agree: {voters}",
     )
+
+
+def _rolls(accounts: Sequence[NodeAccount]) -> int:
+    """Return the most rolls seen one after the other from a seat: it may have moved to another folder."""
+    seen: list[tuple[NodeAccount, int]] = []
+    for one in sorted(accounts, key=lambda account: account.runs[0].since_ms):
+        before = [
+            rolls
+            for other, rolls in seen
+            if other.me == one.me and other.runs[-1].until_ms <= one.runs[0].since_ms
+        ]
+        seen.append((one, one.rolls + max(before, default=0)))
+    return max(rolls for _, rolls in seen)
 
 
 def _is_bad(run: NodeRun, *, is_last: bool, runs_on: bool) -> bool:
@@ -152,7 +166,9 @@ def _of_node(
         elif account.clock:  # it is wrong by what the others' say
             yield Happened(since_ms, f"{name}'s clock was set ahead by {lasted(jump_ms)}")
         else:
-            still = f"{name}'s computer slept, or its node was held up, for {lasted(jump_ms)}"
+            still = (
+                f"{name}'s computer slept, or its node was held up, for {lasted(jump_ms)} or more"
+            )
             yield Happened(since_ms, still)
     if account.halted:
         yield Happened(account.runs[-1].until_ms, f"{name}'s node halted: {account.halted}")
@@ -215,7 +231,7 @@ def _slowness(accounts: Sequence[NodeAccount], names: Sequence[str]) -> Iterator
     slowest = max(accounts, key=lambda account: account.slow_rounds)
     if slowest.slow_rounds:
         waits = [f"{many} for {names[slot]}" for slot, many in slowest.slow.most_common()]
-        whom = f", {_join(waits)}" if waits else ""
+        whom = f", {listed(waits)}" if waits else ""
         yield f"slow      {slowest.slow_rounds} {'round' if slowest.slow_rounds == 1 else 'rounds'} took more than a second{whom}"
     for slot, late_ms in slow_voters(accounts).items():
         after = lasted(int(median(late_ms)))

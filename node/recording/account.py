@@ -260,7 +260,9 @@ class Observer:
             self._first = mono_ms, wall_ms
             self.account.runs.append(NodeRun(wall_ms, wall_ms))
         else:
-            self.account.still.append((last_wall_ms, jump_ms))
+            # A table may have been quiet for long before, while who wakes up hears news at once.
+            began_ms = max(last_wall_ms, wall_ms - jump_ms - STILL_MS)
+            self.account.still.append((began_ms, jump_ms))
 
     def _link(self, kind: int, given: Sequence[tuple[int, bytes]], wall_ms: int) -> None:
         if kind != Kind.START:

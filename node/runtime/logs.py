@@ -105,7 +105,9 @@ class _LogFile(RotatingFileHandler):
                 last = kind.last
                 args = (*(last.args if isinstance(last.args, tuple) else ()), kind.repeats)
                 text = f"{last.msg} times=%d"
-                super().emit(logging.LogRecord(key[0], last.levelno, "", 0, text, args, None))
+                summary = logging.LogRecord(key[0], last.levelno, "", 0, text, args, None)
+                summary.created, summary.msecs = last.created, last.msecs  # it may be long ago
+                super().emit(summary)
                 self._kinds[key] = _Kind(now, last)
 
     def handleError(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]  # noqa: N802  (logging's name)

@@ -42,7 +42,7 @@ def test_a_bundle_names_nobody_and_tells_the_same(
     assert code == 0
     assert "player 4" in told
     bundle, whole = tmp_path / "evening.zip", tmp_path / "whole.zip"
-    assert log("bundle", bundle, joined) == (0, "")
+    assert log("bundle", bundle, joined)[0] == 0
     assert log(bundle, "--replay") == log(bundle) == (0, named_otherwise(told))
     assert b"player" not in content_of(bundle)
     assert (

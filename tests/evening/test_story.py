@@ -10,7 +10,7 @@ import pytest
 
 from node.evening.story import tell
 from node.recording.account import STOPPED, NodeAccount, NodeRun, Stall
-from node.recording.entries import Entry, Input, RunBegins
+from node.recording.entries import Entry, Input, Kind, RunBegins
 from node.recording.ring import RING_FOLDER, Gap, RecordingRing, read_entries, ring_files
 from tests.evening.evenings import CALM, Spoken, flipped, named_otherwise, simulated
 
@@ -45,6 +45,47 @@ def test_who_stopped_shortly_before_the_end_is_named_if_the_others_played_on(
     assert stopped == (["ben"] if until_ms else [])
 
 
+def test_the_rolls_of_a_seat_that_moved_are_added_up_and_those_of_a_copy_are_not() -> None:
+    old = NodeAccount(0, ("anna",), runs=[NodeRun(1_000, 5_000, STOPPED)], rolls=3, height=9)
+    new = NodeAccount(0, old.names, runs=[NodeRun(6_000, 9_000, STOPPED)], rolls=4, height=20)
+    told = tell([new, old, old], [False] * 3).text
+    assert "as the node of anna saw it\n7 rolls, up to block 20;" in told
+
+
+def test_a_seat_in_two_folders_is_shown_whole_and_nothing_twice(
+    rough: Path, log: Spoken, tmp_path: Path
+) -> None:
+    node, old, new = rough / "node-3", tmp_path / "old", tmp_path / "new"
+    entries = [*read_entries(ring_files(node / RING_FOLDER))]
+    _, moved = (at for at, entry in enumerate(entries) if isinstance(entry, RunBegins))
+    for folder, some in ((old, entries[:moved]), (new, entries[moved:])):
+        folder.mkdir()
+        write(folder, *some)
+    whole = log("show", node, "--kind", "final")
+    assert log("show", new, old, old, "--kind", "final") == whole
+
+
+def test_a_sleep_at_a_quiet_table_is_dated_by_its_end(
+    calm: Path, log: Spoken, tmp_path: Path
+) -> None:
+    begun, first, *_ = read_entries(ring_files(calm / "node-1" / RING_FOLDER))
+    assert isinstance(first, Input)
+    woke = msgspec.structs.replace(
+        first, kind=Kind.END, mono_ms=first.mono_ms + 32_000, wall_ms=first.wall_ms + 50_000
+    )
+    write(tmp_path, begun, first, woke)
+    assert re.search(r"22:13:50 +player 1's computer slept.* 18 s or more", log(tmp_path)[1])
+
+
+def test_a_kind_or_a_name_that_there_is_not_is_refused(calm: Path, log: Spoken) -> None:
+    code, told = log("show", calm, "--kind", "votes")
+    assert code == 64
+    assert re.search("'votes' is no kind; there are .*, vote", told)
+    code, told = log("show", calm / "node-0", "--peer", "player2")
+    assert code == 2
+    assert "nobody here is called 'player2'; there are player 0, player 1" in told
+
+
 def test_the_votes_for_a_block_are_shown_with_it(calm: Path, log: Spoken) -> None:
     shown = log("show", calm / "node-0", "--kind", "vote", "--block", "3")[1]
     assert set(re.findall(r"block (\d+) +(\w+)", shown)) == {("3", "notarize"), ("3", "finalize")}
@@ -75,7 +116,8 @@ def test_three_of_four_nodes_and_a_bundle_tell_the_same(
     assert "as the nodes of player 0, player 1 and player 2 saw it" in told
     assert "nothing became final: the table waits for player 1 and player 2" in told
     bundle = tmp_path / "evening.zip"
-    assert log("bundle", bundle, *some) == (0, "")
+    who = ", ".join(f"player {at} is {named_otherwise(f'player {at}')}" for at in range(4))
+    assert log("bundle", bundle, *some) == (0, f"in it {who}\n")
     assert log(bundle) == (code, named_otherwise(told))
     assert log("bundle", bundle, *some)[0] == 2
 

@@ -93,6 +93,7 @@ def test_a_rule_that_one_node_has_changed_is_found_at_its_first_decision(
         r"^22:13:2\d\.\d{3} player 0 .*view [67] ", told, re.MULTILINE
     )  # there as well
     assert log("diff", tmp_path / "node-0", tmp_path / "node-1")[0] == 0
+    assert log("diff", tmp_path)[1].startswith(first), "among all four as well"
 
 
 def test_the_life_of_a_bet_is_told_from_the_request_to_the_payout(calm: Path, log: Spoken) -> None:

@@ -1,6 +1,7 @@
 """`run --standby` with real processes: one dies or hangs, and another one goes on in its place."""
 
 import os
+import re
 import signal
 import sqlite3
 import time
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from node.cli.standby import BEAT_SECONDS, SILENT_BEATS_MAX
+from node.runtime.logs import LOG_FILE
 from node.storage.files import LOCK_FILE
 from node.storage.store import STORE_FILE
 from tests.node.processes import answers, new_folder, start, wait_until
@@ -48,6 +50,8 @@ def test_another_process_goes_on_unless_the_node_was_asked_to_end(tmp_path: Path
     assert f"died; process {holders[1]} goes on" in told
     assert f"hung; process {holders[2]} goes on" in told
     assert told.count("goes on") == 2
+    logged = re.findall("taken over reason=the process before (.*)", (anna / LOG_FILE).read_text())
+    assert logged == ["died", "hung"]
 
 
 @pytest.mark.slow
