@@ -62,9 +62,12 @@ def encode_values(values: Sequence[Value]) -> bytes:
 
 
 @functools.lru_cache(ENCODINGS_REMEMBERED)
-def encode_items(*values: Hashable) -> bytes:
-    """Return the encodings of some `Value`s in a row: a part of a leaf that seldom changes."""
-    return cbor2.dumps(values)[len(array_head(len(values))) :]
+def encode_items(*values: int) -> bytes:
+    """Return the encodings of some integers in a row: a part of a leaf that seldom changes.
+
+    `True` finds what was remembered for 1, so it has to be encoded like that.
+    """
+    return cbor2.dumps(tuple(map(int, values)))[len(array_head(len(values))) :]
 
 
 _SMALL = tuple(map(cbor2.dumps, range(1 << 8)))

@@ -30,6 +30,7 @@ from node.evening.stepping import Break, Stepper
 from node.evening.story import plain, tell
 from node.evening.times import day, moment_of
 from node.proofs.trail import BetName
+from node.recording.ring import Gap
 from node.recording.surroundings import PartedError
 from node.storage.config import Folder
 from node.storage.files import is_held
@@ -186,6 +187,9 @@ def show(  # noqa: PLR0917  (its options)
             _say(json.dumps(facts_of_moment(one, names)) if as_json else line_of(one, names))
             is_empty = False
     if is_empty:
+        runs = (run.of for source in sources for run in source.runs(since_ms, until_ms))
+        for gap in (part for run in runs for part in run.parts if isinstance(part, Gap)):
+            raise UntoldError(f"nothing that can be read fits this choice; {gap.where}: {gap.why}")
         click.echo("nothing that was recorded then fits this choice", err=True)
     return FINE
 

@@ -4,6 +4,7 @@ Clocks of computers differ. By how much is estimated from the fastest messages e
 took the same time; where that is not enough, what came waits for what was sent.
 """
 
+import heapq
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -45,11 +46,7 @@ def moments_of(
             else:
                 moments += told.chosen(chosen)
                 last = told
-        # A seat that has moved is in two folders, and a copy has the same moments again.
-        early, late = sorted(
-            (nodes.get(slot, []), moments), key=lambda one: one[0].ms if one else 0
-        )
-        nodes[slot] = early + [one for one in late if not early or one.ms > early[-1].ms]
+        nodes[slot] = _united(nodes[slot], moments) if slot in nodes else moments
         if len(sources) > 1 and last is not None:
             ends[slot] = last
     if names and chosen.peer not in {"", *names}:
@@ -60,6 +57,12 @@ def moments_of(
         votes = {slot: end.votes_about(view) for slot, end in ends.items()}
         for one in merge(nodes, clock_offsets(votes)):
             yield one, names
+
+
+def _united(some: Sequence[LogMoment], more: Sequence[LogMoment]) -> list[LogMoment]:
+    """Return the moments of one seat in two folders, each once: it has moved, or one is a copy."""
+    known = set(some)
+    return [*heapq.merge(some, (one for one in more if one not in known), key=lambda one: one.ms)]
 
 
 def _followed(source: Recording, chosen: Filter) -> Iterator[tuple[LogMoment, Sequence[str]]]:

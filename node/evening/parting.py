@@ -4,7 +4,7 @@ A decision is what a node signed. This program plays each recording again, so it
 something else than it would have done here; that names a changed rule at once, before any state differs.
 """
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -17,7 +17,7 @@ from node.evening.moments import LogMoment, Narrator, line_of
 from node.evening.sources import Parted, Recording, Step, play, within
 from node.evening.story import listed
 from node.evening.times import clock
-from node.recording.ring import read_entries
+from node.recording.ring import Gap, read_entries
 from node.recording.surroundings import PartedError
 
 LED_THERE = 8
@@ -38,6 +38,7 @@ class _Path:
     parted_ms: int = 0
     last: list[LogMoment] = field(default_factory=list)
     """What led to that."""
+    gaps: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +53,7 @@ def compare(sources: Sequence[Recording]) -> Comparison:
     """Compare two or more nodes of one table.
 
     Raises:
-        OperatorError: None differs, and one has no block in common with any other.
+        OperatorError: None differs, and one has no block in common with the longest.
     """
     ways = [_follow(source) for source in sources]
     if parted := [way for way in ways if way.parted]:
@@ -60,20 +61,27 @@ def compare(sources: Sequence[Recording]) -> Comparison:
         others = [_follow(way.source, until_ms=first.parted_ms) for way in ways if way is not first]
         led = [line_of(one, way.names) for way in (first, *others) for one in way.last]
         return Comparison(False, (first.parted, *led))
-    seen = Counter(height for way in ways for height in way.blocks)
-    common = sorted(height for height, nodes in seen.items() if nodes > 1)
-    for height in common:
+    for height in sorted({height for way in ways for height in way.blocks}):
         there = [way for way in ways if height in way.blocks]
         if len({way.blocks[height] for way in there}) > 1:
             return Comparison(False, tuple(_differ(height, there)))
+    return Comparison(True, _agreed(ways))
+
+
+def _agreed(ways: Sequence[_Path]) -> tuple[str, ...]:
+    """Say up to where all are known to agree: each with the one that has most blocks."""
+    most = max(ways, key=lambda way: len(way.blocks))
+    unread = [f"unread of {way.name}: {gap}" for way in ways for gap in way.gaps]
+    heights = []
     for way in ways:
-        if way.blocks.keys().isdisjoint(common):
-            raise OperatorError(f"{way.source.where} tells of no block in common with another node")
-    behind = "; ".join(f"{way.name} is at block {max(way.blocks)}" for way in ways)
+        both = way.blocks.keys() & most.blocks.keys()
+        if not both:
+            apart = f"{way.source.where} and {most.source.where} tell of no block in common"
+            raise OperatorError("; ".join((apart, *unread)))
+        heights.append(max(both))
     who = listed([way.name for way in ways])
-    return Comparison(
-        True, (f"{who} decided the same up to block {common[-1]}, to the byte", behind)
-    )
+    behind = "; ".join(f"{way.name} is at block {max(way.blocks)}" for way in ways)
+    return f"{who} decided the same up to block {min(heights)}, to the byte", behind, *unread
 
 
 def _follow(source: Recording, until: int | None = None, until_ms: int | None = None) -> _Path:
@@ -85,6 +93,8 @@ def _follow(source: Recording, until: int | None = None, until_ms: int | None = 
         if isinstance(told, Parted):
             way.parted, way.parted_ms = _describe(told, narrator.name), told.given.wall_ms
             break
+        if isinstance(told, Gap):
+            way.gaps.append(f"{told.where}: {told.why}")
         if isinstance(told, Step):
             for effect in told.effects:
                 if isinstance(effect, Committed):

@@ -743,12 +743,13 @@ class GameSession(msgspec.Struct, gc=False):
         return b"".join(
             (
                 _LEAF_HEAD,
-                encode_items(self.game, self.serial, self.creator, self.board),
-                encode_items(int(self.phase), self.rolls, self.dice),
+                encode_items(self.game, self.serial, self.creator),
+                array_head(len(self.board)),
+                encode_items(*self.board, self.phase, self.rolls, self.dice),
                 encode_items(self.since_ms, self.dice_ms, self.active_ms, self.idle_ms),
                 _ROOT_HEAD,
                 self.tree.root(),
-                encode_items(int(self.held)),
+                encode_items(self.held),
             )
         )
 

@@ -23,6 +23,7 @@ from consensus.encoding import (
     digest,
     encode,
     encode_array,
+    encode_items,
 )
 
 values: st.SearchStrategy[Value] = st.recursive(
@@ -256,3 +257,9 @@ def test_a_digest_depends_on_its_domain() -> None:
 def test_an_array_of_encoded_items_is_the_encoded_array(size: int) -> None:
     items: list[Value] = [[i, b"x" * (i % 30)] for i in range(size)]
     assert encode_array([encode(item) for item in items]) == encode(items)
+
+
+@pytest.mark.parametrize("first", [1, True])
+def test_what_is_remembered_of_a_leaf_does_not_depend_on_who_asked_first(first: int) -> None:
+    encode_items.cache_clear()
+    assert encode_items(first, 300) == encode_items(1, 300) == encode((1, 300))[1:]

@@ -63,6 +63,21 @@ def test_a_seat_in_two_folders_is_shown_whole_and_nothing_twice(
         write(folder, *some)
     whole = log("show", node, "--kind", "final")
     assert log("show", new, old, old, "--kind", "final") == whole
+    torn = flipped(old, tmp_path / "torn", 0.3)
+    assert log("show", torn, new, old, "--kind", "final") == whole
+
+
+def test_nothing_is_claimed_of_what_lies_behind_damage(
+    calm: Path, log: Spoken, tmp_path: Path
+) -> None:
+    torn = flipped(calm / "node-2", tmp_path / "torn", 0.7)
+    told = log("diff", calm / "node-0", calm / "node-1", torn)[1]
+    agreed, whole, _, part = map(int, re.findall(r"block (\d+)", told))
+    assert agreed == part < whole
+    assert "unread of player 2: 00000001.rec" in told
+    code, told = log("show", torn, "--block", whole)
+    assert code == 2
+    assert "nothing that can be read fits" in told
 
 
 def test_a_sleep_at_a_quiet_table_is_dated_by_its_end(
