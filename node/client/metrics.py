@@ -15,6 +15,7 @@ from prometheus_client.registry import Collector
 from node.client.page.http import HttpServer, Request, Response
 from node.errors import OperatorError
 from node.runtime.control import NodeAccess
+from node.runtime.events import Final
 from node.views.diagnosis import Cause
 
 COUNTERS = {
@@ -41,6 +42,9 @@ GAUGES = {
 }
 LATENCIES = {"0.5": "latency_p50_us", "0.9": "latency_p90_us", "0.99": "latency_p99_us"}
 _WELL = frozenset({Cause.PLAYERS.value, Cause.AGREEING.value})
+_PASSING = frozenset({Cause.VOTES.value, Cause.SHARES.value, Cause.DEALINGS.value})
+PATIENCE_SECONDS = 3
+"""Every block waits for votes, and every roll for shares: that is trouble only if it lasts so long."""
 
 
 async def serve_metrics(
@@ -63,10 +67,7 @@ async def serve_metrics(
             case "GET", "/metrics":
                 return Response(200, text_of(await node.status()), CONTENT_TYPE_PLAIN_0_0_4)
             case "GET", "/health":
-                why = await node.why()
-                return Response(
-                    200 if why["cause"] in _WELL else 503, f"{why['player']}\n".encode()
-                )
+                return await health_of(node)
             case _:
                 return Response(404, b"there is /metrics and /health\n")
 
@@ -79,8 +80,18 @@ async def serve_metrics(
     await trio.serve_listeners(server.handle, [listener])
 
 
-def health_of(why: dict[str, Any]) -> Response:
-    """Return the answer to who asks for a node's health: 503 if it or the table cannot go on."""
+async def health_of(node: NodeAccess) -> Response:
+    """Return the answer to who asks for a node's health: 503 if it or the table cannot go on.
+
+    Takes up to `PATIENCE_SECONDS`; raises `OperatorError` if the node has ended.
+    """
+    async with node.watch(Final) as blocks:
+        why = await node.why()
+        if why["cause"] in _PASSING:
+            with trio.move_on_after(PATIENCE_SECONDS):
+                await blocks.receive()
+                return Response(200, b"the table goes on\n")
+            why = await node.why()
     return Response(200 if why["cause"] in _WELL else 503, f"{why['player']}\n".encode())
 
 

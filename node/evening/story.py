@@ -221,9 +221,10 @@ def _absences(
         seen = max((account.away.get(slot, []) for account in accounts), key=len)
         for since_ms, until_ms in seen:
             if until_ms is None and since_ms < end_ms - AWAY_MS_MIN:  # not only as all stopped
-                yield Happened(since_ms, f"{names[slot]} went, and did not come back")
+                yield Happened(since_ms, f"{names[slot]} went, and was not back by the end")
             elif until_ms is not None and until_ms - since_ms >= AWAY_MS_MIN:
-                away = f"{names[slot]} was away for {lasted(until_ms - since_ms)}"
+                # Who falls silent is missed only after some seconds.
+                away = f"{names[slot]} was away for {lasted(until_ms - since_ms)} or more"
                 yield Happened(since_ms, away)
 
 

@@ -186,6 +186,7 @@ class Observer:
         self._voters: tuple[int, ...] = ()
         self._are_few = True  # too few of them are linked
         self._moved_ms: int | None = None  # since when there is work and no block
+        self._has_slept = False  # since the last block
         self._stall: Stall | None = None
         # What came of late, block by block: only a slow round asks for it.
         self._round: list[_Heard] = []
@@ -263,6 +264,7 @@ class Observer:
             # A table may have been quiet for long before, while who wakes up hears news at once.
             began_ms = max(last_wall_ms, wall_ms - jump_ms - STILL_MS)
             self.account.still.append((began_ms, jump_ms))
+            self._has_slept = True
 
     def _link(self, kind: int, given: Sequence[tuple[int, bytes]], wall_ms: int) -> None:
         if kind != Kind.START:
@@ -310,11 +312,13 @@ class Observer:
         """Take a block that is final: how long it took, and whom it waited for."""
         account, replica = self.account, self._replica
         voters = replica.final.membership.voters
-        account.height = block.height
-        if self._moved_ms is not None and SLOW_MS <= now_ms - self._moved_ms < STALL_MS:
+        # A round that this node slept through was slow by nobody else.
+        began_ms = now_ms if self._moved_ms is None or self._has_slept else self._moved_ms
+        self._has_slept = False
+        if SLOW_MS <= now_ms - began_ms < STALL_MS:
             account.slow_rounds += 1
             heard = (*self._round_before, *self._round)
-            who = _waited_for(heard, block.header.view, self._moved_ms, now_ms, replica)
+            who = _waited_for(heard, block.header.view, began_ms, now_ms, replica)
             if who is not None:
                 account.slow[voters[who]] += 1
         self._round_before, self._round, self._round_bytes = self._round, [], 0
@@ -340,7 +344,7 @@ class Observer:
             return self._past
         account, replica = self.account, self._replica
         membership = replica.final.membership
-        account.me = replica.player
+        account.me, account.height = replica.player, replica.final.height
         account.names = tuple(member.nickname for member in membership.members)
         account.voters, account.needed = membership.voters, replica.validators.q
         account.runs[-1].until_ms = self._last[1]

@@ -24,6 +24,9 @@ LOG_FILES_KEPT = 3
 """Older logs beside the current one: together the log of some weeks of play, or of one bad hour."""
 REPEAT_SECONDS = 60
 """What happens again and again is one line in so long, with how often it did."""
+CHANGES = ("link up", "link down", "stall", "clock jumped")
+CHANGES_MAX = 5
+"""Of these the last line says how things stand, so that many are written before any is only counted."""
 KINDS_MAX = 256
 """Beyond so many kinds of lines at once those of one place in the program count as one kind."""
 _VARIES = re.compile(r"\[[^]]*\]:\d+|\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b")
@@ -63,6 +66,7 @@ class _JsonLines(logging.Formatter):
 class _Kind:
     since: float
     last: logging.LogRecord
+    spare: int = 0
     repeats: int = 0
 
 
@@ -88,7 +92,12 @@ class _LogFile(RotatingFileHandler):
         if key not in self._kinds and len(self._kinds) >= KINDS_MAX:
             key = record.name, record.msg
         if (kind := self._kinds.get(key)) is None:
-            self._kinds[key] = _Kind(now, record)
+            self._kinds[key] = _Kind(
+                now, record, CHANGES_MAX - 1 if text.startswith(CHANGES) else 0
+            )
+            super().emit(record)
+        elif kind.spare:
+            kind.spare -= 1
             super().emit(record)
         else:
             kind.last = record

@@ -10,7 +10,9 @@ from prometheus_client.parser import text_string_to_metric_families
 from node.client.metrics import health_of, serve_metrics
 from node.errors import NODE_ENDED, OperatorError
 from node.game.operations import CreateSession
-from node.views.diagnosis import Cause, Diagnosis, facts_of
+from node.runtime.control import Control
+from node.views.diagnosis import Cause
+from tests.node.test_catching_up import RestartableNode
 from tests.node.test_control import real_node
 
 
@@ -59,7 +61,20 @@ async def test_a_program_reads_what_a_node_counts_and_how_it_is(tmp_path: Path) 
         nursery.cancel_scope.cancel()
 
 
-def test_a_table_that_waits_for_voters_is_not_well_and_says_for_whom() -> None:
-    ben = Diagnosis(cause=Cause.VOTES, slots=(1,), player="Ben is away", developer="1 of 2")
-    answer = health_of(facts_of(ben))
-    assert (answer.status, answer.body) == (503, b"Ben is away\n")
+async def test_to_wait_for_votes_is_trouble_only_if_they_do_not_come(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, *others = (RestartableNode(tmp_path, at) for at in range(3))
+    async with trio.open_nursery() as nursery:
+        runtime = await nursery.start(first.run)
+        nursery.start_soon(runtime.submit, [CreateSession(1)])
+        monkeypatch.setattr("node.client.metrics.PATIENCE_SECONDS", 0.1)
+        answer = await health_of(Control(runtime))
+        assert answer.status == 503
+        assert answer.body == f"{runtime.diagnosis().player}\n".encode()
+        assert runtime.diagnosis().cause is Cause.VOTES
+        monkeypatch.setattr("node.client.metrics.PATIENCE_SECONDS", 60)
+        for node in others:
+            nursery.start_soon(nursery.start, node.run)
+        assert (await health_of(Control(runtime))).status == 200
+        nursery.cancel_scope.cancel()

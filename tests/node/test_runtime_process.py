@@ -18,7 +18,7 @@ from node.errors import OperatorError
 from node.game.operations import CreateSession
 from node.runtime import logs as logs_module
 from node.runtime.control_socket import SOCKET_FILE, open_control
-from node.runtime.logs import LOG_FILE, logging_to
+from node.runtime.logs import CHANGES_MAX, LOG_FILE, logging_to
 
 ROOT = Path(__file__).parent.parent.parent
 
@@ -129,13 +129,22 @@ def test_what_repeats_is_one_line_a_minute_whoever_it_comes_from(
     assert len([line for line in lines if "fault peer=1" in line]) == 3
 
 
+def test_a_link_that_comes_and_goes_is_told_each_time_unless_it_never_rests(tmp_path: Path) -> None:
+    with logging_to(tmp_path):
+        for _ in range(100):
+            logging.getLogger("node.x").info("link down peer=%d", 1)
+            logging.getLogger("node.x").info("link up peer=%d", 1)
+        lines = (tmp_path / LOG_FILE).read_text().splitlines()
+    assert [line.split()[-2] for line in lines] == ["down", "up"] * CHANGES_MAX
+
+
 def test_a_program_finds_each_value_of_the_log_by_its_name(tmp_path: Path) -> None:
     node = logging.getLogger("node.x")
     with logging_to(tmp_path, as_json=True):
-        for _ in range(3):
+        for _ in range(CHANGES_MAX + 2):
             node.info("link up peer=%d name=%s", 1, 'B"en\n')
         node.warning("own limits stay as they were: %s", "why")
-    up, odd, again = map(json.loads, (tmp_path / LOG_FILE).read_text().splitlines())
+    *_, up, odd, again = map(json.loads, (tmp_path / LOG_FILE).read_text().splitlines())
     assert datetime.fromisoformat(up.pop("time")).tzinfo is not None
     assert up == {"level": "INFO", "from": "node.x", "what": "link up", "peer": 1, "name": 'B"en\n'}
     assert odd["what"] == "own limits stay as they were: why"
