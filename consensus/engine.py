@@ -40,6 +40,7 @@ from consensus.messages import (
     Blocks,
     Body,
     Certificate,
+    Draft,
     GetBlocks,
     GetCert,
     Header,
@@ -167,7 +168,7 @@ class Engine:
         match message:
             case Envelope() if number is _VOTE:
                 self._on_vote(sender, peer, message)
-            case Proposal():
+            case Proposal() | Draft():
                 block = self._rounds.note_proposal(sender, message)
                 if block is not None:
                     self._chain.add(block)

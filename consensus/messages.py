@@ -135,6 +135,17 @@ class Proposal(Record, frozen=True):
     vote: Annotated[bytes, msgspec.Meta(max_length=256)]
 
 
+DRAFT_BYTES_MAX = 4 << 10
+"""Of its body: a larger block takes longer on its way than a disk does."""
+
+
+class Draft(Record, frozen=True):
+    """A leader's block ahead of its vote: nothing but the link says whose it is."""
+
+    header: Annotated[bytes, msgspec.Meta(max_length=1024)]
+    body: Annotated[bytes, msgspec.Meta(max_length=DRAFT_BYTES_MAX)]
+
+
 class Status(Record, frozen=True):
     """Where a peer stands (PROTOCOL 8), and its clock for the table clock.
 
@@ -299,12 +310,14 @@ class Number(enum.IntEnum):
     STATE_CHUNK = 28
     GET_ANCHOR = 29
     ANCHOR = 30
+    DRAFT = 31
 
 
 Message: TypeAlias = (
     Envelope
     | DealMessage
     | Proposal
+    | Draft
     | Certificate
     | Status
     | GetCert
@@ -337,6 +350,7 @@ RECORDS: dict[Number, type[Record]] = {
     Number.STATE_CHUNK: StateChunk,
     Number.GET_ANCHOR: GetAnchor,
     Number.ANCHOR: Anchor,
+    Number.DRAFT: Draft,
 }
 _NUMBERS = {int(number): number for number in Number}
 ENVELOPES = frozenset({Number.VOTE, Number.ACTION, Number.ACK, Number.REVEAL})

@@ -16,6 +16,7 @@ from consensus.messages import (
     BlockHash,
     Body,
     Certificate,
+    Draft,
     Header,
     Proposal,
     VoteKind,
@@ -238,7 +239,7 @@ class Views:
             if view > self.known_from and is_held and not self._is_own(kind, view, about):
                 self._note_forgotten(kind, view, payload, envelope.signature)
             return signer, kind, view
-        top = self.view
+        top = max(self.view, self.top_view)  # a draft may have shown the way to its leader's vote
         if self.final.view - VIEWS_KEPT < view <= top + 1 and view > top - VOTE_VIEWS_MAX:
             self._count(kind, view, about, envelope, signer, sender=sender)
         return signer, kind, view
@@ -452,15 +453,15 @@ class Views:
 
     # Proposals.
 
-    def note_proposal(self, sender: ValidatorIndex, proposal: Proposal) -> Block | None:
+    def note_proposal(self, sender: ValidatorIndex, proposal: Proposal | Draft) -> Block | None:
         """Put a leader's block into its view's slot; return it if it went there (R9).
 
         The first one is kept, though the leader's vote for a second still counts, as evidence. Only
-        a certificate for another block lets that one take the slot.
+        a certificate for another block lets that one take the slot. A draft counts from its leader alone.
         """
         try:
             header = decode_as(proposal.header, Header)
-            envelope = parse_envelope(proposal.vote)
+            vote = parse_envelope(proposal.vote) if isinstance(proposal, Proposal) else None
             if header.epoch != self._electorate.epoch:
                 return None
             view, named = header.view, block_hash(proposal.header)
@@ -468,13 +469,13 @@ class Views:
             leader = self._leader(view)
             if view <= self.final.view or leader == self._me:
                 return None
-            if known is not None and known.proposal is not None and known.proposal.hash == named:
-                return None
-            if not self._is_by_leader(view, named, envelope):
+            if not (self._is_by_leader(view, named, vote) if vote else sender == leader):
                 self.faults.append((sender, "proposal without its leader's vote"))
                 return None
-            if view <= self.view and not self._wants(view, known, named):
-                self._count(NOTARIZE, view, named, envelope, leader, sender=None)
+            is_held = known and known.proposal and known.proposal.hash == named
+            if is_held or (view <= self.view and not self._wants(view, known, named)):
+                if vote:
+                    self._count(NOTARIZE, view, named, vote, leader, sender=None)
                 return None
             block = join_block(named, header, proposal.header, proposal.body)
         except DecodeError:
@@ -483,7 +484,8 @@ class Views:
         if view > max(self.view, self.top_view + 1) and not self._enters(block):
             self.faults.append((leader, f"proposal that does not prove entry to view {view}"))
             return None
-        self._count(NOTARIZE, view, named, envelope, leader, sender=None)
+        if vote:
+            self._count(NOTARIZE, view, named, vote, leader, sender=None)
         known = self.at(view)
         if not self._wants(view, known, named):
             return None

@@ -18,6 +18,7 @@ from consensus.messages import (
     Blocks,
     Body,
     Certificate,
+    Draft,
     GetBlocks,
     Header,
     Number,
@@ -104,8 +105,15 @@ class Adversary:
 
     def _twist(self, effects: Sequence[object]) -> list[object]:
         said: list[object] = []
+        draft = None
         for effect in effects:
             match effect:
+                # Tactics are given a proposal in one piece, and may take it apart themselves.
+                case Send(_, data) if data[0] == Number.DRAFT:
+                    draft = decode_as(data[1:], Draft)
+                case Send(to, vote) if draft is not None:
+                    whole, draft = Proposal(draft.header, draft.body, vote[1:]), None
+                    said += self._strategy.speak(self, Send(to, frame(Number.PROPOSAL, whole)))
                 case Send():
                     said += self._strategy.speak(self, effect)
                 case Persist() | RequestEntropy():
@@ -138,13 +146,16 @@ class Adversary:
         return others[:middle], others[middle:]
 
 
+WITH_BLOCK = frozenset({Number.PROPOSAL, Number.DRAFT})
+
+
 def read_proposal(data: bytes) -> tuple[Header, Body] | None:
-    """Return the block in a proposal frame, or None for any other frame."""
-    if data[0] != Number.PROPOSAL:
+    """Return the block in a proposal or draft, or None for any other frame."""
+    if data[0] not in WITH_BLOCK:
         return None
     try:
         _, proposal = parse_frame(data)
-        assert isinstance(proposal, Proposal)
+        assert isinstance(proposal, Proposal | Draft)
         return decode_as(proposal.header, Header), decode_as(proposal.body, Body)
     except DecodeError:
         return None
@@ -226,6 +237,32 @@ class Equivocator:
             *to_each(left, send.frame),
             *to_each(right, me.proposal(replace(header, time_ms=header.time_ms + 1), body)),
         ]
+
+
+class Drafter:
+    """As leader gives each half another draft, which proves nothing; drafts in others' views too."""
+
+    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Offer another block than the leader did, in its name."""
+        found = read_proposal(data)
+        if found is None or found[0].time_ms % 2:  # its own are odd: two of them do not echo
+            return ()
+        return to_each(me.others, self._draft(*found, later_ms=1))
+
+    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Keep the vote back that signs the block."""
+        found = read_proposal(send.frame)
+        if found is None:
+            return [send]
+        return [
+            Send(peer, self._draft(*found, later_ms=later_ms))
+            for later_ms, half in enumerate(me.halves())
+            for peer in half
+        ]
+
+    def _draft(self, header: Header, body: Body, *, later_ms: int) -> bytes:
+        other = replace(header, time_ms=header.time_ms + later_ms)
+        return frame(Number.DRAFT, Draft(encode(other), encode(body)))
 
 
 class Schismatic:

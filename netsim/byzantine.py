@@ -172,7 +172,7 @@ class DoubleBettor(Quiet):
     def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
         """Now and then sit down and bet half of the rack on this and, elsewhere, on that."""
         del sender
-        if data[0] != Number.PROPOSAL or me.rng.random() < 0.7:
+        if data[0] not in a.WITH_BLOCK or me.rng.random() < 0.7:
             return ()
         seq = _account(me).seq + 1
         left, right = (
@@ -188,7 +188,7 @@ class Spendthrift(Quiet):
     def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
         """Now and then sit down and bet ten times the whole rack, a bit to everybody."""
         del sender
-        if data[0] != Number.PROPOSAL or me.rng.random() < 0.7:
+        if data[0] not in a.WITH_BLOCK or me.rng.random() < 0.7:
             return ()
         seq = _account(me).seq
         stakes = [[4, 0, kind, 0, _RACK // 2] for kind in (_FIELD, _PASS, _ANY_SEVEN, _ANY_CRAPS)]
@@ -233,7 +233,7 @@ class ClockSetter(Quiet):
             ahead_ms = CLOCK_LEAD_MS_MAX - 50
             timing.table_clock = lambda now: honest(now) + ahead_ms  # type: ignore[method-assign]
         seq = _account(me).seq + 1
-        if data[0] != Number.PROPOSAL or seq <= self._seq:
+        if data[0] not in a.WITH_BLOCK or seq <= self._seq:
             return ()
         self._seq = seq
         return _act(me, seq, [Sit(0), PlaceBet(0, _PASS, 0, 10), Roll(0)])
@@ -268,6 +268,7 @@ _STRATEGIES: Mapping[str, Callable[[], a.Tactic]] = {
     "equivocator": a.Equivocator,
     "double-proposer": DoubleProposer,
     "double-voter": DoubleVoter,
+    "drafter": a.Drafter,
     "schismatic": a.Schismatic,
     "selective": a.Selective,
     "forger": a.Forger,
@@ -304,7 +305,7 @@ class Coalition:
 
     def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
         """Pass proposals to the others, and vote for whatever anybody votes for."""
-        if data[0] == Number.PROPOSAL and sender not in self._members:
+        if data[0] in a.WITH_BLOCK and sender not in self._members:
             for member in self._members:
                 if member != me.index:
                     yield Send(PeerId(member), data)

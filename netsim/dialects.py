@@ -8,8 +8,10 @@ and forgotten (PROTOCOL 2 and 6), and what is said beside it in known words is t
 import random
 from contextlib import suppress
 
+from msgspec.structs import astuple
+
 from consensus.encoding import DecodeError, Value, decode, decode_as, encode
-from consensus.messages import ENVELOPES, RECORDS, Number, Proposal
+from consensus.messages import ENVELOPES, RECORDS, Number
 from consensus.signing import build_envelope, parse_envelope
 from netsim.scenario import Version
 
@@ -50,10 +52,9 @@ class Dialect:
             signed = parse_envelope(body)
             payload = self._refielded(signed.payload)
             return number + build_envelope(signed.kid, payload, signed.signature)
-        if data[0] == Number.PROPOSAL and self._fault.speaks == "newer":
-            proposal = decode_as(body, Proposal)
-            header = encode((_NEXT_VERSION, *_fields(proposal.header)[1:]))
-            return number + encode((header, proposal.body, proposal.vote))
+        if data[0] in {Number.PROPOSAL, Number.DRAFT} and self._fault.speaks == "newer":
+            header, *rest = astuple(decode_as(body, RECORDS[Number(data[0])]))
+            return number + encode((encode((_NEXT_VERSION, *_fields(header)[1:])), *rest))
         return number + self._refielded(body)
 
     def _refielded(self, record: bytes) -> bytes:

@@ -19,6 +19,7 @@ from consensus.messages import (
     Body,
     Certificate,
     DealMessage,
+    Draft,
     GetAnchor,
     GetBlocks,
     GetCert,
@@ -135,7 +136,7 @@ def _reveal_paths(me: a.Adversary, _to: int) -> Record | bytes:
     return RevealPaths(_reveal_envelope(me), tuple(repeat((bytes(32),), n)))
 
 
-def _proposal(me: a.Adversary, _to: int) -> Record | bytes:
+def _proposal(me: a.Adversary, _to: int) -> Proposal:
     epoch, view, body = me.seat.epoch(), _near(me, me.view), Body(me.rng.randbytes(99), (), (), ())
     junk = me.rng.randbytes(32)
     header = encode(
@@ -158,6 +159,11 @@ def _proposal(me: a.Adversary, _to: int) -> Record | bytes:
     payload = vote_payload(VoteKind.NOTARIZE, epoch, view, block_hash(header))
     said = build_envelope(key_id(me.seat.key.public_key), payload, me.rng.randbytes(64))
     return Proposal(header, encode(body), said)
+
+
+def _draft(me: a.Adversary, to: int) -> Record | bytes:
+    whole = _proposal(me, to)
+    return Draft(whole.header, whole.body)
 
 
 def _certificate(me: a.Adversary, _to: int) -> Record | bytes:
@@ -199,6 +205,7 @@ MAKERS: Mapping[Number, Callable[[a.Adversary, int], Record | bytes]] = {
     Number.REVEAL: _reveal,
     Number.REVEAL_PATHS: _reveal_paths,
     Number.PROPOSAL: _proposal,
+    Number.DRAFT: _draft,
     Number.CERTIFICATE: _certificate,
     Number.STATUS: _status,
     Number.GET_CERT: lambda me, _to: GetCert(me.seat.epoch(), _near(me, me.view)),

@@ -31,6 +31,7 @@ from consensus.messages import (
     BlockFlag,
     Body,
     Certificate,
+    Draft,
     Header,
     Number,
     Proposal,
@@ -62,7 +63,7 @@ class ViolatedError(AssertionError):
     """An invariant does not hold; the text names it."""
 
 
-_ACTION, _CERTIFICATE = int(Number.ACTION), int(Number.CERTIFICATE)
+_ACTION, _CERTIFICATE, _DRAFT = map(int, (Number.ACTION, Number.CERTIFICATE, Number.DRAFT))
 _WITH_VOTE = frozenset(map(int, (Number.VOTE, Number.PROPOSAL)))
 # A member of an Enum is found slowly.
 _NOTARIZE, _NULLIFY, _FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
@@ -202,6 +203,8 @@ class Invariants:
                 self._valid("G1", host, "sends", effect.frame[1:])
             elif number == _ACTION:
                 self._sent_action(host, effect.frame[1:])
+            elif number == _DRAFT:
+                self._sent_draft(host, decode_as(effect.frame[1:], Draft))
             elif number in _WITH_VOTE:
                 _, message = self._parse(effect.frame)
                 vote = parse_envelope(message.vote) if isinstance(message, Proposal) else message
@@ -316,6 +319,17 @@ class Invariants:
             raise ViolatedError(f"I6 host {host} sends a vote of view {vote.view} not durable")
         if self._sent.setdefault(key, envelope) != envelope:
             raise ViolatedError(f"I6 host {host} sends other bytes for its vote of {vote.view}")
+
+    def _sent_draft(self, host: int, draft: Draft) -> None:
+        """The certificates in a draft tell votes too."""
+        body = decode_as(draft.body, Body)
+        for data in filter(None, (body.parent_cert, *body.skips)):
+            one = decode_as(data, Certificate)
+            is_own = int.from_bytes(one.signers, "little") >> self._hosts[one.epoch].index(host) & 1
+            if is_own and self._durable.get((host, (one.epoch, one.view), one.kind)) != one.digest:
+                raise ViolatedError(
+                    f"I6 host {host} drafts with its vote of {one.view} not durable"
+                )
 
     def _valid(self, rule: str, host: int, does: str, data: bytes) -> _Stated:
         """Check a certificate with all its signatures, and against all others ever seen."""

@@ -19,6 +19,7 @@ from consensus.messages import (
     Body,
     Certificate,
     DealMessage,
+    Draft,
     Header,
     Number,
     Proposal,
@@ -162,7 +163,7 @@ class Overheard:
             case Envelope() if number is Number.REVEAL:
                 reveal = decode_as(message.payload, RevealPayload)
                 self._named[reveal.epoch, reveal.roll] = (reveal.close_hash, reveal.secrets)
-            case Proposal():
+            case Proposal() | Draft():
                 self._bodies[block_hash(message.header)] = message.body
             case Envelope() if number is Number.VOTE:
                 vote = decode_as(message.payload, VotePayload)

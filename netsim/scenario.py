@@ -41,7 +41,7 @@ REAL_US_MAX = 2 * 3_600 * US_PER_S
 """A real run takes its whole length in real time."""
 Verdict: TypeAlias = Literal["ok", "violated", "unknown"]
 TacticName: TypeAlias = Literal[
-    "silent", "equivocator", "schismatic", "selective", "forger", "babbler", "liar", "late",
+    "silent", "equivocator", "drafter", "schismatic", "selective", "forger", "babbler", "liar", "late",
     "vote-withholder", "withholder", "false-sharer", "double-dealer", "double-acker", "false-dealer", "framer", "time-liar", "flooder", "thief", "double-bettor", "coalition",
     "twins", "spendthrift", "shouter", "clock-setter", "double-proposer", "double-voter", "hoarder", "asker",
 ]  # fmt: skip

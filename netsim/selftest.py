@@ -22,6 +22,7 @@ import netsim.ledger
 import node.game.craps.pays
 import node.replica.epoch
 import node.replica.execution
+import node.replica.replica
 import node.replica.workload
 from consensus.beacon import Beacon
 from consensus.beacon_state import BeaconState
@@ -33,10 +34,12 @@ from consensus.effects import (
     LogRecord,
     Persist,
     Recovered,
+    Send,
     VoteLogged,
 )
 from consensus.engine import Engine
 from consensus.evidence import OffenceKind
+from consensus.messages import Number
 from consensus.views import Views
 from consensus.votes import Tally
 from netsim.scenario import Scenario, load_scenario, parse_scenario
@@ -53,6 +56,7 @@ from node.game.state import GameState
 from node.game.treasury import TreasuryManager
 from node.network.mesh import Mesh
 from node.replica import mempool
+from node.replica.drafts import around
 from node.replica.epoch import Epoch
 from node.replica.evidence_pool import EvidencePool
 from node.replica.execution import Execution
@@ -126,13 +130,19 @@ def _sent_before_durable(planter: Planter) -> None:
 
     def reordered(self: Replica, now: Any) -> Any:
         effects = step(self, now)
-        first = effects[0] if effects else None
-        if not isinstance(first, Persist):
-            return effects
-        votes = any(isinstance(one, VoteLogged) for one in first.records)
-        return [*effects[1:], first] if votes else effects
+        return sorted(
+            effects, key=lambda one: type(one) is Persist and VoteLogged in map(type, one.records)
+        )
 
     planter.put(Replica, "_step", reordered)
+
+
+def _drafted_early(planter: Planter) -> None:
+    def hasty(persist: Persist, urgent: Any, effects: Any) -> Any:
+        blocks = [one for one in effects if type(one) is Send and one.frame[0] == Number.PROPOSAL]
+        return around(persist, urgent[-2:], [*blocks, *(e for e in effects if e not in blocks)])
+
+    planter.put(node.replica.replica, "around", hasty)
 
 
 def _never_stored(kind: type[LogRecord]) -> Plant:
@@ -543,6 +553,7 @@ BUGS: tuple[Bug, ...] = (
     Bug("quorum", "two of four votes make a certificate", _small_quorum, "party4", 3),
     Bug("vote-lost", "a restart forgets its votes", _vote_lost, "stormy", 40),
     Bug("sent-early", "a vote is sent before it is durable", _sent_before_durable, "party4", 3),
+    Bug("draft-early", "a draft shows a vote that is not durable", _drafted_early, "stormy", 40),
     Bug("action-late", "no own action is stored", _never_stored(ActionLogged), "party4", 3),
     Bug("final-late", "what is final is never stored", _never_stored(FinalLogged), "party4", 3),
     Bug(

@@ -16,7 +16,7 @@ from netsim.overheard import Charge, HearingWindow, Overheard
 from netsim.playing import PlayingTable
 from node.replica.effects import PeerId, Played
 
-_TELLING = frozenset({Number.DEAL, Number.REVEAL, Number.PROPOSAL, Number.VOTE})
+_TELLING = frozenset({Number.DEAL, Number.REVEAL, Number.PROPOSAL, Number.DRAFT, Number.VOTE})
 
 
 class Witness:

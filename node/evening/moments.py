@@ -19,6 +19,7 @@ from consensus.messages import (
     Body,
     Certificate,
     DealMessage,
+    Draft,
     GetBlocks,
     Header,
     Message,
@@ -51,7 +52,7 @@ FRAME_NAME_BYTES = 8
 PACKED_MOMENTS = 1_000
 """Read together: few enough that a block or a view is found at once."""
 KINDS = (
-    *(number.name.lower() for number in Number),
+    *(number.name.lower() for number in Number if number is not Number.DRAFT),
     "junk", "start", "link", "submit", "relay", "entropy", "deadline", "end", "error",
     "final", "roll", "answer", "fault", "halt", "leap", "gap", "parted",
 )  # fmt: skip
@@ -157,7 +158,7 @@ class Narrator:
         try:
             number, message = parse_frame(frame)
             said = _said_in(number, message, replica)
-            kind = number.name.lower()
+            kind = (Number.PROPOSAL if number is Number.DRAFT else number).name.lower()
         except DecodeError as error:
             kind, said = "junk", _Said(str(error))
         if said.hash and said.block:
@@ -206,10 +207,12 @@ def _said_in(number: Number, message: Message, replica: Replica) -> _Said:
     match message:
         case Envelope():
             return _signed_in(number, message, replica)
-        case Proposal(header, body, _):
+        case Proposal(header, body, _) | Draft(header, body):
             block, items = decode_as(header, Header), decode_as(body, Body)
             counts = f"{_count(len(items.actions), 'action')}, {_count(len(items.system), 'item')}"
             name = block_hash(header)
+            if isinstance(message, Draft):
+                counts += ", ahead of its vote"
             return _Said(f"{_short(name)} with {counts}", block.view, block.height, name)
         case Certificate(kind, _, view, digest, signers):
             many = sum(byte.bit_count() for byte in signers)

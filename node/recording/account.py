@@ -6,15 +6,15 @@ again. A table that waits for players is at rest; one that has work and makes no
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import TypeAlias, TypeVar
 
 import msgspec
 
 from consensus.effects import Committed, Halt, PeerFault
-from consensus.encoding import DecodeError
-from consensus.messages import Number, Proposal, VoteKind, parse_frame, parse_vote
+from consensus.encoding import DecodeError, decode_as
+from consensus.messages import Draft, Header, Number, Proposal, VoteKind, parse_frame, parse_vote
 from consensus.signing import Envelope, parse_envelope
 from consensus.validators import ValidatorIndex
 from node.recording.entries import Kind
@@ -361,13 +361,15 @@ def _waited_for(
     validators, others = replica.validators, replica.validators.q - 1
     blocks_ms, votes = [done_ms], defaultdict[int, dict[ValidatorIndex, int]](dict)
     for now_ms, frames in heard:
-        for has_block, vote in _votes_among(frames):
-            who = validators.index_of_kid.get(vote.kid)
+        for _, frame in frames:
             with suppress(DecodeError):  # a peer may say anything
-                said = parse_vote(vote.payload)
-                if who is not None and said.view == view:
-                    votes[said.kind].setdefault(who, now_ms)
-                    blocks_ms += [now_ms] * has_block
+                header, vote = _header_and_vote(frame)
+                if header and decode_as(header, Header).view == view:
+                    blocks_ms.append(now_ms)
+                if vote and (who := validators.index_of_kid.get(vote.kid)) is not None:
+                    said = parse_vote(vote.payload)
+                    if said.view == view:
+                        votes[said.kind].setdefault(who, now_ms)
     leader = validators.leader(view)
     steps = [] if leader == replica.engine.me else [(min(blocks_ms), leader)]
     for kind in (VoteKind.NOTARIZE, VoteKind.FINALIZE):
@@ -381,14 +383,14 @@ def _waited_for(
     return who if 2 * longest_ms >= done_ms - began_ms else None
 
 
-def _votes_among(frames: Iterable[tuple[int, bytes]]) -> Iterator[tuple[bool, Envelope]]:
-    """Yield the votes in frames, and whether each came with its block."""
-    for _, frame in frames:
-        with suppress(DecodeError):
-            match parse_frame(frame):
-                case Number.PROPOSAL, Proposal(vote=vote):
-                    yield True, parse_envelope(vote)
-                case Number.VOTE, Envelope() as vote:
-                    yield False, vote
-                case _:
-                    pass
+def _header_and_vote(frame: bytes) -> tuple[bytes, Envelope | None]:
+    """Return those that a frame has of them; raises `DecodeError`."""
+    match parse_frame(frame):
+        case _, Proposal(header, _, vote):
+            return header, parse_envelope(vote)
+        case _, Draft(header):
+            return header, None
+        case Number.VOTE, Envelope() as vote:
+            return b"", vote
+        case _:
+            return b"", None

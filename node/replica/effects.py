@@ -53,8 +53,9 @@ ReplicaEffect: TypeAlias = Persist | Answer | SingleEffect
 
 def sort_effects(
     effects: Iterable[ReplicaEffect],
-) -> tuple[list[LogRecord], list[Answer], list[SingleEffect]]:
-    """Return records and answers, of which many are performed as one, and the rest; each in order."""
+) -> tuple[list[Send[PeerId]], list[LogRecord], list[Answer], list[SingleEffect]]:
+    """Return sends that stand before all records, the records, answers, and the rest; each in order."""
+    ahead: list[Send[PeerId]] = []
     records: list[LogRecord] = []
     answers: list[Answer] = []
     others: list[SingleEffect] = []
@@ -63,6 +64,8 @@ def sort_effects(
             answers.append(effect)
         elif type(effect) is Persist:
             records += effect.records
+        elif type(effect) is Send and not records:
+            ahead.append(effect)
         else:
             others.append(effect)
-    return records, answers, others
+    return ahead, records, answers, others

@@ -4,7 +4,7 @@
 for what, `KeyRing` holds the keys, `StateTransfer` fetches and serves states, `ActionRelay` shows
 peers what they missed, `TableTimers` says what is due. The runtime performs the effects with sockets
 and a disk, the simulator with a heap; neither knows more than this module. Everything that one input
-makes durable is one `Persist`, first in the list (PROTOCOL 9).
+makes durable is one `Persist`, before all that depends on it (PROTOCOL 9).
 """
 
 from collections.abc import Callable, Sequence
@@ -56,6 +56,7 @@ from consensus.validators import Validators
 from node.game.params import GameParams
 from node.game.receipts import BlockResult
 from node.replica.action_relay import ActionRelay
+from node.replica.drafts import around
 from node.replica.effects import PeerId, Played, ReplicaEffect, Submission
 from node.replica.epoch import Epoch, LocalNode
 from node.replica.epoch_change import step_of
@@ -386,19 +387,22 @@ class Replica:
             )
         effects, self._effects = self._effects, []
         if self._records or self._resting:
-            effects[:0] = self._persist(now)
+            effects = self._with_records(effects, now)
         self.deadline_ms = self._next_deadline()
         return effects
 
-    def _persist(self, now: Now) -> tuple[Persist, ...]:
-        """Return what has to be durable before the effects of this step; the rest waits a moment."""
+    def _with_records(self, effects: list[ReplicaEffect], now: Now) -> list[ReplicaEffect]:
+        """Put what has to be durable before the effects that need it; the rest waits a moment."""
         fresh, self._records = self._records, []
         self._resting += fresh
         if self._rest_ms is None:
             self._rest_ms = now.mono_ms + REST_MS
-        if now.mono_ms < self._rest_ms and _MAY_WAIT.issuperset(map(type, fresh)):
-            return ()
-        return self.rest()
+        if now.mono_ms >= self._rest_ms:
+            return [*self.rest(), *effects]
+        if urgent := [record for record in fresh if type(record) not in _MAY_WAIT]:
+            (persist,) = self.rest()
+            return around(persist, urgent, effects)
+        return effects
 
     def rest(self) -> tuple[Persist, ...]:
         """Return the records that wait for a vote to take them along, for a node that stops."""

@@ -622,14 +622,17 @@ class ProtocolRuntime:
     def _perform(self, effects: Sequence[ReplicaEffect], now: Now) -> None:
         """Perform effects in order, except that all of a turn's records share the first commit.
 
-        A record may be durable earlier than its place says, never later, so nothing is sent that
+        A record may be durable earlier than its place says, never later, so nothing is promised that
         could be forgotten. The commit runs here, not in a thread: a hop to one adds half of the
         commit's own CPU time (0.1 to 0.2 ms), what arrives meanwhile waits in the sockets and
         shares the next commit, and a view can never show what is not durable yet.
         """
         while effects:
-            records, answers, others = sort_effects(effects)
+            ahead, records, answers, others = sort_effects(effects)
+            for send in ahead:
+                self.mesh.send(send.to, send.frame)
             if records:
+                self.mesh.flush()
                 self._journal.append(records)
                 self._written.set()
                 self._tally.commits += 1

@@ -11,6 +11,7 @@ from consensus.messages import (
     BlockFlag,
     Blocks,
     Certificate,
+    Draft,
     GetBlocks,
     GetCert,
     Number,
@@ -108,6 +109,33 @@ def test_a_valid_block_is_stored_then_notarized_awake_or_not() -> None:
     assert isinstance(effects[0], Persist)
     assert [type(record) for record in effects[0].records] == [BlockLogged, VoteLogged]
     assert scene.votes() == [(NOTARIZE, 1)]
+
+
+def test_a_draft_counts_from_its_leader_alone_once_and_as_no_vote() -> None:
+    scene = Scene()
+    leader, made, rival = scene.validators.leader(1), scene.block(1), scene.block(1, names=(b"y",))
+    other = next(one for one in scene.others if one != leader)
+    scene.tell(other, Number.DRAFT, Draft(rival.header_bytes, rival.body_bytes))
+    scene.go()
+    assert (scene.votes(), scene.faults()) == ([], [(other, "proposal without its leader's vote")])
+    for block in (made, rival):
+        scene.tell(leader, Number.DRAFT, Draft(block.header_bytes, block.body_bytes))
+    scene.vote(other, NOTARIZE, 1, made.hash)
+    scene.go()
+    assert (scene.votes(), scene.faults()) == ([(NOTARIZE, 1)], [])
+    scene.propose(made)  # as it is repeated, with the third vote
+    scene.go()
+    assert scene.votes() == [(FINALIZE, 1)]
+
+
+def test_the_vote_behind_a_draft_counts_at_a_node_that_the_draft_leads_to_its_view() -> None:
+    scene = Scene()
+    leader, made = scene.validators.leader(3), scene.block(3)
+    scene.tell(leader, Number.DRAFT, Draft(made.header_bytes, made.body_bytes))
+    for voter in (leader, next(one for one in scene.others if one != leader)):
+        scene.vote(voter, NOTARIZE, 3, made.hash)
+    scene.go()
+    assert scene.votes() == [(NOTARIZE, 3), (FINALIZE, 3)]
 
 
 def test_an_empty_block_is_voted_for() -> None:

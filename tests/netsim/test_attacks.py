@@ -14,6 +14,7 @@ from consensus.validators import ValidatorIndex
 from netsim.adversaries import (
     Adversary,
     Babbler,
+    Drafter,
     Equivocator,
     Forger,
     Late,
@@ -33,6 +34,7 @@ SEEDS = int(os.environ.get("NETSIM_SEEDS", "2"))
 STRATEGIES: dict[Callable[[], Tactic], str] = {
     Silent: "",
     Equivocator: "TWO_NOTARIZE",
+    Drafter: "without its leader's vote",
     Schismatic: "invalid proposal: ",
     Selective: "",
     Withholder: "",

@@ -2,10 +2,12 @@
 
 import pytest
 
+from consensus.messages import VoteKind
 from netsim.fabric import Links
 from netsim.playing import PlayingTable
 from node.game.receipts import DONE
 from node.replica.membership import Retire, SetVote
+from tests.netsim.scenarios import is_about
 
 
 @pytest.mark.parametrize("seed", range(2))
@@ -24,9 +26,11 @@ def test_a_node_whose_member_left_is_done_only_when_the_others_go_on_without_it(
 def test_a_node_that_alone_knows_of_the_seal_is_not_done() -> None:
     table = PlayingTable(4, seed=4)
     network, leaver = table.network, table.replicas[3]
+    network.drops = lambda _from, to, data: to != 3 and is_about(data, VoteKind.FINALIZE)
     table.submit(3, Retire())
     while leaver.final.membership.epoch == 0:
         network.run(network.now_ms + 1)
+    network.drops = None
     assert [replica.final.membership.epoch for replica in table.replicas] == [0, 0, 0, 1]
     network.partition([3], [0, 1, 2])
     network.run(network.now_ms + 5_000)

@@ -1,8 +1,7 @@
 """PROTOCOL 9, 11, 12: whole replicas play craps under loss, crashes and partitions."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from netsim.playing import CRAPS, PlayingTable
 from node.game.craps.bets import CrapsBet

@@ -448,10 +448,9 @@ def test_blocks_that_arrive_together_with_the_proof_of_a_state_are_not_applied_a
 
     def receive(batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
         """Keep the anchor back until blocks are being applied; then both come at once."""
-        if batch[0][1][0] == Number.ANCHOR:
-            held.extend(batch)
-            return ()
-        if late.final.height > base and batch[0][1][0] == Number.BLOCKS and held:
+        held.extend(one for one in batch if one[1][0] == Number.ANCHOR)
+        batch = [one for one in batch if one[1][0] != Number.ANCHOR]
+        if late.final.height > base and held and any(data[0] == Number.BLOCKS for _, data in batch):
             heights.append(late.final.height)
             batch, held[:] = [*batch, *held], []
         return honest(batch, now)

@@ -153,7 +153,7 @@ def test_dice_that_are_not_prepared_are_named_with_who_has_to_deal() -> None:
 
 def test_a_node_that_lacks_blocks_says_that_it_is_behind(table: PlayingTable) -> None:
     """The others' certificates come, their blocks do not."""
-    lost = (Number.PROPOSAL, Number.BLOCKS)
+    lost = (Number.PROPOSAL, Number.DRAFT, Number.BLOCKS)
     table.network.drops = lambda _sender, to, frame: to == 3 and frame[0] in lost
     for _ in range(10):
         table.let_play(400, range(3))

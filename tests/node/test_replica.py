@@ -243,4 +243,4 @@ def test_a_table_clock_that_moves_to_an_agreed_time_has_it_said_at_once() -> Non
         replica.receive([(PeerId(peer), frame(Number.STATUS, place))], now) for peer in (1, 2, 3)
     ]
     sent = [[one.frame[0] for one in effects if isinstance(one, Send)] for effects in said]
-    assert sent == [[], [], [Number.ACTION, Number.PROPOSAL]]
+    assert sent == [[], [], [Number.ACTION, Number.DRAFT, Number.VOTE]]

@@ -210,7 +210,9 @@ async def test_an_operation_wakes_an_owner_that_waits_for_a_deadline() -> None:
 # Effects
 
 
-async def test_all_records_of_a_turn_are_durable_in_one_commit_before_anything_is_sent() -> None:
+async def test_all_records_of_a_turn_are_durable_in_one_commit_before_what_follows_is_sent() -> (
+    None
+):
     machine = Scripted(
         receive=[
             [
@@ -226,6 +228,7 @@ async def test_all_records_of_a_turn_are_durable_in_one_commit_before_anything_i
         link = await guest(runtime)
         await link.send([b"go"])
         assert await link.receive() == [b"before", b"x"]
+        assert runtime.statistics().writes == 2, "the first has not waited for the disk"
         assert journal.commits == [(vote(1), vote(2), vote(3))]
         assert runtime.statistics().commits == 1
         await link.aclose()
