@@ -4,6 +4,8 @@ import pytest
 
 from consensus.effects import Persist, Send
 from consensus.messages import Number
+from netsim.chance import Spread
+from netsim.fabric import Links
 from netsim.playing import CRAPS, PlayingTable
 from node.game.operations import CreateSession, Sit
 from node.replica.effects import Submission
@@ -62,3 +64,17 @@ def test_a_leader_that_forgets_its_draft_loses_no_bet_and_is_blamed_for_nothing(
     assert [answer.receipt.code for answer in table.answers[player]] == [0]
     assert len({replica.final.root for replica in table.replicas}) == 1
     assert not network.counts.faults
+
+
+def test_a_bet_waits_for_two_slow_disks_in_a_row() -> None:
+    table, leader = at_rest(4)
+    network, write_ms = table.network, 20
+    network.links = Links(latency=Spread("1ms"))
+    for host in network.hosts:
+        host.write_us = write_ms * 1_000
+    began_ms = network.now_ms
+    table.answers[leader].clear()
+    table.submit(leader, Sit(0))
+    while not table.answers[leader]:
+        network.run(network.now_ms + 1)
+    assert (network.now_ms - began_ms) // write_ms == 2
