@@ -39,7 +39,7 @@ from node.storage.config import Folder, write_config
 from tests.node.machines import Scripted
 from tests.node.tables import make_table
 from tests.node.test_runtime import running_table, settled
-from tests.node.test_saved_statistics import node_on
+from tests.node.test_saved_statistics import folder, node_on  # noqa: F401  (a fixture)
 
 NOW = 1_700_000_000_000
 MINUTE = 60_000
@@ -91,7 +91,7 @@ def test_no_bucket_lets_more_pass_than_its_burst_and_rate(steps: list[tuple[int,
 
 
 async def test_a_client_beyond_its_rate_is_told_the_limit_and_when_to_try_again(
-    folder: Folder,
+    folder: Folder,  # noqa: F811
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(control, "OPERATIONS_PER_SECOND", 10)
@@ -203,7 +203,7 @@ def test_limits_are_followed_when_they_change_and_stay_when_they_break(
 
 
 async def test_the_own_node_refuses_what_goes_beyond_and_nobody_elses_state_knows(
-    folder: Folder,
+    folder: Folder,  # noqa: F811
 ) -> None:
     folder.root.mkdir()
     write_limits(folder.root, LimitSettings(loss=Limit(250)))

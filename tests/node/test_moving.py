@@ -9,7 +9,7 @@ from node.runtime.control_socket import open_control
 from node.runtime.startup import begin_table, serve_node
 from node.storage.config import Config, Folder, write_config
 from tests.node.tables import HOST, free_ports, make_table
-from tests.node.test_joining import NodeProcesses, linked
+from tests.node.test_joining import NodeProcesses, linked, nodes  # noqa: F401  (a fixture)
 from transport.base import Address
 
 SECONDS_MAX = 60
@@ -45,7 +45,7 @@ async def test_two_who_moved_one_after_the_other_link_though_the_table_knows_nei
     await meet(0, 0)
 
 
-def test_all_who_moved_at_once_meet_again_where_an_invite_says(nodes: NodeProcesses) -> None:
+def test_all_who_moved_at_once_meet_again_where_an_invite_says(nodes: NodeProcesses) -> None:  # noqa: F811
     nodes.open_table(["anna", "ben"], bot=())
     nodes.stop()
     for name, port in zip(("anna", "ben"), free_ports(2), strict=True):

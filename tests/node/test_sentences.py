@@ -19,7 +19,7 @@ from node.runtime.control_socket import ControlClient, open_control
 from node.storage.config import Folder
 from node.views.players import PlayerSession, players_text
 from node.views.table import GameView
-from tests.node.test_saved_statistics import node_on, play
+from tests.node.test_saved_statistics import folder, node_on, play  # noqa: F401  (a fixture)
 from tests.node.views import RULES, TABLE
 
 FIRST = GameView(session=0, opener=0, seated=(0, 1, 2), betting=True, rolls=17, layout=92)
@@ -132,7 +132,7 @@ async def typing(client: ControlClient) -> AsyncIterator[Typist]:
 
 
 async def test_one_player_opens_joins_and_ends_several_games_in_a_terminal(
-    folder: Folder,
+    folder: Folder,  # noqa: F811
 ) -> None:
     async with node_on(folder) as client, typing(client) as typist:
         await typist.read("No game is open yet")
@@ -163,7 +163,7 @@ async def test_one_player_opens_joins_and_ends_several_games_in_a_terminal(
 
 
 async def test_players_are_shown_as_agreed_and_as_known_here(
-    folder: Folder,
+    folder: Folder,  # noqa: F811
 ) -> None:
     async with node_on(folder) as client:
         view = await play(client, 3)
@@ -250,7 +250,7 @@ async def test_a_table_of_processes_pauses_without_quorum_and_resumes_by_itself(
 
 
 async def test_a_terminal_that_stood_still_tells_every_roll_that_it_missed(
-    folder: Folder,
+    folder: Folder,  # noqa: F811
 ) -> None:
     async with node_on(folder) as client:
         typist = Typist(client)
