@@ -13,6 +13,9 @@ import sys
 import time
 from pathlib import Path
 
+import node.cli.lobby
+import node.cli.main
+import node.cli.running  # noqa: F401  (what `bitcraps run` imports when it is called)
 from node.__main__ import main
 
 

@@ -26,6 +26,7 @@ from node.runtime.control import NodeAccess
 from node.runtime.control_socket import open_control
 from node.runtime.events import VIEW_EVENTS
 from node.runtime.inspection import RollFacts
+from node.runtime.runtime import QUIET_SECONDS
 from node.views.table import TableView
 
 FRAME_SECONDS = 0.2
@@ -38,8 +39,8 @@ RESULTS_KEPT = 64
 """Final blocks of which a page may still ask what they did."""
 RESULT_SECONDS = 1
 """For so long who asks for a block of this moment waits to hear of it."""
-STORED_TRIES = 10
-"""Of which each waits for as long as such a record may."""
+STORED_TRIES = round(2 * sum(QUIET_SECONDS) * 1_000 / REST_MS)
+"""To read a final block from the store, `REST_MS` apart: twice as long as a busy node takes to bring it there."""
 ROLLS_SHOWN = 24
 """Past rolls that a page has at hand."""
 
