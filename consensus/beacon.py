@@ -203,13 +203,15 @@ class Beacon:
             wanted: Whether some session has a bet, so that dealings must be in stock.
             items: The system items of that block.
         """
-        self.changes += 1
         for item in items:
             if item[1] == CERTIFICATE_KIND:
                 self._note_deal(decode_as(item, DealCertificate).deal)
         before, self._state = self._state, state
         self._wanted = wanted
         self._resume(now)
+        if before is not None and before.root() == state.root() and self._dealer.current is None:
+            return  # as after most blocks: no close, no settle, no dealing
+        self.changes += 1
         for dealer in range(self._context.validators.n):
             dealings = state.dealings(dealer)
             if before is None or before.dealings(dealer) is not dealings:

@@ -505,7 +505,7 @@ class Engine:
             return "another chain or epoch"
         if header.proposer != self._validators.leader(header.view):
             return "proposer is not the leader"
-        size = sum(len(item) for items in (body.system, body.actions) for item in items)
+        size = sum(map(len, body.system + body.actions))
         if size > BODY_BYTES_MAX:
             return f"{size} bytes of items; the limit is {BODY_BYTES_MAX}"
         return self._rounds.justification_fault(header, body)

@@ -17,6 +17,7 @@ from consensus.encoding import (
     Digest,
     Record,
     Uint,
+    array_head,
     decode_as,
     digest,
     encode,
@@ -388,11 +389,11 @@ def body_hash(body: Body) -> Digest:
 
 def body_leaves(body: Body) -> list[bytes]:
     """Return the justification, each system item and each action, tagged."""
-    skips = encode_array([encode_bytes(skip) for skip in body.skips])
+    skips = encode_array([*map(encode_bytes, body.skips)])
     return [
         b"j" + encode_array((encode_bytes(body.parent_cert), skips)),
-        *(b"s" + item for item in body.system),
-        *(b"a" + action for action in body.actions),
+        *[b"s" + item for item in body.system],
+        *[b"a" + action for action in body.actions],
     ]
 
 
@@ -421,5 +422,5 @@ def parse_vote(payload: bytes) -> VotePayload:
 def certificate_bytes(payload: bytes, signers: bytes, signatures: Sequence[bytes]) -> bytes:
     """Return the encoding of a `Certificate` of what a vote says: the same fields, then by whom."""
     statement = payload[len(_VOTE_HEAD) :]
-    signed = encode_array([_SIGNATURE_HEAD + signature for signature in signatures])
+    signed = _SIGNATURE_HEAD.join((array_head(len(signatures)), *signatures))
     return b"".join((_CERTIFICATE_HEAD, statement, bstr_head(len(signers)), signers, signed))

@@ -9,6 +9,7 @@ of message and the chain, so no signature means anything anywhere else.
 import enum
 import functools
 from hashlib import sha256
+from struct import Struct
 from typing import NewType, Protocol
 
 import msgspec
@@ -28,11 +29,9 @@ KEYS_REMEMBERED = 1_024
 _SIG_STRUCTURE = b"\x84\x6aSignature1"  # an array of four, the first its context string
 _HEADER = bytes.fromhex("a201270448")  # {1: -8 (EdDSA), 4: kid}, kid follows
 _PREFIX = bytes((0x84, 0x40 + len(_HEADER) + KID_BYTES)) + _HEADER
-_KID_AT = len(_PREFIX)
-_MAP_AT = _KID_AT + KID_BYTES
-_HEAD_AT = _MAP_AT + 1
+_NO_HEADERS = b"\xa0"  # none that is not signed
 _SIGNATURE_PREFIX = bytes((0x58, SIGNATURE_BYTES))
-_TAIL_BYTES = len(_SIGNATURE_PREFIX) + SIGNATURE_BYTES
+_NO_ENVELOPE = "not a COSE_Sign1 envelope of the profile"
 
 
 class Domain(enum.IntEnum):
@@ -121,25 +120,29 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
 def parse_envelope(data: bytes) -> Envelope:
     """Split an envelope of the profile; anything else raises `DecodeError`."""
-    payload_end = len(data) - _TAIL_BYTES
-    first = data[_HEAD_AT] if payload_end > _HEAD_AT else 0
-    payload_at = _HEAD_AT + 1 + _WIDTHS.get(first, 0)
-    payload = data[payload_at:payload_end]
-    if (
-        payload_end <= _HEAD_AT
-        or data[_HEAD_AT:payload_at] != bstr_head(len(payload))
-        or data[_MAP_AT] != 0xA0
-        or not data.startswith(_PREFIX)
-        or not data.startswith(_SIGNATURE_PREFIX, payload_end)
-    ):
-        raise DecodeError("not a COSE_Sign1 envelope of the profile")
-    return Envelope(data[_KID_AT:_MAP_AT], payload, data[-SIGNATURE_BYTES:])  # type: ignore[arg-type]  # a NewType costs a call
+    layout, head = _layout(len(data))
+    prefix, kid, before, payload, behind, signature = layout.unpack(data)
+    if prefix != _PREFIX or before != head or behind != _SIGNATURE_PREFIX:
+        raise DecodeError(_NO_ENVELOPE)
+    return Envelope(kid, payload, signature)
+
+
+@functools.lru_cache(256)
+def _layout(size: int) -> tuple[Struct, bytes]:
+    """Return the parts of any envelope of so many bytes, and what stands before its payload."""
+    for width in (0, *_WIDTHS.values()):
+        length = size - _EMPTY_BYTES - width
+        if length >= 0 and len(bstr_head(length)) == 1 + width:
+            head = _NO_HEADERS + bstr_head(length)
+            parts = len(_PREFIX), KID_BYTES, len(head), length, 2, SIGNATURE_BYTES
+            return Struct("".join(f"{part}s" for part in parts)), head
+    raise DecodeError(_NO_ENVELOPE)
 
 
 def build_envelope(kid: KeyId, payload: bytes, signature: bytes) -> bytes:
     """Return the one envelope of these parts."""
     return b"".join(
-        (_PREFIX, kid, b"\xa0", bstr_head(len(payload)), payload, _SIGNATURE_PREFIX, signature)
+        (_PREFIX, kid, _NO_HEADERS, bstr_head(len(payload)), payload, _SIGNATURE_PREFIX, signature)
     )
 
 
@@ -221,6 +224,7 @@ def bstr_head(size: int) -> bytes:
     return b"\x5a" + size.to_bytes(4, "big")
 
 
+_EMPTY_BYTES = len(build_envelope(KeyId(bytes(KID_BYTES)), b"", bytes(SIGNATURE_BYTES)))
 _PAYLOAD_AT = len(signed_head(KeyId(bytes(KID_BYTES)), Domain.VOTE, bytes(DIGEST_BYTES)))
 """Every head is as long: key ids and chain ids are."""
 _DOMAIN_AT = _PAYLOAD_AT - DIGEST_BYTES - 1

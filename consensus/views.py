@@ -5,7 +5,7 @@ verifies and certifies. Whatever is held was built or verified here, so the rule
 only at what is held and the order in which messages came does not matter.
 """
 
-from dataclasses import dataclass
+import msgspec
 
 from consensus.chain import Block, Tip, join_block
 from consensus.encoding import DecodeError, Digest, decode_as, encode
@@ -42,46 +42,28 @@ VOTE_VIEWS_MAX = 128
 """Votes are stored for this many views up to the current one; older ones come as certificates."""
 
 
-@dataclass(slots=True)
-class OwnVote:
+class OwnVote(msgspec.Struct, frozen=True, gc=False):
     """A vote of this node: what it is about and the stored bytes that go out, never others."""
 
     digest: Digest
     frame: bytes
 
 
-class ViewState:
+class ViewState(msgspec.Struct, eq=False):
     """What is known of one view."""
 
-    __slots__ = (
-        "fault",
-        "finalization",
-        "finalize",
-        "justified",
-        "notarization",
-        "notarize",
-        "nullification",
-        "nullify",
-        "proposal",
-        "proposal_frame",
-        "tally",
-        "view",
-    )
-
-    def __init__(self, view: int, tally: Tally) -> None:
-        """Know nothing."""
-        self.view = view
-        self.tally = tally
-        self.proposal: Block | None = None
-        self.proposal_frame = b""  # own proposals only
-        self.justified = False
-        self.fault = ""  # why the proposal is invalid for ever
-        self.notarize: OwnVote | None = None
-        self.nullify: OwnVote | None = None
-        self.finalize: OwnVote | None = None
-        self.notarization: QuorumCertificate | None = None
-        self.nullification: QuorumCertificate | None = None
-        self.finalization: QuorumCertificate | None = None
+    view: int
+    tally: Tally
+    proposal: Block | None = None
+    proposal_frame: bytes = b""  # own proposals only
+    justified: bool = False
+    fault: str = ""  # why the proposal is invalid for ever
+    notarize: OwnVote | None = None
+    nullify: OwnVote | None = None
+    finalize: OwnVote | None = None
+    notarization: QuorumCertificate | None = None
+    nullification: QuorumCertificate | None = None
+    finalization: QuorumCertificate | None = None
 
     def own(self, kind: VoteKind) -> OwnVote | None:
         """Return the vote of this kind that this node cast."""
@@ -122,6 +104,8 @@ class Views:
         self._validators = electorate.validators
         self._me = me
         self._rounds: dict[int, ViewState] = {}
+        self.get = self._rounds.get
+        """Returns what is known of a view, if anything is."""
         self._statements: dict[bytes, Statement] = {}  # by payload
         self._ripe: list[Statement] = []
         self._proved: dict[tuple[ValidatorIndex, OffenceKind], None] = {}
@@ -141,10 +125,6 @@ class Views:
         self.known_from = final.view  # own votes of higher views that are held here are all known
         self.forgotten: list[tuple[VoteKind, int]] = []  # signed by the own key, not by this node
         self.distrusted = 0  # mask of those of whom there is a proof of fault
-
-    def get(self, view: int) -> ViewState | None:
-        """Return what is known of a view, if anything is."""
-        return self._rounds.get(view)
 
     def at(self, view: int) -> ViewState:
         """Return what is known of a view, to be added to."""

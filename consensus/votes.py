@@ -5,6 +5,8 @@ may wait unverified until a quorum needs it; any other is verified before it is 
 can fill an honest signer's place with a bad signature.
 """
 
+import msgspec
+
 from consensus.encoding import Digest
 from consensus.messages import KINDS, Certificate, VoteKind, certificate_bytes, vote_payload
 from consensus.signing import Domain, Verify, bstr_head, signed_head
@@ -40,33 +42,25 @@ class VoteVerifier:
         return self._verify(self.validators.keys[signer], self.signed(signer, payload), signature)
 
 
-class QuorumCertificate:
+class QuorumCertificate(msgspec.Struct, frozen=True, eq=False, gc=False):
     """A certificate that was built or verified here, with the bytes that go out and are stored."""
 
-    __slots__ = ("data", "digest", "kind", "view")
-
-    def __init__(self, kind: VoteKind, view: int, about: Digest, data: bytes) -> None:
-        """Keep the statement and its proof."""
-        self.kind = kind
-        self.view = view
-        self.digest = about
-        self.data = data
+    kind: VoteKind
+    view: int
+    digest: Digest
+    data: bytes
 
 
-class Statement:
+class Statement(msgspec.Struct, eq=False, gc=False):
     """One thing that validators may say about a view, and who said it."""
 
-    __slots__ = ("digest", "kind", "payload", "signatures", "verified", "view", "voters")
-
-    def __init__(self, kind: VoteKind, view: int, about: bytes, payload: bytes) -> None:
-        """Begin with nobody."""
-        self.kind = kind
-        self.view = view
-        self.digest = Digest(about)
-        self.payload = payload
-        self.voters = 0
-        self.verified = 0
-        self.signatures: dict[int, bytes] = {}
+    kind: VoteKind
+    view: int
+    digest: Digest
+    payload: bytes
+    voters: int = 0
+    verified: int = 0
+    signatures: dict[int, bytes] = msgspec.field(default_factory=dict)
 
     @property
     def count(self) -> int:
@@ -117,7 +111,7 @@ class Tally:
         return statement
 
     def _say(self, kind: VoteKind, about: bytes, payload: bytes) -> Statement:
-        statement = self.statements[payload] = Statement(kind, self.view, about, payload)
+        statement = self.statements[payload] = Statement(kind, self.view, Digest(about), payload)
         if kind is NULLIFY:
             self.nullify = statement
         return statement

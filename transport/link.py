@@ -343,9 +343,14 @@ class Link:
                 self._receiving.rekey()
             self._counters.bytes_received += len(record)
             frames = self._reader.feed(plain)
-            self._ready += filter(None, frames)
+            for frame in frames:
+                if frame:
+                    self._ready.append(frame)
+                else:
+                    self._pings += 1
             # An honest record that ends no frame is full: any other says as little as a ping.
-            self._pings += frames.count(b"") if frames else len(plain) < RECORD_PLAIN_BYTES_MAX
+            if not frames and len(plain) < RECORD_PLAIN_BYTES_MAX:
+                self._pings += 1
 
     async def _write(self, frames: Sequence[bytes]) -> None:
         stream = join_frames(frames)

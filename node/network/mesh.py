@@ -672,8 +672,12 @@ class Mesh:
 
     def _take_plain(self, peer: PeerState, frames: Sequence[bytes]) -> bool:
         """Take frames if all are for the owner, and the peer need not wait behind them."""
-        size = sum(map(len, frames))
-        if not (peer.has_room(len(frames), size) and _OF_LINKS.isdisjoint(map(_NUMBER, frames))):
+        size = 0
+        for frame in frames:
+            if frame[0] in _OF_LINKS:
+                return False
+            size += len(frame)
+        if not peer.has_room(len(frames), size):
             return False
         peer.hear(frames, size)
         self._wake()

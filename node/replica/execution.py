@@ -28,7 +28,7 @@ from node.replica.membership import (
     SetVote,
     open_newcomer,
 )
-from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, Action, AnyOperation, Mempool, rotation
+from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, Action, AnyOperation, Mempool
 from node.replica.state import (
     BlockPosition,
     ChainContext,
@@ -238,7 +238,8 @@ class Execution:
             return False
         if self.has_actions(state):
             return True
-        return any(kind_of(item) != ITEM_EVIDENCE for item in self._system_items(state))
+        items = self._system_items(state)
+        return bool(items) and any(kind_of(item) != ITEM_EVIDENCE for item in items)
 
     def has_actions(self, state: ChainState) -> bool:
         """Say whether some action waits that could follow on a state; asked of the tip each time."""
@@ -286,7 +287,7 @@ class _Change:
         self.closed = dict(before.closed)
         self.beacon.bind(parent)
         leader = self._validators.leader
-        missed = [leader(skipped) for skipped in range(before.place.view + 1, view)]
+        missed = [*map(leader, range(before.place.view + 1, view))]
         self.membership.count_turns(missed, leader(view), time_ms)
         self._stage = 0
         self._began = False
@@ -348,13 +349,13 @@ class _Change:
     def take_actions(self, actions: Sequence[Action]) -> str | None:
         """Apply actions in their order, or say why they cannot stand like this in a block."""
         self._begin()
-        game = self.game
-        rank = {player: i for i, player in enumerate(rotation(len(game.seqs()), self.height))}
+        game, players = self.game, len(self.game.accounts)
         last_rank = index = 0
         for action in actions:
-            if rank[action.player] < last_rank:
+            rank = (action.player - self.height) % players  # its place in the `rotation`
+            if rank < last_rank:
                 return "actions out of order"
-            last_rank = rank[action.player]
+            last_rank = rank
             if action.seq != game.accounts[action.player].seq + 1:
                 return f"action {action.seq} of player {action.player} is not its next"
             free_ms = self._before.game.accounts[action.player].free_ms

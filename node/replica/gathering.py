@@ -46,6 +46,8 @@ class Gathering:
 
     def until_ms(self, mempool: Mempool) -> int:
         """Return until when the next block waits, on the table clock; 0 if all are here."""
+        if not self._awaited:
+            return 0
         self._awaited = {
             player: seq for player, seq in self._awaited.items() if not mempool.has(player, seq)
         }

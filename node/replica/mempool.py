@@ -94,7 +94,7 @@ class Mempool:
         self._known: dict[bytes, Action] = {}
         self._final: tuple[int, ...] = ()
         self.changes = 0
-        """How often something came or went: what is worked out from the content holds until then."""
+        """How often an action came: what is worked out for a state holds until then, for only final ones go."""
 
     def __len__(self) -> int:
         return sum(map(len, self._waiting))
@@ -164,8 +164,8 @@ class Mempool:
     def prune(self, final_seqs: Sequence[int]) -> None:
         """Forget what the final state, with these last numbers, has behind it."""
         self._final = tuple(final_seqs)
-        self._waiting += [{} for _ in range(len(self._final) - len(self._waiting))]
-        self.changes += 1
+        while len(self._waiting) < len(final_seqs):
+            self._waiting.append({})
         for waiting, final_seq in zip(self._waiting, final_seqs, strict=True):
             if waiting:
                 for seq in [seq for seq in waiting if seq <= final_seq]:
@@ -198,10 +198,12 @@ class Mempool:
 
     def next_ms(self, accounts: Sequence[Account]) -> int | None:
         """Return the agreed time from which a block may hold what waits, None if nothing does."""
+        if not self._known:
+            return None
         free_ms = [
             account.free_ms
             for waiting, account in zip(self._waiting, accounts, strict=False)
-            if waiting and account.seq + 1 in waiting
+            if account.seq + 1 in waiting
         ]
         return min(free_ms) if free_ms else None
 

@@ -377,9 +377,11 @@ class Replica:
                 if self._outbox.waiting:
                     self._sign(now)
                 made = self._epoch.advance(now)
-                busy = self._collect(made, now) if made else False
-                if self._outbox.waiting and self.engine.tip is not tip:
-                    busy = True
+                committed = self._collect(made, now)
+                if self._outbox.waiting:
+                    busy = committed or self.engine.tip is not tip
+                else:
+                    busy = committed and self._epoch.has_news
             newest = self._tip
             waits = self._epoch.execution.has_actions(newest)
             self._effects += self._relay.repeat(
@@ -450,12 +452,12 @@ class Replica:
         for (player, seq, receipts), envelope in played:
             if player == own:
                 self._effects += self._outbox.settle(block.height, seq, receipts, envelope)
-        self._records.extend(
-            RollLogged(
-                session=roll.session, number=roll.number, height=block.height, proof=roll.proof
+        for roll in state.rolls:
+            self._records.append(
+                RollLogged(
+                    session=roll.session, number=roll.number, height=block.height, proof=roll.proof
+                )
             )
-            for roll in state.rolls
-        )
         if result.closed:
             self._rest_ms = now.mono_ms  # shares are shown once the close is on this disk as well
         sealed = state.place.flags == BlockFlag.SEAL
@@ -470,6 +472,7 @@ class Replica:
         if self._transfer.server.is_waiting:
             self._transfer.server.committed(encode(block.header), block.certificate)
         self._effects.append(Played(block.height, result))
+        self._timers.look_soon(now)
         self._epoch.take_members(state.membership)
         self.workload.count_members(len(state.membership.members))
         if sealed:

@@ -294,7 +294,7 @@ def receipt_leaves(result: BlockResult) -> list[bytes]:
             places = (encode_uint(index + start), encode_uint(start))
             leaves.append(encode_array((*named, *places, part)))
         index += len(receipts)
-    leaves.extend(encode(roll) for roll in result.rolls)
+    leaves += map(encode, result.rolls)
     if result.voters:
         leaves.append(encode(result.voters))
     return leaves

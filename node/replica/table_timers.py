@@ -1,11 +1,14 @@
 """The table's agreed timers, said by one voter at a time so that one tick is enough (PROTOCOL 12.4)."""
 
 from consensus.effects import Now
-from consensus.timing import Timing
+from consensus.timing import Timing, earliest
 from node.game.operations import Tick
 from node.replica.membership import Membership, SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.state import NO_SESSION, ChainState
+
+LOOK_MS = 50
+"""The timers of all games are looked through so soon after a block, and no oftener however fast blocks come."""
 
 
 class TableTimers:
@@ -18,8 +21,13 @@ class TableTimers:
         # What is due in which state: asked for in every step, while few of them have another one.
         self._final: ChainState | None = None
         self._due: tuple[int, int] | None = None
+        self._look_ms = 0
         self.deadline_ms: int | None = None
         """When `announce` may have something to say, monotonic milliseconds."""
+
+    def look_soon(self, now: Now) -> None:
+        """Take note that a block is final: it may have started a timer, and nothing else need follow."""
+        self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + LOOK_MS)
 
     def announce(
         self, final: ChainState, voter: int | None, timing: Timing, now: Now
@@ -30,7 +38,10 @@ class TableTimers:
         """
         self.deadline_ms = None
         if self._final is not final:
-            self._final, self._due = final, final.next_due()
+            if now.mono_ms < self._look_ms:
+                self.deadline_ms = self._look_ms
+                return None
+            self._final, self._due, self._look_ms = final, final.next_due(), now.mono_ms + LOOK_MS
         if self._due is None or voter is None:
             return None
         (due_ms, session), voters = self._due, final.membership.voters

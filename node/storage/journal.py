@@ -41,6 +41,7 @@ _PLAIN: tuple[type[LogRecord], ...] = (
 )
 """What the log takes, by number: all that a block needs. The rest is rare, large or secret, and goes to the store."""
 _NUMBERS = {kind: number for number, kind in enumerate(_PLAIN)}
+_KINDS = frozenset(_PLAIN)
 _STEP = msgpack.Decoder(list[tuple[int, Raw]])
 VOTES_REMEMBERED = 1_024
 """So many own votes are held against a new one at least: more than the views in which a node may vote."""
@@ -89,7 +90,7 @@ class NodeJournal(NodeStore):
         if len(self._votes) > 2 * VOTES_REMEMBERED:
             self._votes = dict([*self._votes.items()][-VOTES_REMEMBERED:])
         self._behind += records
-        if not (set(map(type, records)) <= _NUMBERS.keys() and self._log_step(records)):
+        if not (_are_plain(records) and self._log_step(records)):
             self.settle()
 
     def _log_step(self, records: Sequence[LogRecord]) -> bool:
@@ -124,6 +125,10 @@ class NodeJournal(NodeStore):
         super().close()
 
 
+def _are_plain(records: Sequence[LogRecord]) -> bool:
+    return _KINDS.issuperset(map(type, records))
+
+
 def _place(vote: VoteLogged) -> tuple[int, int, int]:
     return vote.epoch, vote.view, vote.kind
 
@@ -133,7 +138,7 @@ def _lasting(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
 
     The newest vote stays, as in the store. Views begin anew with an epoch, but then there are records of other kinds.
     """
-    if not _NUMBERS.keys() >= set(map(type, records)):
+    if not _are_plain(records):
         return records
     final = max((one.view for one in records if isinstance(one, FinalLogged)), default=0)
     kept = min(final - VIEWS_KEPT, newest_vote(records)[1] - 1)

@@ -40,7 +40,7 @@ class StepLog:
         secret = _secret_in(os.pread(self._file, SECTOR_BYTES, 0))
         if secret is None or os.fstat(self._file).st_size < STEPS_BYTES:
             secret = os.urandom(_CHECK_BYTES)
-            head = _FILE_HEAD.pack(_FILE_NAME, secret, _check(secret, b""))
+            head = _FILE_HEAD.pack(_FILE_NAME, secret, _check_of_file(secret))
             os.pwrite(self._file, bytes(STEPS_BYTES), 0)
             os.pwrite(self._file, head, 0)
             os.fsync(self._file)
@@ -120,7 +120,7 @@ def _secret_in(content: bytes) -> bytes | None:
     if len(content) < _FILE_HEAD.size:
         return None
     name, secret, check = _FILE_HEAD.unpack_from(content)
-    return secret if name == _FILE_NAME and check == _check(secret, b"") else None
+    return secret if name == _FILE_NAME and check == _check_of_file(secret) else None
 
 
 def _sectors(size: int) -> int:
@@ -128,8 +128,12 @@ def _sectors(size: int) -> int:
     return -(-(_HEAD.size + size) // SECTOR_BYTES) * SECTOR_BYTES
 
 
-def _check(secret: bytes, step: bytes, *place: int) -> bytes:
-    return sha256(secret + b"%r " % (place,) + step).digest()[:_CHECK_BYTES]
+def _check_of_file(secret: bytes) -> bytes:
+    return sha256(secret + b"() ").digest()[:_CHECK_BYTES]
+
+
+def _check(secret: bytes, step: bytes, behind: int, number: int) -> bytes:
+    return sha256(b"%b(%d, %d) %b" % (secret, behind, number, step)).digest()[:_CHECK_BYTES]
 
 
 def _step_at(content: bytes, at: int, secret: bytes, behind: int) -> tuple[int, bytes] | None:
