@@ -2,13 +2,13 @@
 
 import pytest
 
-from consensus.effects import Persist, Send
+from consensus.effects import ActionLogged, Persist, Send
 from consensus.messages import Number
 from netsim.chance import Spread
 from netsim.fabric import Links
 from netsim.playing import CRAPS, PlayingTable
 from node.game.operations import CreateSession, Sit
-from node.replica.effects import Submission
+from node.replica.effects import Submission, sort_effects
 
 
 def at_rest(players: int) -> tuple[PlayingTable, int]:
@@ -35,6 +35,16 @@ def test_a_small_block_goes_out_before_it_is_stored_and_its_vote_never(
     batch = [Submission(ticket + 100, Sit(0)) for ticket in range(operations)]
     effects = table.replicas[leader].submit(batch, table.network.clock(leader))
     assert [one.frame[0] if isinstance(one, Send) else type(one) for one in effects] == order
+
+
+def test_a_draft_waits_for_what_an_earlier_input_of_its_turn_has_to_store() -> None:
+    table, leader = at_rest(4)
+    earlier = Persist((ActionLogged(seq=1, envelope=b"it may stand in the block"),))
+    led = table.replicas[leader].submit([Submission(100, Sit(0))], table.network.clock(leader))
+    assert [one.frame[0] for one in sort_effects(led)[0]] == [Number.ACTION, Number.DRAFT]
+    ahead, _, _, behind = sort_effects([earlier, *led])
+    assert ahead == []
+    assert behind == [one for one in led if isinstance(one, Send)]
 
 
 @pytest.mark.parametrize("players", [2, 3, 4])

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
+import pytest
 import trio
 import trio.testing
 from playwright.sync_api import Page, expect
@@ -21,19 +22,23 @@ from node.game.craps.rules import CrapsRules
 from node.game.operations import Leave
 from node.game.receipts import BlockResult
 from node.replica.mempool import sign_action
+from node.replica.replica import REST_MS
+from node.runtime.runtime import QUIET_SECONDS
 from tests.page.conftest import ROOT, SECONDS_MAX, Friends, Party, Visit, throw
 from tests.page.test_felt import complaints
 from tests.page.test_guests import ask, sit_down
 
 
+@pytest.mark.parametrize("late_ms", [2 * REST_MS, REST_MS + 1_000 * sum(QUIET_SECONDS)])
 async def test_a_block_is_shown_though_its_record_comes_a_moment_after_the_word(
-    tmp_path: Path,
+    tmp_path: Path, late_ms: float
 ) -> None:
     asked: list[int] = []
+    tries = 1 + round(late_ms / REST_MS)
 
     def prove(result: BlockResult) -> tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]:
         asked.append(result.height)
-        if len(asked) < 3:
+        if len(asked) < tries:
             raise OperatorError("no certificate here shows that it is final")
         return b"terms", (), b"block", ()
 
@@ -43,7 +48,7 @@ async def test_a_block_is_shown_though_its_record_comes_a_moment_after_the_word(
     feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), prove, find_roll)
     feed._remember(BlockResult(7, 1, (), (), (), (), ()))
     assert (await feed.prove(7)).block == b"block".hex()
-    assert asked == [7] * 3
+    assert asked == [7] * tries
 
 
 async def test_guests_come_in_at_one_port_for_good(tmp_path: Path) -> None:
