@@ -278,6 +278,7 @@ class Engine:
     def grow(self, parties: int) -> None:
         """Take in parties that joined: they follow, their numbers come behind all others."""
         self._outside.peers.grow(parties)
+        self._rounds.noted = True  # who was alone has somebody to speak to
 
     def distrust(self, validator: ValidatorIndex) -> None:
         """Give the views of a convicted validator up at once, as those of who is caught here (R6)."""

@@ -10,6 +10,7 @@ from netsim.playing import CRAPS, PlayingTable
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams
+from node.replica.effects import Submission
 
 WINDOW_MS = 2_000
 LATE_MS_MAX = 500
@@ -44,3 +45,12 @@ def test_a_window_ends_on_time_while_another_game_makes_block_after_block(player
             table.network.run(table.network.now_ms + 10)
     assert len(table.results) > 200
     assert any(0 in result.closed for result in table.results)
+
+
+def test_who_played_alone_looks_after_a_newcomer_without_waiting_for_a_timer() -> None:
+    table = PlayingTable(1, seed=1, newcomers=1)
+    table.ask(0, CreateSession(CRAPS))
+    [replica] = table.replicas
+    replica.submit([Submission(100, table.admission_of(1))], table.network.clock(0))
+    assert len(replica.final.membership.members) == 2
+    assert replica.engine.deadline_ms is not None
