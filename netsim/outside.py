@@ -20,7 +20,7 @@ from consensus.evidence import ITEM_EVIDENCE
 from consensus.messages import Body, Header
 from netsim.invariants import ViolatedError
 from node.errors import OperatorError
-from node.runtime.inspection import NodeSummary, read_members, read_standing
+from node.runtime.inspection import NodeSummary, read_people, read_standing
 from node.storage.config import Folder
 from node.storage.store import STORE_FILE, Store
 
@@ -121,7 +121,9 @@ def read_end(node: int, root: Path) -> None:
     """Judge where the node of a folder stands in the end; raises `ViolatedError`."""
     try:
         standing = read_standing(Folder(root))
-        cheats = [str(one["name"]) for one in read_members(Folder(root)) if one["cheated"]]
+        cheats = [
+            str(one["name"]) for one in read_people(Folder(root))["members"] if one["cheated"]
+        ]
     except OperatorError as error:
         raise ViolatedError(f"store: node {node}: {error}") from None
     judge_end(node, standing, cheats)

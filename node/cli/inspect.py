@@ -21,7 +21,7 @@ from node.runtime.inspection import (
     RollFacts,
     find_roll,
     open_store,
-    read_members,
+    read_people,
     read_why,
     recipe,
     state_root_at,
@@ -121,10 +121,13 @@ def _facts(folder: Folder, table: Table) -> dict[str, Any]:
         meter.add_all(outcomes_above(store, rules, 0))
     fairness = meter.report()
     live = trio.run(live_facts, folder)
+    people: dict[str, Any] = live or read_people(folder)
+    players = [player["agreed"] for player in people["players"]]
     return {
         "table": table.descriptor.name,
         "chain_id": table.chain_id.hex(),
-        "members": live["members"] if live else read_members(folder),
+        "members": people["members"],
+        "chips": {one["name"]: one["balance"] + one["at_stake"] for one in players},
         "me": me,
         "height": height,
         "state_root": root,
@@ -177,11 +180,13 @@ def _text(facts: dict[str, Any], table: Table) -> str:
     staying = [member for member in members if not member["left"]]
     voters = sum(member["votes"] for member in members)
     absence = absence_text(len(staying), faults_tolerated(voters), voters)
+    chips = ", ".join(f"{name} {owned:,}" for name, owned in facts["chips"].items())
     lines = [
         f"table   {facts['table']} with {', '.join(map(_member_text, members))}",
         f"here    {facts['me']}",
         f"block   {facts['height']}, state root {facts['state_root']}",
         f"rolls   {facts['rolls']} settled",
+        f"chips   {chips}; open bets included",
         f"dice    {facts['dice']}",
         f"terms   {describe_terms(params_of(table), rules_of(table))}",
         f"absent  {absence}",

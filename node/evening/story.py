@@ -151,7 +151,7 @@ def _of_node(
             case end if end == LOST:
                 continue
             case None:
-                how = "was killed, or its computer lost power"
+                how = "was killed, or its computer lost power, then or later"
             case end if end == STOPPED:
                 how = "was stopped"
             case end:
@@ -159,6 +159,8 @@ def _of_node(
         back = (
             "" if later is None else f"; it was back after {lasted(later.since_ms - run.until_ms)}"
         )
+        if back and run.end is None:  # all that is known is when it last recorded something
+            back += " at most"
         yield Happened(run.until_ms, f"{name}'s node {how}{back}")
     for since_ms, jump_ms in account.still:
         if jump_ms < 0:

@@ -6,7 +6,7 @@ journal, as a node that starts would do, so it is this program's result and not 
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 
 from consensus.beacon_items import recompute_seed
 from consensus.effects import RollLogged
@@ -24,6 +24,7 @@ from node.storage.keystore import Keys
 from node.storage.store import Store
 from node.storage.table import load_table, rules_of
 from node.views.diagnosis import Diagnosis, explain_down
+from node.views.players import agreed_half
 
 ROOTS_READ = 32
 """Blocks below the last one whose state roots a standing holds."""
@@ -100,12 +101,19 @@ def read_standing(folder: Folder) -> NodeSummary:
     )
 
 
-def read_members(folder: Folder) -> list[dict[str, object]]:
-    """Return what may be of interest about every member after the last final block."""
+def read_people(folder: Folder) -> dict[str, list[dict[str, object]]]:
+    """Return `members` and `players` as a running node tells them, as far as they are agreed."""
     with open_store(folder) as store:
         setup = setup_of(load_table(folder.table), _NOBODY)
-        membership = Replica(setup, readable(store.load()), store.block).final.membership
-    return [member_facts(membership, slot) for slot in range(len(membership.members))]
+        final = Replica(setup, readable(store.load()), store.block).final
+    membership = final.membership
+    slots = range(len(membership.members))
+    return {
+        "members": [member_facts(membership, slot) for slot in slots],
+        "players": [
+            {"agreed": asdict(agreed_half(final.game, membership, slot))} for slot in slots
+        ],
+    }
 
 
 def read_why(folder: Folder) -> Diagnosis:

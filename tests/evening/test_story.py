@@ -30,7 +30,9 @@ def test_each_thing_that_went_wrong_is_told_with_its_time_and_reason(
     stall = re.search(r"22:13:2\d to 22:13:3\d\s+nothing became final: (.*)", told)
     assert stall is not None, told
     assert "waits for player 1 and player 2: 3 of 4 nodes have to agree and 2 do" in stall[1]
-    assert re.search(r"player 3's node was killed, .*; it was back after 1\.\d s", told)
+    assert re.search(
+        r"player 3's node was killed, .* or later; it was back after 1\.\d s at most", told
+    )
     assert "clock     player 2: the clock of this computer is 7 minutes ahead of those" in told
 
 

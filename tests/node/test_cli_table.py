@@ -118,8 +118,11 @@ def test_two_people_meet_play_leave_and_come_back_with_the_same_commands(
     assert re.search(r"field 51: .*50", output)
     output, _ = once("play", "--data", ben, typed="sit\nready\n\nquit\nnever read\n")
     assert re.search(r"anna +9,990 +ready +pass 10", output)
+    owned = json.loads(once("status", "--data", ben, "--json")[0])["chips"]
+    assert owned == {"anna": 10_000, "ben": 10_000}
 
     assert stop(host) == stop(guest) == 0
+    assert re.search(r"chips .*anna 10,000.*; open bets included", once("status", "--data", ben)[0])
     again = [
         start("host", "--data", anna, "--name", "friday", "--seats", 2, *terms),
         start("join", invite, "--data", ben),
