@@ -28,7 +28,7 @@ from node.replica.membership import (
     SetVote,
     open_newcomer,
 )
-from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, Action, AnyOperation, Mempool
+from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, Action, AnyOperation, Mempool, rotation
 from node.replica.state import (
     BlockPosition,
     ChainContext,
@@ -349,13 +349,13 @@ class _Change:
     def take_actions(self, actions: Sequence[Action]) -> str | None:
         """Apply actions in their order, or say why they cannot stand like this in a block."""
         self._begin()
-        game, players = self.game, len(self.game.accounts)
+        game = self.game
+        rank = {player: i for i, player in enumerate(rotation(len(game.seqs()), self.height))}
         last_rank = index = 0
         for action in actions:
-            rank = (action.player - self.height) % players  # its place in the `rotation`
-            if rank < last_rank:
+            if rank[action.player] < last_rank:
                 return "actions out of order"
-            last_rank = rank
+            last_rank = rank[action.player]
             if action.seq != game.accounts[action.player].seq + 1:
                 return f"action {action.seq} of player {action.player} is not its next"
             free_ms = self._before.game.accounts[action.player].free_ms

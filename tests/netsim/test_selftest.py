@@ -10,7 +10,7 @@ from node.game.rules import BetKey
 QUICK = (
     "quorum", "vote-lost", "sent-early", "both", "no-help", "no-repetition", "root", "early-reveal", "late-dealers",
     "secret-twice", "loaded-dice", "place-pay", "one-more", "late-bet", "free-chip", "contract",
-    "shared-seat", "nonce", "final-lost", "credit", "free-answers", "leftovers", "any-view", "any-batch", "any-roll", "blame", "unnamed", "unproposed", "unread", "unmatched", "dealt-twice", "false-share", "false-deal", "neighbour", "signature", "impure", "nobody-waits", "window", "inside", "silent", "final-late", "certificate-late",
+    "shared-seat", "nonce", "final-lost", "credit", "free-answers", "leftovers", "any-view", "any-batch", "any-roll", "blame", "unnamed", "unproposed", "unread", "unmatched", "dealt-twice", "false-share", "false-deal", "neighbour", "signature", "impure", "nobody-waits", "window", "inside", "silent", "final-late", "certificate-late", "action-late", "draft-early", "set-order",
 )  # fmt: skip
 """Those that take about a second each."""
 
