@@ -12,7 +12,7 @@ QUICK = (
     "secret-twice", "loaded-dice", "place-pay", "one-more", "late-bet", "free-chip", "contract",
     "shared-seat", "nonce", "final-lost", "credit", "free-answers", "leftovers", "any-view", "any-batch", "any-roll", "blame", "unnamed", "unproposed", "unread", "unmatched", "dealt-twice", "false-share", "false-deal", "neighbour", "signature", "impure", "nobody-waits", "window", "inside", "silent", "final-late", "certificate-late", "action-late", "draft-early", "set-order",
 )  # fmt: skip
-"""Those that take about a second each."""
+"""Those that take about a second each, and `set-order`, which starts two processes."""
 
 
 @pytest.mark.parametrize("name", QUICK)
