@@ -72,11 +72,6 @@ class Dissemination:
         self._ask_ms = 0
 
     @property
-    def delta_ms(self) -> int:
-        """The estimate of one-way delay."""
-        return self.timing.delta_ms
-
-    @property
     def is_tired(self) -> bool:
         """Whether everything was repeated often enough for a node without work."""
         return self._retries >= RETRIES_ALONE_MAX
@@ -124,13 +119,13 @@ class Dissemination:
 
         Two nodes look after each peer; all others only when that did not help, in turn.
         """
-        n = self._validators.n
+        n, timing = self._validators.n, self.timing
         if self._relay_ms is None:
-            self._relay_ms = now.mono_ms + self.delta_ms // 2 + 1
+            self._relay_ms = now.mono_ms + timing.delta_ms // 2 + 1
             self._relay_mark = self._mark()
         if self._relay_all_ms is None:
             turn = (self._me + self._rounds.view) % n
-            self._relay_all_ms = now.mono_ms + self.delta_ms * (2 * n + turn) // n
+            self._relay_all_ms = now.mono_ms + timing.delta_ms * (2 * n + turn) // n
             self._relay_all_mark = self._mark()
 
     def _mark(self) -> tuple[int, int]:
@@ -142,7 +137,7 @@ class Dissemination:
         """Timers run from now on: repeat what is not answered after so many Δ̂."""
         if self._retries == 0 or self.is_tired:
             self._retries = 0
-            self._retry_ms = now.mono_ms + deltas * self.delta_ms
+            self._retry_ms = now.mono_ms + deltas * self.timing.delta_ms
 
     # What comes in.
 
@@ -172,7 +167,7 @@ class Dissemination:
         if status.ask and not awake and status.view == self._rounds.view:
             helped |= self._repeat_votes(sender)
         if helped:
-            peer.help_ms = now.mono_ms + self.delta_ms
+            peer.help_ms = now.mono_ms + self.timing.delta_ms
 
     def on_get_cert(self, sender: ValidatorIndex, ask: GetCert) -> None:
         """Answer with what settles the view, if it is settled here."""
@@ -233,7 +228,7 @@ class Dissemination:
         if missing is not None or self.fetcher.deadline_ms is not None:
             target, final = missing or (None, False)
             self.fetcher.seek(target, final=final, leader=self._validators.leader(view - 1))
-            request = self.fetcher.ask(now_ms, self.delta_ms)
+            request = self.fetcher.ask(now_ms, self.timing.delta_ms)
             if request is not None:
                 self._send(request[0], Number.GET_BLOCKS, request[1])
         if unsettled is not None and now_ms >= self._ask_ms:
@@ -291,7 +286,7 @@ class Dissemination:
         """Ask for what settles a view: whoever led the next one first, then anybody."""
         first = self._validators.leader(view + 1)
         peer = first if self._ask_ms == 0 and first != self._me else self.peers.next_turn()
-        self._ask_ms = now.mono_ms + RETRY_DELTAS * self.delta_ms
+        self._ask_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms
         self._send(peer, Number.GET_CERT, GetCert(self._electorate.epoch, view))
 
     def _repeat(self, now: Now) -> None:
@@ -302,7 +297,7 @@ class Dissemination:
         self._repeat_votes(None)
         steps = min(self._retries, RETRY_STEPS_MAX)
         self._retries += 1
-        self._retry_ms = now.mono_ms + RETRY_DELTAS * self.delta_ms * 8**steps // 5**steps
+        self._retry_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms * 8**steps // 5**steps
 
     def _repeat_votes(self, to: ValidatorIndex | None) -> bool:
         """Send own votes that a certificate may still need, and an own proposal to who lacks it."""

@@ -159,22 +159,38 @@ def convert_as(value: object, kind: type[T]) -> T:
         raise DecodeError(str(error)) from None
 
 
-_SHORT_NUMBERS = re.compile(
-    rb"""[\x00-\x17\x80-\x97]*
-         (?: (?: [\x18\x98][\x18-\xff] | [\x19\x99][^\0]. | \x1a(?!\0{2}).{4} | \x1b(?!\0{4}).{8} )
-             [\x00-\x17\x80-\x97]* )*""",
+_SHORT_ITEMS = re.compile(
+    rb"""[\x00-\x17\x40\x80-\x97]*
+         (?: (?: [\x18\x98][\x18-\xff] | [\x19\x99][^\0]. | \x1a(?!\0{2}).{4} | \x1b(?!\0{4}).{8}
+               | \x41. | \x58\x20.{32} | \x58\x40.{64} )
+             [\x00-\x17\x40\x80-\x97]* )*
+         ( \x58[\x18-\xff] | \x59[^\0]. )?""",
     re.DOTALL | re.VERBOSE,
 )
-"""Integers and heads of arrays, each in its shortest form (RFC 8949 section 4.2.1)."""
+"""Integers, heads of arrays, bitmaps, digests and signatures, then perhaps the head of a longer byte string; each in
+its shortest form (RFC 8949 section 4.2.1)."""
+_STRINGS_SKIPPED_MAX = 8
+"""With more of those longer strings, to step over them takes longer than to encode all again."""
+
+
+def _is_plain(data: bytes) -> bool:
+    """Say whether there is nothing but `_SHORT_ITEMS` and the contents of a few such strings."""
+    at = 0
+    for _ in range(_STRINGS_SKIPPED_MAX):
+        items = _SHORT_ITEMS.match(data, at)
+        assert items is not None, "no items are a match as well"
+        at, head = items.end(), items[1]
+        if head is None or (at := at + int.from_bytes(head[1:])) >= len(data):
+            break
+    return at == len(data)
 
 
 def _load(data: bytes) -> Any:  # noqa: ANN401  (the schema check gives it a type)
     if len(data) > ITEMS_MAX:  # a shorter one has no room for so many
         _check_items(data)
-    numbers = _SHORT_NUMBERS.match(data)
     try:
-        if numbers and numbers.end() == len(data):
-            # As most actions, which take longer to encode again than to read. Only what stands
+        if _is_plain(data):
+            # As most messages, which take longer to encode again than to read. Only what stands
             # behind the value is in doubt: as the first of a pair it has to end before a null.
             value, behind = cbor2.loads(b"\x82%b\xf6" % data, max_depth=DEPTH_MAX + 1)
             same = behind is None

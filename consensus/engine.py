@@ -211,7 +211,8 @@ class Engine:
             if stirs or is_due:
                 if not self.is_over:
                     missing, asks = self._missing, self._unsettled
-                    outside.speak(now, awake=self.awake, missing=missing, unsettled=asks)
+                    awake = self._armed_ms is not None
+                    outside.speak(now, awake=awake, missing=missing, unsettled=asks)
                 self.deadline_ms = self._next_deadline()
         if rounds.faults:
             self._blame()
@@ -376,7 +377,7 @@ class Engine:
             self._chain.add(block)
             return True
         path, root = self._chain.trace(block.parent, executed=False)
-        if root == self.final.hash:
+        if root == self._chain.final.hash:
             self._apply([*path, block])
         return True
 
@@ -387,7 +388,7 @@ class Engine:
         if better is None:
             return
         path, root = self._chain.trace(BlockHash(better.digest), executed=False)
-        if root == self.final.hash:
+        if root == self._chain.final.hash:
             self._apply(path)
             return
         if self._is_beside(path):
@@ -396,7 +397,7 @@ class Engine:
 
     def _is_beside(self, path: list[Block]) -> bool:
         """Say whether a path leads to the final block's height without holding that block."""
-        return bool(path) and path[0].header.height <= self.final.height
+        return bool(path) and path[0].header.height <= self._chain.final.height
 
     def _seek(self, missing: BlockHash, *, final: bool) -> None:
         if self._missing is None and (final or not self._outside.fetcher.is_barren(missing)):
@@ -571,28 +572,29 @@ class Engine:
         """R1: the leader builds on the highest parent that it can prove."""
         self._rearm()
         self._unsettled = None
-        known = self._rounds.get(self._rounds.view)
+        view = self._rounds.view
+        known = self._rounds.get(view)
         if (
             self._armed_ms is None
             or self._now.mono_ms < self._armed_ms
-            or self._validators.leader(self.view) != self.me
+            or self._validators.leader(view) != self.me
             or not self._is_led
-            or not self.own_key.may_vote(self.view)
+            or not self.own_key.may_vote(view)
             or not (self._work or self._rounds.open)
             or (known is not None and (known.nullify is not None or known.notarize is not None))
         ):
             return False
-        held, view = self._rounds.settled()
-        if held is None and view > 0:
-            self._unsettled = view
+        held, parent_view = self._rounds.settled()
+        if held is None and parent_view > 0:
+            self._unsettled = parent_view
             return False
-        parent = self.final if view == self.final.view else None
+        parent = self._chain.final if parent_view == self._chain.final.view else None
         if parent is None and held is not None:
             parent = self._chain.tip_of(held.digest)
         if parent is None:
             return False
         block = self._build(parent, held)
-        known = self._rounds.at(self.view)
+        known = self._rounds.at(view)
         known.proposal, known.justified = block, True
         self._records.append(block.log())
         self._proposed_ms = self._now.mono_ms
@@ -601,7 +603,7 @@ class Engine:
 
     def _build(self, parent: Tip, held: QuorumCertificate | None) -> Block:
         skips = []
-        for view in range(parent.view + 1, self.view):
+        for view in range(parent.view + 1, self._rounds.view):
             skipped = self._rounds.at(view).nullification
             assert skipped is not None, f"view {view} is not settled"
             skips.append(skipped.data)
@@ -609,7 +611,7 @@ class Engine:
         block = self._chain.build(
             parent,
             self._electorate,
-            view=self.view,
+            view=self._rounds.view,
             time_ms=max(self.timing.table_clock(self._now), parent.time_ms + 1),
             proposer=self.me,
             justification=(parent_cert, tuple(skips)),
@@ -642,7 +644,7 @@ class Engine:
         if self._work or self._is_view_open():
             armed_ms, deltas = self._now.mono_ms, RETRY_DELTAS
         elif self._rounds.open:
-            armed_ms = self._entered_ms + OPEN_TIP_DELTAS * self.delta_ms
+            armed_ms = self._entered_ms + OPEN_TIP_DELTAS * self.timing.delta_ms
             deltas = RETRY_OPEN_TIP_DELTAS
         else:
             self._armed_ms = None
@@ -675,9 +677,9 @@ class Engine:
         # Views since the final one that were left without a block, or too late for one: a node that
         # is always too early makes finality impossible, though others go on without it.
         barren = self._rounds.view - 1 - self._chain.final.view
-        if barren:
-            barren = max(barren - sum(known.nullify is None for known in self._rounds.open), 0)
-        return self._armed_ms + backed_off(deltas * self.timing.delta_ms, barren)
+        for tip in self._rounds.open:
+            barren -= tip.nullify is None
+        return self._armed_ms + backed_off(deltas * self.timing.delta_ms, max(barren, 0))
 
     def _next_deadline(self) -> int | None:
         if self.is_over:
@@ -703,7 +705,7 @@ class Engine:
             known.notarization is not None and known.notarization.digest == about
         ), "I3: a finalize vote needs the notarization"
         assert self.own_key.may_vote(view), f"vote in view {view}, which may be a second one"
-        assert self.final.view < view <= self.view, f"I5: vote in view {view} of {self.view}"
+        assert self._chain.final.view < view <= self._rounds.view, f"I5: vote in view {view}"
         payload = self._electorate.payload(kind, view, about)
         kid = self._validators.kids[self.me]
         assert self._signer is not None, "who follows does not vote"
@@ -746,7 +748,7 @@ class Engine:
 
     def _persist(self) -> Persist:
         """Return this step's records; certificates ride along, for losing one loses no promise."""
-        epoch, final_view = self._electorate.epoch, self.final.view
+        epoch, final_view = self._electorate.epoch, self._chain.final.view
         certificates = [
             CertificateLogged(
                 kind=held.kind,

@@ -42,12 +42,11 @@ class Peer:
         self.view = max(self.view, view)
 
 
-class Peers:
-    """All parties but this one: the validators by their index, then those who only follow."""
+class Peers(list[Peer]):
+    """All parties: the validators by their index, then those who only follow."""
 
     def __init__(self, parties: int, me: ValidatorIndex) -> None:
         """Know nothing of anybody."""
-        self._peers: list[Peer] = []
         self.me = me
         self._turn = me
         self.others: tuple[tuple[ValidatorIndex, Peer], ...] = ()
@@ -56,15 +55,10 @@ class Peers:
 
     def grow(self, parties: int) -> None:
         """Take in parties that joined behind the known ones."""
-        self._peers += [Peer() for _ in range(parties - len(self._peers))]
+        self.extend([Peer() for _ in range(parties - len(self))])
         self.others = tuple(
-            (ValidatorIndex(index), peer)
-            for index, peer in enumerate(self._peers)
-            if index != self.me
+            (ValidatorIndex(index), peer) for index, peer in enumerate(self) if index != self.me
         )
-
-    def __getitem__(self, index: int) -> Peer:
-        return self._peers[index]
 
     def next_turn(self) -> ValidatorIndex:
         """Return the peers one after the other, for ever; there must be one."""
@@ -73,7 +67,5 @@ class Peers:
 
     def after(self, index: int) -> ValidatorIndex:
         """Return the peer that follows an index, around the table."""
-        following = (index + 1) % len(self._peers)
-        return ValidatorIndex(
-            following if following != self.me else (following + 1) % len(self._peers)
-        )
+        following = (index + 1) % len(self)
+        return ValidatorIndex(following if following != self.me else (following + 1) % len(self))

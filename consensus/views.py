@@ -5,6 +5,8 @@ verifies and certifies. Whatever is held was built or verified here, so the rule
 only at what is held and the order in which messages came does not matter.
 """
 
+from operator import attrgetter
+
 import msgspec
 
 from consensus.chain import Block, Tip, join_block
@@ -278,7 +280,7 @@ class Views:
                 self._ripe.append(statement)
                 self.noted = True
         elif kind is NULLIFY and view == self.view:
-            self.noted |= count > self._validators.f or signer == self._leader(self.view)
+            self.noted |= count > self._validators.f or signer == self._validators.leader(self.view)
 
     def count_own(self, kind: VoteKind, view: int, about: Digest, envelope: Envelope) -> None:
         """Count a vote of this node."""
@@ -301,7 +303,7 @@ class Views:
         return len(self.fresh) > before
 
     def _confirm(self, tally: Tally, statement: Statement, wanted: int) -> bool:
-        for liar in members(tally.confirm(statement, wanted)):
+        for liar in tally.confirm(statement, wanted):
             self._note_liar(statement, liar)
         return statement.verified.bit_count() >= wanted
 
@@ -317,7 +319,7 @@ class Views:
         statement = known.tally.nullify if known is not None else None
         if known is None or statement is None:
             return False
-        leader, f = self._leader(self.view), self._validators.f
+        leader, f = self._validators.leader(self.view), self._validators.f
         if statement.voters >> leader & 1:
             if known.tally.verify_one(statement, leader):
                 return True
@@ -329,9 +331,6 @@ class Views:
         known = self._rounds.get(self.view)
         statement = known.tally.nullify if known is not None else None
         return statement is not None and statement.count > self._validators.f
-
-    def _leader(self, view: int) -> ValidatorIndex:
-        return self._validators.leader(view)
 
     # Certificates.
 
@@ -401,14 +400,14 @@ class Views:
         if held.kind is NOTARIZE:
             known.notarization = held
             self.open.append(known)
-            self.open.sort(key=lambda one: one.view)
+            self.open.sort(key=attrgetter("view"))
         elif held.kind is FINALIZE:
             known.finalization = held
             if self.better is None or self.better.view < held.view:
                 self.better = held
         else:
             known.nullification = held
-            leader = self._leader(held.view)
+            leader = self._validators.leader(held.view)
             statement = known.tally.nullify
             if statement is not None and not statement.voters >> leader & 1:
                 self.silent.append(leader)
@@ -446,7 +445,7 @@ class Views:
                 return None
             view, named = header.view, block_hash(proposal.header)
             known = self._rounds.get(view)
-            leader = self._leader(view)
+            leader = self._validators.leader(view)
             if view <= self.final.view or leader == self._me:
                 return None
             if not (self._is_by_leader(view, named, vote) if vote else sender == leader):
@@ -481,7 +480,7 @@ class Views:
         return view >= self.view and (known is None or known.proposal is None)
 
     def _is_by_leader(self, view: int, named: BlockHash, envelope: Envelope) -> bool:
-        leader = self._leader(view)
+        leader = self._validators.leader(view)
         payload = self._electorate.payload(NOTARIZE, view, named)
         if envelope.payload != payload or envelope.kid != self._validators.kids[leader]:
             return False

@@ -146,15 +146,15 @@ class Tally:
             if (other.digest != about if other.kind is kind else NOTARIZE not in (other.kind, kind))
         ]
 
-    def confirm(self, statement: Statement, wanted: int) -> int:
-        """Verify votes until `wanted` of them are; return the mask of liars, which are dropped."""
-        liars = 0
+    def confirm(self, statement: Statement, wanted: int) -> list[ValidatorIndex]:
+        """Verify votes until `wanted` of them are; return the liars, whose votes are dropped."""
+        liars = []
         waiting = statement.voters & ~statement.verified
         while waiting and statement.verified.bit_count() < wanted:
             bit = waiting & -waiting
             waiting ^= bit
-            if not self.verify_one(statement, bit.bit_length() - 1):
-                liars |= bit
+            if not self.verify_one(statement, signer := bit.bit_length() - 1):
+                liars.append(ValidatorIndex(signer))
         return liars
 
     def verify_one(self, statement: Statement, signer: int) -> bool:

@@ -23,12 +23,13 @@ def join_frames(frames: Sequence[bytes]) -> bytes:
 class FrameReader:
     """Cuts a byte stream into frames, however it is delivered."""
 
-    __slots__ = ("_buffer", "_frame_bytes_max")
+    __slots__ = ("_buffer", "_frame_bytes_max", "_wanted")
 
     def __init__(self, frame_bytes_max: int) -> None:
         """Read frames of up to `frame_bytes_max` bytes."""
         self._frame_bytes_max = frame_bytes_max
-        self._buffer = bytearray()
+        self._buffer = bytearray()  # the beginning of a frame
+        self._wanted = 0  # so long it has to be for its length, or all of it, to be read
 
     @property
     def is_mid_frame(self) -> bool:
@@ -41,33 +42,26 @@ class FrameReader:
         Raises:
             LinkClosed: A length is above the limit; nothing was allocated for it.
         """
-        size = len(data) - HEAD_BYTES
-        if (
-            not self._buffer
-            and 0 <= size <= self._frame_bytes_max
-            and data[:HEAD_BYTES] == _HEAD.pack(size)
-        ):
-            return [data[HEAD_BYTES:]]  # nearly always
-        self._buffer += data
-        with memoryview(self._buffer) as view:
-            frames, used = self._cut(view)
-        del self._buffer[:used]  # moves a start offset, not the bytes
-        return frames
-
-    def _cut(self, view: memoryview) -> tuple[list[bytes], int]:
-        """Return the whole frames at the beginning of `view`, and where they end."""
-        frames = []
-        start, available = 0, len(view)
-        while available - start >= HEAD_BYTES:
-            (size,) = _HEAD.unpack_from(view, start)
-            head = start + HEAD_BYTES
-            if size > self._frame_bytes_max:
+        if self._buffer:
+            self._buffer += data
+            if len(self._buffer) < self._wanted:
+                return []
+            data = bytes(self._buffer)
+            self._buffer.clear()
+        frames, start, available = [], 0, len(data)
+        while start < available:
+            end = head = start + HEAD_BYTES
+            if head <= available:
+                end += _HEAD.unpack_from(data, start)[0]
+            if end - head > self._frame_bytes_max:
                 raise LinkClosed(
                     LinkFault.OVERSIZED,
-                    f"{size} bytes announced; the limit is {self._frame_bytes_max}",
+                    f"{end - head} bytes announced; the limit is {self._frame_bytes_max}",
                 )
-            if available - head < size:
+            if end > available:
+                self._buffer += data[start:]
+                self._wanted = end - start
                 break
-            start = head + size
-            frames.append(bytes(view[head:start]))
-        return frames, start
+            frames.append(data[head:end])
+            start = end
+        return frames

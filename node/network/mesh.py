@@ -172,6 +172,8 @@ class Mesh:
         self.counters = counters or Counters()
         self.waiting: Container[int] = ()
         """Whose turn it is not: what these say stays here, and beyond the limits in their hands."""
+        self.changes: list[tuple[PeerId, bool]] = []
+        """What there is for `take_changes`."""
         self.gate: Gate | None = None
         """Takes the links of those who ask to join; None lets nobody in but members."""
         self.neighbours: Neighbours | None = None
@@ -186,7 +188,6 @@ class Mesh:
         self._by_identity: dict[bytes, PeerState] = {}
         self._untended: list[PeerState] = []
         self._grown = trio.Event()
-        self._changes: list[tuple[PeerId, bool]] = []
         self._unflushed: list[Channel] = []
         self._turn = 0
         self._relays = Relays(self.say, self._by_identity.__contains__)
@@ -269,13 +270,11 @@ class Mesh:
         for peer in self._others:
             if peer.inbox and peer.index not in self.waiting:
                 return True
-        return bool(self._changes)
+        return bool(self.changes)
 
     def take_changes(self) -> Sequence[tuple[PeerId, bool]]:
         """Return (peer, is up) since the last call, in order; a new link repeats its `True`."""
-        if not self._changes:
-            return ()
-        changes, self._changes = self._changes, []
+        changes, self.changes = self.changes, []
         return changes
 
     def take(self, limit: int) -> list[tuple[PeerId, bytes]]:
@@ -293,7 +292,8 @@ class Mesh:
             batch.append((peer.index, frame))
             if peer.inbox:
                 ring.append(peer)  # it has another turn, behind all others
-            peer.drained.set()
+            if peer.drained is not None:
+                peer.drained.set()
         return batch
 
     def send(self, to: PeerId | None, frame: bytes) -> None:
@@ -330,7 +330,8 @@ class Mesh:
         peer.counters.hold_offs += 1
         peer.inbox.clear()
         peer.inbox_bytes = 0
-        peer.drained.set()
+        if peer.drained is not None:
+            peer.drained.set()
         log.warning("peer held off peer=%d name=%s reason=%s", index, peer.name, why)
         if peer.channel is not None:
             peer.channel.close(why)
@@ -749,7 +750,7 @@ class Mesh:
             peer.stirred.set()
 
     def _changed(self, peer: PeerState, *, up: bool) -> None:
-        self._changes.append((peer.index, up))
+        self.changes.append((peer.index, up))
         self._wake()
 
 

@@ -50,7 +50,8 @@ class PeerState:
     channel: Channel | None = None
     inbox: deque[bytes] = field(default_factory=deque)
     inbox_bytes: int = 0
-    drained: trio.Event = field(default_factory=trio.Event)
+    drained: trio.Event | None = None
+    """Set when the owner has taken frames; None until the inbox was full once."""
     unlinked: trio.Event = field(default_factory=_happened)
     vain_since: float = math.inf
     """Since when it is dialled in vain: for ever if there is nowhere to dial."""

@@ -105,9 +105,9 @@ class TapedStopwatch(Stopwatch):
         self._expect = tape.expect
         self._really = super().took_us
 
-    def took_us(self, price_us: int) -> int:  # type: ignore[explicit-override]  # typing.override is 3.12
+    def took_us(self, since_ns: int, price_us: int) -> int:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return what it took."""
-        return self._expect(price_us, self._really(price_us))
+        return self._expect(price_us, self._really(since_ns, price_us))
 
 
 class TapedDiceKey:

@@ -146,17 +146,6 @@ class Epoch:
                 self._index[slot] = ValidatorIndex(len(self._peers))
                 self._peers.append(slot)
 
-    @property
-    def is_left(self) -> bool:
-        """Whether this node's member has left, and the voters showed that they have the last seal.
-
-        Before, what made it final may be held here alone.
-        """
-        membership, slot = self.execution.final.membership, self.slot
-        if slot is None or slot in membership.voters or not membership.has_left(slot):
-            return False
-        return self.engine.is_attended
-
     def rolls_waiting(self) -> tuple[RollWaiting, ...]:
         """Return the closed rolls whose secrets are not all known here."""
         return self.beacon.waiting() if self.beacon is not None else ()
@@ -166,6 +155,11 @@ class Epoch:
         if len(membership.members) > self._members:
             self._grow(membership)
             self.engine.grow(len(self._peers))
+        own = self.slot
+        self.has_left = (
+            own not in membership.voters and own is not None and membership.has_left(own)
+        )
+        """Whether this node's member has left and votes no more."""
         for slot in self._membership.voters:
             if membership.members[slot].cheated:
                 self.engine.distrust(self._index[slot])

@@ -222,7 +222,7 @@ class Execution:
         while opened_ms and opened_ms[oldest := next(iter(opened_ms))] <= past_ms:
             del opened_ms[oldest]
         if final in seen_ms:
-            opened_ms[self.final.time_ms] = seen_ms[final]
+            opened_ms[self.final.place.time_ms] = seen_ms[final]
 
     def take_finalized(self) -> ChainState:
         """Return the next state that became final and was not taken yet, lowest height first."""
@@ -281,7 +281,7 @@ class _Change:
     ) -> None:
         self._terms, self._validators = execution.terms, execution.validators
         self._before = before
-        self.height, self.view, self.time_ms = before.height + 1, view, time_ms
+        self.height, self.view, self.time_ms = before.place.height + 1, view, time_ms
         self.game, self.beacon = before.game.fork(), before.beacon.fork()
         self.membership = before.membership.fork()
         self.closed = dict(before.closed)
@@ -432,7 +432,7 @@ class _Change:
 
     def finish(self) -> ChainState:
         """Close what is to be closed, seal the epoch if it is time, return the state with roots."""
-        self._begin()
+        assert self._began, "behind the actions"
         closed = self.game.end_block()
         if closed:
             self.closed[self.beacon.close(self.height)] = closed

@@ -292,8 +292,11 @@ class Replica:
 
     @property
     def is_done(self) -> bool:
-        """Whether this member has left for good and nobody needs its node any more."""
-        return self._epoch.is_left
+        """Whether this member has left for good, and the voters showed that they have the last seal.
+
+        Before, what made it final may be held here alone.
+        """
+        return self._epoch.has_left and self.engine.is_attended
 
     @property
     def is_quiet(self) -> bool:
@@ -364,34 +367,38 @@ class Replica:
             return []
         if self._transfer.fetch is not None:
             self._collect(self._transfer.advance(self.final.height, now), now)
-        if not self._transfer.is_syncing:
-            voter = self._epoch.slot if self._epoch.votes else None
-            due = self._timers.announce(self.final, voter, self.engine.timing, now)
-            if voter is None and due is None and not self.engine.own_key.muted:
-                due = self._timers.ask_back(self.final.membership, self.player)
-            if due is not None:
-                self._outbox.say(due)
-            busy = True
-            while busy:
-                tip = self.engine.tip
-                if self._outbox.waiting:
-                    self._sign(now)
-                made = self._epoch.advance(now)
-                committed = self._collect(made, now)
-                if self._outbox.waiting:
-                    busy = committed or self.engine.tip is not tip
-                else:
-                    busy = committed and self._epoch.has_news
-            newest = self._tip
-            waits = self._epoch.execution.has_actions(newest)
-            self._effects += self._relay.repeat(
-                newest, self.engine.timing.delta_ms, now, waits=waits
-            )
+        due_ms = None if self._transfer.is_syncing else self._play(now)
         effects, self._effects = self._effects, []
         if self._records or self._resting:
             effects = self._with_records(effects, now)
-        self.deadline_ms = self._next_deadline()
+        if self._transfer.fetch is not None or self.workload.waiting:
+            due_ms = earliest(due_ms, self._transfer.deadline_ms, self.workload.deadline_ms)
+        self.deadline_ms = earliest(due_ms, self._rest_ms)
         return effects
+
+    def _play(self, now: Now) -> int | None:
+        """Let the parts act that stand still while a state is fetched; return when they are due next."""
+        voter, final = self._epoch.slot if self._epoch.votes else None, self._epoch.execution.final
+        due = self._timers.announce(final, voter, self.engine.timing, now)
+        if voter is None and due is None and not self.engine.own_key.muted:
+            due = self._timers.ask_back(final.membership, self.player)
+        if due is not None:
+            self._outbox.say(due)
+        busy = True
+        while busy:
+            tip = self.engine.tip
+            if self._outbox.waiting:
+                self._sign(now)
+            committed = self._collect(self._epoch.advance(now), now)
+            if self._outbox.waiting:
+                busy = committed or self.engine.tip is not tip
+            else:
+                busy = committed and self._epoch.has_news
+        execution = self._epoch.execution
+        newest = execution.state_of(self.engine.tip.hash)
+        waits = execution.has_actions(newest)
+        self._effects += self._relay.repeat(newest, self.engine.timing.delta_ms, now, waits=waits)
+        return earliest(self._epoch.deadline_ms, self._relay.deadline_ms, self._timers.deadline_ms)
 
     def _with_records(self, effects: list[ReplicaEffect], now: Now) -> list[ReplicaEffect]:
         """Put what has to be durable before the effects that need it; the rest waits a moment."""
@@ -401,10 +408,10 @@ class Replica:
             self._rest_ms = now.mono_ms + REST_MS
         if now.mono_ms >= self._rest_ms:
             return [*self.rest(), *effects]
-        if urgent := [record for record in fresh if type(record) not in _MAY_WAIT]:
-            (persist,) = self.rest()
-            return around(persist, urgent, effects)
-        return effects
+        if _MAY_WAIT.issuperset(map(type, fresh)):
+            return effects
+        (persist,) = self.rest()
+        return around(persist, [one for one in fresh if type(one) not in _MAY_WAIT], effects)
 
     def rest(self) -> tuple[Persist, ...]:
         """Return the records that wait for a vote to take them along, for a node that stops."""
@@ -420,12 +427,6 @@ class Replica:
             and self._transfer.fetch is None
             and not self._epoch.has_news
         )
-
-    def _next_deadline(self) -> int | None:
-        due = [self._transfer.deadline_ms, self.workload.deadline_ms, self._rest_ms]
-        if not self._transfer.is_syncing:
-            due += self._epoch.deadline_ms, self._relay.deadline_ms, self._timers.deadline_ms
-        return earliest(*due)
 
     def _collect(self, effects: Sequence[ReplicaEffect], now: Now) -> bool:
         """Take effects over; say whether a block became final."""

@@ -45,20 +45,15 @@ Frames: TypeAlias = Sequence[tuple[PeerId, bytes]]
 class Stopwatch:
     """Says what a message took on this machine: its price at least."""
 
-    __slots__ = ("_since_ns", "read_ns")
+    __slots__ = ("read_ns",)
 
     def __init__(self, read_ns: Callable[[], int] = lambda: 0) -> None:
         """Measure by this clock; without one the prices alone count."""
         self.read_ns = read_ns
-        self._since_ns = 0
 
-    def start(self) -> None:
-        """Begin with a message."""
-        self._since_ns = self.read_ns()
-
-    def took_us(self, price_us: int) -> int:
-        """Return what it took."""
-        return max(price_us, (self.read_ns() - self._since_ns) // 1_000)
+    def took_us(self, since_ns: int, price_us: int) -> int:
+        """Return what it took that began at this reading."""
+        return max(price_us, (self.read_ns() - since_ns) // 1_000)
 
 
 class Workload:
@@ -96,7 +91,7 @@ class Workload:
         found = self._load_block(wanted)
         self.done_us += READ_US
         if found is not None:
-            self.done_us += _size_us(sum(map(len, found)))
+            self.done_us += sum(map(len, found)) * KIB_US >> 10
         return found
 
     def serve_blocks(self, count: int) -> None:
@@ -113,7 +108,7 @@ class Workload:
 
     def send(self, peer: int, frame: bytes) -> None:
         """Charge a peer for what is said to it alone, whether it asked or needs help."""
-        work_us = MESSAGE_US + _size_us(len(frame))
+        work_us = MESSAGE_US + (len(frame) * KIB_US >> 10)
         self.done_us += work_us
         self._paid_us[peer] = self._paid_us.get(peer, 0) + work_us * self._shares
 
@@ -133,11 +128,10 @@ class Workload:
                 if len(waiting) < WAITING_FRAMES_MAX:
                     waiting.append(frame)
                 continue
-            before_us = self.done_us
-            self._stopwatch.start()
+            before_us, since_ns = self.done_us, self._stopwatch.read_ns()
             yield peer, frame
-            self.done_us += MESSAGE_US + _size_us(len(frame))
-            work_us = self._stopwatch.took_us(self.done_us - before_us)
+            self.done_us += MESSAGE_US + (len(frame) * KIB_US >> 10)
+            work_us = self._stopwatch.took_us(since_ns, self.done_us - before_us)
             since_us = max(paid_us.get(peer, 0), now_us - BURST_MS * 1_000)
             paid_us[peer] = since_us + work_us * self._shares
 
@@ -152,7 +146,3 @@ class Workload:
         if not self.waiting:
             return None
         return min(-(-self._paid_us[peer] // 1_000) for peer in self.waiting)
-
-
-def _size_us(size: int) -> int:
-    return size * KIB_US >> 10

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Protocol, TypeAlias, get_args
 
+import msgspec
 import trio
 
 from node.errors import NodeEndedError, OperatorError
@@ -20,8 +21,7 @@ EVENTS_MAX = 256
 SUBSCRIBERS_MAX = 64
 
 
-@dataclass(frozen=True, slots=True)
-class Final:
+class Final(msgspec.Struct, frozen=True, gc=False):
     """A block is final and durable here; its `Played` follows. `actions` are signed actions."""
 
     height: int

@@ -40,12 +40,8 @@ class RelayedActions:
         self._wake = wake
         self._waiting: dict[tuple[int, int], _Waiting] = {}
         self._last: dict[int, tuple[int, bytes, Outcome]] = {}
-        self._untaken: list[bytes] = []
-
-    @property
-    def has_more(self) -> bool:
-        """Whether there is something to `take`."""
-        return bool(self._untaken)
+        self.untaken: list[bytes] = []
+        """What there is to `take`."""
 
     async def relay(self, action: Action, final_seq: int) -> Outcome:
         """Pass on a verified action of a member whose last final one is `final_seq`; wait for its end.
@@ -60,7 +56,7 @@ class RelayedActions:
         found = self._waiting.get(place)
         if found is None and action.seq <= final_seq + ACTIONS_AHEAD_MAX:
             found = self._waiting[place] = _Waiting(action)
-            self._untaken.append(action.envelope)
+            self.untaken.append(action.envelope)
             self._wake()
         if found is None or not found.action.is_same(action.envelope):
             return _ousted(action)
@@ -72,7 +68,7 @@ class RelayedActions:
 
     def take(self) -> list[bytes]:
         """Return the envelopes since the last call, for the replica."""
-        taken, self._untaken = self._untaken, []
+        taken, self.untaken = self.untaken, []
         return taken
 
     def settle(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
@@ -89,7 +85,7 @@ class RelayedActions:
     def drop(self) -> None:
         """Let nobody wait for an answer that cannot come."""
         waiting, self._waiting = self._waiting, {}
-        self._untaken.clear()
+        self.untaken.clear()
         for one in waiting.values():
             one.done.set()
 

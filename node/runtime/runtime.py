@@ -185,6 +185,7 @@ class ProtocolRuntime:
         self._no_vote = self._clock = ""
         self._seen: tuple[object, ...] = ()
         self._faults: defaultdict[int, _FaultMeter] = defaultdict(_FaultMeter)
+        self._is_traced = log.isEnabledFor(logging.DEBUG)
         self._followed: tuple[object, ...] = (None, None, None)
 
     async def run(
@@ -510,7 +511,8 @@ class ProtocolRuntime:
             turns = 0
             while self.halted is None and not self._replica.is_done:
                 turns += 1
-                if not self._has_input():
+                self._bell.look()
+                if not (self.mesh.has_input or self._submissions.untaken or self._relayed.untaken):
                     turns = 0
                     await self._bell.wait(self._replica.deadline_ms)
                 elif turns % TURNS_IN_A_ROW_MAX == 0:
@@ -525,10 +527,6 @@ class ProtocolRuntime:
         except Exception:
             log.critical("the node ends: its replica, disk or driver failed", exc_info=True)
             raise
-
-    def _has_input(self) -> bool:
-        self._bell.look()
-        return self.mesh.has_input or self._submissions.has_more or self._relayed.has_more
 
     async def _settle(self) -> None:
         """Let the journal settle when there is time, or it is high time."""
@@ -547,32 +545,42 @@ class ProtocolRuntime:
         replica = self._replica
         now = self._now()
         effects: list[ReplicaEffect] = []
-        for peer, up in self.mesh.take_changes():
-            self.events.publish(LinkChanged(peer, up))
-            if up:
-                effects += replica.peer_up(peer, now)
-            else:
-                self._on_unlinked(now, peer)
-        frames = self._within_rates(self.mesh.take(BATCH_FRAMES_MAX), now)
-        submitted = self._submissions.take()
-        if log.isEnabledFor(logging.DEBUG):
-            trace_inputs(frames, submitted)
-        if frames:
+        if self.mesh.changes:
+            effects += self._tell_links(now)
+        if frames := self._within_rates(self.mesh.take(BATCH_FRAMES_MAX), now):
+            if self._is_traced:
+                trace_inputs(frames, ())
             effects += replica.receive(frames, now)
-        if submitted:
-            self._tally.counts.submitted += len(submitted)
-            if self._limits is not None:
-                submitted = self._within_limits(submitted, self._limits, now)
-            effects += replica.submit(submitted, now)
-        if relayed := self._relayed.take():
-            effects += replica.relay(relayed, now)
+        if self._submissions.untaken:
+            effects += self._submit(self._submissions.take(), now)
+        if self._relayed.untaken:
+            effects += replica.relay(self._relayed.take(), now)
         deadline_ms = replica.deadline_ms
         if deadline_ms is not None and deadline_ms <= now.mono_ms:
             effects += replica.handle_deadline(now)
         self._tally.steps += 1
-        self._perform(effects, now)
+        if effects:
+            self._perform(effects, now)
         self.mesh.waiting = self._replica.workload.waiting
         self._look_at_itself()
+
+    def _tell_links(self, now: Now) -> list[ReplicaEffect]:
+        effects: list[ReplicaEffect] = []
+        for peer, up in self.mesh.take_changes():
+            self.events.publish(LinkChanged(peer, up))
+            if up:
+                effects += self._replica.peer_up(peer, now)
+            else:
+                self._on_unlinked(now, peer)
+        return effects
+
+    def _submit(self, batch: list[Submission], now: Now) -> list[ReplicaEffect]:
+        if self._is_traced:
+            trace_inputs((), batch)
+        self._tally.counts.submitted += len(batch)
+        if self._limits is not None:
+            batch = self._within_limits(batch, self._limits, now)
+        return self._replica.submit(batch, now)
 
     def _within_rates(
         self, frames: list[tuple[PeerId, bytes]], now: Now
@@ -637,7 +645,7 @@ class ProtocolRuntime:
                 self._written.set()
                 self._tally.commits += 1
                 self._tally.records += len(records)
-            if log.isEnabledFor(logging.DEBUG):
+            if self._is_traced:
                 for effect in effects:
                     log.debug("effect %s", describe_effect(effect))
             if answers:
@@ -704,7 +712,7 @@ class ProtocolRuntime:
     @property
     def _is_quiet(self) -> bool:
         """Whether nobody waits for anything that another run would have to begin anew."""
-        return self._replica.is_quiet and not (len(self._submissions) or self._relayed.has_more)
+        return self._replica.is_quiet and not (len(self._submissions) or self._relayed.untaken)
 
     def _played(self, played: Played) -> None:
         was_alarmed = self._is_alarmed

@@ -31,17 +31,13 @@ class PendingSubmissions:
         self._wake = wake
         self._tally = tally
         self._asked: dict[int, tuple[Callback, int]] = {}
-        self._untaken: list[Submission] = []
+        self.untaken: list[Submission] = []
+        """What there is to `take`."""
         self._last_ticket = self._since_ns = 0
         self._end: Callable[[], OperatorError] | None = None
 
     def __len__(self) -> int:
         return len(self._asked)
-
-    @property
-    def has_more(self) -> bool:
-        """Whether there is something to `take`."""
-        return bool(self._untaken)
 
     async def submit(self, operations: Sequence[AnyOperation]) -> list[Answer]:
         """Submit operations and wait for the answers, as `ProtocolRuntime.submit` says."""
@@ -75,8 +71,8 @@ class PendingSubmissions:
                 f"{len(self._asked)} operations have no answer yet; the limit is {SUBMITTED_MAX}"
             )
         self._last_ticket += 1
-        self._untaken.append(Submission(self._last_ticket, operation))
-        if len(self._untaken) == 1:  # the others come in the same moment
+        self.untaken.append(Submission(self._last_ticket, operation))
+        if len(self.untaken) == 1:  # the others come in the same moment
             self._since_ns = time.perf_counter_ns()
             self._wake()
         self._asked[self._last_ticket] = (callback, self._since_ns)
@@ -84,7 +80,7 @@ class PendingSubmissions:
 
     def take(self) -> list[Submission]:
         """Return what was submitted since the last call, for the replica."""
-        taken, self._untaken = self._untaken, []
+        taken, self.untaken = self.untaken, []
         return taken
 
     def answer(self, answers: Sequence[Answer]) -> None:
@@ -104,7 +100,7 @@ class PendingSubmissions:
     def drop(self) -> None:
         """Let nobody wait for an answer that cannot come."""
         asked, self._asked = self._asked, {}
-        self._untaken.clear()
+        self.untaken.clear()
         for callback, _ in asked.values():
             callback(None)
 

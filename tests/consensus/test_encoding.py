@@ -84,6 +84,13 @@ def test_every_other_example_of_rfc_8949_appendix_a_is_refused(encoded: str) -> 
         "810101",  # a value behind an array
         "8118f6f6",  # a null behind it
         "580141",  # a one-byte string with a long length
+        "5817" + "00" * 23,  # the longest that has a shorter length, of each width
+        "5900ff" + "00" * 255,
+        "5820" + "00" * 31,  # a string that lacks a byte, which the null behind it must not be
+        "5821" + "00" * 32,
+        "41",
+        "825818" + "00" * 24 + "1801",  # a long integer behind a string
+        "8b" + ("5818" + "00" * 24) * 10 + "1801",  # and behind many
         "01ff",  # trailing break
         "0101",  # two values
         "",  # none
@@ -114,6 +121,36 @@ def test_what_looks_like_numbers_alone_is_refused_or_reencodes_to_itself(parts: 
     data = bytes.fromhex("".join(parts))
     with suppress(DecodeError):
         assert encode(decode(data)) == data
+
+
+@st.composite
+def written(draw: st.DrawFn, depth: int = 2) -> tuple[bytes, bool]:
+    """Draw numbers, strings and arrays in heads of any width, and whether each is the shortest."""
+    major = draw(st.sampled_from((0, 2, 4) if depth else (0, 2)))
+    items = draw(st.lists(written(depth - 1), max_size=10)) if major == 4 else []
+    sizes = st.sampled_from((0, 1, 2, 23, 24, 32, 33, 64, 255, 256))
+    number = len(items) if major == 4 else draw(sizes)
+    heads = [bytes((major << 5 | number,))] if number < 24 else []
+    for low, width in ((24, 1), (25, 2), (26, 4), (27, 8)):
+        if number < 1 << 8 * width:
+            heads.append(bytes((major << 5 | low,)) + number.to_bytes(width))
+    head = draw(st.sampled_from(heads[:1] * 20 + heads))
+    # What stands in a string looks like heads itself.
+    filling = draw(st.sampled_from((b"\0", b"\x18", b"\x58", b"\xf6"))) * (number * (major == 2))
+    data = head + filling + b"".join(item for item, _ in items)
+    return data, head == heads[0] and all(is_shortest for _, is_shortest in items)
+
+
+@given(written())
+def test_a_value_is_taken_exactly_if_each_of_its_heads_is_the_shortest(
+    drawn: tuple[bytes, bool],
+) -> None:
+    data, is_shortest = drawn
+    if is_shortest:
+        assert encode(decode(data)) == data
+    for wrong in (data[:-1], data + b"\0") if is_shortest else (data,):
+        with pytest.raises(DecodeError):
+            decode(wrong)
 
 
 def test_arrays_of_numbers_may_be_as_deep_as_any() -> None:
