@@ -12,6 +12,7 @@ from node.cli.main import run_command
 from node.evening.account import accounts_of
 from node.evening.sources import Recording
 from node.game.operations import CreateSession, Sit
+from node.network.channel import Reach
 from node.recording import ring
 from node.recording.entries import Kind, RunBegins
 from node.recording.ring import RING_FOLDER, read_entries, ring_files
@@ -31,8 +32,10 @@ async def test_what_nodes_heard_of_each_other_is_what_their_recordings_say_again
     nodes = [RestartableNode(tmp_path, at) for at in range(4)]
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
-            for node in nodes:
-                await nursery.start(node.run)
+            meshes = [(await nursery.start(node.run)).mesh for node in nodes]
+            # Who starts late is relayed to at first, and there a short frame overtakes a long one.
+            while any({*mesh.reached().values()} != {Reach.DIRECT} for mesh in meshes):  # noqa: ASYNC110
+                await trio.sleep(0.05)
             async with await nodes[0].client() as client:
                 await client.submit((CreateSession(1), Sit(0)))
             nursery.start_soon(play, nodes[1])
