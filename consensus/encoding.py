@@ -163,24 +163,26 @@ _SHORT_ITEMS = re.compile(
     rb"""[\x00-\x17\x40\x80-\x97]*
          (?: (?: [\x18\x98][\x18-\xff] | [\x19\x99][^\0]. | \x1a(?!\0{2}).{4} | \x1b(?!\0{4}).{8}
                | \x41. | \x58\x20.{32} | \x58\x40.{64} )
-             [\x00-\x17\x40\x80-\x97]* )*
-         ( \x58[\x18-\xff] | \x59[^\0]. )?""",
+             [\x00-\x17\x40\x80-\x97]* )*""",
     re.DOTALL | re.VERBOSE,
 )
-"""Integers, heads of arrays, bitmaps, digests and signatures, then perhaps the head of a longer byte string; each in
-its shortest form (RFC 8949 section 4.2.1)."""
+"""Integers, heads of arrays, bitmaps, digests and signatures, each in its shortest form (RFC 8949 section 4.2.1)."""
+_STRING_HEAD = re.compile(rb"\x58[\x18-\xff] | \x59[^\0].", re.DOTALL | re.VERBOSE)
+"""Of 24 to 65,535 bytes, in its shortest form."""
 _STRINGS_SKIPPED_MAX = 8
-"""With more of those longer strings, to step over them takes longer than to encode all again."""
+"""With more of these, to step over them takes longer than to encode all again."""
 
 
 def _is_plain(data: bytes) -> bool:
-    """Say whether there is nothing but `_SHORT_ITEMS` and the contents of a few such strings."""
+    """Say whether there is nothing but `_SHORT_ITEMS` and a few strings with a `_STRING_HEAD`."""
     at = 0
     for _ in range(_STRINGS_SKIPPED_MAX):
         items = _SHORT_ITEMS.match(data, at)
         assert items is not None, "no items are a match as well"
-        at, head = items.end(), items[1]
-        if head is None or (at := at + int.from_bytes(head[1:])) >= len(data):
+        if (head := _STRING_HEAD.match(data, items.end())) is None:
+            return items.end() == len(data)
+        at = head.end() + int.from_bytes(head[0][1:])
+        if at >= len(data):
             break
     return at == len(data)
 

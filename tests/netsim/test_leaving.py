@@ -5,6 +5,8 @@ import pytest
 from consensus.messages import VoteKind
 from netsim.fabric import Links
 from netsim.playing import PlayingTable
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet, Sit
 from node.game.receipts import DONE
 from node.replica.membership import Retire, SetVote
 from tests.netsim.scenarios import is_about
@@ -38,6 +40,18 @@ def test_a_node_that_alone_knows_of_the_seal_is_not_done() -> None:
     network.heal()
     network.run(network.now_ms + 70_000)
     assert leaver.is_done
+
+
+def test_who_has_left_an_epoch_in_play_is_not_done_while_it_votes() -> None:
+    table = PlayingTable(5, seed=1)
+    assert table.ask(4, SetVote(0)) == DONE  # a young epoch is left its time
+    for operation in (Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10)):
+        assert table.ask(0, operation).code == DONE.code
+    assert table.ask(3, Retire()) == DONE
+    leaver = table.replicas[3]
+    assert leaver.votes
+    assert leaver.engine.is_attended
+    assert not leaver.is_done
 
 
 def test_who_gave_its_vote_up_or_was_convicted_follows_on() -> None:
