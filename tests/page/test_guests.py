@@ -92,7 +92,12 @@ def test_what_a_guest_did_not_sign_changes_nothing(party: Party) -> None:
     assert guest.hand_in(guest.sign(1, bet))[1][0]["height"] == 0  # the number is used
     after = guest.table()["view"]
     assert after["seq"] == 1
-    assert after["players"][after["me"]]["rack"] == view["players"][view["me"]]["rack"] - 7
+    # Bets that other tests left on the layout bring the dice at any moment.
+    me, before = after["players"][after["me"]], view["players"][view["me"]]
+    paid = [one for roll in after["last"] for one in roll["paid"] if one["player"] == after["me"]]
+    assert [one["stake"] for one in me["bets"] or paid] == [7]
+    gained = sum(one["chips"] for one in paid) - (7 if me["bets"] else 0)
+    assert me["rack"] == before["rack"] + gained
     guest.hand_in(guest.sign(2, TakeDown(game, field, 0), Leave(game)))
 
 

@@ -24,6 +24,11 @@ from tests.recording.playing import replayed
 SNAPSHOT = 12
 
 
+def runs_of(node: RestartableNode) -> int:
+    entries = read_entries(ring_files(node.folder.root / RING_FOLDER))
+    return sum(isinstance(entry, RunBegins) for entry in entries)
+
+
 async def test_what_nodes_heard_of_each_other_is_what_their_recordings_say_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -40,6 +45,8 @@ async def test_what_nodes_heard_of_each_other_is_what_their_recordings_say_again
                 await client.submit((CreateSession(1), Sit(0)))
             nursery.start_soon(play, nodes[1])
             await fill_blocks(nodes[0], 5 * SNAPSHOT)
+            while min(map(runs_of, nodes)) < 2:  # a long run ends itself, at a quiet moment
+                await fill_blocks(nodes[0], 2)
             height = (await nodes[0].view()).height
             for node in nodes:
                 await at_height(node, height)
@@ -56,7 +63,6 @@ async def test_what_nodes_heard_of_each_other_is_what_their_recordings_say_again
     heard: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
     for me, node in enumerate(nodes):
         entries = list(read_entries(ring_files(node.folder.root / RING_FOLDER)))
-        assert sum(isinstance(entry, RunBegins) for entry in entries) > 1  # a long run ends itself
         reached = 0
         for played, entry, effects in replayed(entries):
             reached = played.replica.final.height
