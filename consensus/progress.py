@@ -15,18 +15,25 @@ from consensus.votes import FINALIZE, NOTARIZE, NULLIFY, members
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ViewStanding:
-    """What is seen of one view: its leader, whether its block came, who voted how."""
+    """What is seen of one view: its leader, whether its block came, who voted how.
+
+    It is `given_up` if this node has nullified it and holds no notarization.
+    """
 
     view: int
     leader: ValidatorIndex
     proposed: bool
+    given_up: bool
     notarize: tuple[ValidatorIndex, ...]
     nullify: tuple[ValidatorIndex, ...]
     finalize: tuple[ValidatorIndex, ...]
 
     def silent(self, n: int) -> tuple[ValidatorIndex, ...]:
-        """Return the validators of whom no vote that could end this view is here."""
-        heard = (*self.notarize, *self.nullify, *self.finalize)
+        """Return the validators of whom no vote that could end this view is here.
+
+        Whoever is awake gives a view up in its turn (R6), so an earlier vote is no sign of life then.
+        """
+        heard = self.nullify if self.given_up else (*self.notarize, *self.nullify, *self.finalize)
         return tuple(ValidatorIndex(i) for i in range(n) if i not in heard)
 
 
@@ -71,6 +78,7 @@ def _view(validators: Validators, view: int, known: ViewState | None) -> ViewSta
         view=view,
         leader=validators.leader(view),
         proposed=known is not None and known.proposal is not None,
+        given_up=known is not None and known.nullify is not None and known.notarization is None,
         notarize=_voters(known, NOTARIZE),
         nullify=_voters(known, NULLIFY),
         finalize=_voters(known, FINALIZE),

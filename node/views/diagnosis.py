@@ -277,7 +277,7 @@ def _forgotten(seen: Situation) -> str:
 def _stuck_view(standing: EngineProgress, n: int) -> ViewStanding:
     """Return the current view, or the open tip when nobody has said anything in the current one."""
     current = standing.current
-    if standing.open and len(current.silent(n)) >= n - 1:
+    if standing.open and not current.given_up and len(current.silent(n)) >= n - 1:
         return standing.open[-1]
     return current
 
@@ -290,7 +290,8 @@ def _votes_text(seen: Situation, view: ViewStanding, missing: Sequence[int]) -> 
         f"epoch {seen.final.membership.epoch} view {view.view} of leader "
         f"{seen.names[seen.voters[view.leader]]}: block {'here' if view.proposed else 'missing'}, "
         f"notarize {slots(view.notarize)}, nullify {slots(view.nullify)}, finalize "
-        f"{slots(view.finalize)}, need {seen.standing.q}, no vote of {_names(seen, missing)}"
+        f"{slots(view.finalize)}, need {seen.standing.q}, "
+        f"no {'nullify ' if view.given_up else ''}vote of {_names(seen, missing)}"
     )
 
 

@@ -69,7 +69,7 @@ def test_a_lost_quorum_is_named_with_who_is_missing(table: PlayingTable) -> None
             "the table waits for player 2 and player 3: 3 of 4 nodes have to agree and 2 do "
             "(not connected to this node: player 2 and player 3)"
         )
-        assert "no vote of player 2 and player 3" in found.developer
+        assert "no nullify vote of player 2 and player 3" in found.developer
     table.settle()
     assert why(table).cause is Cause.PLAYERS
 
@@ -88,6 +88,30 @@ def test_whoever_is_cut_off_from_all_waits_for_all_whatever_they_had_said(
         others = tuple(slot for slot in range(4) if slot != index)
         assert (found.cause, found.slots) == (Cause.VOTES, others)
         assert "3 of 4 nodes have to agree and 1 does (not connected" in found.player
+
+
+def test_who_fell_asleep_behind_a_vote_is_waited_for_though_the_link_stands(
+    table: PlayingTable,
+) -> None:
+    """The leader's block and vote reach one of the two who are awake, who then give the view up."""
+    leader = table.replicas[0].engine.standing().current.leader
+    sleeper, told, untold = (index for index in range(4) if index != leader)
+    block = (Number.DRAFT, Number.PROPOSAL, Number.VOTE)
+
+    def drops(sender: int, to: int, frame: bytes) -> bool:
+        if sender != leader:
+            return sender == sleeper or to == sleeper
+        has_voted = leader in table.replicas[told].engine.standing().current.notarize
+        return has_voted or to != told or frame[0] not in block
+
+    table.network.drops = drops
+    for index in (leader, told, untold):
+        table.submit(index, *table._wishes(index) or [Ready(0)])
+    rest(table, 6_000)
+    assert "notarize nobody" not in why(table, told).developer
+    for index in (told, untold):
+        found = why(table, index)
+        assert (found.cause, set(found.slots)) == (Cause.VOTES, {leader, sleeper}), found.developer
 
 
 def test_a_table_at_rest_names_those_without_whom_it_cannot_go_on(table: PlayingTable) -> None:
