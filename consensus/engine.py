@@ -646,6 +646,9 @@ class Engine:
         elif self._rounds.open:
             armed_ms = self._entered_ms + OPEN_TIP_DELTAS * self.timing.delta_ms
             deltas = RETRY_OPEN_TIP_DELTAS
+            # The leader alone: it may not have seen what others have, and would lose its turn.
+            if self._rounds.is_tip_stuck() and self._validators.leader(self.view) == self.me:
+                armed_ms = self._now.mono_ms
         else:
             self._armed_ms = None
             return

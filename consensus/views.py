@@ -281,6 +281,8 @@ class Views:
                 self.noted = True
         elif kind is NULLIFY and view == self.view:
             self.noted |= count > self._validators.f or signer == self._validators.leader(self.view)
+        elif kind is NULLIFY:
+            self.noted |= known.notarization is not None and self.is_tip_stuck()
 
     def count_own(self, kind: VoteKind, view: int, about: Digest, envelope: Envelope) -> None:
         """Count a vote of this node."""
@@ -331,6 +333,11 @@ class Views:
         known = self._rounds.get(self.view)
         statement = known.tally.nullify if known is not None else None
         return statement is not None and statement.count > self._validators.f
+
+    def is_tip_stuck(self) -> bool:
+        """Say whether so many nullified the open tip that only a descendant can make it final (I2)."""
+        statement = self.open[-1].tally.nullify if self.open else None
+        return statement is not None and statement.count > self._validators.n - self._validators.q
 
     # Certificates.
 

@@ -470,3 +470,21 @@ def test_one_who_votes_alone_wakes_nobody(kind: VoteKind, about: bytes) -> None:
     scene.go(DELTA_MS)
     assert not scene.engine.awake
     assert scene.votes() == []
+
+
+@pytest.mark.parametrize("leads", [2, 3])
+def test_the_leader_alone_waits_no_longer_for_votes_that_cannot_come(leads: int) -> None:
+    scene = Scene(leads=leads)
+    first = scene.block(1)
+    scene.propose(first)
+    scene.go()
+    scene.show(scene.certificate(NOTARIZE, 1, first.hash))
+    scene.vote(scene.others[0], NULLIFY, 1)
+    scene.go()
+    assert scene.proposals() == []
+    scene.vote(scene.others[1], NULLIFY, 1)
+    scene.go()
+    built = [(header.parent_hash, body.actions) for header, body in scene.proposals()]
+    assert built == ([(first.hash, ())] if leads == 2 else [])
+    scene.go(8 * DELTA_MS - 1)
+    assert leads == 2 or (NULLIFY, 2) not in scene.votes()
