@@ -274,6 +274,7 @@ class Engine:
             self._validators,
             awake=self.awake,
             fetching=self._missing[0] if self._missing is not None else b"",
+            voter=self.me if self.own_key.may_vote(self.view) else None,
         )
 
     def grow(self, parties: int) -> None:

@@ -42,7 +42,8 @@ class EngineProgress:
     """What keeps an engine where it is.
 
     `open` are the notarized views above the final one, lowest first. `fetching` names a block that
-    is certified and not here. `behind` were last seen below the final view.
+    is certified and not here. `behind` were last seen below the final view. `voter` is this node, if
+    it may vote in the current view.
     """
 
     view: int
@@ -52,10 +53,17 @@ class EngineProgress:
     open: tuple[ViewStanding, ...]
     fetching: bytes
     behind: tuple[ValidatorIndex, ...]
+    voter: ValidatorIndex | None
 
 
 def standing_of(
-    rounds: Views, peers: Peers, validators: Validators, *, awake: bool, fetching: bytes
+    rounds: Views,
+    peers: Peers,
+    validators: Validators,
+    *,
+    awake: bool,
+    fetching: bytes,
+    voter: ValidatorIndex | None,
 ) -> EngineProgress:
     """Return where the parts of an engine stand."""
     return EngineProgress(
@@ -65,6 +73,7 @@ def standing_of(
         current=_view(validators, rounds.view, rounds.get(rounds.view)),
         open=tuple(_view(validators, known.view, known) for known in rounds.open),
         fetching=fetching,
+        voter=voter,
         behind=tuple(
             index
             for index, peer in peers.others

@@ -246,7 +246,7 @@ def _votes(seen: Situation) -> Diagnosis | None:
     if not standing.awake:
         return None
     view = _stuck_view(standing, n)
-    silent = view.silent(n)
+    silent = tuple(index for index in view.silent(n) if index != standing.voter)
     away = [index for index, slot in enumerate(seen.voters) if seen.up and not seen.up(slot)]
     if n - len(away) < standing.q:
         silent = tuple(map(ValidatorIndex, sorted({*silent, *away})))

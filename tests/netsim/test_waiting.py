@@ -114,6 +114,15 @@ def test_who_fell_asleep_behind_a_vote_is_waited_for_though_the_link_stands(
         assert (found.cause, set(found.slots)) == (Cause.VOTES, {leader, sleeper}), found.developer
 
 
+def test_a_node_that_has_not_voted_yet_does_not_wait_for_itself(table: PlayingTable) -> None:
+    index = (table.replicas[0].engine.standing().current.leader + 1) % 4
+    table.network.drops = lambda _sender, _to, _frame: True
+    table.submit(index, Ready(0), *table._wishes(index))
+    rest(table, 1)
+    found = why(table, index)
+    assert (found.cause, set(found.slots)) == (Cause.VOTES, set(range(4)) - {index})
+
+
 def test_a_table_at_rest_names_those_without_whom_it_cannot_go_on(table: PlayingTable) -> None:
     """Nothing is under way, so nobody's vote is missing yet: it will be with the next action."""
     table.submit(thrower(table), *table._wishes(thrower(table)))
