@@ -11,13 +11,14 @@ machine's cores. Where these are shared with others too, many short runs compare
 """
 
 import argparse
+import importlib.util
 import json
 import math
 import shutil
 import subprocess
 import tempfile
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
@@ -69,7 +70,7 @@ def seated(nodes: int, clients: int, folder: Path, checkout: Path) -> Iterator[P
             "me": me,
             "ports": ports,
             "clients": count,
-            "share": count / max(clients, 1),
+            "share": count / clients,
             "folder": str(folder / str(me)),
         }
         for me, count in enumerate(spread(clients, nodes))
@@ -87,11 +88,13 @@ def measure_table(
     window = {"warm_s": WARM_SECONDS, "seconds": seconds}
     figures = table.phase("run", **window, per_s=per_s)
     result = joined(table.phase("tell"), seconds)
+    if not result["operations"]:
+        raise SystemExit(f"no operation was answered in {seconds:g} s: give more --seconds")
     for name, share in OPEN_SHARES.items() if is_open else ():
         table.phase("run", **window, per_s=result["ops_per_s"] * share)
         found = joined(table.phase("tell"), seconds)
         result |= {f"{name}_{field}": found[field] for field in OPEN_FIELDS}
-    operations = max(1, result.pop("operations"))
+    operations = result.pop("operations")
     return result | {
         "cpu_s_per_1000": _sum(figures, "cpu_s") * 1000 / operations,
         "frames_per_op": _sum(figures, "frames") / operations,
@@ -146,7 +149,11 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
         for _ in range(arguments.runs):
             for name, table in tables.items():
                 found = measure_table(
-                    table, arguments.seconds, folder, is_open=arguments.open, per_s=arguments.rate
+                    table,
+                    arguments.seconds,
+                    folder,
+                    is_open=arguments.open,
+                    per_s=arguments.rate or 0,
                 )
                 runs[name].append(found)
             for name, options in PYSYNCOBJ_VARIANTS.items() if arguments.peer else ():
@@ -177,29 +184,36 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
 def show(result: dict[str, Any]) -> str:
     """Return the figures as a table for people."""
     lines = [
-        f"{result['clients']} clients, {result['seconds']:g} s, medians of {result['runs']} runs",
+        f"clients {result['clients']}, runs {result['runs']} of {result['seconds']:g} s, medians",
         f"{'':44}{'op/s':>10}{'p50 ms':>10}{'p99 ms':>10}{'cpu-s/1000':>12}",
         *_lines(f"BitCraps, {result['nodes']} nodes, signed, durable", result),
     ]
     if before := result.get("against"):
         lines += _lines(f"the code of {before['commit']}", before)
-        times = (result[field] / (before[field] or math.nan) for field in OPEN_FIELDS)
-        lines += [f"{'this code, times that':44}" + "".join(f"{one:>10.2f}" for one in times)]
-    for peer in result.get("peers", []):
-        lines += _lines(f"PySyncObj, {peer['nodes']} nodes, {peer['variant']}", peer)
+        lines.append(_times(f"this code, times {before['commit']}", result, before))
+    if peers := result.get("peers"):
+        for peer in peers:
+            lines += _lines(f"PySyncObj, {peer['nodes']} nodes, {peer['variant']}", peer)
+        best = max(peers, key=lambda peer: peer["ops_per_s"])
+        lines.append(_times("this code, times the fastest of them", result, best))
     lines += [
         f"refused {result['refused']:g}; per operation: {result['frames_per_op']:.4g} frames, "
-        f"{result['commits_per_op']:.4g} commits, {result['signatures_per_op']:.4g} signatures",
+        f"{result['commits_per_op']:.4g} syncs, {result['signatures_per_op']:.4g} signatures",
         f"this machine: fsync {result['fsync_ms_p50']:.2f} ms, "
         f"{result['ed25519_verify_per_s']:,.0f} Ed25519 verifications/s",
     ]
     return "\n".join(lines)
 
 
+def _times(name: str, ours: dict[str, Any], theirs: dict[str, Any]) -> str:
+    times = (ours[field] / (theirs[field] or math.nan) for field in OPEN_FIELDS)
+    return f"{name:44}" + "".join(f"{one:>10.2f}" for one in times)
+
+
 def _lines(name: str, row: dict[str, Any]) -> Iterator[str]:
     def columns(prefix: str) -> str:
         rate, p50, p99 = (row[prefix + field] for field in OPEN_FIELDS)
-        return f"{rate:>10,.0f}{p50:>10.2f}{p99:>10.2f}"
+        return f"{rate:>10,.{int(rate < 10)}f}{p50:>10.2f}{p99:>10.2f}"
 
     yield f"{name:44}{columns('')}{row['cpu_s_per_1000']:>12.4f}"
     for part, share in OPEN_SHARES.items():
@@ -207,19 +221,31 @@ def _lines(name: str, row: dict[str, Any]) -> Iterator[str]:
             yield f"{f'the same, sent whatever is answered: {share:.0%}':44}{columns(f'{part}_')}"
 
 
+def _positive(kind: Callable[[str], float]) -> Callable[[str], float]:
+    def number(text: str) -> float:
+        if not 0 < (value := kind(text)) < math.inf:
+            raise argparse.ArgumentTypeError(f"{text} is no finite number above 0")
+        return value
+
+    return number
+
+
 def main() -> None:
     """Parse the arguments, measure, print."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.commit", description=__doc__.split("\n", 1)[0]
+        prog="python -m bench.commit",
+        description=__doc__.split("\n", 1)[0],
+        formatter_class=argparse.ArgumentDefaultsHelpFormatter,
     )
-    parser.add_argument("--nodes", type=int, default=4, help="nodes of the table, 1 or more")
-    parser.add_argument("--clients", type=int, default=256, help="operations outstanding")
-    parser.add_argument("--seconds", type=float, default=5.0, help="the timed window of each run")
-    parser.add_argument("--runs", type=int, default=1, help="runs to take the medians of")
+    whole, real = _positive(int), _positive(float)
+    parser.add_argument("--nodes", type=whole, default=4, help="nodes of the table")
+    parser.add_argument("--clients", type=whole, default=256, help="operations outstanding")
+    parser.add_argument("--seconds", type=real, default=5.0, help="the timed window of each run")
+    parser.add_argument("--runs", type=whole, default=1, help="runs to take the medians of")
     parser.add_argument(
         "--open", action="store_true", help="also send at half and nine tenths of the rate reached"
     )
-    parser.add_argument("--rate", type=float, default=0, help="send so many a second, as people do")
+    parser.add_argument("--rate", type=real, help="send so many a second, as people do")
     parser.add_argument("--against", metavar="COMMIT", help="let the code of a commit take turns")
     parser.add_argument("--peer", choices=("pysyncobj",), help="measure this as well")
     parser.add_argument("--dir", help="where the stores lie; a disk, or nothing is durable")
@@ -227,6 +253,10 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.rate and arguments.peer:
         parser.error("a peer is measured at its own pace: leave out --rate or --peer")
+    if arguments.peer and importlib.util.find_spec(arguments.peer) is None:
+        parser.error(f"{arguments.peer} is not installed: `make check` installs it")
+    if arguments.dir and not Path(arguments.dir).is_dir():
+        parser.error(f"{arguments.dir} is no folder")
     result = measure(arguments)
     print(json.dumps(result, indent=2) if arguments.json else show(result))
 

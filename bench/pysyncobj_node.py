@@ -49,7 +49,7 @@ def run(
 def main() -> None:
     """Serve one configuration, phase by phase; the node ticks on, for the others need it."""
     # Unbatched it warns of every entry that it sends twice, which is not what is measured.
-    logging.disable(logging.WARNING)
+    logging.basicConfig(level=logging.ERROR, format="PySyncObj says: %(message)s")
     config: dict[str, Any] = read_line()
     conf = SyncObjConf(autoTick=False, **config["options"])
     table = CountingMachine(config["me"], config["others"], conf)

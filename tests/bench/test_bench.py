@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from bench.clients import joined
-from bench.commit import PYSYNCOBJ_VARIANTS, measure_pysyncobj, spread
+from bench.commit import PYSYNCOBJ_VARIANTS, main, measure_pysyncobj, spread
 from bench.measures import medians, probe_fsync_ms, quantile
 from tests.namespaces import own_network
 
@@ -57,6 +57,18 @@ def test_the_code_of_a_commit_takes_turns_with_this_one() -> None:
     assert isinstance(before := result["against"], dict)
     assert (before["commit"], before["refused"]) == ("HEAD", 0)
     assert before["ops_per_s"] > 0
+
+
+@pytest.mark.parametrize(
+    "words", ["--nodes 0", "--clients 0", "--seconds nan", "--rate inf", "--dir nowhere"]
+)
+def test_what_cannot_be_measured_is_refused_by_its_value(
+    words: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(sys, "argv", ["commit", *words.split()])
+    with pytest.raises(SystemExit, match="2"):
+        main()
+    assert f"{words.split()[1]} is no " in capsys.readouterr().err
 
 
 @pytest.mark.slow
