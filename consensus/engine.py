@@ -647,8 +647,7 @@ class Engine:
         elif self._rounds.open:
             armed_ms = self._entered_ms + OPEN_TIP_DELTAS * self.timing.delta_ms
             deltas = RETRY_OPEN_TIP_DELTAS
-            # The leader alone: it may not have seen what others have, and would lose its turn.
-            if self._rounds.is_tip_stuck() and self._validators.leader(self.view) == self.me:
+            if self._rounds.is_tip_stuck() and self._can_extend_tip():
                 armed_ms = self._now.mono_ms
         else:
             self._armed_ms = None
@@ -658,6 +657,11 @@ class Engine:
             self._outside.woke(self._now, deltas)
         elif armed_ms < self._armed_ms:
             self._armed_ms = armed_ms
+
+    def _can_extend_tip(self) -> bool:
+        """Say whether this node leads and holds the open tip: other timers would cost the leader's turn."""
+        leads = self._validators.leader(self.view) == self.me
+        return leads and self.tip.view == self._rounds.open[-1].view
 
     def _is_view_open(self) -> bool:
         """Say whether others are in the current view, and may yet hear this node."""

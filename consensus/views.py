@@ -335,7 +335,7 @@ class Views:
         return statement is not None and statement.count > self._validators.f
 
     def is_tip_stuck(self) -> bool:
-        """Say whether so many nullified the open tip that only a descendant can make it final (I2)."""
+        """Say whether so many nullified the open tip that honest votes cannot finalize it (I2)."""
         statement = self.open[-1].tally.nullify if self.open else None
         return statement is not None and statement.count > self._validators.n - self._validators.q
 

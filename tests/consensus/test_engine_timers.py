@@ -488,3 +488,13 @@ def test_the_leader_alone_waits_no_longer_for_votes_that_cannot_come(leads: int)
     assert built == ([(first.hash, ())] if leads == 2 else [])
     scene.go(8 * DELTA_MS - 1)
     assert leads == 2 or (NULLIFY, 2) not in scene.votes()
+
+
+def test_a_leader_from_whom_the_tip_was_kept_does_not_lose_its_turn_by_haste() -> None:
+    scene = Scene(leads=2)
+    scene.show(scene.certificate(NOTARIZE, 1, scene.block(1).hash))
+    for other in scene.others[:2]:
+        scene.vote(other, NULLIFY, 1)
+    scene.go()
+    scene.go(8 * DELTA_MS - 1)
+    assert (NULLIFY, 2) not in scene.votes()
