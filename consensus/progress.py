@@ -17,7 +17,7 @@ from consensus.votes import FINALIZE, NOTARIZE, NULLIFY, members
 class ViewStanding:
     """What is seen of one view: its leader, whether its block came, who voted how.
 
-    It is `given_up` if this node has nullified it and holds no notarization.
+    It is `given_up` if this node or more than f have nullified it, and no notarization is here.
     """
 
     view: int
@@ -83,13 +83,16 @@ def standing_of(
 
 
 def _view(validators: Validators, view: int, known: ViewState | None) -> ViewStanding:
+    nullify = _voters(known, NULLIFY)
     return ViewStanding(
         view=view,
         leader=validators.leader(view),
         proposed=known is not None and known.proposal is not None,
-        given_up=known is not None and known.nullify is not None and known.notarization is None,
+        given_up=known is not None
+        and known.notarization is None
+        and (known.nullify is not None or len(nullify) > validators.f),
         notarize=_voters(known, NOTARIZE),
-        nullify=_voters(known, NULLIFY),
+        nullify=nullify,
         finalize=_voters(known, FINALIZE),
     )
 

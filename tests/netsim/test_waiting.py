@@ -90,26 +90,30 @@ def test_whoever_is_cut_off_from_all_waits_for_all_whatever_they_had_said(
         assert "3 of 4 nodes have to agree and 1 does (not connected" in found.player
 
 
-def test_who_fell_asleep_behind_a_vote_is_waited_for_though_the_link_stands(
-    table: PlayingTable,
-) -> None:
-    """The leader's block and vote reach one of the two who are awake, who then give the view up."""
+def test_who_fell_asleep_behind_a_vote_is_waited_for_though_the_link_stands() -> None:
+    """The leader's block and vote reach a follower and one of the two voters who are awake."""
+    table, follower = PlayingTable(5, seed=5), 4
+    table.play(1, limit_ms=300_000)
+    table.settle()
+    table.change_vote(follower, 0)
+    table.settle()
+    rest(table, 2_000)
     leader = table.replicas[0].engine.standing().current.leader
     sleeper, told, untold = (index for index in range(4) if index != leader)
     block = (Number.DRAFT, Number.PROPOSAL, Number.VOTE)
 
     def drops(sender: int, to: int, frame: bytes) -> bool:
         if sender != leader:
-            return sender == sleeper or to == sleeper
-        has_voted = leader in table.replicas[told].engine.standing().current.notarize
-        return has_voted or to != told or frame[0] not in block
+            return sleeper in {sender, to}
+        has_voted = leader in table.replicas[to].engine.standing().current.notarize
+        return has_voted or to not in {told, follower} or frame[0] not in block
 
     table.network.drops = drops
     for index in (leader, told, untold):
         table.submit(index, *table._wishes(index) or [Ready(0)])
     rest(table, 6_000)
-    assert "notarize nobody" not in why(table, told).developer
-    for index in (told, untold):
+    assert leader in table.replicas[follower].engine.standing().current.notarize
+    for index in (told, untold, follower):
         found = why(table, index)
         assert (found.cause, set(found.slots)) == (Cause.VOTES, {leader, sleeper}), found.developer
 
