@@ -98,28 +98,30 @@ def test_who_fell_asleep_behind_a_vote_is_waited_for_though_the_link_stands() ->
     table.change_vote(follower, 0)
     table.settle()
     rest(table, 2_000)
-    leader = table.replicas[0].engine.standing().current.leader
+    leads = table.replicas[0].engine.standing().current.leader
+    leader = table.replicas[0].final.membership.voters[leads]
     sleeper, told, untold = (index for index in range(4) if index != leader)
     block = (Number.DRAFT, Number.PROPOSAL, Number.VOTE)
 
     def drops(sender: int, to: int, frame: bytes) -> bool:
         if sender != leader:
             return sleeper in {sender, to}
-        has_voted = leader in table.replicas[to].engine.standing().current.notarize
+        has_voted = leads in table.replicas[to].engine.standing().current.notarize
         return has_voted or to not in {told, follower} or frame[0] not in block
 
     table.network.drops = drops
     for index in (leader, told, untold):
         table.submit(index, *table._wishes(index) or [Ready(0)])
     rest(table, 6_000)
-    assert leader in table.replicas[follower].engine.standing().current.notarize
+    assert leads in table.replicas[follower].engine.standing().current.notarize
     for index in (told, untold, follower):
         found = why(table, index)
         assert (found.cause, set(found.slots)) == (Cause.VOTES, {leader, sleeper}), found.developer
 
 
 def test_a_node_that_has_not_voted_yet_does_not_wait_for_itself(table: PlayingTable) -> None:
-    index = (table.replicas[0].engine.standing().current.leader + 1) % 4
+    seen = table.replicas[0].situation()
+    index = (seen.voters[seen.standing.current.leader] + 1) % 4
     table.network.drops = lambda _sender, _to, _frame: True
     table.submit(index, Ready(0), *table._wishes(index))
     rest(table, 1)
