@@ -119,6 +119,41 @@ def test_who_fell_asleep_behind_a_vote_is_waited_for_though_the_link_stands() ->
         assert (found.cause, set(found.slots)) == (Cause.VOTES, {leader, sleeper}), found.developer
 
 
+@pytest.mark.parametrize("is_notarized", [False, True])
+def test_who_alone_is_awake_waits_for_all_though_the_links_stand(
+    table: PlayingTable, is_notarized: bool
+) -> None:
+    """The last that it hears of them is a first vote for a block, or the last that notarizes it."""
+    seen = table.replicas[0].situation()
+    index = (seen.voters[seen.standing.current.leader] + 2) % 4
+    engine = table.replicas[index].engine
+    view = engine.view
+
+    def has_heard_enough() -> bool:
+        return engine.view > view if is_notarized else len(engine.standing().current.notarize) > 1
+
+    held: list[tuple[int, int, bytes]] = []
+
+    def hold(sender: int, to: int, frame: bytes) -> bool:
+        if to == index:
+            held.append((sender, to, frame))
+        return to == index
+
+    table.network.drops = hold
+    table.submit(index, Ready(0), *table._wishes(index))
+    while not has_heard_enough():
+        rest(table, 30)
+        sender, _, frame = held.pop(0)
+        table.network.drops = None
+        table.network.transmit(sender, index, frame)
+        table.network.drops = hold
+        rest(table, 30)
+    rest(table, 6_000)
+    assert bool(engine.standing().open) is is_notarized
+    found = why(table, index)
+    assert (found.cause, set(found.slots)) == (Cause.VOTES, set(range(4)) - {index})
+
+
 def test_a_node_that_has_not_voted_yet_does_not_wait_for_itself(table: PlayingTable) -> None:
     seen = table.replicas[0].situation()
     index = (seen.voters[seen.standing.current.leader] + 1) % 4
