@@ -521,7 +521,8 @@ async def test_dialling_backs_off_from_a_tenth_to_five_seconds_with_jitter(
     monkeypatch.setattr(mesh_module, "dial", refuse)
     with trio.move_on_after(100):
         await first.mesh._keep_linked(first.mesh._peers[second.index])
-    waits = [after - before for before, after in itertools.pairwise(times)]
+    # Rounded, for a wait may be the very bound, and the difference of two floats a little more.
+    waits = [round(after - before, 6) for before, after in itertools.pairwise(times)]
     doubled = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, *[5.0] * len(waits)]
     assert len(waits) > 20
     assert all(full / 2 <= wait <= full for wait, full in zip(waits, doubled, strict=False))
