@@ -530,13 +530,14 @@ class Mesh:
         await self._door.knock(peer.places)
 
     async def _find_places(self) -> tuple[Address, ...]:
-        """Return as what the UDP port here is seen by others, or was when it was last asked."""
+        """Return as what the UDP port here is seen by others, or was when it was last asked.
+
+        Members linked by TCP are asked too, though last: it may only have answered first.
+        """
         channels = (peer.channel for peer in self._others)
-        asked = [
-            parse_address(one.link.remote)
-            for one in channels
-            if one is not None and one.is_known_place and one.link.road.name == "udp"
-        ]
+        links = [one.link for one in channels if one is not None and one.is_known_place]
+        links.sort(key=lambda link: link.road.name != "udp")
+        asked = [parse_address(link.remote) for link in links]
         if seen := await self._door.knock(from_afar(asked)[:ASKED_MAX]):
             self.seen_as = tuple(from_afar(seen)[:PLACES_MAX])
         return self.seen_as
@@ -741,7 +742,7 @@ class Mesh:
             (identity, one.link.remote)
             for identity, one in channels
             if one is not None and one.is_known_place and not one.is_punched
-            if one.link.road.name in {"tcp", "udp"} and parse_address(one.link.remote).is_for_all
+            if parse_address(one.link.remote).is_for_all
         ]
 
     def stir(self, identity: bytes) -> None:

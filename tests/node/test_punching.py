@@ -1,5 +1,6 @@
 """PROTOCOL 14.3: two members behind home routers open a way for each other, and harm nobody by it."""
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -7,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.network import mesh as mesh_module
 from node.network.channel import Reach
 from node.network.mesh import Mesh
 from node.network.punching import PLACES_BYTES, PLACES_MAX, Places, from_afar, read_places
@@ -31,7 +33,7 @@ def at_homes(*words: str) -> str:
 @pytest.mark.slow
 def test_whoever_is_at_home_invites_a_friend_at_home_and_both_play_directly(tmp_path: Path) -> None:
     told = at_homes("invite", str(tmp_path))
-    assert "road    ben by UDP at 11.0.0.1:7777" in told
+    assert re.search("road    ben by (UDP|TCP) at 11.0.0.1:7777", told)  # what answered first
     assert "road    anna by UDP through the home routers at 10.0.0.1:7777" in told
 
 
@@ -41,6 +43,23 @@ def test_two_whose_routers_let_nobody_in_play_through_a_third() -> None:
     assert at_homes("symmetric").splitlines() == [
         f"player {other} through player 0, for there is no direct way" for other in (2, 1)
     ]
+
+
+async def test_two_who_reached_the_third_by_tcp_learn_their_places_from_it_all_the_same(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(mesh_module, "SECOND_DIAL_SECONDS", 0)
+    async with meshes(3, start=[]) as (peers, nursery):
+        anna, ben, carl = peers
+        cut(peers, (0, 2))
+        ben.believes(anna)
+        ben.believes(carl)
+        for peer in (ben, anna, carl):
+            await nursery.start(peer.run)
+        await anna.until(lambda: anna.mesh.statistics()[2].road == "punched")
+        for peer in (anna, carl):
+            assert peer.mesh.statistics()[1].road == "tcp"
+            assert peer.mesh.seen_as == (peer.address,)
 
 
 async def test_who_names_a_victim_sends_no_less_than_arrives_there(
