@@ -54,6 +54,8 @@ def check_out(commit: str, folder: Path) -> Path:
         raise SystemExit(f"cannot measure against {commit}: {archive.stderr.decode().strip()}")
     folder.mkdir()
     subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+    if not (folder / "bench/commit_node.py").exists():
+        raise SystemExit(f"cannot measure against {commit}: it has no bench/commit_node.py yet")
     for name in ("bench/clients.py", "bench/commit_load.py"):
         shutil.copy(ROOT / name, folder / name)
     return folder

@@ -107,5 +107,7 @@ def _ask(port: int, interface: str) -> str:
             )
         return str(ipaddress.IPv4Address(router.externalipaddress()))
     except Exception as error:  # noqa: BLE001  (the library raises nothing else)
-        log.info("no router passes on port=%d reason=%s", port, error)
+        # Its word for a search that nobody has answered is "Success".
+        reason = "none has answered" if str(error) == "Success" else error
+        log.info("no router passes on port=%d reason=%s", port, reason)
         return ""
