@@ -628,7 +628,7 @@ class Mesh:
             channel.is_punched = link.remote in map(str, peer.places)
             channel.is_known_place = dialled or channel.is_punched
             peer.is_urgent = False
-            if channel.is_known_place and not self.seen_as:
+            if channel.is_known_place and not any(place.is_for_all for place in self.seen_as):
                 self._begin(self._find_places)
         peer.counters.links += 1
         self._changed(peer, up=True)

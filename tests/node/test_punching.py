@@ -1,5 +1,6 @@
 """PROTOCOL 14.3: two members behind home routers open a way for each other, and harm nobody by it."""
 
+import math
 import re
 import subprocess
 import sys
@@ -13,7 +14,7 @@ from node.network.channel import Reach
 from node.network.mesh import Mesh
 from node.network.punching import PLACES_BYTES, PLACES_MAX, Places, from_afar, read_places
 from tests.namespaces import APART, home_routers
-from tests.node.test_mesh import channel_of, meshes
+from tests.node.test_mesh import channel_of, dialler, meshes
 from tests.node.test_relaying import cut, punch_nobody
 from transport.base import Address
 from transport.udp import KNOCKS_MAX, WELCOME_BYTES
@@ -60,6 +61,22 @@ async def test_two_who_reached_the_third_by_tcp_learn_their_places_from_it_all_t
         for peer in (anna, carl):
             assert peer.mesh.statistics()[1].road == "tcp"
             assert peer.mesh.seen_as == (peer.address,)
+
+
+@pytest.mark.parametrize(("known", "asks"), [("192.168.1.2", True), ("8.8.4.4", False)])
+async def test_every_new_link_is_asked_until_the_place_outside_is_known(
+    known: str, *, asks: bool
+) -> None:
+    async with meshes(2, start=[]) as (peers, nursery):
+        caller, called = dialler(*peers)
+        caller.mesh.seen_as = (Address(known, 7777),)
+        for peer in (called, caller):
+            await nursery.start(peer.run)
+        await caller.until_up(called.index)
+        with trio.move_on_after(math.inf if asks else 0.3):
+            while caller.mesh.seen_as != (caller.address,):  # noqa: ASYNC110
+                await trio.sleep(0.01)
+        assert (caller.mesh.seen_as == (caller.address,)) is asks
 
 
 async def test_who_names_a_victim_sends_no_less_than_arrives_there(
