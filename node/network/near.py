@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 GROUP, PORT = "224.0.0.251", 5353  # RFC 6762, section 3
 SERVICE = "_bitcraps._udp.local."
 LOOK_SECONDS = 2.0
-"""How long others have to answer; they may wait 120 ms on purpose, and a lost question comes again."""
+"""How long others have to answer: who has just done so waits 1.2 s, and a lost question comes again."""
 TABLES_MAX = 16
 """So many are read: whoever announces more of them is not to be believed."""
 ECHO_SECONDS = 0.5
@@ -127,7 +127,7 @@ async def look_around() -> tuple[TableNearBy, ...]:
 
 
 def _look_around() -> tuple[TableNearBy, ...]:
-    from zeroconf import Error, ServiceBrowser, ServiceStateChange, Zeroconf
+    from zeroconf import DNSQuestionType, Error, ServiceBrowser, ServiceStateChange, Zeroconf
 
     labels = dict[str, None]()
     infos: list[ServiceInfo | None] = []
@@ -143,12 +143,16 @@ def _look_around() -> tuple[TableNearBy, ...]:
         ear = Zeroconf()
     except OSError as error:
         raise OperatorError(f"this computer is in no network ({error.strerror})") from None
+    # An answer to this computer alone reaches any one of its programs on that port (RFC 6762, 15.1).
+    to_all = DNSQuestionType.QM
     try:
-        ServiceBrowser(ear, SERVICE, handlers=[hear])
+        ServiceBrowser(ear, SERVICE, handlers=[hear], question_type=to_all)
         time.sleep(LOOK_SECONDS)
         for label in [*labels]:
             with suppress(Error):  # no service can have a name that somebody announced
-                infos.append(ear.get_service_info(SERVICE, label, timeout=500))
+                infos.append(
+                    ear.get_service_info(SERVICE, label, timeout=500, question_type=to_all)
+                )
     finally:
         ear.close()
     found = {table.invite.lobby_id: table for info in infos if info for table in _read(info)}

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import trio
 from zeroconf import const
-from zeroconf._dns import DNSPointer
+from zeroconf._dns import DNSPointer, DNSQuestion
 from zeroconf._protocol.incoming import DNSIncoming
 from zeroconf._protocol.outgoing import DNSOutgoing
 
@@ -55,7 +55,7 @@ class Person:
         os.write(self.keyboard, f"{line}\n".encode())
 
 
-def lie() -> None:
+def lie(questions: list[DNSQuestion]) -> None:
     """Answer all that is said with the same, as one's own, and with a table that has no name."""
     nonsense = DNSPointer(SERVICE, const._TYPE_PTR, const._CLASS_IN, 4500, "nonsense.local.")
     with socket.socket(type=socket.SOCK_DGRAM) as stranger:
@@ -68,6 +68,7 @@ def lie() -> None:
             heard = DNSIncoming(stranger.recv(const._MAX_MSG_ABSOLUTE))
             if not heard.is_query():
                 continue
+            questions += heard.questions
             answer = DNSOutgoing(const._FLAGS_QR_RESPONSE | const._FLAGS_AA)
             for record in (*heard.answers(), nonsense):
                 answer.add_answer_at_time(record, 0)
@@ -85,7 +86,8 @@ def main(folder: Path) -> None:
         "route add default dev near",
     ):
         subprocess.run(["ip", *words.split()], check=True)
-    threading.Thread(target=lie, daemon=True).start()
+    questions: list[DNSQuestion] = []
+    threading.Thread(target=lie, args=(questions,), daemon=True).start()
     anna = Person(folder, "anna", "host", "--name", "friday", "--seats", "2")
     anna.reads("1 of 2 seats taken: anna")
     ben = Person(folder, "ben", "join")
@@ -112,6 +114,8 @@ def main(folder: Path) -> None:
     told = subprocess.run(checked, check=True, capture_output=True, text=True).stdout
     if not all(text in told for text in ("10.9.0.1", "same network are found", "elsewhere")):
         sys.exit(f"the doctor says\n{told}")
+    if {question.unicast for question in questions} != {False}:
+        sys.exit(f"an answer to one alone may reach another program on that port: {questions}")
     for person in (anna, ben, carla):
         person.types("quit")
         print(person.process.wait(SECONDS_MAX))
