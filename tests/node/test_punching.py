@@ -1,7 +1,6 @@
 """PROTOCOL 14.3: two members behind home routers open a way for each other, and harm nobody by it."""
 
 import math
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -34,7 +33,7 @@ def at_homes(*words: str) -> str:
 @pytest.mark.slow
 def test_whoever_is_at_home_invites_a_friend_at_home_and_both_play_directly(tmp_path: Path) -> None:
     told = at_homes("invite", str(tmp_path))
-    assert re.search("road    ben by (UDP|TCP) at 11.0.0.1:7777", told)  # what answered first
+    assert "road    ben by UDP at 11.0.0.1:7777" in told
     assert "road    anna by UDP through the home routers at 10.0.0.1:7777" in told
 
 
