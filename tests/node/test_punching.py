@@ -15,6 +15,7 @@ from node.network.punching import PLACES_BYTES, PLACES_MAX, Places, from_afar, r
 from tests.namespaces import APART, home_routers
 from tests.node.test_mesh import channel_of, dialler, meshes
 from tests.node.test_relaying import cut, punch_nobody
+from tests.transport.lossy import LossyRoad
 from transport.base import Address
 from transport.udp import KNOCKS_MAX, WELCOME_BYTES
 
@@ -60,6 +61,25 @@ async def test_two_who_reached_the_third_by_tcp_learn_their_places_from_it_all_t
         for peer in (anna, carl):
             assert peer.mesh.statistics()[1].road == "tcp"
             assert peer.mesh.seen_as == (peer.address,)
+
+
+async def test_members_linked_by_tcp_crowd_out_none_whom_datagrams_reach(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(mesh_module, "SECOND_DIAL_SECONDS", 0)
+    monkeypatch.setattr(mesh_module, "RELAY_SECONDS", 3600)
+    monkeypatch.setattr(mesh_module, "ASKED_MAX", 1)
+    async with meshes(3, start=[]) as (peers, nursery):
+        anna, ben, carl = peers
+        ben.believes(anna)
+        carl.believes(anna)
+        anna.believes(carl, str(await nursery.start(LossyRoad(carl.address).run)))
+        for peer in (ben, carl, anna):
+            await nursery.start(peer.run)
+        await anna.until_up(1, 2)
+        assert [status.road for status in anna.mesh.statistics()] == ["", "tcp", "udp"]
+        (place,) = await anna.mesh._find_places()
+        assert place != anna.address  # as ben sees her; carl sees the road's port
 
 
 @pytest.mark.parametrize(("known", "asks"), [("192.168.1.2", True), ("8.8.4.4", False)])
