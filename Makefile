@@ -18,7 +18,7 @@ check: $(VENV)/.dev
 	$(BIN)/mypy
 
 coverage: $(VENV)/.dev
-	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/game tests/netsim tests/wire
+	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/node/game tests/netsim tests/simulated tests/wire
 	$(BIN)/python -m coverage report
 
 sweep: $(VENV)/.dev
@@ -27,22 +27,22 @@ sweep: $(VENV)/.dev
 	done
 	$(BIN)/netsim selftest
 	$(BIN)/python -m pytest -q -m long
-	GAME_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/game/craps/test_settles.py
-	NETSIM_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/netsim/test_stateful.py
+	GAME_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/node/game/craps/test_settles.py
+	NETSIM_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/simulated/test_stateful.py
 
 # A quarter of an hour of real processes; `SEED` draws other faults.
 soak: $(VENV)/.dev
 	$(BIN)/netsim run soak --seed $(or $(SEED),1)
-	$(BIN)/python -m netsim.siege --seconds 120
-	$(BIN)/python -m netsim.siege --seconds 60 --datagrams 1000000
+	$(BIN)/python -m netsim.stress.flood --seconds 120
+	$(BIN)/python -m netsim.stress.flood --seconds 60 --datagrams 1000000
 
 # Real nodes that are killed and let down by disks and clocks; the next run goes on with other rounds.
 torture: $(VENV)/.dev
-	nice $(BIN)/python -m netsim.torture --seconds $(or $(SECONDS),600)
+	nice $(BIN)/python -m netsim.stress.crash_recovery --seconds $(or $(SECONDS),600)
 
 # A real node that is killed at each write of a short run, finds the disk full at each, fails at each sync.
 strikes: $(VENV)/.dev
-	nice $(BIN)/python -m netsim.each_write
+	nice $(BIN)/python -m netsim.stress.crash_points
 
 bench: $(VENV)/.dev
 	$(BIN)/python -m bench.commit --nodes 4 --clients 256 --seconds 5 --json
@@ -52,15 +52,15 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
 	$(BIN)/python -m bench.proofs --json
 	$(BIN)/python -m bench.recorder --json
-	$(BIN)/python -m bench.roads --json
+	$(BIN)/python -m bench.transports --json
 
 # Every scenario of one validator that is two, at a table of four over three views.
 twins: $(VENV)/.dev
-	$(BIN)/python -m netsim.twins
+	$(BIN)/python -m netsim.byzantine.twins
 
 # A voter that missed 10,000 blocks and a newcomer with nothing, with one honest peer to learn from.
 absence: $(VENV)/.dev
-	$(BIN)/python -m netsim.absence
+	$(BIN)/python -m netsim.stress.catch_up
 
 # The rules of the protocol without one check at a time; it goes on where it was stopped.
 mutants: $(VENV)/.dev
@@ -68,7 +68,7 @@ mutants: $(VENV)/.dev
 
 # Pictures of the page's main states, taken while a demo is played; to be looked at.
 shots: $(VENV)/.dev $(VENV)/.browser
-	$(BIN)/python -m tests.page.shots $(or $(DIR),runs/shots)
+	$(BIN)/python -m tests.node.client.web.screenshots $(or $(DIR),runs/shots)
 
 # The page is tested in a real browser, home routers with that of Linux: these are no Python packages.
 $(VENV)/.browser: PROGRAM = chromium

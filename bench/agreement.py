@@ -19,18 +19,18 @@ from typing import Any
 
 from bench.measures import rounded
 from bench.table import PARAMS, make_keys
-from consensus.dice_key import BoxKey
-from consensus.effects import Now
+from consensus.crypto.signing import SigningKey, verify
 from consensus.encoding import digest
-from consensus.messages import Number
-from consensus.signing import SigningKey, verify
-from consensus.validators import quorum
-from netsim.chance import Spread
-from netsim.fabric import Links
-from netsim.host import Disk
-from netsim.network import Network
-from node.game.games import CRAPS
+from consensus.protocol.effects import Now
+from consensus.protocol.messages import FrameType
+from consensus.protocol.validators import quorum
+from consensus.vss.keys import BoxKey
+from netsim.cluster.event_loop import Network
+from netsim.model.distributions import DurationDistribution
+from netsim.model.host import Disk
+from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Operation, Ready, Sit
+from node.game.registry import CRAPS
 from node.replica.effects import Answer, PeerId, Rebased, Submission
 from node.replica.key_ring import EpochKeys
 from node.replica.membership import founder
@@ -44,7 +44,7 @@ WARM_BLOCKS = 10
 PLAYERS = 3
 """Who submits, whatever the size: agreement is measured, not the rules."""
 CATCH_UP_BLOCKS = 200
-LINKS = Links(latency=Spread("uniform(1ms,3ms)"))
+LINKS = Links(latency=DurationDistribution("uniform(1ms,3ms)"))
 RATIO_MAX = 2.0
 BARRED = (16, 31)
 """The bar: at these sizes replica time is at most `RATIO_MAX` times the signature time."""
@@ -81,7 +81,7 @@ class Timed:
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
         """Take frames."""
         if not self._serves_states:
-            batch = [one for one in batch if one[1][0] != Number.GET_ANCHOR]
+            batch = [one for one in batch if one[1][0] != FrameType.GET_ANCHOR]
         return self._timed(lambda: self.replica.receive(batch, now))
 
     def entropy(self, data: bytes, now: Now) -> Sequence[object]:

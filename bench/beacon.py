@@ -17,15 +17,15 @@ from typing import TypeVar
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from consensus import shamir
-from consensus.beacon_items import (
-    CERTIFICATE_KIND,
-    BeaconContext,
-    DealCertificate,
-)
-from consensus.beacon_rolls import OpenRoll, RevealPayload
-from consensus.beacon_state import BeaconState, SettledRoll
-from consensus.dealing import (
+from consensus.beacon.block_items import CERTIFICATE_KIND, BeaconContext, DealCertificate
+from consensus.beacon.reconstruction import OpenRoll
+from consensus.beacon.state import BeaconState, SettledRoll
+from consensus.crypto import shamir
+from consensus.crypto.signing import Domain, SigningKey, parse_envelope, sign_envelope, verify
+from consensus.encoding import decode_as, digest, encode
+from consensus.protocol.messages import FrameType, frame
+from consensus.protocol.validators import ValidatorIndex, Validators, bitmap
+from consensus.vss.dealing import (
     BATCH,
     Dealing,
     HeldShares,
@@ -34,10 +34,7 @@ from consensus.dealing import (
     open_box,
     open_text,
 )
-from consensus.encoding import decode_as, digest, encode
-from consensus.messages import Number, frame
-from consensus.signing import Domain, SigningKey, parse_envelope, sign_envelope, verify
-from consensus.validators import ValidatorIndex, Validators, bitmap
+from consensus.vss.reveal import RevealPayload
 
 CHAIN = digest("chain", b"bench")
 CLOSE = digest("block", b"bench")
@@ -205,7 +202,7 @@ def size(members: Members, places: int, reveal: int, item: bytes) -> dict[str, o
     deal = members.sign_deal(dealing)
     message = dealing.seal(n - 1, members.box_keys[n - 1], deal)
     assert message is not None
-    box = len(frame(Number.DEAL, message))
+    box = len(frame(FrameType.DEAL, message))
     ack = len(members.ack(dealing, 0)) + 1
     certificate = len(members.items[0])
     setup = ((n - 1) * (box + ack) + n * certificate) * places // (n * BATCH)

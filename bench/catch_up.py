@@ -24,15 +24,15 @@ from bench.agreement import Bench
 from bench.measures import rounded
 from bench.processes import free_ports, running
 from bench.table import make_table
-from consensus.effects import FinalLogged, LogRecord
-from consensus.signing import key_id
-from netsim.host import Disk
+from consensus.crypto.signing import key_id
+from consensus.protocol.effects import FinalLogged, LogRecord
+from netsim.model.host import Disk
 from node.replica.replica import Setup
 from node.replica.state_sync import BEHIND_BLOCKS
 from node.runtime.startup import setup_of
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys
-from node.storage.table import Table
+from node.storage.table_file import Table
 
 NODES = 4
 BLOCKS = 10_000

@@ -8,9 +8,9 @@ from typing import Any
 from bench.phases import run_led
 from bench.processes import read_line
 from bench.table import make_keys, make_table
-from consensus.effects import Now
-from consensus.messages import Number
-from consensus.signing import key_id
+from consensus.crypto.signing import key_id
+from consensus.protocol.effects import Now
+from consensus.protocol.messages import FrameType
 from node.game.operations import Sit
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.replica import Replica
@@ -29,7 +29,7 @@ class WithoutStates(Replica):
         self, batch: Sequence[tuple[PeerId, bytes]], now: Now
     ) -> list[ReplicaEffect]:
         """Take frames, but no request for a state."""
-        return super().receive([one for one in batch if one[1][0] != Number.GET_ANCHOR], now)
+        return super().receive([one for one in batch if one[1][0] != FrameType.GET_ANCHOR], now)
 
 
 def rss_mib() -> float:

@@ -9,11 +9,11 @@ import trio
 
 from bench.clients import Done
 from bench.table import make_keys, make_table
-from consensus.effects import LogRecord
-from consensus.signing import PublicKey, Signer, key_id, verify
+from consensus.crypto.signing import PublicKey, Signer, key_id, verify
+from consensus.protocol.effects import LogRecord
 from node.game.craps.bets import POINTS, CrapsBet
-from node.game.games import CRAPS
 from node.game.operations import CreateSession, Operation, PlaceBet, Reduce, Sit, TakeDown
+from node.game.registry import CRAPS
 from node.replica.effects import Answer, PeerId
 from node.replica.key_ring import EpochKeys
 from node.replica.replica import Replica

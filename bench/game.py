@@ -31,9 +31,9 @@ from bench.measures import medians, quantile, rounded
 from consensus.encoding import digest
 from node.game.craps.bets import CrapsBet, bet_key
 from node.game.craps.board import POINT
-from node.game.games import CRAPS
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit, TakeDown
 from node.game.params import TIMER_MS_MAX, GameParams
+from node.game.registry import CRAPS
 from node.game.rules import BetKey, Bets
 from node.game.state import GameState
 

@@ -10,8 +10,8 @@ import trio
 
 from node.storage.keystore import Keys, credentials_of
 from transport.base import Address, Counters
+from transport.endpoint import LinkListener, dial
 from transport.link import Link
-from transport.roads import Door, dial
 
 BATCH_FRAMES = 16
 VOTE_BYTES = 166
@@ -31,7 +31,7 @@ async def measure(size: int, batch: int) -> tuple[float, float]:
 
     frames = [bytes((1,)) * size] * batch
     async with trio.open_nursery() as nursery:
-        door = Door(credentials_of(b), b"bench", lambda _: True, Counters(), sink)
+        door = LinkListener(credentials_of(b), b"bench", lambda _: True, Counters(), sink)
         (address, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
         link = await dial(address, credentials_of(a), b"bench", lambda _: True, Counters())
         until, began = time.perf_counter() + SECONDS, time.process_time()
@@ -55,7 +55,7 @@ async def measure_handshakes(count: int) -> float:
         await link.send(await link.receive())
 
     async with trio.open_nursery() as nursery:
-        door = Door(credentials_of(b), b"bench", lambda _: True, Counters(), answer)
+        door = LinkListener(credentials_of(b), b"bench", lambda _: True, Counters(), answer)
         (address, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
         began = time.process_time()
         for _ in range(count):

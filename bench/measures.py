@@ -10,8 +10,8 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from consensus.crypto.signing import SigningKey, verify
 from consensus.encoding import digest
-from consensus.signing import SigningKey, verify
 
 FSYNC_PROBES = 200
 FSYNC_BYTES = 4096

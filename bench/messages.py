@@ -1,7 +1,7 @@
 """What each kind of message takes of a node's processor, beside what its sender is charged for it.
 
 One replica of a table of four hears the most laborious messages that a member can make, a kind at a
-time. The prices in `node/replica/workload.py` are rounded from this; on another machine all of them
+time. The prices in `node/replica/peer_budget.py` are rounded from this; on another machine all of them
 change together, so what counts is that no kind stands out.
 """
 
@@ -14,12 +14,12 @@ from pathlib import Path
 from random import Random
 
 from bench.measures import probe_verify_per_s, rounded
-from consensus.effects import BlockLogged
 from consensus.encoding import digest
-from netsim.adversaries import Adversary, Quiet
-from netsim.asking import KINDS, demand
-from netsim.playing import PlayingTable
-from netsim.tables import AdversarySeat
+from consensus.protocol.effects import BlockLogged
+from netsim.byzantine.consensus_attacks import Adversary, Quiet
+from netsim.byzantine.request_flood import KINDS, demand
+from netsim.cluster.counter_cluster import AdversarySeat
+from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.effects import PeerId
 from node.storage.journal import NodeJournal
 
@@ -38,7 +38,7 @@ def measure_messages() -> dict[str, dict[str, float]]:
         cheats.append(Adversary(seat, Quiet(), Random("bench")))
         return cheats[-1]
 
-    table = PlayingTable(4, seed=4, adversaries={3: boot}, signatures="ed25519")
+    table = CrapsCluster(4, seed=4, adversaries={3: boot}, signatures="ed25519")
     table.play(ROLLS, limit_ms=600_000)
     network, replica, found = table.network, table.replicas[0], {}
     for number in KINDS:

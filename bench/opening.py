@@ -18,12 +18,12 @@ from random import Random
 
 import trio
 
-from consensus.effects import BlockLogged, FinalLogged, LogRecord, RollLogged
-from netsim.torture import play_alone
+from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, RollLogged
+from netsim.stress.crash_recovery import play_alone
 from node.cli.demo_table import NodeProcess
 from node.errors import OperatorError
 from node.runtime.control_socket import open_control
-from node.storage.config import Folder
+from node.storage.config import DataDir
 from node.storage.journal import NodeJournal
 from node.storage.store import Store
 
@@ -68,7 +68,7 @@ def _seal(store: NodeJournal) -> None:
 
 async def opening_ms(folder: Path) -> float:
     """Return the processor time of a node from its start until it answers."""
-    process = NodeProcess("node", Folder(folder), ("run", "--data", str(folder)))
+    process = NodeProcess("node", DataDir(folder), ("run", "--data", str(folder)))
     await process.start()
     assert process.process is not None, "it was started"
     with trio.fail_after(START_SECONDS):

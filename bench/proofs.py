@@ -16,18 +16,18 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench.measures import rounded
+from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
-from consensus.signing import key_id, verify
-from netsim.playing import PlayingTable
+from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.receipts import ReceiptCode
 from node.proofs.audit import audit_folder
 from node.proofs.prover import list_bets, prove_bet
 from node.proofs.replay import chain_of_records
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.membership import EPOCH_MS_MIN, SetVote
-from node.storage.config import Folder
+from node.storage.config import DataDir
 from node.storage.store import NodeStore
-from node.storage.table import save_table
+from node.storage.table_file import save_table
 
 BLOCKS = 1_000
 VOTE_CHANGES = 2
@@ -40,9 +40,9 @@ WRITTEN_AT_ONCE = 5_000
 T = TypeVar("T")
 
 
-def play(blocks: int) -> PlayingTable:
+def play(blocks: int) -> CrapsCluster:
     """Return a table that made so many blocks, with a change of voters now and then."""
-    table = PlayingTable(4, seed=1, signatures="memo", described=True)
+    table = CrapsCluster(4, seed=1, signatures="memo", described=True)
     for change in range(VOTE_CHANGES + 1):
         goal = blocks * (change + 1) // (VOTE_CHANGES + 1)
         while table.replicas[0].final.height < goal:
@@ -79,7 +79,7 @@ def measure(blocks: int) -> dict[str, object]:
     seal_bytes = max(len(encode(step)) for step in seals)
     rest = len(data) - sum(len(encode(step)) for step in seals)
     with tempfile.TemporaryDirectory(prefix="bench-") as root:
-        folder = Folder(Path(root))
+        folder = DataDir(Path(root))
         save_table(folder.table, table.table)
         kid = key_id(table.identity_of(0))
         with closing(NodeStore(folder.root, table.chain_id, kid)) as journal:

@@ -22,13 +22,13 @@ import trio
 
 from bench.measures import rounded
 from bench.table import BANK, BUY_IN, make_keys, make_table
-from consensus.signing import key_id
+from consensus.crypto.signing import key_id
 from node.client.play import Bot
 from node.client.strategies import STRATEGIES
-from node.game.games import CRAPS
 from node.game.params import GameParams
+from node.game.registry import CRAPS
 from node.recording.recorder import RecordedReplica, RecordingTape
-from node.recording.ring import RING_FOLDER, RecordingRing
+from node.recording.ring_buffer import RING_FOLDER, RecordingRing
 from node.replica.replica import Replica
 from node.runtime.control import Control
 from node.runtime.runtime import ProtocolRuntime
@@ -36,7 +36,7 @@ from node.runtime.startup import setup_of
 from node.storage.config import held_port
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table import Table, rules_of
+from node.storage.table_file import Table, rules_of
 from transport.base import Address
 
 NODES = 4

@@ -15,12 +15,12 @@ from typing import Any
 from bench.commit_node import STAKE
 from bench.measures import quantile, rounded
 from bench.table import PARAMS, SESSIONS_MAX, make_keys
+from consensus.crypto.signing import verify
 from consensus.encoding import Digest, digest
-from consensus.messages import BlockHash
-from consensus.signing import verify
+from consensus.protocol.messages import BlockHash
 from node.game.craps.bets import POINTS, CrapsBet
-from node.game.games import CRAPS
 from node.game.operations import CreateSession, Operation, PlaceBet, Sit, TakeDown
+from node.game.registry import CRAPS
 from node.game.state import GameState
 from node.replica.execution import Execution
 from node.replica.membership import Membership, founder

@@ -1,10 +1,10 @@
 """A table on loopback whose terms let clients bet without limits and without dice."""
 
 from consensus.encoding import digest
-from netsim.founding import agreed_table, member_keys
+from netsim.cluster.genesis import agreed_table, member_keys
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.storage.keystore import Keys
-from node.storage.table import Table
+from node.storage.table_file import Table
 
 BUY_IN = 10**9
 BANK = 10**12

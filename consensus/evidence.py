@@ -15,12 +15,12 @@ from typing import Annotated, TypeAlias
 
 import msgspec
 
-from consensus.beacon_rolls import PATH_DIGESTS_MAX, RevealPayload, SecretName, name_secrets
-from consensus.dealing import DealHeader, LeafScheme, is_dealt
+from consensus.crypto.signing import Domain, Envelope, Verify, parse_envelope, verify_envelope
 from consensus.encoding import Bytes32, DecodeError, Record, decode_as, encode
-from consensus.messages import NO_DIGEST, REVEAL_BYTES_MAX, VoteKind, VotePayload
-from consensus.signing import Domain, Envelope, Verify, parse_envelope, verify_envelope
-from consensus.validators import VALIDATORS_MAX, ValidatorIndex, Validators
+from consensus.protocol.messages import NO_DIGEST, REVEAL_BYTES_MAX, VoteKind, VotePayload
+from consensus.protocol.validators import VALIDATORS_MAX, ValidatorIndex, Validators
+from consensus.vss.dealing import DealHeader, LeafScheme, is_dealt
+from consensus.vss.reveal import PATH_DIGESTS_MAX, RevealPayload, SecretName, name_secrets
 
 ITEM_EVIDENCE = 3
 """The first field that tells evidence from other system items of a block."""

@@ -21,12 +21,16 @@ from typing import Any
 
 import click
 
-from netsim.campaign import LocalEngine, Sweep, parse_seeds, save_sweep
-from netsim.chance import parse_length
-from netsim.outcome import Outcome, Run
-from netsim.recorded import record_table
-from netsim.runs import save_run
-from netsim.scenario import (
+from netsim.checkers.dice_fairness import CHI_SQUARE_MAX
+from netsim.checkers.house_edge import SIGMAS_MAX
+from netsim.model.distributions import parse_length
+from netsim.model.trace import TraceEvent
+from netsim.runner.artifacts import save_run
+from netsim.runner.record import record_table
+from netsim.runner.simulate import simulate
+from netsim.runner.sweep import LocalEngine, Sweep, parse_seeds, save_sweep
+from netsim.scenario.replay_token import TokenError, parse_token
+from netsim.scenario.schema import (
     SEED_MAX,
     Scenario,
     ScenarioError,
@@ -34,14 +38,10 @@ from netsim.scenario import (
     load_scenario,
     shipped,
 )
-from netsim.simulation import simulate
-from netsim.takings import SIGMAS_MAX
-from netsim.throws import CHI_SQUARE_MAX
-from netsim.tokens import TokenError, parse_token
-from netsim.trace import Happening
-from node.cli.piped import PipedGroup
+from netsim.tiers.outcome import Outcome, Run
+from node.analysis.sources import find_sources
+from node.cli.broken_pipe import PipedGroup
 from node.errors import OperatorError
-from node.evening.sources import find_sources
 
 EXIT = {"ok": 0, "violated": 1, "unknown": 2}
 USAGE = 64
@@ -251,7 +251,7 @@ def sweep(  # noqa: PLR0917  (its options)
     # Ctrl-C ends it there: what was found until then is told and kept, and cannot be the whole.
     with suppress(KeyboardInterrupt):
         if engine == "dask":
-            from netsim.dask_engine import run_on_dask
+            from netsim.runner.dask_sweep import run_on_dask
 
             run_on_dask(str(scheduler), chosen, numbers, take)
         else:
@@ -269,7 +269,7 @@ def sweep(  # noqa: PLR0917  (its options)
 @click.argument("folder", type=click.Path(path_type=Path))
 def report(folder: Path) -> None:
     """Write one HTML file about a run: FOLDER is what `run` kept."""
-    from netsim.report import ReportError, write_report
+    from netsim.runner.report import ReportError, write_report
 
     try:
         click.echo(str(write_report(folder)))
@@ -285,7 +285,7 @@ def report(folder: Path) -> None:
 @click.option("--json", "as_json", is_flag=True, help="One JSON object.")
 def shrink_run(token: str, runs_max: int, out: Path, as_json: bool) -> None:
     """Make a failing run small: fewer faults, nodes, seconds, and the same rule broken."""
-    from netsim.shrink import shrink
+    from netsim.runner.shrink import shrink
 
     try:
         known = parse_token(token)
@@ -317,7 +317,7 @@ def shrink_run(token: str, runs_max: int, out: Path, as_json: bool) -> None:
               show_default=True, help="The scenario file.")  # fmt: skip
 def reenact_evening(places: tuple[Path, ...], out: Path) -> None:
     """Make a scenario of a real evening: PLACES are folders of nodes, or bundles of `bitcraps log`."""
-    from netsim.reenact import reenact
+    from netsim.scenario.from_recording import reenact
 
     try:
         scenario = reenact(out.stem, find_sources(places))
@@ -333,7 +333,7 @@ def reenact_evening(places: tuple[Path, ...], out: Path) -> None:
 @click.option("--bug", "names", multiple=True, help="Only this planted bug, and nothing else.")
 def selftest(names: tuple[str, ...], as_json: bool) -> None:
     """Plant bugs and see each found within its budget; without them the same seeds pass."""
-    from netsim import selftest as planted
+    from netsim.runner import planted_bugs as planted
 
     chosen = [bug for bug in planted.BUGS if not names or bug.name in names]
     if len(chosen) < len(names):
@@ -484,7 +484,7 @@ def _run_with_progress(
     return found
 
 
-def _print_node(happenings: Iterable[Happening], node: int) -> None:
+def _print_node(happenings: Iterable[TraceEvent], node: int) -> None:
     for one in happenings:
         if node in {one.host, one.other}:
             way = f" -> {one.other} at {one.at_ms} ({one.size} bytes)" if one.other >= 0 else ""

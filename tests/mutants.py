@@ -39,70 +39,111 @@ ROOT = Path(__file__).parent.parent
 PACKAGES = ("consensus", "docs", "netsim", "node", "tests", "transport")
 FOUND = ROOT / "runs" / "mutants.jsonl"
 MODULES = (
-    *(f"consensus/{name}.py" for name in (
-        "beacon", "beacon_items", "beacon_rolls", "beacon_state", "chain", "dealing", "engine",
-        "evidence", "light", "merkle", "messages", "shamir", "signing", "sync", "views", "votes",
-    )),
-    *(f"node/replica/{name}.py" for name in ("execution", "membership", "mempool", "state", "state_sync")),
-    *(f"node/game/{name}.py" for name in ("session", "shared_state", "state")),
+    "consensus/beacon/participant.py",
+    "consensus/beacon/block_items.py",
+    "consensus/beacon/reconstruction.py",
+    "consensus/beacon/state.py",
+    "consensus/simplex/chain.py",
+    "consensus/vss/dealing.py",
+    "consensus/simplex/engine.py",
+    "consensus/evidence.py",
+    "consensus/light_client.py",
+    "consensus/crypto/merkle.py",
+    "consensus/protocol/messages.py",
+    "consensus/crypto/shamir.py",
+    "consensus/crypto/signing.py",
+    "consensus/simplex/block_sync.py",
+    "consensus/simplex/views.py",
+    "consensus/simplex/votes.py",
+    "node/replica/execution.py",
+    "node/replica/membership.py",
+    "node/replica/mempool.py",
+    "node/replica/state.py",
+    "node/replica/state_sync.py",
+    "node/game/session.py",
+    "node/game/shared_state.py",
+    "node/game/state.py",
 )  # fmt: skip
 """Where others' words are judged."""
 TESTS = (
-    *(f"tests/consensus/test_{name}.py" for name in (
-        "engine", "engine_rounds", "evidence", "light", "messages", "signing", "merkle", "shamir",
-        "pitfalls", "engine_timers", "engine_sync", "engine_memory", "distrust", "corners",
-    )),
-    *(f"tests/node/test_{name}.py" for name in (
-        "execution", "mempool", "membership", "offences", "epoch_change", "replica", "own_votes",
-    )),
-    *(f"tests/game/test_{name}.py" for name in ("dice", "sessions", "pool", "corners", "craps_table", "treasury", "state")),
-    *(f"tests/consensus/test_{name}.py" for name in (
-        "dealing", "beacon_peers", "beacon", "beacon_state", "beacon_attacks",
-    )),
-    "tests/netsim/test_state_sync.py",
+    "tests/consensus/simplex/test_engine.py",
+    "tests/consensus/simplex/test_views.py",
+    "tests/consensus/test_evidence.py",
+    "tests/consensus/test_light_client.py",
+    "tests/consensus/protocol/test_messages.py",
+    "tests/consensus/crypto/test_signing.py",
+    "tests/consensus/crypto/test_merkle.py",
+    "tests/consensus/crypto/test_shamir.py",
+    "tests/consensus/test_known_bugs.py",
+    "tests/consensus/simplex/test_timeouts.py",
+    "tests/consensus/simplex/test_block_sync.py",
+    "tests/consensus/simplex/test_double_sign_guard.py",
+    "tests/consensus/simplex/test_faulty_leaders.py",
+    "tests/consensus/test_edge_cases.py",
+    "tests/node/replica/test_execution.py",
+    "tests/node/replica/test_mempool.py",
+    "tests/node/replica/test_membership.py",
+    "tests/node/proofs/test_offences.py",
+    "tests/node/replica/test_epoch_change.py",
+    "tests/node/replica/test_replica.py",
+    "tests/node/replica/test_own_votes.py",
+    "tests/node/game/test_dice.py",
+    "tests/node/game/test_sessions.py",
+    "tests/node/game/test_pool.py",
+    "tests/node/game/test_edge_cases.py",
+    "tests/node/game/test_craps_table.py",
+    "tests/node/game/test_treasury.py",
+    "tests/node/game/test_state.py",
+    "tests/consensus/vss/test_dealing.py",
+    "tests/consensus/beacon/test_invalid_messages.py",
+    "tests/consensus/beacon/test_participant.py",
+    "tests/consensus/beacon/test_state.py",
+    "tests/consensus/beacon/test_attacks.py",
+    "tests/consensus/simplex/test_invalid_messages.py",
+    "tests/simulated/test_state_sync.py",
 )  # fmt: skip
 """The quick ones first: what they miss need not be tried in the others."""
 REASONS: Mapping[str, str] = {
-    "consensus/beacon.py Beacon._is_due: state.is_faulty(dealer)": (
+    "consensus/beacon/participant.py Beacon._is_due: state.is_faulty(dealer)": (
         "no block takes the certificate of such a dealing"
     ),
-    "consensus/beacon_rolls.py _Secret.needs_paths: self.opening is None": (
+    "consensus/beacon/reconstruction.py _Secret.needs_paths: self.opening is None": (
         "it saves questions about a secret that is open"
     ),
-    "consensus/chain.py Chain.execute: header.parent_view != parent.view": (
+    "consensus/simplex/chain.py Chain.execute: header.parent_view != parent.view": (
         "the certificate that proves the parent names its view"
     ),
-    "consensus/dealing.py read_text: len(box.paths) != BATCH * depth * DIGEST_BYTES": (
+    "consensus/vss/dealing.py read_text: len(box.paths) != BATCH * depth * DIGEST_BYTES": (
         "shorter paths prove nothing, and what stands behind longer ones is not read"
     ),
-    "consensus/engine.py Engine._may_vote_anew: key.remembers and (not forgotten)": (
+    "consensus/simplex/engine.py Engine._recheck_signing_floor: key.remembers and (not forgotten)": (
         "a short cut: without a doubt there is nothing to review"
     ),
-    "consensus/engine.py Engine._unfounded: header.epoch != self._electorate.epoch": (
+    "consensus/simplex/engine.py Engine._check_proposal: header.epoch != self._electorate.epoch": (
         "a proposal of another epoch is passed over before"
     ),
-    "consensus/messages.py parse_frame: record is None": "what has no form does not parse either",
-    "consensus/signing.py parse_envelope: payload_end <= _HEAD_AT": (
+    "consensus/protocol/messages.py parse_frame: record is None": "what has no form does not parse either",
+    "consensus/crypto/signing.py parse_envelope: payload_end <= _HEAD_AT": (
         "what is too short for a head has none that fits"
     ),
-    "consensus/signing.py verify: len(key) != 32": (
+    "consensus/crypto/signing.py verify: len(key) != 32": (
         "libsodium reads on behind a shorter key, and what it finds there verifies nothing"
     ),
-    "consensus/views.py Views._is_by_leader: envelope.kid != self._validators.kids[leader]": (
+    "consensus/simplex/views.py Views._is_by_leader: envelope.kid != self._validators.kids[leader]": (
         "the signature is checked under the leader's key"
     ),
-    "consensus/views.py Views._is_by_leader: envelope.payload != payload": (
+    "consensus/simplex/views.py Views._is_by_leader: envelope.payload != payload": (
         "the signature is checked over the right words"
     ),
-    "consensus/views.py Views._proves: FINALIZE in kinds": "the view tells the two apart already",
-    "consensus/views.py Views._proves: about == self.final.hash": (
+    "consensus/simplex/views.py Views._proves: FINALIZE in kinds": "the view tells the two apart already",
+    "consensus/simplex/views.py Views._proves: about == self.final.hash": (
         "the view tells the two apart already"
     ),
-    "consensus/views.py Views.given_up: known is None": "the next part says the same",
-    "consensus/views.py Views.given_up: statement.count > f": (
+    "consensus/simplex/views.py Views.given_up: known is None": "the next part says the same",
+    "consensus/simplex/views.py Views.given_up: statement.count > f": (
         "a short cut: as many votes are verified one by one behind it"
     ),
-    "consensus/views.py Views.ripen: not self._ripe": "a short cut past an empty list",
+    "consensus/simplex/views.py Views.certify_quorums: not self._ripe": "a short cut past an empty list",
     "node/replica/membership.py Membership.refusal_of: len(self.members) >= PLAYERS_MAX": (
         "the books have the same bound, and are asked first"
     ),

@@ -19,16 +19,16 @@ from pathlib import Path
 import click
 import pytest
 
-from consensus.validators import faults_tolerated, quorum
+from consensus.protocol.validators import faults_tolerated, quorum
 from netsim.__main__ import cli as netsim_commands
-from netsim.selftest import BUGS
+from netsim.runner.planted_bugs import BUGS
 from node.cli.main import commands
 from node.client.terminal import help_text
-from node.game.games import NUMBERS, encode_choice, rules_of_table
 from node.game.operations import Operation
 from node.game.receipts import ReceiptCode
+from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
-from node.storage.config import Folder
+from node.storage.config import DataDir
 from tests.node.processes import Process, run, start
 
 ROOT = Path(__file__).parent.parent
@@ -97,7 +97,7 @@ class Typed:
         assert done.returncode == 0, f"{line}: {done.stderr}"
         if words[0] == "init":
             # Tests keep to the loopback interface.
-            settings = Folder(self._folder / words[words.index("--data") + 1]).config
+            settings = DataDir(self._folder / words[words.index("--data") + 1]).config
             text = settings.read_text(encoding="utf-8")
             settings.write_text(text.replace("0.0.0.0", "127.0.0.1"), encoding="utf-8")
         return done.stdout
@@ -300,7 +300,7 @@ def test_constants_that_documents_name_exist() -> None:
 
 
 def test_the_operators_table_has_every_file_of_a_folder() -> None:
-    folder = Folder(Path())
+    folder = DataDir(Path())
     # Whoever writes a file of the folder names it in a constant.
     constants = (
         re.findall(r'^[A-Z_]*FILE = "(.*)"$', p.read_text("utf-8"), re.MULTILINE)
@@ -308,7 +308,7 @@ def test_the_operators_table_has_every_file_of_a_folder() -> None:
     )
     names = {name for found in constants for name in found}
     assert {"store.db", "control.sock"} <= names
-    properties = [name for name, kind in vars(Folder).items() if isinstance(kind, property)]
+    properties = [name for name, kind in vars(DataDir).items() if isinstance(kind, property)]
     names |= {str(getattr(folder, name)) for name in properties}
     assert "table.bin" in names
     for name in names:
@@ -381,9 +381,9 @@ def test_what_the_tests_have_to_catch_is_caught_and_none_of_it_left_out() -> Non
     }
     assert named <= defined, named - defined
     wanted = {
-        "netsim/test_mutations.py": r"^def (\w+)\(patch: Patch\)",
-        "consensus/test_pitfalls.py": r"^def (test_\w+)",
-        "consensus/test_beacon_attacks.py": r"^def (test_a\d+_\w+)",
+        "simulated/test_mutations.py": r"^def (\w+)\(patch: Patch\)",
+        "consensus/test_known_bugs.py": r"^def (test_\w+)",
+        "consensus/beacon/test_attacks.py": r"^def (test_a\d+_\w+)",
     }
     for path, pattern in wanted.items():
         found = set(re.findall(pattern, sources[ROOT / "tests" / path], re.MULTILINE))

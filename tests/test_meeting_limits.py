@@ -5,13 +5,12 @@ Each row says which two meet, in the unit of both, and what goes wrong where the
 
 import pytest
 
-from consensus.beacon import ITEMS_BYTES_MAX
-from consensus.beacon_items import DealCertificate, Opening, Settle
-from consensus.dealing import BATCH, OUTER_PATH
+from consensus.beacon.block_items import DealCertificate, Opening, Settle
+from consensus.beacon.participant import ITEMS_BYTES_MAX
+from consensus.crypto.shamir import ELEMENT_BYTES
 from consensus.encoding import DIGEST_BYTES, encode
-from consensus.engine import ADVANCE_DELTAS, CLOCK_LEAD_MS_MAX
-from consensus.light import HEADER_BYTES_MAX
-from consensus.messages import (
+from consensus.light_client import HEADER_BYTES_MAX
+from consensus.protocol.messages import (
     ACTION_BYTES_MAX,
     BODY_BYTES_MAX,
     CERTIFICATE_BYTES_MAX,
@@ -19,10 +18,11 @@ from consensus.messages import (
     HEADERS_PER_REQUEST_MAX,
     MESSAGE_BYTES_MAX,
 )
-from consensus.shamir import ELEMENT_BYTES
-from consensus.sync import BLOCKS_BYTES_MAX
-from consensus.timing import DELTA_MS_MAX, TIMER_MS_MAX
-from consensus.validators import VALIDATORS_MAX, bitmap, faults_tolerated, quorum
+from consensus.protocol.timing import DELTA_MS_MAX, TIMER_MS_MAX
+from consensus.protocol.validators import VALIDATORS_MAX, bitmap, faults_tolerated, quorum
+from consensus.simplex.block_sync import BLOCKS_BYTES_MAX
+from consensus.simplex.engine import ADVANCE_DELTAS, CLOCK_LEAD_MS_MAX
+from consensus.vss.dealing import BATCH, OUTER_PATH
 from node.game.params import GameParams
 from node.game.players import PATIENCE_MS, WORD_MS
 from node.network.mesh import OUTBOX_BYTES_MAX

@@ -24,18 +24,35 @@ MODULE_LINES_MAX = 800
 REPLICA = ("node.replica", "node.game", "consensus")
 STORAGE = ("node.storage", "node.errors", "transport", *REPLICA)
 PROOFS = ("node.proofs", "node.storage", "node.errors", *REPLICA)
+PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
+MODEL = ("netsim.model", "node", "consensus", "transport")
+CLUSTER = ("netsim.cluster", "netsim.checkers", "netsim.scenario", *MODEL)
 # What each layer may import of ours; the first prefix that holds a module is its layer.
 LAYERS: dict[str, tuple[str, ...]] = {
+    "consensus/crypto": ("consensus.crypto", "consensus.encoding"),
+    "consensus/protocol": PROTOCOL,
+    "consensus/vss": ("consensus.vss", *PROTOCOL),
+    "consensus/beacon": ("consensus.beacon", "consensus.evidence", "consensus.vss", *PROTOCOL),
+    "consensus/simplex": ("consensus.simplex", "consensus.evidence", *PROTOCOL),
+    "transport/udp": ("transport.udp", "transport.base"),
+    "transport/ble": ("transport.ble", "transport.base"),
+    "netsim/model": MODEL,
+    "netsim/scenario": ("netsim.scenario", *MODEL),
+    "netsim/checkers": ("netsim.checkers", *MODEL),
+    "netsim/cluster": CLUSTER,
+    "netsim/byzantine": ("netsim.byzantine", *CLUSTER),
+    "netsim/tiers": ("netsim.tiers", "netsim.byzantine", *CLUSTER),
+    "netsim/stress": ("netsim.stress", "netsim.tiers", "netsim.byzantine", *CLUSTER),
     "consensus": ("consensus",),
     "transport": ("transport",),
-    "node/game": ("node.game", "consensus.encoding", "consensus.merkle"),
+    "node/game": ("node.game", "consensus.encoding", "consensus.crypto.merkle"),
     "node/replica": REPLICA,
     "node/storage": STORAGE,
     "node/views": ("node.views", *REPLICA),
     "node/recording": ("node.recording", "node.views", *REPLICA),
     "node/network": ("node.network", "node.views", *STORAGE),
     "node/proofs": PROOFS,
-    "node/evening": ("node.evening", "node.recording", "node.views", *PROOFS),
+    "node/analysis": ("node.analysis", "node.recording", "node.views", *PROOFS),
     "node/runtime": ("node.runtime", "node.recording", "node.network", "node.views", *STORAGE),
     "node/client": ("node.client", "node.runtime", "node.views", "node.errors", *REPLICA),
     "node": ("node", "consensus", "transport"),
@@ -43,7 +60,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "bench": ("bench", "netsim", "node", "consensus", "transport"),
     "tests": PACKAGES,
 }
-ONE_DOOR = {"cbor2": "consensus/encoding.py", "nacl": "consensus/signing.py"}
+ONE_DOOR = {"cbor2": "consensus/encoding.py", "nacl": "consensus/crypto/signing.py"}
 PURE = ("consensus", "node/game", "node/replica", "node/views/diagnosis")
 IMPURE = {
     "trio",
@@ -75,7 +92,7 @@ IMPURE = {
 ADDRESSES = {"id", "hash"}
 """Builtins whose answer differs from process to process."""
 OUTSIDE = {"open", "input"}
-PLANTED = PurePosixPath("netsim/selftest.py")
+PLANTED = PurePosixPath("netsim/runner/planted_bugs.py")
 """It does on purpose what is forbidden."""
 ORDERLESS = {"sorted", "len", "min", "max", "sum", "any", "all", "set", "frozenset", "bool"}
 """Whom a set may be handed to: none of them shows its order."""
@@ -314,23 +331,27 @@ LONG_MODULE = "x = 1\n" * (MODULE_LINES_MAX + 1)
 @pytest.mark.parametrize(
     ("check", "path", "source"),
     [
-        (check_layers, "consensus/engine.py", "import node"),
-        (check_layers, "consensus/engine.py", "from transport.base import Link"),
-        (check_layers, "consensus/engine.py", "def f():\n    import netsim.network"),
-        (check_layers, "consensus/engine.py", "from ..node import files"),
-        (check_layers, "transport/roads.py", "from consensus.encoding import digest"),
-        (check_layers, "node/game/rules.py", "from consensus import signing"),
+        (check_layers, "consensus/simplex/engine.py", "import node"),
+        (check_layers, "consensus/simplex/engine.py", "from transport.base import Link"),
+        (
+            check_layers,
+            "consensus/simplex/engine.py",
+            "def f():\n    import netsim.cluster.event_loop",
+        ),
+        (check_layers, "consensus/simplex/engine.py", "from ...node import files"),
+        (check_layers, "transport/endpoint.py", "from consensus.encoding import digest"),
+        (check_layers, "node/game/rules.py", "from consensus.crypto import signing"),
         (check_layers, "node/game/rules.py", "from node.storage.keystore import Identity"),
         (check_layers, "node/game/rules.py", "import consensus"),
         (check_layers, "node/storage/keystore.py", "import netsim"),
-        (check_layers, "netsim/network.py", "from tests import data"),
+        (check_layers, "netsim/cluster/event_loop.py", "from tests import data"),
         (check_layers, "bench/commit.py", "import tests.consensus"),
         (check_layers, "node/storage/keystore.py", "import cbor2"),
-        (check_layers, "consensus/votes.py", "import cbor2"),
+        (check_layers, "consensus/simplex/votes.py", "import cbor2"),
         (check_layers, "bench/commit.py", "import nacl.bindings"),
         (check_layers, "consensus/encoding.py", "from nacl import bindings"),
-        (check_pure, "consensus/engine.py", "import time"),
-        (check_pure, "consensus/engine.py", "from os import path"),
+        (check_pure, "consensus/simplex/engine.py", "import time"),
+        (check_pure, "consensus/simplex/engine.py", "from os import path"),
         (check_pure, "node/game/craps/dice.py", "import random"),
         (check_pure, "node/replica/replica.py", "import trio.abc"),
         (check_pure, "node/replica/mempool.py", "from logging import getLogger"),
@@ -343,19 +364,23 @@ LONG_MODULE = "x = 1\n" * (MODULE_LINES_MAX + 1)
         (check_pure, "node/game/treasury.py", "share /= 2"),
         (check_pure, "node/replica/epoch.py", "import uuid"),
         (check_pure, "node/replica/membership.py", "from datetime import datetime"),
-        (check_repeatable, "consensus/votes.py", "for x in {1, 2}: pass"),
-        (check_repeatable, "consensus/votes.py", "for x in set(votes): pass"),
-        (check_repeatable, "consensus/votes.py", "y = [x for x in frozenset(votes)]"),
-        (check_repeatable, "consensus/votes.py", "y = [x for x in {z for z in votes}]"),
-        (check_repeatable, "consensus/votes.py", "def f(a: set[int]):\n    return tuple(a)"),
-        (check_repeatable, "consensus/votes.py", "def f(a: frozenset):\n    return [*a]"),
-        (check_repeatable, "consensus/votes.py", "self.x: set[int] = set()\nself.x.pop()"),
-        (check_repeatable, "consensus/votes.py", "x = {1}\nb','.join(x)"),
-        (check_repeatable, "consensus/votes.py", "x = set()\nfor y in enumerate(x): pass"),
-        (check_repeatable, "netsim/world.py", "for x in a.keys() & b.keys(): pass"),
-        (check_repeatable, "netsim/world.py", "x = {1}\ny = next(iter(x | z))"),
+        (check_repeatable, "consensus/simplex/votes.py", "for x in {1, 2}: pass"),
+        (check_repeatable, "consensus/simplex/votes.py", "for x in set(votes): pass"),
+        (check_repeatable, "consensus/simplex/votes.py", "y = [x for x in frozenset(votes)]"),
+        (check_repeatable, "consensus/simplex/votes.py", "y = [x for x in {z for z in votes}]"),
+        (
+            check_repeatable,
+            "consensus/simplex/votes.py",
+            "def f(a: set[int]):\n    return tuple(a)",
+        ),
+        (check_repeatable, "consensus/simplex/votes.py", "def f(a: frozenset):\n    return [*a]"),
+        (check_repeatable, "consensus/simplex/votes.py", "self.x: set[int] = set()\nself.x.pop()"),
+        (check_repeatable, "consensus/simplex/votes.py", "x = {1}\nb','.join(x)"),
+        (check_repeatable, "consensus/simplex/votes.py", "x = set()\nfor y in enumerate(x): pass"),
+        (check_repeatable, "netsim/tiers/core.py", "for x in a.keys() & b.keys(): pass"),
+        (check_repeatable, "netsim/tiers/core.py", "x = {1}\ny = next(iter(x | z))"),
         (check_repeatable, "node/replica/replica.py", "order = sorted(peers, key=lambda p: id(p))"),
-        (check_repeatable, "netsim/world.py", "seed = hash(name)"),
+        (check_repeatable, "netsim/tiers/core.py", "seed = hash(name)"),
         (check_repeatable, "node/game/rules.py", "table = open('pays')"),
         (check_sizes, "node/runtime/runtime.py", LONG_FUNCTION),
         (check_sizes, "node/runtime/runtime.py", "async " + LONG_FUNCTION),
@@ -373,24 +398,33 @@ def test_check_finds_an_offender(check: Check, path: str, source: str) -> None:
     ("path", "source"),
     [
         ("consensus/encoding.py", "import cbor2"),
-        ("consensus/signing.py", "import nacl.bindings\nfrom consensus.encoding import digest"),
+        (
+            "consensus/crypto/signing.py",
+            "import nacl.bindings\nfrom consensus.encoding import digest",
+        ),
         (
             "node/game/rules.py",
-            "from consensus import merkle\nfrom consensus.encoding import encode",
+            "from consensus.crypto import merkle\nfrom consensus.encoding import encode",
         ),
         ("node/game/rules.py", "from .craps import dice"),
         ("node/storage/keystore.py", "import time, os\nrate = 0.5 / 2"),
-        ("netsim/network.py", "import random\nfrom node.storage.keystore import Identity"),
-        ("tests/node/test_noise.py", "import nacl.bindings, cbor2, netsim"),
-        ("consensus/votes.py", "for x in sorted({1, 2}): pass\nhalf = 7 // 2"),
         (
-            "consensus/votes.py",
+            "netsim/cluster/event_loop.py",
+            "import random\nfrom node.storage.keystore import Identity",
+        ),
+        ("tests/node/test_noise.py", "import nacl.bindings, cbor2, netsim"),
+        ("consensus/simplex/votes.py", "for x in sorted({1, 2}): pass\nhalf = 7 // 2"),
+        (
+            "consensus/simplex/votes.py",
             "x: set[int] = set()\nn = len(x) + max(x)\nfor y in sorted(x): pass",
         ),
-        ("netsim/chance.py", "class A:\n    def __hash__(self):\n        return hash(self.x)"),
+        (
+            "netsim/model/distributions.py",
+            "class A:\n    def __hash__(self):\n        return hash(self.x)",
+        ),
         ("node/game/rules.py", "for x in table.keys(): pass\ny = b - c\nfor z in (y,): pass"),
-        ("consensus/votes.py", LONG_FUNCTION.removesuffix("    pass\n")),
-        ("consensus/votes.py", LONG_MODULE.removesuffix("x = 1\n")),
+        ("consensus/simplex/votes.py", LONG_FUNCTION.removesuffix("    pass\n")),
+        ("consensus/simplex/votes.py", LONG_MODULE.removesuffix("x = 1\n")),
     ],
 )
 def test_checks_accept_what_is_allowed(path: str, source: str) -> None:

@@ -62,7 +62,7 @@ class Counters:
     writes: int = 0
 
 
-class Road(NamedTuple):
+class PathInfo(NamedTuple):
     """By which way a link goes, and what it is like; 0 for what is not known."""
 
     name: str
@@ -81,7 +81,7 @@ class Carrier(Protocol):
         ...
 
     @property
-    def road(self) -> Road:
+    def road(self) -> PathInfo:
         """By which way it goes, and what that is like."""
         ...
 
@@ -94,7 +94,7 @@ class Carrier(Protocol):
         """Wait until the other end does not answer any more; for ever where that is not known."""
         ...
 
-    def ask_again(self) -> None:
+    def send_probe(self) -> None:
         """Ask the other end once more, at once, before it is given up; nothing where it is not known."""
         ...
 
@@ -141,7 +141,7 @@ class Address(NamedTuple):
             return self.host == "localhost"
 
     @property
-    def is_for_all(self) -> bool:
+    def is_routable(self) -> bool:
         """Whether it is the same place for everybody: a name, or not of some network alone."""
         try:
             return ipaddress.ip_address(self.host).is_global
@@ -155,15 +155,15 @@ class Address(NamedTuple):
 PLACE_BYTES = 18
 
 
-def pack_place(host: str, port: int) -> bytes:
+def pack_address(host: str, port: int) -> bytes:
     """Return an IP address, one of IPv4 as RFC 4291 maps it, and a port in 18 bytes."""
     ip = ipaddress.ip_address(host.partition("%")[0])
     packed = ip.packed if ip.version == 6 else b"\xff\xff".rjust(12, b"\0") + ip.packed
     return packed + port.to_bytes(2, "big")
 
 
-def unpack_place(data: bytes) -> Address:
-    """Return what `pack_place` was given."""
+def unpack_address(data: bytes) -> Address:
+    """Return what `pack_address` was given."""
     assert len(data) == PLACE_BYTES, f"a place of {len(data)} bytes"
     ip = ipaddress.IPv6Address(data[:16])
     return Address(str(ip.ipv4_mapped or ip), int.from_bytes(data[16:], "big"))

@@ -21,12 +21,12 @@ from transport.base import (
     LinkError,
     LinkFault,
     LinkRefused,
-    Road,
+    PathInfo,
 )
-from transport.bell import Bell
 from transport.framing import FrameReader, join_frames
 from transport.noise import CipherState, Handshake, NoiseError
-from transport.stream import StreamCarrier
+from transport.stream_carrier import StreamCarrier
+from transport.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
 
@@ -64,10 +64,10 @@ class Credentials:
 
 
 @dataclass(frozen=True, slots=True)
-class Shortcut:
+class DirectReader:
     """The way of frames to who waits for a bell, past the task of their link."""
 
-    bell: Bell
+    bell: Wakeup
     take: Callable[[Sequence[bytes]], bool]
     """Takes all of them or none, and says which."""
 
@@ -214,7 +214,7 @@ class Link:
         return self._carrier.remote
 
     @property
-    def road(self) -> Road:
+    def road(self) -> PathInfo:
         """By which way the link goes, and what that is like."""
         return self._carrier.road
 
@@ -227,11 +227,11 @@ class Link:
         """Wait until the other end does not answer any more, long before the link ends for that."""
         await self._carrier.silence()
 
-    def ask_again(self) -> None:
+    def send_probe(self) -> None:
         """Ask the other end once more, at once, before it is given up."""
         if self.road.name == "tcp" and not self.is_sending and self._ended is None:
             self._owes_send = not self._carrier.send_nowait(self._seal(join_frames([b""])))
-        self._carrier.ask_again()
+        self._carrier.send_probe()
 
     async def send(self, frames: Sequence[bytes]) -> None:
         """Send all frames, 1 byte to 1 MiB each, in one write.
@@ -266,7 +266,7 @@ class Link:
         self._counters.frames_sent += len(frames)
         return not self._owes_send
 
-    async def receive(self, shortcut: Shortcut | None = None) -> list[bytes]:
+    async def receive(self, shortcut: DirectReader | None = None) -> list[bytes]:
         """Wait for a frame and return all that have arrived whole, up to 100 in order.
 
         Those that a `shortcut` takes meanwhile are not returned, and do not wake this task.

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from node.errors import OperatorError
+from node.network.mdns import DiscoveredTable
 from node.network.mesh import ByBluetooth
-from node.network.near import TableNearBy
 from node.storage.keystore import Keys, credentials_of
 
 if TYPE_CHECKING:
-    from transport.bluetooth import Bluetooth
+    from transport.ble.adapter import Bluetooth
 
 C = TypeVar("C", bound=Callable[..., object])
 
@@ -37,24 +37,24 @@ async def by_bluetooth(keys: Keys, *, wanted: bool) -> AsyncIterator[ByBluetooth
         yield None
         return
     async with _adapter() as bluetooth:
-        from node.network.bluetooth import Nearby
+        from node.network.bluetooth import BleLinks
 
-        yield partial(Nearby, bluetooth, credentials_of(keys))
+        yield partial(BleLinks, bluetooth, credentials_of(keys))
 
 
-async def look_by_bluetooth() -> tuple[TableNearBy, ...]:
+async def look_by_bluetooth() -> tuple[DiscoveredTable, ...]:
     """Return the tables that are told of by Bluetooth; raises as `by_bluetooth` does."""
     async with _adapter() as bluetooth:
-        from node.network.bluetooth import look_round
+        from node.network.bluetooth import scan_tables
 
-        return await look_round(bluetooth)
+        return await scan_tables(bluetooth)
 
 
 @asynccontextmanager
 async def _adapter() -> AsyncIterator["Bluetooth"]:
     try:
-        from transport.bluetooth import Bluetooth, NoBluetoothError
-        from transport.lines import asyncio_thread
+        from transport.ble.adapter import Bluetooth, NoBluetoothError
+        from transport.ble.asyncio_bridge import asyncio_thread
     except ImportError:
         raise OperatorError(
             "--bluetooth needs a package that is not installed: pip install 'bitcraps[ble]'"

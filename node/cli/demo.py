@@ -11,17 +11,17 @@ from pathlib import Path
 import click
 
 from node.cli.demo_table import NAMES, DemoPlan, DemoReport, open_table, play_rolls, prepare
-from node.cli.inputs import checking_input
-from node.cli.inspect import roll_facts
-from node.cli.page import guests_option, page_of
-from node.cli.running import run_until_ended
-from node.cli.table import type_at
-from node.cli.terms import game_option
-from node.client.sentences import Parting
+from node.cli.lifecycle import run_until_ended
+from node.cli.options import checking_input
+from node.cli.play import type_at
+from node.cli.status import roll_facts
+from node.cli.table_options import game_option
+from node.cli.web import guests_option, page_of
+from node.client.status_text import QuitTexts
 from node.errors import OperatorError
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import NodeSummary, common_height
-from node.storage.table import load_table, rules_of
+from node.storage.table_file import load_table, rules_of
 
 ROLLS_UNTYPED = 20
 """Rolls of a demo that nobody types at."""
@@ -33,7 +33,7 @@ SLOW_RULES = ("thrower_ms=600000", "betting_max_ms=600000", "absent_ms=3600000")
 """With a person at the table: nobody is hurried."""
 PACE_SECONDS = 2.0
 """Between a bot's bets and its throw, so that a person can follow."""
-ENDS = Parting(
+ENDS = QuitTexts(
     "end this table and its bots", "The table is over, and its chips with it.", ends=True
 )
 QUICK_RULES = ("thrower_ms=6000",)

@@ -18,11 +18,11 @@ import trio
 from node.client.strategies import STRATEGIES
 from node.client.terminal import render_roll
 from node.errors import OperatorError
-from node.game.games import NUMBERS
+from node.game.registry import NUMBERS
 from node.replica.membership import SetVote
 from node.runtime.control_socket import open_control
-from node.runtime.inspection import NodeSummary, disagreement, read_standing
-from node.storage.config import Folder, write_config
+from node.runtime.inspection import NodeSummary, disagreement, read_node_summary
+from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.table import TableView
 
@@ -49,7 +49,7 @@ class NodeProcess:
     """One node: the command that starts it, and comes back with it after any end."""
 
     name: str
-    folder: Folder
+    folder: DataDir
     arguments: tuple[str, ...]
     process: trio.Process | None = field(default=None, init=False)
     under: tuple[str, ...] = field(default=(), init=False)
@@ -118,7 +118,7 @@ def prepare(plan: DemoPlan) -> list[NodeProcess]:
     """Make a folder for each node; raises `OperatorError` if one is in use."""
     nodes = []
     for index, name in enumerate((*plan.names, *plan.joining)):
-        folder = Folder(plan.root / name)
+        folder = DataDir(plan.root / name)
         write_config(folder, name, LISTEN)
         create_keys(folder.identity)
         nodes.append(NodeProcess(name, folder, _seat_arguments(plan, index)))
@@ -256,7 +256,7 @@ async def play_rolls(
     difference = None
     for node in nodes:
         try:
-            standings[node.name] = read_standing(node.folder)
+            standings[node.name] = read_node_summary(node.folder)
         except OperatorError as error:
             difference = difference or f"{node.name}: {error}"
     return DemoReport(

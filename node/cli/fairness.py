@@ -4,11 +4,11 @@ import json
 
 import click
 
-from node.cli.inputs import checking_input, data_option, table_of
+from node.cli.options import checking_input, data_option, table_of
 from node.runtime.inspection import open_store
 from node.runtime.saved_statistics import outcomes_above
-from node.storage.config import Folder
-from node.storage.table import rules_of
+from node.storage.config import DataDir
+from node.storage.table_file import rules_of
 from node.views.fairness import FairnessMeter, fairness_facts, fairness_text
 
 ALARMED = 1
@@ -17,7 +17,7 @@ ALARMED = 1
 @click.command()
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def fairness(folder: Folder, as_json: bool) -> int:
+def fairness(folder: DataDir, as_json: bool) -> int:
     """Test the dice of a table on every roll in this node's store.
 
     The dice are recomputed from their proofs. The exit code is 1 if the alarm is raised, which

@@ -4,7 +4,7 @@ import json
 
 import click
 
-from node.cli.inputs import checking_input, data_option
+from node.cli.options import checking_input, data_option
 from node.errors import OperatorError
 from node.game.params import CHIPS_MAX
 from node.runtime.personal_limits import (
@@ -16,7 +16,7 @@ from node.runtime.personal_limits import (
     write_limits,
 )
 from node.runtime.runtime import wall_clock_ms
-from node.storage.config import Folder, read_config
+from node.storage.config import DataDir, read_config
 
 NO_LIMIT = "none"
 
@@ -26,7 +26,7 @@ NO_LIMIT = "none"
 @click.option("--loss", metavar="CHIPS", help="Chips to lose at most in 24 hours, or `none`.")
 @click.option("--minutes", metavar="N", help="Minutes to bet at most in 24 hours, or `none`.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def limits(folder: Folder, loss: str | None, minutes: str | None, as_json: bool) -> None:
+def limits(folder: DataDir, loss: str | None, minutes: str | None, as_json: bool) -> None:
     """Show or set your own limits to losses and time, at any time.
 
     Both count from the first bet of a day of play, which is over 24 hours later. A lower limit holds

@@ -14,45 +14,45 @@ from pathlib import Path
 import click
 import trio
 
-from consensus.validators import faults_tolerated
+from consensus.protocol.validators import faults_tolerated
 from node.cli.bluetooth import by_bluetooth
-from node.cli.inputs import (
+from node.cli.lifecycle import run_until_ended
+from node.cli.options import (
     checking_input,
     code_option,
     data_option,
+    discover_tables,
     print_invite,
     read_invite,
-    tables_near_by,
     unlock,
 )
-from node.cli.running import run_until_ended
-from node.cli.table import ReadLine, SeatOptions, check_style, keyboard, seat_options, take_part
-from node.cli.terms import TermOptions, house_rules, problem_of_terms, terms_options
+from node.cli.play import ReadLine, SeatOptions, check_style, keyboard, run_seat, seat_options
+from node.cli.table_options import TermOptions, house_rules, terms_options, validate_terms
 from node.client.terminal import absence_text
 from node.errors import OperatorError
 from node.network.address_book import AddressBook, load_book
-from node.network.home_router import ask_to_pass_on, kept_out_text
 from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite
 from node.network.join import Admitted, ask_to_join, join as join_lobby
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import AwaitingApproval, LobbyView
 from node.network.mesh import ByBluetooth
+from node.network.upnp import add_port_mapping, unreachable_warning
 from node.replica.genesis import lobby_id_of
-from node.replica.names import problem_of_name, typed_name
+from node.replica.names import typed_name, validate_name
 from node.runtime.runtime import wall_clock_ms
 from node.runtime.startup import begin_table
 from node.storage.config import (
     Config,
-    Folder,
+    DataDir,
     held_port,
     parse_listen,
     parse_public,
     reachable,
     read_config,
 )
-from node.storage.files import hold_folder, posting
+from node.storage.files import lock_data_dir, posting
 from node.storage.keystore import Keys
-from node.storage.table import Table, load_table
+from node.storage.table_file import Table, load_table
 from transport.base import Address
 
 ROUTER_SECONDS = 2.5
@@ -85,7 +85,7 @@ def listen_options(command: Callable[..., object]) -> Callable[..., object]:
 @listen_options
 @seat_options
 def host(  # noqa: PLR0917  (click passes all by name)
-    folder: Folder,
+    folder: DataDir,
     name: str,
     seats: int,
     voters: int | None,
@@ -103,7 +103,7 @@ def host(  # noqa: PLR0917  (click passes all by name)
     """
     name = typed_name(name)
     with checking_input():
-        if problem := problem_of_name("table name", name):
+        if problem := validate_name("table name", name):
             raise OperatorError(problem)
         if voters is not None and voters > seats:
             raise OperatorError(f"--voters {voters} of --seats {seats}: at most all of them vote")
@@ -138,7 +138,7 @@ def host(  # noqa: PLR0917  (click passes all by name)
                         next_let_in=announcer.who_lets_in(read),
                     )  # fmt: skip
             _say_absence(at)
-        return await take_part(folder, at, keys, config, seat, read=read)
+        return await run_seat(folder, at, keys, config, seat, read=read)
 
     async def play_and_type() -> int:
         async with keyboard() as read:
@@ -155,7 +155,7 @@ def host(  # noqa: PLR0917  (click passes all by name)
 @listen_options
 @seat_options
 def join(
-    folder: Folder,
+    folder: DataDir,
     invite: tuple[str, ...],
     listen: str | None,
     public: tuple[str, ...],
@@ -176,7 +176,7 @@ def join(
         table = _saved_table(folder)
         named = invite not in {(), ("-",)}
         is_asked = not invite and table is None
-        near = tables_near_by(config.listen, bluetooth=seat.bluetooth) if is_asked else ()
+        near = discover_tables(config.listen, bluetooth=seat.bluetooth) if is_asked else ()
         parsed = read_invite(invite, near) if named or table is None else None
         if parsed is not None:
             _check_usable(folder, table, parsed)
@@ -197,19 +197,19 @@ def join(
                         at = await join_lobby(
                             keys, config.nickname, format_invite(parsed), places,
                             on_change=_Announcer(post).show, save=partial(begin_table, folder),
-                            problem_of_params=problem_of_terms, bluetooth=bluetooth,
+                            validate_params=validate_terms, bluetooth=bluetooth,
                         )  # fmt: skip
                         _say_absence(at)
         elif parsed is not None and parsed.host != keys.identity.public_key:
-            with hold_folder(folder.root):
+            with lock_data_dir(folder.root):
                 load_book(folder.book, at).meet(parsed.host, parsed.addresses)
-        return await take_part(folder, at, keys, config, seat)
+        return await run_seat(folder, at, keys, config, seat)
 
     return run_until_ended(play, leash=seat.leash)
 
 
 async def _ask_to_join(  # noqa: PLR0917  (who asks whom, and by which ways)
-    folder: Folder,
+    folder: DataDir,
     keys: Keys,
     nickname: str,
     invite: Invite,
@@ -229,7 +229,7 @@ async def _ask_to_join(  # noqa: PLR0917  (who asks whom, and by which ways)
 
     admitted = await ask_to_join(
         keys, nickname, invite, tuple(map(str, places)),
-        on_wait=show, save=save, problem_of_params=problem_of_terms, bluetooth=bluetooth,
+        on_wait=show, save=save, validate_params=validate_terms, bluetooth=bluetooth,
     )  # fmt: skip
     return admitted.table
 
@@ -238,10 +238,10 @@ async def _hosts_of(listen: Address, public: Sequence[str], seats: int) -> list[
     """Return under which hosts others reach a table here; say what to do if those elsewhere cannot."""
     places = reachable(listen, public)
     hosts = [place.host for place in places]
-    if public or seats == 1 or not (told := kept_out_text(places, "open the table")):
+    if public or seats == 1 or not (told := unreachable_warning(places, "open the table")):
         return hosts
     with trio.move_on_after(ROUTER_SECONDS):
-        if (outside := await ask_to_pass_on(listen.port)) is not None:
+        if (outside := await add_port_mapping(listen.port)) is not None:
             return [*hosts, outside.host]
     click.echo(told, err=True)
     return hosts
@@ -262,12 +262,12 @@ def _say_absence(table: Table) -> None:
 
 
 @contextmanager
-def _begun_here(folder: Folder) -> Iterator[Callable[[str], None]]:
+def _begun_here(folder: DataDir) -> Iterator[Callable[[str], None]]:
     """Let one command alone make a table in a folder: a second one would replace the first.
 
     Yields how to tell other commands meanwhile why there is none yet.
     """
-    with hold_folder(folder.root) as lock:
+    with lock_data_dir(folder.root) as lock:
         if folder.table.exists():
             raise OperatorError(
                 f"{folder.root} has got a table meanwhile: start this command again"
@@ -280,11 +280,11 @@ def _begun_here(folder: Folder) -> Iterator[Callable[[str], None]]:
                 Path(lock.name).unlink(missing_ok=True)  # nothing has happened here
 
 
-def _saved_table(folder: Folder) -> Table | None:
+def _saved_table(folder: DataDir) -> Table | None:
     return load_table(folder.table) if folder.table.exists() else None
 
 
-def _check_same_terms(folder: Folder, table: Table, name: str, seats: int, params: bytes) -> None:
+def _check_same_terms(folder: DataDir, table: Table, name: str, seats: int, params: bytes) -> None:
     there = table.descriptor
     if (there.name, len(there.members)) != (name, seats):
         raise OperatorError(
@@ -298,7 +298,7 @@ def _check_same_terms(folder: Folder, table: Table, name: str, seats: int, param
         )
 
 
-def _check_usable(folder: Folder, table: Table | None, invite: Invite) -> None:
+def _check_usable(folder: DataDir, table: Table | None, invite: Invite) -> None:
     """Check that an invite has not expired, or is to the table that the folder holds already."""
     if table is None:
         if invite.version == TABLE_INVITE and 1000 * invite.expires_s < wall_clock_ms():

@@ -13,33 +13,33 @@ from pathlib import Path
 import click
 
 from consensus.encoding import DecodeError
-from node.cli.inputs import data_option
-from node.cli.piped import PipedGroup
+from node.analysis.bet_timeline import explain_bet
+from node.analysis.bundle import write_bundle
+from node.analysis.debugger import Breakpoint, ReplayDebugger
+from node.analysis.divergence import compare
+from node.analysis.merge import moments_of
+from node.analysis.perfetto import trace_events
+from node.analysis.pseudonyms import as_written, pseudonyms_for, with_pseudonyms
+from node.analysis.run_summaries import accounts_of
+from node.analysis.sources import Recording, find_sources, span_of
+from node.analysis.summary import plain, tell
+from node.analysis.time_format import day, moment_of
+from node.analysis.timeline import KINDS, Filter, facts_of_moment, line_of
+from node.cli.broken_pipe import PipedGroup
+from node.cli.options import data_option
 from node.cli.proofs import VerdictUsageError, to_bet_id
 from node.errors import OperatorError
-from node.evening.account import accounts_of
-from node.evening.bet import explain_bet
-from node.evening.bundle import write_bundle
-from node.evening.merge import moments_of
-from node.evening.moments import KINDS, Filter, facts_of_moment, line_of
-from node.evening.parting import compare
-from node.evening.picture import trace_events
-from node.evening.pseudonyms import as_written, pseudonyms_for, with_pseudonyms
-from node.evening.sources import Recording, find_sources, span_of
-from node.evening.stepping import Break, Stepper
-from node.evening.story import plain, tell
-from node.evening.times import day, moment_of
-from node.proofs.trail import BetName
-from node.recording.ring import Gap
-from node.recording.surroundings import PartedError
-from node.storage.config import Folder
+from node.proofs.bet_outcome import BetName
+from node.recording.ring_buffer import Gap
+from node.recording.tape import DivergenceError
+from node.storage.config import DataDir
 from node.storage.files import is_held
 
 FINE, WRONG, UNKNOWN = 0, 1, 2
 NAMES_INSIDE = "the names and addresses of the players are in it"
 
 
-class UntoldError(click.ClickException):
+class InconclusiveError(click.ClickException):
     """Nothing can be told; the sentence says why."""
 
     exit_code = UNKNOWN
@@ -49,8 +49,8 @@ class UntoldError(click.ClickException):
 def _judging() -> Iterator[None]:
     try:
         yield
-    except (OperatorError, PartedError, DecodeError) as error:
-        raise UntoldError(str(error)) from None
+    except (OperatorError, DivergenceError, DecodeError) as error:
+        raise InconclusiveError(str(error)) from None
 
 
 def _say(text: str) -> None:
@@ -90,7 +90,7 @@ _since = click.option(
 _until = click.option("--until", metavar="TIME", help="Up to then.")
 
 
-def _sources(places: tuple[Path, ...], folder: Folder) -> list[Recording]:
+def _sources(places: tuple[Path, ...], folder: DataDir) -> list[Recording]:
     return find_sources(places or (folder.root,))
 
 
@@ -105,7 +105,7 @@ def _sources(places: tuple[Path, ...], folder: Folder) -> list[Recording]:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 def evening(
     places: tuple[Path, ...],
-    folder: Folder,
+    folder: DataDir,
     since: str | None,
     until: str | None,
     *,
@@ -125,7 +125,7 @@ def evening(
     known = [(source, account) for source, account in told if account.runs]
     if not known:
         gaps = [gap for _, account in told for gap in account.gaps]
-        raise UntoldError("; ".join(gaps) or "nothing was recorded then")
+        raise InconclusiveError("; ".join(gaps) or "nothing was recorded then")
     # What comes behind the chosen time is no end.
     live = [until_ms is not None or is_held(source.where) for source, _ in known]
     story = tell([account for _, account in known], live)
@@ -153,7 +153,7 @@ def evening(
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object a line.")
 def show(  # noqa: PLR0917  (its options)
     places: tuple[Path, ...],
-    folder: Folder,
+    folder: DataDir,
     since: str | None,
     until: str | None,
     peer: str,
@@ -189,7 +189,9 @@ def show(  # noqa: PLR0917  (its options)
     if is_empty:
         runs = (run.of for source in sources for run in source.runs(since_ms, until_ms))
         for gap in (part for run in runs for part in run.parts if isinstance(part, Gap)):
-            raise UntoldError(f"nothing that can be read fits this choice; {gap.where}: {gap.why}")
+            raise InconclusiveError(
+                f"nothing that can be read fits this choice; {gap.where}: {gap.why}"
+            )
         click.echo("nothing that was recorded then fits this choice", err=True)
     return FINE
 
@@ -227,7 +229,7 @@ def diff(places: tuple[Path, ...]) -> int:
 @click.argument("bet", metavar="HEIGHT.INDEX", callback=to_bet_id)
 @_places
 @data_option
-def explain(bet: BetName, places: tuple[Path, ...], folder: Folder) -> int:
+def explain(bet: BetName, places: tuple[Path, ...], folder: DataDir) -> int:
     """Tell the life of a bet, from the request to the payout.
 
     `prove --list` names the bets.
@@ -243,7 +245,7 @@ def explain(bet: BetName, places: tuple[Path, ...], folder: Folder) -> int:
 @data_option
 @click.option("--at", metavar="TIME", help="Begin at this time of the day.")
 @click.option("--break", "where", metavar="PLACE", help="Stop where this holds, as 'view > 40'.")
-def step(places: tuple[Path, ...], folder: Folder, at: str | None, where: str | None) -> int:
+def step(places: tuple[Path, ...], folder: DataDir, at: str | None, where: str | None) -> int:
     """Look at a node as it was at any moment.
 
     Commands come from standard input: `next`, `back` (each with a number if you like), `go` to the next place where
@@ -251,15 +253,15 @@ def step(places: tuple[Path, ...], folder: Folder, at: str | None, where: str | 
     """
     with _judging():
         (source, *_) = _sources(places, folder)
-        stepper = Stepper(source)
+        stepper = ReplayDebugger(source)
         if at is not None:
             stepper.find_time(_to_ms(at, span_of([source]).last_ms) or 0)
         try:
-            stop = None if where is None else Break.parse(where)
+            stop = None if where is None else Breakpoint.parse(where)
         except ValueError as error:
             raise VerdictUsageError(str(error)) from None
         if stop is not None and not stepper.find(stop):
-            raise UntoldError(f"{where} holds nowhere in this recording")
+            raise InconclusiveError(f"{where} holds nowhere in this recording")
         _say(stepper.text())
         while (line := _ask()) not in {"quit", ""}:
             _do(line, stepper, stop)
@@ -273,7 +275,7 @@ def _ask() -> str:
     return sys.stdin.readline().strip()
 
 
-def _do(line: str, stepper: Stepper, stop: Break | None) -> None:
+def _do(line: str, stepper: ReplayDebugger, stop: Breakpoint | None) -> None:
     word, _, number = line.partition(" ")
     count = int(number) if number.isdecimal() else 1
     match word:
@@ -295,7 +297,7 @@ def _do(line: str, stepper: Stepper, stop: Break | None) -> None:
 @_places
 @data_option
 @click.option("--names", is_flag=True, help="Leave the names and addresses of the players in it.")
-def bundle(file: Path, places: tuple[Path, ...], folder: Folder, *, names: bool) -> int:
+def bundle(file: Path, places: tuple[Path, ...], folder: DataDir, *, names: bool) -> int:
     """Write recordings to one FILE, for whoever helps you.
 
     It holds no key, no passphrase, no invite and no dice to come, but what the players of the table saw. They have other
@@ -318,7 +320,7 @@ def bundle(file: Path, places: tuple[Path, ...], folder: Folder, *, names: bool)
 @data_option
 @click.option("--perfetto", "file", required=True, type=click.Path(path_type=Path),
               help="Write a picture for ui.perfetto.dev to this file.")  # fmt: skip
-def export(places: tuple[Path, ...], folder: Folder, file: Path) -> int:
+def export(places: tuple[Path, ...], folder: DataDir, file: Path) -> int:
     """Draw the evening: blocks as bars, messages as arrows."""
     with _judging():
         events = trace_events(moments_of(_sources(places, folder), Filter()))

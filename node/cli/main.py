@@ -11,16 +11,16 @@ from types import MappingProxyType
 
 import click
 
-from node.cli.piped import PipedGroup
-from node.cli.running import INTERRUPTED, UNUSABLE
+from node.cli.broken_pipe import PipedGroup
+from node.cli.lifecycle import INTERRUPTED, UNUSABLE
 from node.errors import LeftTableError, OperatorError
 
 _VERDICTS = frozenset({"log", "prove", "receipt", "verify"})
 _HOMES = MappingProxyType({
-    "demo": "demo", "init": "identity", "host": "lobby", "join": "lobby", "play": "table",
-    "status": "inspect", "run": "table", "limits": "limits", "invite": "members",
-    "admit": "members", "vote": "members", "retire": "members", "export": "moving",
-    "import": "moving", "odds": "odds", "simulate": "simulate", "fairness": "fairness",
+    "demo": "demo", "init": "init", "host": "lobby", "join": "lobby", "play": "play",
+    "status": "status", "run": "play", "limits": "limits", "invite": "members",
+    "admit": "members", "vote": "members", "retire": "members", "export": "seat_export",
+    "import": "seat_export", "odds": "odds", "simulate": "simulate", "fairness": "fairness",
     "verify": "proofs", "prove": "proofs", "receipt": "proofs", "log": "log", "doctor": "doctor",
 })  # fmt: skip
 """In which module of `node/cli` each command is, those that come first in the order of their use."""

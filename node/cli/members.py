@@ -8,17 +8,17 @@ import sys
 import click
 import trio
 
-from node.cli.inputs import checking_input, code_option, data_option, print_invite, table_of
-from node.cli.running import run_until_ended
+from node.cli.lifecycle import run_until_ended
+from node.cli.options import checking_input, code_option, data_option, print_invite, table_of
 from node.client.commands import Say, admission
 from node.errors import OperatorError
 from node.game.receipts import describe
-from node.network.home_router import kept_out_text
 from node.network.invite import parse_invite
+from node.network.upnp import unreachable_warning
 from node.replica.membership import MemberOperation, Retire, SetVote
 from node.replica.names import name_key, typed_name
 from node.runtime.control_socket import ControlClient, open_control
-from node.storage.config import Folder
+from node.storage.config import DataDir
 from transport.base import parse_address
 
 FINAL_SECONDS = 60
@@ -28,7 +28,7 @@ FINAL_SECONDS = 60
 @click.command()
 @data_option
 @code_option
-def invite(folder: Folder, qr: bool) -> int | None:
+def invite(folder: DataDir, qr: bool) -> int | None:
     """Print an invite to the running table, for one person.
 
     It holds for a day and while this node runs. Who uses it asks to join: the voters decide.
@@ -40,7 +40,7 @@ def invite(folder: Folder, qr: bool) -> int | None:
             text = await client.invite()
         print_invite(text, qr=qr)
         places = [parse_address(place) for place in parse_invite(text).addresses]
-        if told := kept_out_text(places, "invite them"):
+        if told := unreachable_warning(places, "invite them"):
             click.echo(told, err=True)
         click.echo(
             "Send this line to one person, for `bitcraps join`. When they ask, "
@@ -55,7 +55,7 @@ def invite(folder: Folder, qr: bool) -> int | None:
 @click.command()
 @data_option
 @click.argument("name")
-def admit(folder: Folder, name: str) -> int | None:
+def admit(folder: DataDir, name: str) -> int | None:
     """Let in NAME, who asks to join.
 
     A table may need the word of several voters.
@@ -85,7 +85,7 @@ def admit(folder: Folder, name: str) -> int | None:
 @click.command()
 @data_option
 @click.argument("wish", type=click.Choice(("on", "off")))
-def vote(folder: Folder, wish: str) -> int | None:
+def vote(folder: DataDir, wish: str) -> int | None:
     """Ask for a vote (on), or give it up and only play (off).
 
     It changes when the table next begins an epoch, which is soon: no betting closes until then.
@@ -95,7 +95,7 @@ def vote(folder: Folder, wish: str) -> int | None:
 
 @click.command()
 @data_option
-def retire(folder: Folder) -> int | None:
+def retire(folder: DataDir) -> int | None:
     """Leave the table for good.
 
     Nobody comes back from that: your chips stay in its books. Leave your game first. At a terminal
@@ -108,7 +108,7 @@ def retire(folder: Folder) -> int | None:
     return _submit(folder, Retire(), "you have left the table")
 
 
-def _submit(folder: Folder, operation: MemberOperation, done: str) -> int | None:
+def _submit(folder: DataDir, operation: MemberOperation, done: str) -> int | None:
     _check_table(folder)
 
     async def submit() -> int:
@@ -120,7 +120,7 @@ def _submit(folder: Folder, operation: MemberOperation, done: str) -> int | None
     return run_until_ended(submit)
 
 
-def _check_table(folder: Folder) -> None:
+def _check_table(folder: DataDir) -> None:
     with checking_input():
         table_of(folder)
 

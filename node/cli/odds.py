@@ -7,11 +7,11 @@ from pathlib import Path
 
 import click
 
-from node.cli.inputs import checking_input, data_option
-from node.cli.terms import game_option, rules_option, table_or_terms
+from node.cli.options import checking_input, data_option
+from node.cli.table_options import game_option, rules_option, table_or_terms
 from node.errors import OperatorError
 from node.game.odds import Row, analyse, analyse_wagers
-from node.storage.config import Folder
+from node.storage.config import DataDir
 
 FRACTION_CHARS_MAX = 15
 """Bets on a whole hand have fractions of some hundred digits; `--json` has them in full."""
@@ -37,7 +37,7 @@ FRACTION_CHARS_MAX = 15
 @click.pass_context
 def odds(  # noqa: PLR0917  (click passes all by name)
     context: click.Context,
-    folder: Folder,
+    folder: DataDir,
     game: str,
     rules: tuple[str, ...],
     table: Path | None,

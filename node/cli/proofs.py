@@ -14,20 +14,20 @@ from typing import Any
 
 import click
 
-from consensus.signing import PublicKey
-from node.cli.inputs import data_option, table_of
-from node.cli.running import UNUSABLE
+from consensus.crypto.signing import PublicKey
+from node.cli.lifecycle import UNUSABLE
+from node.cli.options import data_option, table_of
 from node.errors import OperatorError
 from node.proofs.audit import Audited, audit_file, audit_folder, chain_of_store, terms_of
+from node.proofs.bet_outcome import BetName
 from node.proofs.prover import find_receipt, list_bets, prove_bet, prove_roll
 from node.proofs.receipt import check_receipt, receipt_facts, receipt_text, when_text
 from node.proofs.replay import MissingError, RefutedError, StoredChain
-from node.proofs.trail import BetName
 from node.proofs.verifier import Proved, ProvedBet
 from node.runtime.inspection import open_store
-from node.storage.config import Folder
+from node.storage.config import DataDir
 from node.storage.store import FinalBlock
-from node.storage.table import rules_of
+from node.storage.table_file import rules_of
 
 PROVED, REFUTED, UNKNOWN = 0, 1, 2
 STANDARD_INPUT = Path("/dev/stdin")
@@ -76,7 +76,7 @@ def to_bet_id(
     help="Accept only what is about this table.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def verify(path: Path | None, folder: Folder, *, table_id: bytes | None, as_json: bool) -> int:
+def verify(path: Path | None, folder: DataDir, *, table_id: bytes | None, as_json: bool) -> int:
     """Check a proof or the folder of any node.
 
     It needs no network, and no trust but in the table's id: compare it. A proof may come through a pipe, as
@@ -122,7 +122,7 @@ def verify(path: Path | None, folder: Folder, *, table_id: bytes | None, as_json
 )
 @click.option("--list", "lists", is_flag=True, help="List the bets that can be named.")
 def prove(
-    folder: Folder,
+    folder: DataDir,
     *,
     bet: BetName | None,
     roll: int | None,
@@ -169,7 +169,7 @@ def prove(
 @click.argument("operation", metavar="HEIGHT.INDEX", callback=to_bet_id)
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def receipt(operation: BetName, folder: Folder, *, as_json: bool) -> int:
+def receipt(operation: BetName, folder: DataDir, *, as_json: bool) -> int:
     """Show what became of one operation, with its proof.
 
     That is the path to the receipts root of its block. Operations count from 0 in their block. The chain up to it is executed again for this.

@@ -10,14 +10,14 @@ from typing import Any
 
 import click
 
-from node.cli.inputs import checking_input, data_option
-from node.cli.terms import game_option, rules_option, table_or_terms
+from node.cli.options import checking_input, data_option
+from node.cli.table_options import game_option, rules_option, table_or_terms
 from node.client.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
 from node.client.strategies import STRATEGIES
 from node.errors import OperatorError
-from node.game.games import NUMBERS
+from node.game.registry import NUMBERS
 from node.game.rules import GameRules
-from node.storage.config import Folder
+from node.storage.config import DataDir
 
 HANDS_MAX = 1_000_000
 SEED_MAX = 2**63 - 1
@@ -66,7 +66,7 @@ _PLOT_INCHES = (9.0, 5.0)
 @click.pass_context
 def simulate(  # noqa: PLR0917  (click passes all by name)
     context: click.Context,
-    folder: Folder,
+    folder: DataDir,
     game: str,
     rules: tuple[str, ...],
     names: str,

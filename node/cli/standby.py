@@ -17,8 +17,8 @@ import click
 import trio
 
 from node.errors import OperatorError
-from node.storage.config import Folder
-from node.storage.files import hold_folder
+from node.storage.config import DataDir
+from node.storage.files import lock_data_dir
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +32,7 @@ CRASH_SECONDS = 60
 _BEAT, _OVER = b".", b"!"
 
 
-class Pulse:
+class Heartbeat:
     """Tells the process that stands by that the node moves, or is over."""
 
     def __init__(self, pipe: int, failed: str) -> None:
@@ -69,7 +69,7 @@ class Pulse:
             os.write(self._pipe, word)
 
 
-def stand_by(folder: Folder) -> Pulse:
+def stand_by(folder: DataDir) -> Heartbeat:
     """Split off a process that waits; return here, and there when it is to run the node instead.
 
     To be called before there is any thread or event loop.
@@ -80,7 +80,7 @@ def stand_by(folder: Folder) -> Pulse:
         first = os.getpid()
         if os.fork():
             os.close(listening)
-            return Pulse(speaking, reason)
+            return Heartbeat(speaking, reason)
         os.close(speaking)
         reason = _watch(listening, first)
         os.close(listening)
@@ -111,12 +111,12 @@ def _watch(pipe: int, first: int) -> str:
     return "hung"
 
 
-def _is_free(folder: Folder) -> bool:
+def _is_free(folder: DataDir) -> bool:
     """Wait for the lock that the first process had; somebody may have been faster."""
     until = time.monotonic() + LOCK_SECONDS
     while time.monotonic() < until:
         with suppress(OperatorError):
-            hold_folder(folder.root).close()
+            lock_data_dir(folder.root).close()
             return True
         time.sleep(0.01)
     click.echo(f"bitcraps: another process has taken {folder.root} over", err=True)

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from node.client.commands import Play, parse_line
 from node.client.strategies import LINES_TO_THROW
 from node.client.strategies.moves import Move, Strategy
-from node.game.games import NUMBERS
 from node.game.operations import Operation, bets_of
+from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import MEMBER_OPERATIONS
 from node.views.table import TableView

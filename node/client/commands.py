@@ -8,8 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from node.client.sentences import games_text, listed
-from node.game.games import NUMBERS
+from node.client.status_text import games_text, listed
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -23,8 +22,9 @@ from node.game.operations import (
     Working,
     place,
 )
+from node.game.parsing import example_of, spoken, whole_number
+from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
-from node.game.words import example_of, spoken, whole_number
 from node.replica.membership import Admit, Retire, SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, typed_name

@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
-from node.client.page.http import HttpServer, Request, Response
+from node.client.web.http import HttpServer, Request, Response
 from node.errors import OperatorError
 from node.runtime.control import NodeAccess
 from node.runtime.events import Final

@@ -13,7 +13,7 @@ import trio
 
 from node.client.bots import next_moves, operations_of
 from node.client.commands import Command, Help, Look, Play, Players, Quit, Say, Show, parse_line
-from node.client.sentences import Parting, as_sentence, parting_texts
+from node.client.status_text import QuitTexts, as_sentence, parting_texts
 from node.client.strategies.moves import Move, Strategy
 from node.client.terminal import WIDTH, changes, fitted, help_text, render_table
 from node.errors import NodeEndedError, OperatorError
@@ -53,7 +53,7 @@ class Terminal:
         show: Callable[[str], None],
         *,
         columns: Callable[[], int],
-        parting: Parting,
+        parting: QuitTexts,
     ) -> None:
         """Play at a node; `columns` says how wide lines may be, `parting` what it means to quit."""
         self._node = node
@@ -227,7 +227,7 @@ class Terminal:
             self._show("\n".join(lines) + "\n")
 
 
-class Doorman:
+class AutoApprover:
     """Says yes for this node to everybody who asks to join."""
 
     def __init__(self, node: NodeAccess) -> None:

@@ -14,10 +14,10 @@ from consensus.encoding import Digest, digest
 from node.client.bots import operations_of
 from node.client.strategies import LINES_TO_THROW, STRATEGIES
 from node.client.strategies.moves import Strategy
-from node.game.games import NUMBERS, encode_choice
 from node.game.operations import CreateSession, Operation, Sit, Tick
 from node.game.params import CHIPS_MAX, TIMER_MS_MAX, GameParams
 from node.game.receipts import ReceiptCode, RollResult
+from node.game.registry import NUMBERS, encode_choice
 from node.game.rules import GameRules
 from node.game.session import GameSession, Phase
 from node.game.state import GameState

@@ -7,15 +7,9 @@ import re
 import textwrap
 from collections.abc import Sequence
 
-from node.client.sentences import (
-    STAYS,
-    as_sentence,
-    game_changes,
-    waiting_changes,
-    waiting_text,
-)
+from node.client.status_text import STAYS, as_sentence, game_changes, waiting_changes, waiting_text
+from node.game.parsing import spoken
 from node.game.rules import GameRules
-from node.game.words import spoken
 from node.replica.membership import caught_text
 from node.views.table import AskingView, BetView, PaidView, PlayerView, RollView, TableView
 

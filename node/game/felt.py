@@ -35,7 +35,7 @@ class Box:
     step: int
 
 
-class Print(NamedTuple):
+class BoxLabel(NamedTuple):
     """What is printed on a box; `step` is the least stake that always pays in whole chips."""
 
     key: BetKey
@@ -46,16 +46,16 @@ class Print(NamedTuple):
 
 
 @lru_cache(maxsize=8)
-def prints_of(rules: GameRules) -> tuple[Print, ...]:
+def prints_of(rules: GameRules) -> tuple[BoxLabel, ...]:
     """Return the bets of a game that prints the same on its felt whatever happens."""
     return tuple(
-        Print(key, offer.name, offer.pays, offer.rule, rules.exposure(offer.board, key, 0).unit)
+        BoxLabel(key, offer.name, offer.pays, offer.rule, rules.exposure(offer.board, key, 0).unit)
         for offer in rules.offers()
         for key, _ in offer.bets
     )
 
 
-def boxes(rules: GameRules, board: Board, bets: Bets, prints: Iterable[Print]) -> Iterator[Box]:
+def boxes(rules: GameRules, board: Board, bets: Bets, prints: Iterable[BoxLabel]) -> Iterator[Box]:
     """Yield what a seat with these bets finds in each of the printed boxes."""
     for key, name, pays, rule, step in prints:
         lies = bets[key].stake if key in bets else 0

@@ -15,9 +15,9 @@ from math import isqrt
 from typing import NamedTuple, TypeAlias
 
 from node.game.params import BASIS
-from node.game.positions import rake_of
+from node.game.parsing import spoken
+from node.game.position_cache import rake_of
 from node.game.rules import Bet, BetKey, Board, GameRules, Offer, Refusal
-from node.game.words import spoken
 
 EDGE_MAX = Fraction(1, 4)
 """A bet that costs more of its stake than this is refused at a table's creation."""
@@ -34,7 +34,7 @@ Wager: TypeAlias = tuple[BetKey, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Figures:
+class BetStatistics:
     """What a bet, or several together, is worth until all are decided.
 
     Win, lose and push are about the net of all. The edge is the expected loss for each chip put
@@ -84,7 +84,7 @@ _Steps: TypeAlias = Mapping[_State, Mapping[_State, int]]
 """From each state to the next ones, by weight; a state where all is decided has no steps."""
 
 
-def figures(rules: GameRules, wagers: Sequence[Wager], rake_bp: int = 0) -> Figures | str:
+def figures(rules: GameRules, wagers: Sequence[Wager], rake_bp: int = 0) -> BetStatistics | str:
     """Return what the wagers are worth together, or the sentence why they cannot be played.
 
     Each is made once, at the first moment when the rules take it; one that no moment is left for is
@@ -174,7 +174,7 @@ def problem(rules: GameRules, rake_bp: int = 0) -> str | None:
     return None
 
 
-def figures_of(rules: GameRules, offer: Offer, rake_bp: int = 0) -> Figures:
+def figures_of(rules: GameRules, offer: Offer, rake_bp: int = 0) -> BetStatistics:
     """Return what the bets of an offer are worth together, from the moment of its board on."""
     paid = sum(bet.stake + bet.vig for _, bet in offer.bets)
     chain = _Chain(rules, rake_bp)
@@ -183,7 +183,7 @@ def figures_of(rules: GameRules, offer: Offer, rake_bp: int = 0) -> Figures:
     return _figures(steps, chain.throws)
 
 
-def _row(offer: Offer, chips: int, found: Figures) -> Row:
+def _row(offer: Offer, chips: int, found: BetStatistics) -> Row:
     return Row(
         bet=offer.name,
         chips=chips,
@@ -319,7 +319,7 @@ class _Chain:
         return known
 
 
-def _figures(steps: _Steps, throws: int) -> Figures:
+def _figures(steps: _Steps, throws: int) -> BetStatistics:
     """Return what the chain comes to, from the expected visits of its states."""
     visits = _visits(steps, throws)
     rolls = sum((visits[state] for state in steps if state.layout), Fraction(0))
@@ -328,7 +328,7 @@ def _figures(steps: _Steps, throws: int) -> Figures:
     mean = sum((net * chance for net, _, chance in ends), Fraction(0))
     wagered = sum((chips * chance for _, chips, chance in ends), Fraction(0))
     square = sum((net * net * chance for net, _, chance in ends), Fraction(0))
-    return Figures(
+    return BetStatistics(
         win=sum((chance for net, _, chance in ends if net > 0), Fraction(0)),
         lose=sum((chance for net, _, chance in ends if net < 0), Fraction(0)),
         push=sum((chance for net, _, chance in ends if net == 0), Fraction(0)),

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from consensus.encoding import Record
 from node.game.options import StakeLimits
+from node.game.parsing import no_chips, whole_number
 from node.game.rules import Bet, BetKey, Bets, Board, Exposure, Odds, Offer, Refusal, Settlement
-from node.game.words import no_chips, whole_number
 
 
 class Line(NamedTuple):
@@ -74,7 +74,7 @@ class OneRollRules:
     """`GameRules` of a game that is data. `families` are its bets by kind."""
 
     thrower_needs = "a bet"
-    far_sighted: AbstractSet[BetKey] = frozenset()
+    history_dependent_bets: AbstractSet[BetKey] = frozenset()
 
     def __init__(
         self,

@@ -37,7 +37,7 @@ class StakeLimits(Record, frozen=True):
         return f"the limits of {name} are {self.least} to {self.most} chips"
 
 
-class Spelling(NamedTuple):
+class OptionFormat(NamedTuple):
     """How people write an option: `read` returns its value or what is wrong, `show` the text."""
 
     read: Callable[[str], Sequence[int] | str]

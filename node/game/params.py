@@ -95,7 +95,7 @@ def decode_params(data: bytes) -> GameParams:
     return decode_as(data, GameParams)
 
 
-def problem_of_params(params: GameParams, players: int) -> str | None:
+def validate_params(params: GameParams, players: int) -> str | None:
     """Return why a table of so many players cannot have these terms, or None."""
     if not 1 <= players <= PLAYERS_MAX:
         return f"{players} players; a table has 1 to {PLAYERS_MAX}"

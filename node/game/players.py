@@ -22,7 +22,7 @@ _ENTRY = struct.Struct(">QQQQ")
 _KEPT_BYTES = (HISTORY - 1) * _ENTRY.size
 
 
-class Past(NamedTuple):
+class RollHistoryEntry(NamedTuple):
     """What one settled roll brought a player: chips won from the bank and lost to it."""
 
     session: int
@@ -79,16 +79,16 @@ class Account(msgspec.Struct, gc=False):
         self.owed_ms = min(max(self.owed_ms, time_ms) + operations * WORD_MS, INT_MAX)
 
     def remember(self, session: int, number: int, won: int, lost: int) -> None:
-        """Count a settled roll and note it as a `Past`, forgetting the oldest beyond `HISTORY`."""
+        """Count a settled roll and note it as a `RollHistoryEntry`, forgetting the oldest beyond `HISTORY`."""
         rolls, won_all, lost_all = self.rolls + 1, self.won + won, self.lost + lost
         if rolls | won_all | lost_all > INT_MAX:
             rolls, won_all, lost_all = (min(n, INT_MAX) for n in (rolls, won_all, lost_all))
         self.rolls, self.won, self.lost = rolls, won_all, lost_all
         self.history = self.history[-_KEPT_BYTES:] + _ENTRY.pack(session, number, won, lost)
 
-    def past(self) -> tuple[Past, ...]:
+    def past(self) -> tuple[RollHistoryEntry, ...]:
         """Return the rolls that the account remembers, oldest first."""
-        return tuple(Past(*entry) for entry in _ENTRY.iter_unpack(self.history))
+        return tuple(RollHistoryEntry(*entry) for entry in _ENTRY.iter_unpack(self.history))
 
 
 def parse_account(leaf: bytes) -> Account:

@@ -20,7 +20,7 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol, TypeAlias, final
 
 from consensus.encoding import Record
-from node.game.lanes import pack
+from node.game.packed_vector import pack
 
 Board: TypeAlias = tuple[int, ...]
 """A game's public state: small integers only, encoded as they are into the session's leaf."""
@@ -189,7 +189,7 @@ class GameRules(Hashable, Protocol):
         ...
 
     @property
-    def far_sighted(self) -> AbstractSet[BetKey]:
+    def history_dependent_bets(self) -> AbstractSet[BetKey]:
         """The bets over which more of the board decides than `glance` tells."""
         ...
 
@@ -207,7 +207,7 @@ class GameRules(Hashable, Protocol):
         ...
 
     def glance(self, board: Board) -> Hashable:
-        """Return what the bets that are not `far_sighted` see of a board, nearly always little.
+        """Return what the bets that are not `history_dependent_bets` see of a board, nearly always little.
 
         To a seat with no other bets, `check_bet`, `check_reduce` and `settle` say the same on all boards
         with one glance: what they said is remembered by it.

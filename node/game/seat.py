@@ -13,7 +13,7 @@ from consensus.encoding import (
     encode_items,
     encode_uint,
 )
-from node.game.positions import Position
+from node.game.position_cache import Position
 from node.game.rules import Bet, BetKey, Bets
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]

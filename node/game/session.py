@@ -19,6 +19,7 @@ from typing import ClassVar
 import msgspec
 from msgspec.structs import replace
 
+from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import (
     Bytes32,
     DecodeError,
@@ -28,10 +29,9 @@ from consensus.encoding import (
     decode_as,
     encode_items,
 )
-from consensus.merkle import MerkleTree
-from node.game.lanes import greatest, unpack
+from node.game.packed_vector import greatest, unpack
 from node.game.params import GameParams
-from node.game.positions import Restaked
+from node.game.position_cache import Restaked
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Bit, Seat, parse_seat
@@ -94,7 +94,7 @@ class SessionEffect(enum.Enum):
     __hash__ = object.__hash__  # as for events
 
 
-class Moment(msgspec.Struct, frozen=True, gc=False):
+class GuardContext(msgspec.Struct, frozen=True, gc=False):
     """What the guards of a session read: the session, who acts (a seat or NOBODY), when.
 
     One is made for every event, so it is the cheapest kind of record.
@@ -107,12 +107,12 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     params: GameParams
 
 
-def guard_dice(moment: Moment) -> Refusal | None:
+def guard_dice(moment: GuardContext) -> Refusal | None:
     """The players must have dealt enough to make dice from (PROTOCOL 10)."""
     return None if moment.can_close else Refusal(ReceiptCode.NO_DICE)
 
 
-def guard_holder(moment: Moment) -> Refusal | None:
+def guard_holder(moment: GuardContext) -> Refusal | None:
     """Only the seat that has the dice decides over them."""
     holder = moment.session.holder()
     if holder == moment.seat:
@@ -120,12 +120,12 @@ def guard_holder(moment: Moment) -> Refusal | None:
     return Refusal(ReceiptCode.NOT_THROWER, (moment.session.player_at(holder),))
 
 
-def guard_willing(moment: Moment) -> Refusal | None:
+def guard_willing(moment: GuardContext) -> Refusal | None:
     """R2: who throws has a bet that lets it."""
     return None if moment.session.is_willing(moment.seat) else Refusal(ReceiptCode.NOBODY_THROWS)
 
 
-def guard_window(moment: Moment) -> Refusal | None:
+def guard_window(moment: GuardContext) -> Refusal | None:
     """R7: the others had time to bet, or said that they need none."""
     session = moment.session
     wait_ms = session.since_ms + moment.params.betting_min_ms - moment.time_ms
@@ -134,17 +134,17 @@ def guard_window(moment: Moment) -> Refusal | None:
     return Refusal(ReceiptCode.TOO_EARLY, (wait_ms,))
 
 
-def guard_window_over(moment: Moment) -> Refusal | None:
+def guard_window_over(moment: GuardContext) -> Refusal | None:
     """The betting window has its greatest length."""
     return _due(moment, moment.session.window_over_ms(moment.params))
 
 
-def guard_thrower_slow(moment: Moment) -> Refusal | None:
+def guard_thrower_slow(moment: GuardContext) -> Refusal | None:
     """R5: the thrower had its time, and somebody else may throw."""
     return _due(moment, moment.session.thrower_slow_ms(moment.params))
 
 
-def _due(moment: Moment, due_ms: int | None) -> Refusal | None:
+def _due(moment: GuardContext, due_ms: int | None) -> Refusal | None:
     if due_ms is not None and due_ms <= moment.time_ms:
         return None
     next_ms = moment.session.due_ms(moment.params)
@@ -152,20 +152,20 @@ def _due(moment: Moment, due_ms: int | None) -> Refusal | None:
     return Refusal(ReceiptCode.NOT_DUE, (next_ms - moment.time_ms,))
 
 
-def guard_may_pass(moment: Moment) -> Refusal | None:
+def guard_may_pass(moment: GuardContext) -> Refusal | None:
     """R5: dice are passed only when the game lets them."""
     session = moment.session
     return None if session.rules.may_pass_dice(session.board) else Refusal(ReceiptCode.HAND_GOES_ON)
 
 
-def guard_company(moment: Moment) -> Refusal | None:
+def guard_company(moment: GuardContext) -> Refusal | None:
     """Somebody else is there to take the dice."""
     other = moment.session.next_seat(moment.seat)
     is_there = other != moment.seat and not moment.session.sits_out(other)
     return None if is_there else Refusal(ReceiptCode.NOBODY_ELSE)
 
 
-def guard_empty(moment: Moment) -> Refusal | None:
+def guard_empty(moment: GuardContext) -> Refusal | None:
     """Nobody is seated; that nothing lies on the layout is the phase."""
     taken, layout = moment.session.occupancy()
     return Refusal(ReceiptCode.NOT_EMPTY, (taken, layout)) if taken else None
@@ -179,7 +179,7 @@ _BUSY = Refusal(ReceiptCode.NOT_EMPTY)
 
 _PASS_GUARDS = (guard_holder, guard_may_pass, guard_company)
 
-TABLE: Transitions[Phase, SessionEvent, Moment, SessionEffect] = {
+TABLE: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
     (Phase.OPEN, SessionEvent.BET): Transition(Phase.BETTING, (), (SessionEffect.START_TIMERS,)),
     (Phase.OPEN, SessionEvent.ROLL): _EMPTY_LAYOUT,
     (Phase.OPEN, SessionEvent.WINDOW_OVER): _NO_TIMER,
@@ -333,31 +333,33 @@ class GameSession(msgspec.Struct, gc=False):
 
     # Events.
 
-    def perform(self, step: Transition[Phase, Moment, SessionEffect], moment: Moment) -> None:
+    def perform(
+        self, step: Transition[Phase, GuardContext, SessionEffect], moment: GuardContext
+    ) -> None:
         """Do what a transition of the table says."""
         self.phase = step.target
         for effect in step.effects:
             self._PERFORM[effect](self, moment)
 
-    def _start_timers(self, moment: Moment) -> None:
+    def _start_timers(self, moment: GuardContext) -> None:
         self.since_ms = self.active_ms = moment.time_ms
 
-    def _take_dice(self, moment: Moment) -> None:
+    def _take_dice(self, moment: GuardContext) -> None:
         holder = self.holder()
         if holder != NOBODY:
             self._give_dice(holder, moment.time_ms)
             self.held = self.is_willing(holder)
 
-    def _note_caller(self, moment: Moment) -> None:
+    def _note_caller(self, moment: GuardContext) -> None:
         self.caller = moment.seat
 
-    def _forget_caller(self, _moment: Moment) -> None:
+    def _forget_caller(self, _moment: GuardContext) -> None:
         self.caller = NOBODY
 
-    def _move_dice(self, moment: Moment) -> None:
+    def _move_dice(self, moment: GuardContext) -> None:
         self._give_dice(self.next_seat(self.holder()), moment.time_ms)
 
-    def _skip_thrower(self, moment: Moment) -> None:
+    def _skip_thrower(self, moment: GuardContext) -> None:
         """Let the next seat throw; who had the dice sits out, whatever else it did meanwhile.
 
         If somebody is there who said something lately, those who did not are passed over.
@@ -371,7 +373,7 @@ class GameSession(msgspec.Struct, gc=False):
             self._miss(silent)
         self._give_dice(self.next_seat(slow), moment.time_ms)
 
-    def _miss_silent(self, moment: Moment) -> None:
+    def _miss_silent(self, moment: GuardContext) -> None:
         """Let those sit out who said nothing in this window, nor for as long as a thrower has."""
         self._miss(self._silent(min(self.since_ms - 1, moment.time_ms - moment.params.thrower_ms)))
 
@@ -393,7 +395,7 @@ class GameSession(msgspec.Struct, gc=False):
         if index != self.dice:
             self.dice, self.dice_ms, self.held = index, time_ms, False
 
-    def _open_window(self, moment: Moment) -> None:
+    def _open_window(self, moment: GuardContext) -> None:
         """Start betting for the next roll: nobody is ready, and vacated seats are free (R7)."""
         self.since_ms = moment.time_ms
         for index, seat in enumerate(self.seats):
@@ -404,7 +406,7 @@ class GameSession(msgspec.Struct, gc=False):
             if seat.riding:
                 self.free_if_done(index)
 
-    _PERFORM: ClassVar[Mapping[SessionEffect, Callable[["GameSession", Moment], None]]] = {
+    _PERFORM: ClassVar[Mapping[SessionEffect, Callable[["GameSession", GuardContext], None]]] = {
         SessionEffect.START_TIMERS: _start_timers,
         SessionEffect.TAKE_DICE: _take_dice,
         SessionEffect.NOTE_CALLER: _note_caller,
@@ -590,7 +592,7 @@ class GameSession(msgspec.Struct, gc=False):
             exposure += self.asked(key, bet.working, change.stake - bet.stake)
         return exposure
 
-    def reworked(self, key: BetKey, bet: Bet, working: int) -> int:
+    def exposure_after_working_call(self, key: BetKey, bet: Bet, working: int) -> int:
         """Return the exposure with a bet called on, off, or as the rules say."""
         before, after = (self.asked(key, call, bet.stake) for call in (bet.working, working))
         return self.exposure + after - before

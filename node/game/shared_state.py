@@ -13,22 +13,22 @@ from typing import Self
 
 from msgspec.structs import replace
 
+from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
-from consensus.merkle import MerkleTree
-from node.game.games import GAMES, GameFactory, load_games
-from node.game.leaves import GameLeaves
-from node.game.params import CHIPS_MAX, PLAYERS_MAX, BankMode, Chips, GameParams, problem_of_params
+from node.game.params import CHIPS_MAX, PLAYERS_MAX, BankMode, Chips, GameParams, validate_params
 from node.game.players import Account, parse_account
-from node.game.positions import Positions, positions_under
+from node.game.position_cache import Positions, positions_under
+from node.game.registry import GAMES, GameFactory, load_games
 from node.game.rules import GameRules, Refusal
 from node.game.session import (
     MACHINE,
     NOBODY,
     GameSession,
-    Moment,
+    GuardContext,
     SessionEvent,
     parse_session,
 )
+from node.game.snapshot import GameLeaves
 from node.game.treasury import TreasuryManager
 
 
@@ -82,7 +82,7 @@ class SharedState:
         cls, params: GameParams, players: int, games: Mapping[int, GameFactory] = GAMES
     ) -> Self:
         """Return the state before the first block: all chips that will ever be are minted here."""
-        problem = problem_of_params(params, players)
+        problem = validate_params(params, players)
         assert problem is None, problem
         accounts = [Account(params.buy_in) for _ in range(players)]
         bank, minted = params.bank, params.bank + players * params.buy_in
@@ -227,7 +227,7 @@ class SharedState:
         """Let a session's table decide on an event; nothing is copied or changed by a refusal."""
         session = self.sessions[slot]
         assert session is not None, f"no session {slot}"
-        moment = Moment(session, seat, self.time_ms, self.can_close, self.params)
+        moment = GuardContext(session, seat, self.time_ms, self.can_close, self.params)
         step = MACHINE.fire(session.phase, event, moment)
         if type(step) is Refusal:
             return step
@@ -237,7 +237,7 @@ class SharedState:
     def _must(self, slot: int, event: SessionEvent) -> GameSession:
         """Perform what follows from an event that nothing can stand against."""
         session = self._own_session(slot)
-        moment = Moment(session, NOBODY, self.time_ms, self.can_close, self.params)
+        moment = GuardContext(session, NOBODY, self.time_ms, self.can_close, self.params)
         step = MACHINE.fire(session.phase, event, moment)
         assert type(step) is not Refusal, step
         session.perform(step, moment)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.encoding import Record, digest
 from node.game import operations as op
 from node.game.params import CHIPS_MAX, BankMode
-from node.game.positions import Restaked
+from node.game.position_cache import Restaked
 from node.game.receipts import (
     DONE,
     FAILURE_CHARS_MAX,
@@ -23,14 +23,9 @@ from node.game.receipts import (
 )
 from node.game.rules import Bet, BetKey, Refusal, key_of, ordinal
 from node.game.seat import Seat
-from node.game.session import (
-    NOBODY,
-    GameSession,
-    Phase,
-    SessionEvent,
-)
+from node.game.session import NOBODY, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
-from node.game.treasury import FIRST_RACK, LAYOUT, Payment, share_out
+from node.game.treasury import FIRST_RACK, LAYOUT, Payment, apportion
 
 INDEX_MAX = 0xFFFF
 """Operations of a block are counted in sixteen bits (see `ordinal`)."""
@@ -77,7 +72,7 @@ class GameState(SharedState):
         self._counts[player] = count + 1
         return handler(self, player, operation, index)
 
-    def apply_at_once(
+    def apply_batch(
         self, player: int, operations: Sequence[Any], first: int
     ) -> list[Receipt] | None:
         """Do as `apply` with each operation of a member, from index `first` on, in half the time.
@@ -381,7 +376,7 @@ class GameState(SharedState):
             return Receipt(refusal.code, refusal.values)
         sure, exposure = self.treasury.covers(self.treasury.prizes), None
         if not sure or session.known is not None:
-            exposure = session.reworked(key, bet, working)
+            exposure = session.exposure_after_working_call(key, bet, working)
             if not sure and (refused := self._uncovered(session, exposure)):
                 return refused
         session = self._own_session(slot)
@@ -483,7 +478,7 @@ class GameState(SharedState):
         parts = [account.pooled for account in self.accounts]
         if sum(parts) in {0, self.bank}:
             return
-        for player, part in enumerate(share_out(parts, self.bank)):
+        for player, part in enumerate(apportion(parts, self.bank)):
             if part != parts[player]:
                 self._own_account(player).pooled = part
 

@@ -34,7 +34,7 @@ from typing import Final
 
 from node.game.params import BASIS
 from node.game.players import Account
-from node.game.positions import SeatSettlement, move, rake_of
+from node.game.position_cache import SeatSettlement, move, rake_of
 from node.game.receipts import BetResult, Posting
 from node.game.rules import BetKey, Settlement
 from node.game.session import GameSession
@@ -118,7 +118,7 @@ class TreasuryManager:
         assert total == self.minted, f"{total} chips of {self.minted}"
 
 
-def share_out(parts: Sequence[int], total: int) -> list[int]:
+def apportion(parts: Sequence[int], total: int) -> list[int]:
     """Return `total` chips divided in proportion to `parts`, not all 0, by largest remainder."""
     whole = sum(parts)
     shares = [part * total // whole for part in parts]

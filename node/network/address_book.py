@@ -14,9 +14,7 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
-from consensus.messages import Number, frame
-from consensus.signing import (
+from consensus.crypto.signing import (
     Domain,
     Envelope,
     PublicKey,
@@ -27,12 +25,14 @@ from consensus.signing import (
     verify,
     verify_envelope,
 )
+from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
+from consensus.protocol.messages import FrameType, frame
 from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
 from node.replica.genesis import ADDRESSES_MAX, Addresses
-from node.replica.names import problem_of_name
-from node.storage.files import read_whole, write_whole
-from node.storage.table import Table, problem_of_addresses
+from node.replica.names import validate_name
+from node.storage.files import read_checksummed, write_atomic
+from node.storage.table_file import Table, validate_addresses
 
 BOOK_BYTES_MAX = 4 << 20
 """Every slot of a table with eight addresses, signed."""
@@ -58,7 +58,7 @@ class PeerAddrs(Record, frozen=True):
     door: Annotated[str, msgspec.Meta(max_length=DOOR_CHARS_MAX)] = ""
 
 
-class Known(Record, frozen=True):
+class AddressEntry(Record, frozen=True):
     """A member by its slot, as far as dialling goes. `said` is its announcement, empty without one."""
 
     identity: Bytes32
@@ -69,7 +69,7 @@ class Known(Record, frozen=True):
 
 class _BookFile(Record, frozen=True):
     version: Annotated[int, msgspec.Meta(ge=1, le=1)]
-    known: Annotated[tuple[Known, ...], msgspec.Meta(max_length=PLAYERS_MAX)]
+    known: Annotated[tuple[AddressEntry, ...], msgspec.Meta(max_length=PLAYERS_MAX)]
 
 
 @dataclass(slots=True)
@@ -85,7 +85,9 @@ class _Entry:
 class AddressBook:
     """Addresses by identity, and which identities have which slots as far as this node has heard."""
 
-    def __init__(self, chain_id: bytes, known: Sequence[Known], path: Path | None = None) -> None:
+    def __init__(
+        self, chain_id: bytes, known: Sequence[AddressEntry], path: Path | None = None
+    ) -> None:
         """Begin with what is known; with a `path` every change is written there."""
         self._chain_id = chain_id
         self._path = path
@@ -102,10 +104,10 @@ class AddressBook:
             self._entries[one.identity] = entry
         self.members = tuple((one.identity, one.nickname) for one in known)
 
-    def known(self) -> tuple[Known, ...]:
+    def known(self) -> tuple[AddressEntry, ...]:
         """Return everything, by slot: what a newcomer is given."""
         return tuple(
-            Known(identity, nickname, entry.addresses, entry.said)
+            AddressEntry(identity, nickname, entry.addresses, entry.said)
             for (identity, nickname), entry in zip(
                 self.members,
                 (self._entries.get(identity, _Entry(())) for identity, _ in self.members),
@@ -157,7 +159,7 @@ class AddressBook:
         if addresses is None and entry.door == self.door:
             return b""
         self.announce(signer, addresses or entry.addresses, now_ms)
-        return frame(Number.PEER_ADDRS, self._entries[signer.public_key].said)
+        return frame(FrameType.PEER_ADDRS, self._entries[signer.public_key].said)
 
     def meet(self, identity: bytes, places: Sequence[str]) -> None:
         """Take where an invite says that a member is by now, until that one says so itself."""
@@ -213,7 +215,7 @@ class AddressBook:
         """Return the frames that tell a new neighbour all that members have said."""
         entries = (self._entries.get(identity) for identity, _ in self.members)
         return [
-            frame(Number.PEER_ADDRS, entry.said)
+            frame(FrameType.PEER_ADDRS, entry.said)
             for entry in entries
             if entry is not None and entry.said
         ]
@@ -222,7 +224,7 @@ class AddressBook:
         """Write the book, whole or not at all; raises `OperatorError`."""
         if self._path is not None:
             record = _BookFile(1, self.known())
-            write_whole(self._path, _BOOK_TAG, encode(record), replace=True)
+            write_atomic(self._path, _BOOK_TAG, encode(record), replace=True)
 
 
 def _read(body: bytes) -> tuple[Envelope, PeerAddrs] | str:
@@ -239,16 +241,16 @@ def _read(body: bytes) -> tuple[Envelope, PeerAddrs] | str:
 
 def _problem_of(chain_id: bytes, identity: bytes, parsed: Envelope, payload: PeerAddrs) -> str:
     """Return why an announcement is none by this member of this table, or nothing."""
-    if problem := problem_of_addresses(payload.addresses):
+    if problem := validate_addresses(payload.addresses):
         return f"announcement of an address that is none: {problem}"
-    if payload.door and not is_door(payload.door):
+    if payload.door and not is_guest_address(payload.door):
         return f"announcement of a door for guests that is none: {payload.door!r}"
     if not verify_envelope(verify, PublicKey(identity), Domain.PEER_ADDRS, chain_id, parsed):
         return "announcement whose signature does not verify"
     return ""
 
 
-def is_door(text: str) -> bool:
+def is_guest_address(text: str) -> bool:
     """Say whether browsers can be sent here: an IPv4 address and a port, written in one way."""
     host, _, port = text.rpartition(":")
     try:
@@ -258,19 +260,19 @@ def is_door(text: str) -> bool:
     return address == text and 0 < int(port) < 1 << 16
 
 
-def problem_of_known(chain_id: bytes, one: Known) -> str:
+def validate_address_entry(chain_id: bytes, one: AddressEntry) -> str:
     """Return why what somebody says of a member is not to be kept and passed on, or nothing."""
-    problem = problem_of_name("nickname", one.nickname) or problem_of_addresses(one.addresses)
+    problem = validate_name("nickname", one.nickname) or validate_addresses(one.addresses)
     if problem or not one.said:
         return problem or ""
     said = _read(one.said)
     return said if isinstance(said, str) else _problem_of(chain_id, one.identity, *said)
 
 
-def founders_of(table: Table) -> tuple[Known, ...]:
+def founders_of(table: Table) -> tuple[AddressEntry, ...]:
     """Return the members that a table began with, and where they listened then."""
     return tuple(
-        Known(member.identity, member.nickname, addresses)
+        AddressEntry(member.identity, member.nickname, addresses)
         for member, addresses in zip(table.descriptor.members, table.addresses, strict=True)
     )
 
@@ -284,7 +286,7 @@ def load_book(path: Path, table: Table) -> AddressBook:
     if not path.exists():
         return AddressBook(table.chain_id, founders_of(table), path)
     try:
-        record = decode_as(read_whole(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
+        record = decode_as(read_checksummed(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
         return AddressBook(table.chain_id, record.known, path)
     except DecodeError as error:
         raise OperatorError(f"{path} is not an address book: {error}") from None

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 
 import trio
 
+from consensus.crypto.signing import key_id, verify
 from consensus.encoding import DecodeError
-from consensus.signing import key_id, verify
 from node.errors import OperatorError
 from node.game.params import JoinRule, decode_params
 from node.game.receipts import Receipt, ReceiptCode, describe
@@ -30,7 +30,7 @@ from node.network.lobby_messages import (
     REASON_CHARS_MAX,
     AwaitingApproval,
     Contacts,
-    LobbyNumber,
+    LobbyFrameType,
     LobbyRefusal,
     TableMessage,
     lobby_frame,
@@ -38,8 +38,8 @@ from node.network.lobby_messages import (
 from node.replica.execution import approvals_needed
 from node.replica.genesis import SECRET_BYTES, Join
 from node.replica.membership import Membership, open_newcomer
-from node.replica.names import name_key, problem_of_name
-from node.storage.table import Table, open_join, problem_of_addresses
+from node.replica.names import name_key, validate_name
+from node.storage.table_file import Table, open_join, validate_addresses
 from node.views.table import AskingView
 from transport.base import LinkClosed, parse_address
 from transport.link import Link
@@ -80,7 +80,7 @@ class _Request:
     """The member at whose door who asks stands, if that is another one."""
 
 
-class Reception:
+class AdmissionServer:
     """The door of one node for people who are no members yet."""
 
     def __init__(  # noqa: PLR0917  (who, of what, and whom to tell)
@@ -125,7 +125,7 @@ class Reception:
         self._keep(secret, b"", INVITES_MAX)
         expires_s = wall_ms // 1000 + INVITE_SECONDS
         host = self._identity
-        if not any(parse_address(text).is_for_all for text in addresses):
+        if not any(parse_address(text).is_routable for text in addresses):
             for member, place in self._doors():
                 if self._say(member, bytes((INVITED,)) + secret):
                     host, addresses = member, (place,)
@@ -261,12 +261,12 @@ class Reception:
             frames = await link.receive()
         if patience.cancelled_caught:
             return []
-        if frames[0][0] != LobbyNumber.JOIN and self._slot_of(link.peer) is not None:
+        if frames[0][0] != LobbyFrameType.JOIN and self._slot_of(link.peer) is not None:
             return frames
         if refusal := self._take(link, frames[0]):
             log.info("newcomer refused peer=%s reason=%s", link.remote, refusal)
             reason = refusal[:REASON_CHARS_MAX]
-            await link.send([lobby_frame(LobbyNumber.REFUSED, LobbyRefusal(reason))])
+            await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(reason))])
             return []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.keep_alive)
@@ -292,7 +292,7 @@ class Reception:
 
     def _take(self, link: Link, frame: bytes) -> str:
         """Take a request to join, or return the sentence that its sender reads."""
-        if frame[0] != LobbyNumber.JOIN:
+        if frame[0] != LobbyFrameType.JOIN:
             return "the first message is not a request to join"
         try:
             join = open_join(self._table.chain_id, frame[1:])
@@ -337,9 +337,9 @@ class Reception:
             return "the invite is none of this node, or no longer: ask for a new one"
         if opened.used_by not in {b"", join.member.identity}:
             return "somebody else has used this invite: ask for one of your own"
-        if problem := problem_of_name("nickname", join.member.nickname):
+        if problem := validate_name("nickname", join.member.nickname):
             return problem
-        if problem := problem_of_addresses(join.addresses):
+        if problem := validate_addresses(join.addresses):
             return problem
         membership = self._membership
         assert membership is not None, "an invite was made for a membership"
@@ -385,18 +385,18 @@ class Reception:
             if news != told:
                 told = news
                 with contextlib.suppress(LinkClosed):
-                    await link.send([lobby_frame(LobbyNumber.WAITING, news)])
+                    await link.send([lobby_frame(LobbyFrameType.WAITING, news)])
             else:
                 await self._changed.wait()
 
     def _handover(self) -> Iterator[bytes]:
         table, known = self._table, self._book.known()
-        yield lobby_frame(LobbyNumber.DESCRIPTOR, table.descriptor)
+        yield lobby_frame(LobbyFrameType.DESCRIPTOR, table.descriptor)
         message = TableMessage(table.chain_id, table.accepts, table.addresses)
-        yield lobby_frame(LobbyNumber.TABLE, message)
+        yield lobby_frame(LobbyFrameType.TABLE, message)
         for first in range(0, len(known), KNOWN_PER_FRAME):
             some = known[first : first + KNOWN_PER_FRAME]
-            yield lobby_frame(LobbyNumber.CONTACTS, Contacts(len(known), first, some))
+            yield lobby_frame(LobbyFrameType.CONTACTS, Contacts(len(known), first, some))
 
     def _notify(self) -> None:
         self._changed.set()

@@ -10,17 +10,18 @@ from functools import partial
 import trio
 
 from consensus.encoding import digest
-from node.network.channel import Reach
+from node.network.channel import PathRank
 from node.network.invite import Invite, format_invite
+from node.network.mdns import DiscoveredTable, read_table
 from node.network.mesh import Mesh
-from node.network.near import TableNearBy, read_table
 from node.storage.config import reachable
 from transport.base import Address, Counters, LinkFault, LinkRefused
-from transport.bluetooth import ABOUT_BYTES_MAX, NAME_PREFIX, PLACES, Bluetooth, SomebodyNear
-from transport.lines import ChunkStream
+from transport.ble.adapter import ABOUT_BYTES_MAX, NAME_PREFIX, Bluetooth, DiscoveredDevice
+from transport.ble.asyncio_bridge import ChunkStream
+from transport.ble.gatt import PLACES
+from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
-from transport.roads import Door
-from transport.stream import StreamCarrier
+from transport.stream_carrier import StreamCarrier
 
 log = logging.getLogger(__name__)
 
@@ -40,10 +41,10 @@ def name_of(about: bytes, identity: bytes) -> str:
     return f"{NAME_PREFIX}{own[:4]}-{own[4:16]}"
 
 
-async def look_round(bluetooth: Bluetooth) -> tuple[TableNearBy, ...]:
+async def scan_tables(bluetooth: Bluetooth) -> tuple[DiscoveredTable, ...]:
     """Return the tables that take people in and are near, each once."""
-    found = dict[bytes, TableNearBy]()
-    for told in await bluetooth.look_round():
+    found = dict[bytes, DiscoveredTable]()
+    for told in await bluetooth.scan_tables():
         with suppress(UnicodeDecodeError, ValueError):
             invite, name, member = told.decode().split("\n")
             for table in read_table(invite, name, member):
@@ -51,7 +52,7 @@ async def look_round(bluetooth: Bluetooth) -> tuple[TableNearBy, ...]:
     return tuple(found.values())
 
 
-class Calls:
+class BleDialSchedule:
     """Whom one member calls when. Without I/O: what there is and the time go in."""
 
     def __init__(self, own: bytes) -> None:
@@ -62,10 +63,10 @@ class Calls:
         self._rest = PAUSE_SECONDS_MIN
         self._rests_until = -math.inf
 
-    def wanted(self, reached: Mapping[bytes, Reach], now: float) -> frozenset[bytes]:
+    def wanted(self, reached: Mapping[bytes, PathRank], now: float) -> frozenset[bytes]:
         """Return who is to be called if near; `reached` says how all others are linked."""
-        links = sum(reach is Reach.NEAR for reach in reached.values())
-        worst = Reach.RELAYED if links < PLACES - PLACES_KEPT else Reach.NONE
+        links = sum(reach is PathRank.NEAR for reach in reached.values())
+        worst = PathRank.RELAYED if links < PLACES - PLACES_KEPT else PathRank.NONE
         lacking = {who for who, reach in reached.items() if reach <= worst and links < PLACES}
         for who in self._ready_at.keys() - lacking:
             del self._ready_at[who]
@@ -93,7 +94,7 @@ class Calls:
             self._ready_at[who] = now + pause
 
 
-class Nearby:
+class BleLinks:
     """Links by Bluetooth for one node at one table or lobby."""
 
     def __init__(self, bluetooth: Bluetooth, credentials: Credentials, about: bytes) -> None:
@@ -108,7 +109,7 @@ class Nearby:
             told = "\n".join((format_invite(way), name, member)).encode()
             self._bluetooth.about = told if len(told) <= ABOUT_BYTES_MAX else b""
 
-    async def receive(self, door: Door) -> None:
+    async def receive(self, door: LinkListener) -> None:
         """Let others call this computer, until cancelled."""
         async with trio.open_nursery() as nursery:
 
@@ -117,9 +118,9 @@ class Nearby:
 
             await self._bluetooth.answer(name_of(self._about, self._credentials.identity), admit)
 
-    async def run(self, mesh: Mesh, door: Door) -> None:
+    async def run(self, mesh: Mesh, door: LinkListener) -> None:
         """Keep the members linked that are near, until cancelled."""
-        calls = Calls(self._credentials.identity)
+        calls = BleDialSchedule(self._credentials.identity)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.receive, door)
             while True:
@@ -136,11 +137,13 @@ class Nearby:
                 calls.begun(who)
                 nursery.start_soon(self._call, mesh, who, found, calls)
 
-    async def _call(self, mesh: Mesh, who: bytes, found: SomebodyNear, calls: Calls) -> None:
+    async def _call(
+        self, mesh: Mesh, who: bytes, found: DiscoveredDevice, calls: BleDialSchedule
+    ) -> None:
         lasted = await mesh.meet(who, partial(self._open, found, who, mesh.counters))
         calls.ended(who, lasted, trio.current_time())
 
-    async def _open(self, found: SomebodyNear, who: bytes, counters: Counters) -> Link:
+    async def _open(self, found: DiscoveredDevice, who: bytes, counters: Counters) -> Link:
         stream = await self._bluetooth.connect(found)
         return await open_link(
             StreamCarrier(stream, stream.remote), self._credentials, self._about,

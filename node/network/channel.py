@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import trio
 
-from node.network.relaying import RELAYED
+from node.network.relay import RELAYED
 from transport.base import LinkClosed
 from transport.link import Link
 
@@ -28,7 +28,7 @@ SMALL_BYTES_MAX = 1 << 10
 """Up to here a frame overtakes longer ones on such a road: votes are shorter, blocks and dealings not."""
 
 
-class Reach(enum.IntEnum):
+class PathRank(enum.IntEnum):
     """How good a way to a member is; a link over a better one takes the place of the others."""
 
     NONE = 0
@@ -38,7 +38,7 @@ class Reach(enum.IntEnum):
     DIRECT = 3
 
 
-_REACH = {"relay": Reach.RELAYED, "bluetooth": Reach.NEAR}
+_REACH = {"relay": PathRank.RELAYED, "bluetooth": PathRank.NEAR}
 """By the name of the road."""
 
 
@@ -83,8 +83,8 @@ class Channel:
         """`by_smaller`: it was dialled by the smaller of the two identity keys."""
         self.link = link
         self._opened_at = trio.current_time()
-        self.reach = _REACH.get(link.road.name, Reach.DIRECT)
-        self.is_slow = self.reach is not Reach.DIRECT  # it may be a radio: nothing is sent twice
+        self.reach = _REACH.get(link.road.name, PathRank.DIRECT)
+        self.is_slow = self.reach is not PathRank.DIRECT  # it may be a radio: nothing is sent twice
         self.is_punched = False  # whether it leads through home routers that both ends opened
         self.is_known_place = False  # whether the other one listens where the link leads
         self.counters = counters

@@ -6,21 +6,11 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.encoding import (
-    Bytes32,
-    DecodeError,
-    Record,
-    convert_as,
-    decode,
-    digest,
-    encode,
-)
-from consensus.signing import (
-    is_acceptable_key,
-)
+from consensus.crypto.signing import is_acceptable_key
+from consensus.encoding import Bytes32, DecodeError, Record, convert_as, decode, digest, encode
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, AddressText, Bytes16
-from node.storage.table import problem_of_addresses
+from node.storage.table_file import validate_addresses
 
 LOBBY_INVITE, TABLE_INVITE = 1, 2
 """Versions of an invite: to a lobby, to a table that plays."""
@@ -103,7 +93,7 @@ def _read(version: int, text: str) -> Invite:
         raise OperatorError(f"the invite is not one of this version: {error}") from None
     if (invite.version == LOBBY_INVITE) != (invite.expires_s == 0):
         raise OperatorError("the invite cannot be used: only one to a running table expires")
-    if problem := problem_of_addresses(invite.addresses):
+    if problem := validate_addresses(invite.addresses):
         raise OperatorError(f"the invite cannot be used: {problem}")
     if not is_acceptable_key(invite.host):
         raise OperatorError("the invite cannot be used: its host key is not acceptable")

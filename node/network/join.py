@@ -15,8 +15,7 @@ import trio
 
 from consensus.encoding import DecodeError, decode_as
 from node.errors import OperatorError
-from node.network.address_book import Known, founders_of, problem_of_known
-from node.network.home_router import are_of_a_home
+from node.network.address_book import AddressEntry, founders_of, validate_address_entry
 from node.network.invite import Invite, parse_invite
 from node.network.lobby_messages import (
     HANDOVER_SECONDS,
@@ -24,7 +23,7 @@ from node.network.lobby_messages import (
     LOBBY_FRAME_BYTES_MAX,
     AwaitingApproval,
     Contacts,
-    LobbyNumber,
+    LobbyFrameType,
     LobbyRefusal,
     LobbyView,
     RoomMessage,
@@ -33,20 +32,21 @@ from node.network.lobby_messages import (
     lobby_frame,
 )
 from node.network.mesh import ByBluetooth
+from node.network.upnp import are_private_addresses
 from node.replica.genesis import (
     Descriptor,
     Join,
     MemberKeys,
     chain_id_of,
     lobby_id_of,
-    problem_of_descriptor,
+    validate_descriptor,
 )
-from node.replica.names import problem_of_name
+from node.replica.names import validate_name
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table import Table, member_of, sign_accept, sign_join
+from node.storage.table_file import Table, member_of, sign_accept, sign_join
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, parse_address
+from transport.endpoint import dial
 from transport.link import Link
-from transport.roads import dial
 
 log = logging.getLogger(__name__)
 
@@ -73,13 +73,13 @@ async def join(
     *,
     on_change: Callable[[LobbyView], None],
     save: Callable[[Table], None],
-    problem_of_params: Callable[[bytes], str | None] | None = None,
+    validate_params: Callable[[bytes], str | None] | None = None,
     bluetooth: ByBluetooth | None = None,
 ) -> Table:
     """Take a seat at a lobby and return the table, once all have agreed.
 
     `listen` are the concrete addresses at which the others will reach this node at the table.
-    `problem_of_params`, if given, says in a thread why the game's terms are not to be signed.
+    `validate_params`, if given, says in a thread why the game's terms are not to be signed.
 
     A link that breaks is dialled again: this node may have slept, and the host not waited. It is for
     10 s if this node has signed, as the host may be handing over a table that counts on it.
@@ -89,7 +89,7 @@ async def join(
     """
     parsed = parse_invite(invite)
     request = Join(parsed.secret, member_of(keys, nickname), tuple(map(str, listen)))
-    asking = _AskAtLobby(keys, parsed, request.member, on_change, problem_of_params)
+    asking = _AskAtLobby(keys, parsed, request.member, on_change, validate_params)
     opening = sign_join(keys, parsed.lobby_id, request)
     give_up = math.inf
     while True:
@@ -132,7 +132,7 @@ class Admitted:
     """What a newcomer has in hand when it is a member: the table, and who is where."""
 
     table: Table
-    known: tuple[Known, ...]
+    known: tuple[AddressEntry, ...]
 
 
 async def ask_to_join(
@@ -143,7 +143,7 @@ async def ask_to_join(
     *,
     on_wait: Callable[[AwaitingApproval], None],
     save: Callable[[Admitted], None],
-    problem_of_params: Callable[[bytes], str | None],
+    validate_params: Callable[[bytes], str | None],
     bluetooth: ByBluetooth | None = None,
 ) -> Admitted:
     """Ask for a place at a running table, and return what is needed to start once it is given.
@@ -154,7 +154,7 @@ async def ask_to_join(
         OperatorError: The member refuses, is away, or what it sent is at fault.
     """
     request = Join(invite.secret, member_of(keys, nickname), tuple(listen))
-    asking = _AskAtTable(keys, invite, on_wait, problem_of_params)
+    asking = _AskAtTable(keys, invite, on_wait, validate_params)
     opening = sign_join(keys, invite.lobby_id, request)
 
     def keep(admitted: Admitted) -> Saved:
@@ -208,7 +208,7 @@ async def _reach(keys: Keys, invite: Invite, bluetooth: ByBluetooth | None) -> L
             "opened another; ask for a new invite"
         )
     todo = "ask whether it still runs"
-    if are_of_a_home([parse_address(text) for text in invite.addresses]):
+    if are_private_addresses([parse_address(text) for text in invite.addresses]):
         todo += ", and whether players elsewhere can join it"
     raise OperatorError(f"the host does not answer ({'; '.join(tried)}): {todo}")
 
@@ -222,7 +222,7 @@ async def _converse(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.keep_alive)
             try:
-                await link.send([lobby_frame(LobbyNumber.JOIN, opening)])
+                await link.send([lobby_frame(LobbyFrameType.JOIN, opening)])
                 outcome = await _hear_out(link, who, take)
                 await _say_saved(link, keep(outcome))
             except DecodeError as error:
@@ -246,7 +246,7 @@ async def _hear_out(link: Link, who: str, take: Take[T]) -> T:
             if len(frame) > LOBBY_FRAME_BYTES_MAX:
                 raise DecodeError(f"a message of {len(frame)} bytes")
             number, body = frame[0], frame[1:]
-            if number == LobbyNumber.REFUSED:
+            if number == LobbyFrameType.REFUSED:
                 reason = decode_as(body, LobbyRefusal).reason
                 shown = "".join(char for char in reason if char.isprintable())
                 raise OperatorError(f"the {who} refuses: {shown}")
@@ -258,7 +258,7 @@ async def _hear_out(link: Link, who: str, take: Take[T]) -> T:
 async def _say_saved(link: Link, saved: Saved) -> None:
     """Tell who handed the table over, and let it hang up: a close with its bytes unread could cut this one off."""
     with trio.move_on_after(GOODBYE_SECONDS), contextlib.suppress(LinkClosed):
-        await link.send([lobby_frame(LobbyNumber.SAVED, saved)])
+        await link.send([lobby_frame(LobbyFrameType.SAVED, saved)])
         while True:
             await link.receive()
 
@@ -271,30 +271,30 @@ class _AskAtLobby:
     invite: Invite
     own: MemberKeys
     on_change: Callable[[LobbyView], None]
-    problem_of_params: Callable[[bytes], str | None] | None
+    validate_params: Callable[[bytes], str | None] | None
     terms: Descriptor | None = None
 
     async def take(self, link: Link, number: int, body: bytes) -> Table | None:
         """Take one message of the host; raises `OperatorError` or `DecodeError`."""
         match number:
-            case LobbyNumber.WAITING:
+            case LobbyFrameType.WAITING:
                 decode_as(body, AwaitingApproval)
                 self.on_change(LobbyView("", 0, (), (self.own.nickname,)))
-            case LobbyNumber.ROOM:
+            case LobbyFrameType.ROOM:
                 room = decode_as(body, RoomMessage)
                 for name in room.nicknames:
-                    if problem := problem_of_name("nickname", name):
+                    if problem := validate_name("nickname", name):
                         raise OperatorError(f"the host sent a wrong room: {problem}")
                 self.on_change(LobbyView("", room.seats, room.nicknames))
-            case LobbyNumber.DESCRIPTOR:
+            case LobbyFrameType.DESCRIPTOR:
                 terms = decode_as(body, Descriptor)
                 _check_terms(terms, self.own, self.invite)
-                if self.problem_of_params is not None:
-                    await _check_params(terms, self.problem_of_params)
+                if self.validate_params is not None:
+                    await _check_params(terms, self.validate_params)
                 self.terms = terms
                 accept = sign_accept(self.keys, terms)
-                await link.send([lobby_frame(LobbyNumber.ACCEPT, accept)])
-            case LobbyNumber.TABLE:
+                await link.send([lobby_frame(LobbyFrameType.ACCEPT, accept)])
+            case LobbyFrameType.TABLE:
                 return _check_table(decode_as(body, TableMessage), self.terms)
             case _:
                 raise DecodeError(f"message number {number} from a host")
@@ -309,7 +309,7 @@ async def _check_params(terms: Descriptor, problem_of: Callable[[bytes], str | N
 
 
 def _check_terms(descriptor: Descriptor, own: MemberKeys, invite: Invite) -> None:
-    if problem := problem_of_descriptor(descriptor):
+    if problem := validate_descriptor(descriptor):
         raise OperatorError(f"the host sent wrong terms: {problem}")
     lobby_id = lobby_id_of(
         invite.host, descriptor.name, descriptor.nonce, len(descriptor.members), descriptor.params,
@@ -339,10 +339,10 @@ class _AskAtTable:
     keys: Keys
     invite: Invite
     on_wait: Callable[[AwaitingApproval], None]
-    problem_of_params: Callable[[bytes], str | None]
+    validate_params: Callable[[bytes], str | None]
     terms: Descriptor | None = None
     table: Table | None = None
-    known: list[Known] = field(default_factory=list)
+    known: list[AddressEntry] = field(default_factory=list)
     answered_at: float = -math.inf
 
     def begin(self) -> None:
@@ -354,17 +354,17 @@ class _AskAtTable:
         """Take one message of the member; raises `OperatorError` or `DecodeError`."""
         self.answered_at = trio.current_time()
         match number:
-            case LobbyNumber.WAITING:
+            case LobbyFrameType.WAITING:
                 self.on_wait(decode_as(body, AwaitingApproval))
-            case LobbyNumber.DESCRIPTOR:
+            case LobbyFrameType.DESCRIPTOR:
                 terms = decode_as(body, Descriptor)
                 if chain_id_of(terms) != self.invite.lobby_id:
                     raise OperatorError("the member sent another table than that of the invite")
-                await _check_params(terms, self.problem_of_params)
+                await _check_params(terms, self.validate_params)
                 self.terms = terms
-            case LobbyNumber.TABLE:
+            case LobbyFrameType.TABLE:
                 self._take_table(decode_as(body, TableMessage))
-            case LobbyNumber.CONTACTS:
+            case LobbyFrameType.CONTACTS:
                 return self._take_contacts(decode_as(body, Contacts))
             case _:
                 raise DecodeError(f"message number {number} from a member")
@@ -383,7 +383,7 @@ class _AskAtTable:
         if table is None or message.first != len(self.known):
             raise DecodeError("members out of order")
         for one in message.known:
-            if problem := problem_of_known(table.chain_id, one):
+            if problem := validate_address_entry(table.chain_id, one):
                 raise OperatorError(f"the member sent a wrong list of members: {problem}")
         self.known += message.known
         if len(self.known) < message.count:

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 
 import trio
 
+from consensus.crypto.signing import parse_envelope
 from consensus.encoding import DecodeError, decode_as
-from consensus.signing import parse_envelope
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite
 from node.network.lobby_messages import (
@@ -24,7 +24,7 @@ from node.network.lobby_messages import (
     LOBBY_FRAME_BYTES_MAX,
     REASON_CHARS_MAX,
     AwaitingApproval,
-    LobbyNumber,
+    LobbyFrameType,
     LobbyRefusal,
     LobbyView,
     RoomMessage,
@@ -32,8 +32,8 @@ from node.network.lobby_messages import (
     TableMessage,
     lobby_frame,
 )
+from node.network.mdns import advertise_table
 from node.network.mesh import ByBluetooth
-from node.network.near import be_found
 from node.replica.genesis import (
     MEMBERS_MAX,
     NONCE_BYTES,
@@ -42,21 +42,21 @@ from node.replica.genesis import (
     MemberKeys,
     build_descriptor,
     lobby_id_of,
-    problem_of_members,
+    validate_members,
 )
-from node.replica.names import name_key, problem_of_name, typed_name
+from node.replica.names import name_key, typed_name, validate_name
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table import (
+from node.storage.table_file import (
     Table,
     is_accepted_by,
     member_of,
     open_join,
-    problem_of_addresses,
     sign_accept,
+    validate_addresses,
 )
 from transport.base import Address, Counters, LinkClosed
+from transport.endpoint import LinkListener
 from transport.link import Link
-from transport.roads import Door
 
 log = logging.getLogger(__name__)
 
@@ -105,7 +105,7 @@ async def host(  # noqa: PLR0917  (the five terms of a table and its keys)
             be saved.
     """
     own = member_of(keys, nickname)
-    if problem := problem_of_name("table name", name):
+    if problem := validate_name("table name", name):
         raise OperatorError(problem)
     if not 1 <= seats <= MEMBERS_MAX:
         raise OperatorError(f"a table of {seats} seats; allowed are 1 to {MEMBERS_MAX}")
@@ -114,7 +114,9 @@ async def host(  # noqa: PLR0917  (the five terms of a table and its keys)
             f"{voters} voters at a table of {seats} seats; allowed are 1 to {seats}"
         )
     lobby = _Host(keys, own, name, params, seats, on_change, voters)
-    door = Door(credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_guest)
+    door = LinkListener(
+        credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_guest
+    )
     outcome: Table | OperatorError | None = None
     async with trio.open_nursery() as nursery:
         try:
@@ -125,7 +127,7 @@ async def host(  # noqa: PLR0917  (the five terms of a table and its keys)
                     neighbours.tell(bound[0], lobby.invite_near, name, nickname)
                 nursery.start_soon(neighbours.receive, door)
             if next_let_in is not None:
-                nursery.start_soon(be_found, bound[0], lobby.invite_near, name, nickname)
+                nursery.start_soon(advertise_table, bound[0], lobby.invite_near, name, nickname)
                 nursery.start_soon(lobby.let_in, next_let_in)
             hosts = public_hosts or (bound[0].host,)
             table = await lobby.run([Address(name, bound[0].port) for name in hosts])
@@ -292,7 +294,7 @@ class _Host:
 
     def _problem_of_asking(self, who: bytes, name: str) -> str | None:
         """Return why the host is not asked about somebody, or None: one yes is for one person."""
-        if problem := problem_of_name("nickname", name):
+        if problem := validate_name("nickname", name):
             return problem
         for link, other in self.asking.items():
             if link.peer != who and name_key(other) == name_key(name):
@@ -309,7 +311,7 @@ class _Host:
         self.asking[link] = name
         try:
             self._show()
-            await link.send([lobby_frame(LobbyNumber.WAITING, AwaitingApproval(0, 1))])
+            await link.send([lobby_frame(LobbyFrameType.WAITING, AwaitingApproval(0, 1))])
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(link.keep_alive)
                 nursery.start_soon(_end_with, link, nursery.cancel_scope)
@@ -326,7 +328,7 @@ class _Host:
     async def _refuse(self, link: Link, refusal: str) -> None:
         log.info("join refused peer=%s reason=%s", link.remote, refusal)
         reason = refusal[:REASON_CHARS_MAX]
-        await link.send([lobby_frame(LobbyNumber.REFUSED, LobbyRefusal(reason))])
+        await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(reason))])
 
     async def _tell(self, guest: _Guest, link: Link) -> None:
         """Send a guest what it has not seen of the room, the terms and the table."""
@@ -339,12 +341,12 @@ class _Host:
                 frames.append(room := news)
             if self.descriptor is not None and terms is not self.descriptor:
                 terms = self.descriptor
-                frames.append(lobby_frame(LobbyNumber.DESCRIPTOR, terms))
+                frames.append(lobby_frame(LobbyFrameType.DESCRIPTOR, terms))
             if self.table is not None and not told_table:
                 told_table = True
                 table = self.table
                 message = TableMessage(table.chain_id, table.accepts, table.addresses)
-                frames.append(lobby_frame(LobbyNumber.TABLE, message))
+                frames.append(lobby_frame(LobbyFrameType.TABLE, message))
             if frames:
                 with contextlib.suppress(LinkClosed):  # the reader finds out too
                     await link.send(frames)
@@ -354,11 +356,11 @@ class _Host:
 
     def _room_frame(self) -> bytes:
         names = tuple(guest.member.nickname for guest in self.guests.values())
-        return lobby_frame(LobbyNumber.ROOM, RoomMessage(self.seats, names))
+        return lobby_frame(LobbyFrameType.ROOM, RoomMessage(self.seats, names))
 
     def _seat(self, link: Link, frame: bytes) -> str:
         """Seat a joiner, or return the sentence that it reads."""
-        if frame[0] != LobbyNumber.JOIN or len(frame) > LOBBY_FRAME_BYTES_MAX:
+        if frame[0] != LobbyFrameType.JOIN or len(frame) > LOBBY_FRAME_BYTES_MAX:
             return "the first message is not a request to join"
         try:
             join = open_join(self.lobby_id, frame[1:])
@@ -379,9 +381,9 @@ class _Host:
         others = [guest.member for key, guest in self.guests.items() if key != link.peer]
         if len(others) >= self.seats:
             return f"the table is full: {self.seats} of {self.seats} seats are taken"
-        if problem := problem_of_members([*others, join.member]):
+        if problem := validate_members([*others, join.member]):
             return problem
-        if problem := problem_of_addresses(join.addresses):
+        if problem := validate_addresses(join.addresses):
             return problem
         if known and known.member == join.member:
             # The newest connection of an identity is the living one. It keeps what it has signed.
@@ -399,12 +401,12 @@ class _Host:
         if len(frame) > LOBBY_FRAME_BYTES_MAX:
             raise DecodeError(f"a message of {len(frame)} bytes")
         body = frame[1:]
-        if frame[0] == LobbyNumber.SAVED:
+        if frame[0] == LobbyFrameType.SAVED:
             saved = decode_as(body, Saved)
             if self.table is not None and saved.chain_id == self.table.chain_id:
                 guest.saved = True
                 self._notify()
-        elif frame[0] == LobbyNumber.ACCEPT:
+        elif frame[0] == LobbyFrameType.ACCEPT:
             parse_envelope(body)
             # It may be for terms that were withdrawn meanwhile: then it counts for nothing.
             if (

@@ -8,7 +8,7 @@ import msgspec
 
 from consensus.encoding import Bytes32, Record, Uint, encode
 from node.game.params import PLAYERS_MAX
-from node.network.address_book import Known
+from node.network.address_book import AddressEntry
 from node.replica.genesis import ACCEPT_BYTES_MAX, MEMBERS_MAX, Addresses, Text
 
 JOIN_SECONDS = 10
@@ -25,7 +25,7 @@ KNOWN_PER_FRAME = 32
 """Slots in one message: with eight signed addresses each they fit a lobby message."""
 
 
-class LobbyNumber(enum.IntEnum):
+class LobbyFrameType(enum.IntEnum):
     """First byte of every lobby frame; JOIN, ACCEPT and DESCRIPTOR as on a table.
 
     WAITING and CONTACTS are for who joins a table that plays (`node/network/admission.py`).
@@ -84,7 +84,9 @@ class Contacts(Record, frozen=True):
 
     count: Annotated[int, msgspec.Meta(ge=1, le=PLAYERS_MAX)]
     first: Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
-    known: Annotated[tuple[Known, ...], msgspec.Meta(min_length=1, max_length=KNOWN_PER_FRAME)]
+    known: Annotated[
+        tuple[AddressEntry, ...], msgspec.Meta(min_length=1, max_length=KNOWN_PER_FRAME)
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +103,6 @@ class LobbyView:
     asking: tuple[str, ...] = ()
 
 
-def lobby_frame(number: LobbyNumber, body: Record | bytes) -> bytes:
+def lobby_frame(number: LobbyFrameType, body: Record | bytes) -> bytes:
     """Return the bytes of a lobby message; an envelope passes as it is."""
     return bytes((number,)) + (body if isinstance(body, bytes) else encode(body))

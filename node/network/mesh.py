@@ -18,27 +18,21 @@ from typing import Protocol, TypeAlias
 
 import trio
 
-from consensus.messages import Number
+from consensus.protocol.messages import FrameType
 from node.errors import OperatorError
 from node.network.address_book import AddressBook
 from node.network.admission import INVITED
-from node.network.channel import FRAME_COST_BYTES, Channel, Reach
-from node.network.invite import Invite
-from node.network.peer import PeerState, PeerStatus
-from node.network.punching import (
+from node.network.channel import FRAME_COST_BYTES, Channel, PathRank
+from node.network.hole_punching import (
     PLACES,
     PLACES_MAX,
-    Places,
-    from_afar,
-    read_places,
+    ObservedAddresses,
+    parse_observed_addresses,
+    public_first,
 )
-from node.network.relaying import (
-    BYTES_PER_SECOND,
-    QUEUE_BYTES_MAX,
-    RELAYED,
-    RelayedCarrier,
-    Relays,
-)
+from node.network.invite import Invite
+from node.network.peer import PeerState, PeerStatus
+from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX, RELAYED, RelayedCarrier, Relays
 from node.replica.effects import PeerId
 from transport.base import (
     Address,
@@ -46,12 +40,12 @@ from transport.base import (
     LinkClosed,
     LinkFault,
     LinkRefused,
-    Road,
+    PathInfo,
     parse_address,
 )
-from transport.bell import Bell
-from transport.link import MESSAGE_BYTES_MAX, Credentials, Link, Shortcut, open_link
-from transport.roads import Door, dial
+from transport.endpoint import LinkListener, dial
+from transport.link import MESSAGE_BYTES_MAX, Credentials, DirectReader, Link, open_link
+from transport.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
 
@@ -98,9 +92,9 @@ FAREWELL_SECONDS = 60.0
 
 
 _NUMBER = operator.itemgetter(0)
-_OF_LINKS = frozenset({int(Number.PEER_ADDRS), RELAYED, PLACES, INVITED})
+_OF_LINKS = frozenset({int(FrameType.PEER_ADDRS), RELAYED, PLACES, INVITED})
 """First bytes of what the owner never sees."""
-_CLAIMS = frozenset({int(Number.PEER_ADDRS), PLACES, INVITED})
+_CLAIMS = frozenset({int(FrameType.PEER_ADDRS), PLACES, INVITED})
 """Of these, what has to be looked at for a while: whoever says much of it is read less."""
 
 
@@ -114,7 +108,7 @@ class Contact:
     left: bool = False
 
 
-class Gate(Protocol):
+class AdmissionHandler(Protocol):
     """Who takes the links of newcomers, on the port of the table."""
 
     def expects(self, identity: bytes) -> bool:
@@ -130,20 +124,20 @@ class Gate(Protocol):
         ...
 
 
-class Neighbours(Protocol):
+class LocalLinkProvider(Protocol):
     """Who links to members that can be reached without any address."""
 
-    async def run(self, mesh: "Mesh", door: Door) -> None:
+    async def run(self, mesh: "Mesh", door: LinkListener) -> None:
         """Keep them linked until cancelled; `door` takes their calls."""
         ...
 
     def tell(
         self, listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
     ) -> None:
-        """Let those who look round see a table, as `be_found` does on a network."""
+        """Let those who look round see a table, as `advertise_table` does on a network."""
         ...
 
-    async def receive(self, door: Door) -> None:
+    async def receive(self, door: LinkListener) -> None:
         """Let `door` take their calls until cancelled."""
         ...
 
@@ -152,7 +146,7 @@ class Neighbours(Protocol):
         ...
 
 
-ByBluetooth: TypeAlias = Callable[[bytes], Neighbours]
+ByBluetooth: TypeAlias = Callable[[bytes], LocalLinkProvider]
 """Returns the neighbours at a table or lobby, by its id."""
 
 
@@ -174,10 +168,10 @@ class Mesh:
         """Whose turn it is not: what these say stays here, and beyond the limits in their hands."""
         self.changes: list[tuple[PeerId, bool]] = []
         """What there is for `take_changes`."""
-        self.gate: Gate | None = None
+        self.gate: AdmissionHandler | None = None
         """Takes the links of those who ask to join; None lets nobody in but members."""
-        self.neighbours: Neighbours | None = None
-        self.bell: Bell | None = None
+        self.neighbours: LocalLinkProvider | None = None
+        self.bell: Wakeup | None = None
         """What the owner waits for, if it reads the sockets of links itself."""
         self._chain_id = chain_id
         self._book = book
@@ -192,7 +186,7 @@ class Mesh:
         self._turn = 0
         self._relays = Relays(self.say, self._by_identity.__contains__)
         self._begun: deque[Callable[[], Awaitable[object]]] = deque()  # for tasks of their own
-        self._door = Door(
+        self._door = LinkListener(
             credentials, chain_id, self._may_enter, self.counters, self._accept,
             is_member=self._by_identity.__contains__,
         )  # fmt: skip
@@ -321,7 +315,7 @@ class Mesh:
             channel.flush()
         self._unflushed.clear()
 
-    def hold_off(self, index: PeerId, why: str) -> None:
+    def ban_temporarily(self, index: PeerId, why: str) -> None:
         """Close the link to an offender, forget what it sent, and refuse it for 5 s."""
         peer = self._peers.get(index)
         if peer is None:  # it was forgotten meanwhile
@@ -336,7 +330,7 @@ class Mesh:
         if peer.channel is not None:
             peer.channel.close(why)
 
-    def dial_anew(self) -> None:
+    def redial_all(self) -> None:
         """Begin the links over TCP again: this computer has another address. UDP goes on by itself."""
         for peer in self._others:
             channel = peer.channel
@@ -350,7 +344,7 @@ class Mesh:
 
     def _status(self, peer: PeerState) -> PeerStatus:
         channel = peer.channel
-        road = Road("") if channel is None else channel.link.road
+        road = PathInfo("") if channel is None else channel.link.road
         return PeerStatus(
             name=peer.name,
             up=peer.identity == self._credentials.identity or channel is not None,
@@ -408,7 +402,7 @@ class Mesh:
     def _is_hidden_from(self, peer: PeerState) -> bool:
         """Whether a member has nowhere to dial, as its own place is for all and the one here is not."""
         here, there = (
-            any(parse_address(text).is_for_all for text in self._book.addresses_of(identity))
+            any(parse_address(text).is_routable for text in self._book.addresses_of(identity))
             for identity in (self._credentials.identity, peer.identity)
         )
         return there and not here
@@ -493,7 +487,7 @@ class Mesh:
                     carrier = self._relays.open(channel.link, relay.name, peer.identity)
                     await self._call(peer, carrier, calls=True)
                 elif pause < AGAIN_SECONDS:
-                    channel.link.ask_again()  # where nobody speaks all are quiet
+                    channel.link.send_probe()  # where nobody speaks all are quiet
             await trio.sleep(pause)
             pause = AGAIN_SECONDS
         heard.set()
@@ -508,13 +502,13 @@ class Mesh:
         dials_first = self._credentials.identity < peer.identity
         delay = DIRECT_SECONDS
         while not peer.gone:
-            if peer.reach is not Reach.RELAYED:
+            if peer.reach is not PathRank.RELAYED:
                 peer.relayed = trio.Event()
                 await peer.relayed.wait()
                 await trio.sleep(0 if dials_first else SECOND_DIAL_SECONDS)
                 continue
             peer.told = trio.Event()
-            self.say(peer.identity, Places(await self._find_places(), asks=True).frame())
+            self.say(peer.identity, ObservedAddresses(await self._find_places(), asks=True).frame())
             with trio.move_on_after(ANSWER_SECONDS):
                 await peer.told.wait()
             calling = self._door.call(peer.places, partial(operator.eq, peer.identity))
@@ -526,7 +520,7 @@ class Mesh:
 
     async def _open_way(self, peer: PeerState) -> None:
         """Let a member in through the home router here, if there is one, for it is about to call."""
-        self.say(peer.identity, Places(await self._find_places(), asks=False).frame())
+        self.say(peer.identity, ObservedAddresses(await self._find_places(), asks=False).frame())
         await self._door.knock(peer.places)
 
     async def _find_places(self) -> tuple[Address, ...]:
@@ -538,11 +532,11 @@ class Mesh:
         links = [one.link for one in channels if one is not None and one.is_known_place]
         links.sort(key=lambda link: link.road.name != "udp")
         asked = [parse_address(link.remote) for link in links]
-        if seen := await self._door.knock(from_afar(asked)[:ASKED_MAX]):
-            self.seen_as = tuple(from_afar(seen)[:PLACES_MAX])
+        if seen := await self._door.knock(public_first(asked)[:ASKED_MAX]):
+            self.seen_as = tuple(public_first(seen)[:PLACES_MAX])
         return self.seen_as
 
-    def reached(self) -> dict[bytes, Reach]:
+    def reached(self) -> dict[bytes, PathRank]:
         """Return how each member is linked who may be, by identity."""
         now = trio.current_time()
         there = (peer for peer in self._others if not peer.left and peer.held_until <= now)
@@ -603,7 +597,7 @@ class Mesh:
         by_smaller = dialled == (self._credentials.identity < peer.identity)
         channel = Channel(link, peer.counters, by_smaller=by_smaller)
         if (old := peer.channel) is not None and old.is_quiet and old.reach > channel.reach:
-            old.link.ask_again()  # the way may be back: both ends ask, and each hears the other
+            old.link.send_probe()  # the way may be back: both ends ask, and each hears the other
             await trio.sleep(LAST_SECONDS)
             old = peer.channel
         if trio.current_time() < peer.held_until:
@@ -619,16 +613,16 @@ class Mesh:
         peer.channel = channel
         for frame in self._book.announcements():
             channel.queue(frame)
-        if channel.reach is not Reach.DIRECT:
+        if channel.reach is not PathRank.DIRECT:
             peer.vain_since = -math.inf
-        if channel.reach is Reach.RELAYED:
+        if channel.reach is PathRank.RELAYED:
             peer.relayed.set()
-        elif channel.reach is Reach.DIRECT:
+        elif channel.reach is PathRank.DIRECT:
             peer.vain_since = math.inf
             channel.is_punched = link.remote in map(str, peer.places)
             channel.is_known_place = dialled or channel.is_punched
             peer.is_urgent = False
-            if channel.is_known_place and not any(place.is_for_all for place in self.seen_as):
+            if channel.is_known_place and not any(place.is_routable for place in self.seen_as):
                 self._begin(self._find_places)
         peer.counters.links += 1
         self._changed(peer, up=True)
@@ -652,7 +646,7 @@ class Mesh:
             self._relays.lost(link, is_gone=is_gone)
 
     async def _read(self, peer: PeerState, link: Link, first: Sequence[bytes]) -> None:
-        shortcut = Shortcut(self.bell, partial(self._take_plain, peer)) if self.bell else None
+        shortcut = DirectReader(self.bell, partial(self._take_plain, peer)) if self.bell else None
         try:
             while True:
                 received = first or await link.receive(shortcut)
@@ -702,7 +696,7 @@ class Mesh:
                 elif self._relays.callers:
                     self._grown.set()
                 continue
-            if frame[0] == PLACES and (said := read_places(frame)) is not None:
+            if frame[0] == PLACES and (said := parse_observed_addresses(frame)) is not None:
                 self._hear_places(peer, said)
                 continue
             if (
@@ -711,7 +705,7 @@ class Mesh:
                 and self.gate.hear(peer.identity, frame)
             ):
                 continue
-            if frame[0] != Number.PEER_ADDRS:
+            if frame[0] != FrameType.PEER_ADDRS:
                 left.append(frame)
                 continue
             news = self._book.take(frame[1:], trio.current_time())
@@ -726,7 +720,7 @@ class Mesh:
                 self.stir(news)
         return left
 
-    def _hear_places(self, peer: PeerState, said: Places) -> None:
+    def _hear_places(self, peer: PeerState, said: ObservedAddresses) -> None:
         """Take where a member says that it can be met, and go there as well if it is about to call."""
         peer.places = said.places
         peer.told.set()
@@ -742,7 +736,7 @@ class Mesh:
             (identity, one.link.remote)
             for identity, one in channels
             if one is not None and one.is_known_place and not one.is_punched
-            if parse_address(one.link.remote).is_for_all
+            if parse_address(one.link.remote).is_routable
         ]
 
     def stir(self, identity: bytes) -> None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from node.network.channel import Channel, PeerCounters, Reach
+from node.network.channel import Channel, PathRank, PeerCounters
 from node.replica.effects import PeerId
 from transport.base import Address
 
@@ -72,14 +72,14 @@ class PeerState:
     counters: PeerCounters = field(default_factory=PeerCounters)
 
     @property
-    def reach(self) -> Reach:
+    def reach(self) -> PathRank:
         """By what sort of way there is a link."""
-        return Reach.NONE if self.channel is None else self.channel.reach
+        return PathRank.NONE if self.channel is None else self.channel.reach
 
     @property
     def is_direct(self) -> bool:
         """Whether nobody has to relay."""
-        return self.reach is Reach.DIRECT
+        return self.reach is PathRank.DIRECT
 
     def has_room(self, frames: int = 0, size: int = 0) -> bool:
         """Say whether it is read on, with so much more in its inbox; else the owner has to take some."""

@@ -11,11 +11,18 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from consensus.effects import SnapshotLogged
+from consensus.crypto.signing import (
+    Domain,
+    PublicKey,
+    Verify,
+    parse_envelope,
+    verify,
+    verify_envelope,
+)
 from consensus.encoding import DecodeError, decode_as
-from consensus.light import Trusted
-from consensus.messages import VoteKind, VotePayload
-from consensus.signing import Domain, PublicKey, Verify, parse_envelope, verify, verify_envelope
+from consensus.light_client import Trusted
+from consensus.protocol.effects import SnapshotLogged
+from consensus.protocol.messages import VoteKind, VotePayload
 from node.errors import OperatorError
 from node.proofs.replay import (
     MissingError,
@@ -28,10 +35,10 @@ from node.proofs.replay import (
 from node.proofs.verifier import BUNDLE_BYTES_MAX, Proved, check_bundle, read_terms
 from node.replica.membership import founders_of, offence_text
 from node.replica.state import ChainContext, encode_snapshot
-from node.storage.config import Folder
+from node.storage.config import DataDir
 from node.storage.journal import open_to_read
 from node.storage.store import Store
-from node.storage.table import Table, load_table
+from node.storage.table_file import Table, load_table
 
 T = TypeVar("T")
 
@@ -106,7 +113,7 @@ def audit_folder(
         MissingError: Something is missing or damaged; says what.
     """
     with _damage_named("the folder"):
-        table = load_table(Folder(root).table)
+        table = load_table(DataDir(root).table)
         _check_id(table, table_id)
         store = open_to_read(root)
     try:

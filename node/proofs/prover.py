@@ -3,18 +3,18 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from consensus.beacon_items import SETTLE_KIND, Settle
+from consensus.beacon.block_items import SETTLE_KIND, Settle
+from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as, encode
-from consensus.light import FinalHeader, Trusted
-from consensus.messages import BlockFlag, body_leaves
-from consensus.signing import parse_envelope
+from consensus.light_client import FinalHeader, Trusted
+from consensus.protocol.messages import BlockFlag, body_leaves
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import Receipt, RollResult
 from node.game.rules import BetKey
+from node.proofs.bet_outcome import BetName, BetTrail, ProvedGame, ProvedRoll
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import MissingError, ReplayedBlock, StoredChain, finality_of, replay
-from node.proofs.trail import BetName, BetTrail, ProvedGame, ProvedRoll
 from node.proofs.verifier import MAGIC, Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, leaf_of, member_leaves, step_of
 from node.replica.execution import kind_of
@@ -27,7 +27,7 @@ from node.replica.state import (
     receipt_leaves,
     state_roots,
 )
-from node.storage.table import Table
+from node.storage.table_file import Table
 
 
 def prove_bet(table: Table, terms: ChainContext, chain: StoredChain, name: BetName) -> bytes:

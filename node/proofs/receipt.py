@@ -13,10 +13,10 @@ from typing import Annotated
 
 import msgspec
 
+from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.encoding import Record, Uint, decode_as
-from consensus.light import FinalHeader, Trusted, check_final
-from consensus.messages import Header, block_hash
-from consensus.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
+from consensus.light_client import FinalHeader, Trusted, check_final
+from consensus.protocol.messages import Header, block_hash
 from node.game.operations import PlaceBet, PlaceBets, Ready, Reduce, TakeDown, Working, bets_of
 from node.game.receipts import Receipt, describe
 from node.game.rules import BetKey, GameRules

@@ -8,10 +8,8 @@ is what anybody gets from them. Whoever keeps a chain can show it to a stranger 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from consensus.chain import genesis, parse_block
-from consensus.effects import BlockLogged, FinalLogged, LogRecord, SealLogged
 from consensus.encoding import DecodeError, Digest, decode_as
-from consensus.light import (
+from consensus.light_client import (
     FinalHeader,
     Trusted,
     check_ancestry,
@@ -20,7 +18,8 @@ from consensus.light import (
     trust_genesis,
     trust_next,
 )
-from consensus.messages import (
+from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, SealLogged
+from consensus.protocol.messages import (
     BODY_BYTES_MAX,
     BlockFlag,
     BlockHash,
@@ -29,6 +28,7 @@ from consensus.messages import (
     Header,
     VoteKind,
 )
+from consensus.simplex.chain import genesis, parse_block
 from node.replica.execution import Execution
 from node.replica.membership import Member, Membership
 from node.replica.mempool import Mempool

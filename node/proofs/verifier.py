@@ -5,7 +5,7 @@ voters of each epoch, the headers that a quorum made final, and of those blocks 
 matter, each with its path. The payouts are worked out anew from the rules in the terms and the bets
 that lay on the layout when betting closed; the dice from the secrets that all dealers had committed
 to before. No byte of it is believed: change one and nothing is proved.
-How a bet ended is in `node/proofs/trail.py`.
+How a bet ended is in `node/proofs/bet_outcome.py`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,29 +14,29 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.beacon_items import BeaconContext, Settle
-from consensus.beacon_state import RollsLeaf
+from consensus.beacon.block_items import BeaconContext, Settle
+from consensus.beacon.state import RollsLeaf
+from consensus.crypto.merkle import merkle_root
+from consensus.crypto.signing import PublicKey, Verify
 from consensus.encoding import DecodeError, Record, Uint, decode_as, digest
-from consensus.light import FinalHeader, Trusted, check_final, trust_genesis
-from consensus.merkle import merkle_root
-from consensus.messages import Header, block_hash
-from consensus.signing import PublicKey, Verify
-from node.game.games import load_games
+from consensus.light_client import FinalHeader, Trusted, check_final, trust_genesis
+from consensus.protocol.messages import Header, block_hash
 from node.game.operations import bets_of
-from node.game.params import GameParams, decode_params, problem_of_params
+from node.game.params import GameParams, decode_params, validate_params
 from node.game.receipts import DONE, BetResult, RollResult
+from node.game.registry import load_games
 from node.game.rules import BetKey, GameRules
 from node.game.session import GameSession, parse_session, seats_root_of
 from node.game.treasury import bet_result
+from node.proofs.bet_outcome import BetName, BetTrail, ProvedGame, ProvedRoll
 from node.proofs.receipt import OperationPart, read_receipt
 from node.proofs.replay import MissingError, RefutedError
-from node.proofs.trail import BetName, BetTrail, ProvedGame, ProvedRoll
 from node.replica.epoch_change import EpochChange, Leaf, follow
 from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.membership import Member
-from node.replica.names import problem_of_name
+from node.replica.names import validate_name
 from node.replica.state import StateRoots, chain_digest, chain_parts
-from node.storage.table import Table
+from node.storage.table_file import Table
 
 MAGIC = b"bitcraps proof 4\n"
 BUNDLE_BYTES_MAX = 8 << 20
@@ -161,7 +161,7 @@ def read_terms(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, GameRul
     rules = load_games(params.rules)
     if isinstance(rules, str):
         raise MissingError(f"the rules of the table cannot be read: {rules}")
-    if problem := problem_of_params(params, len(descriptor.members)):
+    if problem := validate_params(params, len(descriptor.members)):
         raise RefutedError(f"the table: {problem}")
     return params, rules
 
@@ -337,6 +337,6 @@ class _Check:
         if len(proof.leaves) != 1 or proof.leaves[0].index != part.player:
             raise RefutedError(f"nothing proves who player {part.player} is")
         member = decode_as(proof.leaves[0].content, Member)
-        if problem := problem_of_name("nickname", member.nickname):
+        if problem := validate_name("nickname", member.nickname):
             raise RefutedError(f"the player: {problem}")
         return member

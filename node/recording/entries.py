@@ -11,8 +11,8 @@ from typing import Annotated, TypeAlias
 
 import msgspec
 
-from consensus.dealing import blind_text
-from consensus.effects import (
+from consensus.encoding import Bytes32, DecodeError, Record, Uint, convert_as, decode, encode
+from consensus.protocol.effects import (
     ActionLogged,
     BlockLogged,
     CertificateLogged,
@@ -30,15 +30,7 @@ from consensus.effects import (
     SnapshotLogged,
     VoteLogged,
 )
-from consensus.encoding import (
-    Bytes32,
-    DecodeError,
-    Record,
-    Uint,
-    convert_as,
-    decode,
-    encode,
-)
+from consensus.vss.dealing import blind_text
 from node.game.params import PLAYERS_MAX
 from node.replica.replica import Setup
 
@@ -128,8 +120,8 @@ class BareInput(Record, frozen=True, tag=BARE_INPUT):
         return Input(self.kind, self.mono_ms, self.wall_ms, self.given, (), (), "")
 
 
-class RunTold(Record, frozen=True, tag=RUN_TOLD):
-    """What the node itself says of its run up to here: the encoded `RunAccount`s, alone in its piece.
+class RunReportEntry(Record, frozen=True, tag=RUN_TOLD):
+    """What the node itself says of its run up to here: the encoded `RunReport`s, alone in its piece.
 
     Whoever plays the run again comes to the same.
     """

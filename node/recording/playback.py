@@ -4,20 +4,20 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from consensus.double_sign_guard import SigningFloor
-from consensus.effects import Now
+from consensus.crypto.signing import SIGNATURE_BYTES
 from consensus.encoding import Digest, decode_as
-from consensus.messages import parse_frame
-from consensus.signing import SIGNATURE_BYTES
+from consensus.protocol.effects import Now
+from consensus.protocol.messages import parse_frame
+from consensus.simplex.double_sign_guard import SigningFloor
 from node.game.params import decode_params
 from node.recording.entries import Answer, Input, Kind, Odd, RunBegins, decode_recovered
-from node.recording.hashing import know
-from node.recording.surroundings import PartedError, PublicHalf, Said, taped
+from node.recording.hash_substitution import know
+from node.recording.tape import DivergenceError, PublicKeyOnly, Said, taped
 from node.replica.effects import PeerId, ReplicaEffect, Submission
+from node.replica.inbound import Parse
 from node.replica.key_ring import EpochKeys
 from node.replica.membership import Member
 from node.replica.mempool import AnyOperation
-from node.replica.pipeline import Parse
 from node.replica.replica import Replica, Setup
 
 
@@ -40,16 +40,16 @@ class PlayedTape:
         return self._odd.get(self._expected, usual) if self._odd else usual
 
     def ask(self, kind: type[Said], _really: Callable[[], Said]) -> Said:
-        """Return what was answered then; raises `PartedError` if nothing of the kind was asked."""
+        """Return what was answered then; raises `DivergenceError` if nothing of the kind was asked."""
         said = self._answers.popleft() if self._answers else None
         if not isinstance(said, kind):
-            raise PartedError(_signed_among((said, *self._answers)))
+            raise DivergenceError(_signed_among((said, *self._answers)))
         return said
 
     def end(self) -> None:
-        """See that all was asked for that was asked for then; raises `PartedError`."""
+        """See that all was asked for that was asked for then; raises `DivergenceError`."""
         if self._answers:
-            raise PartedError(_signed_among(self._answers))
+            raise DivergenceError(_signed_among(self._answers))
 
 
 def _signed_among(answers: Iterable[Answer | None]) -> bytes:
@@ -68,13 +68,13 @@ class Playback:
 
         Raises:
             DecodeError: The recording is malformed.
-            PartedError: This program does something else than the one that wrote it.
+            DivergenceError: This program does something else than the one that wrote it.
         """
         self._hashes = dict(begun.hashes)
         know(self._hashes)
         self._tape = PlayedTape()
         self._tape.holds(begun.answers, begun.odd)
-        identity, vote, dice = map(PublicHalf, begun.keys)
+        identity, vote, dice = map(PublicKeyOnly, begun.keys)
         setup = Setup(
             chain_id=Digest(begun.chain_id),
             members=tuple(decode_as(one, Member) for one in begun.members),
@@ -82,8 +82,8 @@ class Playback:
             params=decode_params(begun.params),
             identity=identity,
             keys=EpochKeys(vote, dice),
-            make_signer=PublicHalf,
-            make_dice_key=PublicHalf,
+            make_signer=PublicKeyOnly,
+            make_dice_key=PublicKeyOnly,
             verify=lambda *_signed: False,
             parse=parse,
             slots=begun.slots,
@@ -96,7 +96,7 @@ class Playback:
         """Let the replica take the next input, and return its effects; none if it failed then.
 
         Raises:
-            PartedError: This program does something else than the one that wrote the recording.
+            DivergenceError: This program does something else than the one that wrote the recording.
             DecodeError: The recording is malformed.
         """
         know(self._hashes)

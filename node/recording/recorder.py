@@ -11,12 +11,11 @@ from typing import TypeAlias
 
 import msgspec
 
-from consensus.chain import LoadBlock
-from consensus.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
-from consensus.effects import NOTHING_RECOVERED, Now, Recovered
 from consensus.encoding import Value, encode, encode_common
+from consensus.protocol.effects import NOTHING_RECOVERED, Now, Recovered
+from consensus.simplex.chain import LoadBlock
+from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
 from node.game.params import encode_params
-from node.recording.account import Observer
 from node.recording.entries import (
     BARE_INPUT,
     INPUT,
@@ -27,7 +26,8 @@ from node.recording.entries import (
     encode_recovered,
     public_halves,
 )
-from node.recording.surroundings import Said, taped
+from node.recording.run_summary import Observer
+from node.recording.tape import Said, taped
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.key_ring import VOTE_SEED_BYTES
 from node.replica.replica import Replica, Setup

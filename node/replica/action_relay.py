@@ -1,7 +1,7 @@
 """Showing peers the actions that the chain does not hold yet, again and ever more slowly."""
 
-from consensus.effects import Now, Send
-from consensus.messages import Number, frame
+from consensus.protocol.effects import Now, Send
+from consensus.protocol.messages import FrameType, frame
 from node.replica.effects import PeerId
 from node.replica.mempool import Mempool
 from node.replica.state import ChainState
@@ -26,7 +26,7 @@ class ActionRelay:
     def push(self, peer: PeerId | None, tip: ChainState) -> list[Send[PeerId]]:
         """Return what shows one peer, or all, the actions behind the newest state."""
         waiting = self._mempool.beyond(tip.game.seqs(), RESEND_BYTES_MAX)
-        return [Send(peer, frame(Number.ACTION, envelope)) for envelope in waiting]
+        return [Send(peer, frame(FrameType.ACTION, envelope)) for envelope in waiting]
 
     def repeat(
         self, tip: ChainState, delta_ms: int, now: Now, *, waits: bool

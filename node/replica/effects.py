@@ -6,7 +6,15 @@ from typing import NewType, TypeAlias, final
 
 import msgspec
 
-from consensus.effects import Committed, Halt, LogRecord, PeerFault, Persist, RequestEntropy, Send
+from consensus.protocol.effects import (
+    Committed,
+    Halt,
+    LogRecord,
+    PeerFault,
+    Persist,
+    RequestEntropy,
+    Send,
+)
 from node.game.receipts import BlockResult, Receipt
 from node.replica.mempool import AnyOperation
 

@@ -7,10 +7,12 @@ other members by slot. Everybody else names a peer by its slot. A node without a
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from consensus.beacon import Beacon, RollWaiting
-from consensus.chain import LoadBlock
-from consensus.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
-from consensus.effects import (
+from consensus.beacon.participant import Beacon, RollWaiting
+from consensus.crypto.signing import KeyId
+from consensus.encoding import decode_as
+from consensus.evidence import OffenceKind, epoch_of, is_evidence
+from consensus.light_client import FinalHeader
+from consensus.protocol.effects import (
     NOTHING_RECOVERED,
     Effect,
     Now,
@@ -19,14 +21,12 @@ from consensus.effects import (
     Recovered,
     Send,
 )
-from consensus.encoding import decode_as
-from consensus.engine import Engine, Tip
-from consensus.evidence import OffenceKind, epoch_of, is_evidence
-from consensus.light import FinalHeader
-from consensus.messages import BlockHash, Header, Message, Number, SystemItems, frame
-from consensus.signing import KeyId
-from consensus.timing import earliest
-from consensus.validators import ValidatorIndex
+from consensus.protocol.messages import BlockHash, FrameType, Header, Message, SystemItems, frame
+from consensus.protocol.timing import earliest
+from consensus.protocol.validators import ValidatorIndex
+from consensus.simplex.chain import LoadBlock
+from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
+from consensus.simplex.engine import Engine, Tip
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.evidence_pool import EvidencePool
 from node.replica.execution import Execution, find_offender
@@ -39,12 +39,12 @@ NOWHERE = -1
 """The slot of a node that is no member yet; nobody sends there."""
 _BEACON_NUMBERS = frozenset(
     {
-        Number.DEAL,
-        Number.ACK,
-        Number.REVEAL,
-        Number.GET_REVEAL,
-        Number.REVEAL_PATHS,
-        Number.SYSTEM_ITEMS,
+        FrameType.DEAL,
+        FrameType.ACK,
+        FrameType.REVEAL,
+        FrameType.GET_REVEAL,
+        FrameType.REVEAL_PATHS,
+        FrameType.SYSTEM_ITEMS,
     }
 )
 
@@ -211,7 +211,7 @@ class Epoch:
                 self.beacon.peer_up(index, now)
                 self._show_proofs(index)
 
-    def receive(self, peer: int, number: Number, message: Message, now: Now) -> None:
+    def receive(self, peer: int, number: FrameType, message: Message, now: Now) -> None:
         """Take a decoded message; what is from another epoch is for the caller to see to."""
         index = self._index.get(peer)
         if index is None:
@@ -226,7 +226,7 @@ class Epoch:
     @property
     def has_news(self) -> bool:
         """Whether `advance` has something to do before its deadline."""
-        return self.engine.is_stirred or self._changes() != self._advanced
+        return self.engine.has_pending_work or self._changes() != self._advanced
 
     def _changes(self) -> int:
         """Return how often what may be work for a block has changed."""
@@ -238,7 +238,7 @@ class Epoch:
         engine, beacon = self.engine, self.beacon
         changes = self._changes()
         timing = engine.timing
-        is_freed = self.execution.tell_time(now.mono_ms, timing.table_clock(now), timing.delta_ms)
+        is_freed = self.execution.set_clocks(now.mono_ms, timing.table_clock(now), timing.delta_ms)
         news, self._advanced = is_freed or changes != self._advanced, changes
         effects = engine.advance(now, news=news)
         if beacon is not None and engine.sealed is None:
@@ -325,7 +325,7 @@ class Epoch:
         self._gathered = len(found)
         fresh = [proof for proof in found if self._take_proof(proof) is None]
         return [
-            Send(None, frame(Number.SYSTEM_ITEMS, SystemItems((proof,))))
+            Send(None, frame(FrameType.SYSTEM_ITEMS, SystemItems((proof,))))
             for proof in fresh
             if proof in self.evidence
         ]
@@ -368,5 +368,5 @@ class Epoch:
     def _show_proofs(self, peer: ValidatorIndex) -> None:
         """Show a peer that is back what the chain does not hold yet."""
         for proof in self.evidence.against(self.execution.final.membership):
-            message = frame(Number.SYSTEM_ITEMS, SystemItems((proof,)))
+            message = frame(FrameType.SYSTEM_ITEMS, SystemItems((proof,)))
             self._said.append(Send(peer, message))

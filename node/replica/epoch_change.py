@@ -9,10 +9,17 @@ from typing import Annotated
 
 import msgspec
 
+from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, root_above, verify_proof
+from consensus.crypto.signing import Verify
 from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
-from consensus.light import PATH_MAX as HEADERS_MAX, FinalHeader, Trusted, check_final, trust_next
-from consensus.merkle import EMPTY_ROOT, MerkleTree, root_above, verify_proof
-from consensus.messages import (
+from consensus.light_client import (
+    PATH_MAX as HEADERS_MAX,
+    FinalHeader,
+    Trusted,
+    check_final,
+    trust_next,
+)
+from consensus.protocol.messages import (
     Bitmap,
     BlockFlag,
     Certificate,
@@ -21,7 +28,6 @@ from consensus.messages import (
     VoteKind,
     block_hash,
 )
-from consensus.signing import Verify
 from node.game.receipts import BlockResult
 from node.replica.state import ChainState, StateRoots, receipt_leaves, state_roots
 

@@ -7,7 +7,7 @@ record of the journal; the caller has it durable before anything else of the sam
 
 from collections.abc import Sequence
 
-from consensus.effects import EvidenceErased, EvidenceLogged, LogRecord
+from consensus.protocol.effects import EvidenceErased, EvidenceLogged, LogRecord
 from node.replica.membership import Membership
 
 PROOFS_BYTES_MAX = 64 << 10

@@ -9,16 +9,16 @@ its parent's by copy on write.
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from consensus.beacon_state import BeaconState, SettledRoll
+from consensus.beacon.state import BeaconState, SettledRoll
 from consensus.encoding import DIGEST_BYTES, Digest
-from consensus.engine import Built
 from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evidence
-from consensus.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
-from consensus.validators import Validators
+from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
+from consensus.protocol.validators import Validators
+from consensus.simplex.engine import BuiltBlock
 from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, weight
 from node.game.params import JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
-from node.replica.gathering import Gathering
+from node.replica.batch_wait import BatchWait
 from node.replica.membership import (
     MEMBER_OPERATIONS,
     Admit,
@@ -68,7 +68,7 @@ class Execution:
         self._parents: dict[BlockHash, BlockHash] = {}
         self._draft: tuple[BlockHash, ChainState] | None = None
         self._awaited: tuple[ChainState, int, int | None] = (state, -1, None)
-        self._gathering = Gathering()
+        self._gathering = BatchWait()
         self._clock_ms = self._now_ms = self._delta_ms = 0
         self._seen_ms: dict[BlockHash, int] = {}  # when this node executed an open block
         self._opened_ms: dict[int, int] = {}  # the same of final ones, by their agreed time
@@ -88,13 +88,13 @@ class Execution:
         """Return the state after an executed block that is final or extends the final one."""
         return self._states[block]
 
-    def build(self, parent: BlockHash, height: int, time_ms: int, view: int) -> Built:
+    def build(self, parent: BlockHash, height: int, time_ms: int, view: int) -> BuiltBlock:
         """Choose and execute the next block's content on the parent's state."""
         before = self._states[parent]
         if before.is_sealed:
             state = tail_of(before, view, time_ms)
             self._draft = (parent, state)
-            return Built((), (), state.root, state.receipts_root, BlockFlag.TAIL)
+            return BuiltBlock((), (), state.root, state.receipts_root, BlockFlag.TAIL)
         change = _Change(self, parent, before, view, time_ms)
         system = tuple(
             item for item in self._system_items(before) if change.take_item(item) is None
@@ -111,7 +111,7 @@ class Execution:
         self._draft = (parent, state)
         envelopes = tuple(action.envelope for action in actions)
         flags = BlockFlag(state.place.flags)
-        return Built(system, envelopes, state.root, state.receipts_root, flags)
+        return BuiltBlock(system, envelopes, state.root, state.receipts_root, flags)
 
     def adopt(self, block: BlockHash) -> None:
         """The last built draft is this block."""
@@ -257,7 +257,7 @@ class Execution:
         self._gathering.give_up()
         return True
 
-    def tell_time(self, now_ms: int, clock_ms: int, delta_ms: int) -> bool:
+    def set_clocks(self, now_ms: int, clock_ms: int, delta_ms: int) -> bool:
         """Take note of monotonic time, of the table clock, and of the delay between nodes.
 
         Returns whether an action need not wait any more since then.
@@ -370,7 +370,7 @@ class _Change:
         """Apply the operations of an action, which stand in the block from `first` on."""
         game, player, operations = self.game, action.player, action.operations
         has_left = self.membership.has_left(player)
-        receipts = None if has_left else game.apply_at_once(player, operations, first)
+        receipts = None if has_left else game.apply_batch(player, operations, first)
         if receipts is not None:
             idle = len([receipt for receipt in receipts if receipt.code])
         else:

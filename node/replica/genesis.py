@@ -9,18 +9,9 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.encoding import (
-    Bytes32,
-    Digest,
-    Record,
-    digest,
-    encode,
-)
-from consensus.signing import (
-    is_acceptable_key,
-    key_id,
-)
-from node.replica.names import NAME_CHARS_MAX, name_key, problem_of_name
+from consensus.crypto.signing import is_acceptable_key, key_id
+from consensus.encoding import Bytes32, Digest, Record, digest, encode
+from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
 RULES_VERSION = 2
 """Of all that the state of a table follows from. The descriptor and the invites name it, so that nodes
@@ -100,14 +91,14 @@ def build_descriptor(
     return Descriptor(RULES_VERSION, name, nonce, ordered, voters_at, indices, params)
 
 
-def problem_of_members(members: Sequence[MemberKeys]) -> str | None:
+def validate_members(members: Sequence[MemberKeys]) -> str | None:
     """Return why these cannot sit at one table, or None.
 
     Keys are admitted once, here: canonical and of prime order (PROTOCOL 3), no key twice, no two
     with one key id, and no two nicknames that differ only in case.
     """
     for member in members:
-        if problem := problem_of_name("nickname", member.nickname):
+        if problem := validate_name("nickname", member.nickname):
             return problem
         for key in (member.identity, member.consensus_key):
             if not is_acceptable_key(key):
@@ -122,12 +113,12 @@ def problem_of_members(members: Sequence[MemberKeys]) -> str | None:
     return None
 
 
-def problem_of_descriptor(descriptor: Descriptor) -> str | None:
+def validate_descriptor(descriptor: Descriptor) -> str | None:
     """Return why nobody should sign this descriptor, or None."""
     members = descriptor.members
-    if problem := problem_of_name("table name", descriptor.name):
+    if problem := validate_name("table name", descriptor.name):
         return problem
-    if problem := problem_of_members(members):
+    if problem := validate_members(members):
         return problem
     keys = [member.consensus_key for member in members]
     if keys != sorted(keys):

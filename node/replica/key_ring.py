@@ -7,9 +7,9 @@ by the first action of an epoch (PROTOCOL 13.4).
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from consensus.dice_key import DiceKey
-from consensus.effects import EpochKeysLogged, RequestEntropy
-from consensus.signing import Signer
+from consensus.crypto.signing import Signer
+from consensus.protocol.effects import EpochKeysLogged, RequestEntropy
+from consensus.vss.keys import DiceKey
 from node.replica.membership import Member, NextKeys
 
 VOTE_SEED_BYTES, BOX_SECRET_BYTES = 32, 32

@@ -10,10 +10,8 @@ from typing import Annotated, TypeAlias
 
 import msgspec
 
-from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, encode
-from consensus.evidence import OffenceKind
-from consensus.merkle import merkle_root
-from consensus.signing import (
+from consensus.crypto.merkle import merkle_root
+from consensus.crypto.signing import (
     Domain,
     KeyId,
     PublicKey,
@@ -23,11 +21,13 @@ from consensus.signing import (
     parse_envelope,
     verify_envelope,
 )
-from consensus.validators import Validators, faults_tolerated
+from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, encode
+from consensus.evidence import OffenceKind
+from consensus.protocol.validators import Validators, faults_tolerated
 from node.game.params import PLAYERS_MAX
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import NO_INVITE, Descriptor, Join
-from node.replica.names import name_key, problem_of_name
+from node.replica.names import name_key, validate_name
 
 VOTERS_MAX = 64
 """Of a table. With 80, a roll for which f of them dealt what is no sharing could not be settled: the
@@ -415,7 +415,7 @@ class Membership:
             if slot not in self.voters
             and member.wants
             and not self._banned(slot)
-            and not self.has_vanished(slot)
+            and not self.is_inactive(slot)
         ]
         coming.sort(key=lambda slot: (slot - self.epoch) % len(self.members))
         places = min(max(1, faults_tolerated(len(staying))), max(VOTERS_MAX - len(staying), 0))
@@ -436,9 +436,9 @@ class Membership:
         return staying
 
     def _vanished(self, slots: Sequence[int]) -> list[int]:
-        return [slot for slot in slots if self.has_vanished(slot)]
+        return [slot for slot in slots if self.is_inactive(slot)]
 
-    def has_vanished(self, slot: int) -> bool:
+    def is_inactive(self, slot: int) -> bool:
         """Say whether a member missed its turns; without its vote until it asks for one again."""
         return self.members[slot].missed >= MISSED_TURNS_MAX
 
@@ -538,7 +538,7 @@ def open_newcomer(envelope: bytes, chain_id: bytes, verify: Verify) -> Member | 
     if (
         not is_acceptable_key(key)
         or not is_acceptable_key(asked.consensus_key)
-        or problem_of_name("nickname", asked.nickname)
+        or validate_name("nickname", asked.nickname)
         or not verify_envelope(verify, key, Domain.JOIN, chain_id, parsed)
     ):
         return None

@@ -9,16 +9,7 @@ from typing import Annotated, Protocol, TypeAlias
 
 import msgspec
 
-from consensus.encoding import (
-    DecodeError,
-    Record,
-    decode_as,
-    encode_array,
-    encode_common,
-    encode_uint,
-)
-from consensus.messages import ACTION_BYTES_MAX
-from consensus.signing import (
+from consensus.crypto.signing import (
     Domain,
     Envelope,
     KeyId,
@@ -29,6 +20,15 @@ from consensus.signing import (
     sign_envelope,
     verify_envelope,
 )
+from consensus.encoding import (
+    DecodeError,
+    Record,
+    decode_as,
+    encode_array,
+    encode_common,
+    encode_uint,
+)
+from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import Operation, weight_of
 from node.game.players import Account
 from node.replica.membership import MemberOperation

@@ -35,7 +35,7 @@ def name_key(name: str) -> str:
     return "".join(c.casefold() if frozen.category(c) != "Cn" else c for c in shown)
 
 
-def problem_of_name(what: str, name: str) -> str | None:
+def validate_name(what: str, name: str) -> str | None:
     """Return why `name` cannot be shown to others, or None: 1 to `NAME_CHARS_MAX` visible characters."""
     if not 1 <= len(name) <= NAME_CHARS_MAX:
         return f"{what} {name[:40]!r} has {len(name)} characters; allowed are 1 to {NAME_CHARS_MAX}"

@@ -9,13 +9,13 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 
-from consensus.effects import ActionLogged
-from consensus.signing import Signer
+from consensus.crypto.signing import Signer
+from consensus.protocol.effects import ActionLogged
 from node.game.operations import weight
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.game.state import GameState
+from node.replica.batch_wait import GATHERED
 from node.replica.effects import Answer, Submission
-from node.replica.gathering import GATHERED
 from node.replica.membership import MEMBER_OPERATIONS, NextKeys
 from node.replica.mempool import (
     OPERATIONS_PER_ACTION_MAX,

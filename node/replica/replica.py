@@ -10,10 +10,10 @@ makes durable is one `Persist`, before all that depends on it (PROTOCOL 9).
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from consensus.chain import LoadBlock
-from consensus.dice_key import BoxKey, DiceKey
-from consensus.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
-from consensus.effects import (
+from consensus.crypto.signing import Envelope, Signer, Verify, key_id
+from consensus.encoding import Digest, encode
+from consensus.light_client import Trusted
+from consensus.protocol.effects import (
     NOTHING_RECOVERED,
     ActionLogged,
     CertificateLogged,
@@ -31,41 +31,41 @@ from consensus.effects import (
     Send,
     SnapshotLogged,
 )
-from consensus.encoding import Digest, encode
-from consensus.engine import genesis
-from consensus.light import Trusted
-from consensus.messages import (
+from consensus.protocol.messages import (
     Anchor,
     BlockFlag,
     BlockHash,
     Blocks,
+    FrameType,
     GetAnchor,
     GetBlocks,
     GetCert,
     GetState,
     Message,
-    Number,
     StateChunk,
     Status,
     frame,
     parse_frame,
 )
-from consensus.signing import Envelope, Signer, Verify, key_id
-from consensus.timing import earliest
-from consensus.validators import Validators
+from consensus.protocol.timing import earliest
+from consensus.protocol.validators import Validators
+from consensus.simplex.chain import LoadBlock
+from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
+from consensus.simplex.engine import genesis
+from consensus.vss.keys import BoxKey, DiceKey
 from node.game.params import GameParams
 from node.game.receipts import BlockResult
 from node.replica.action_relay import ActionRelay
-from node.replica.drafts import around
+from node.replica.early_proposal import around
 from node.replica.effects import PeerId, Played, ReplicaEffect, Submission
 from node.replica.epoch import Epoch, LocalNode
 from node.replica.epoch_change import step_of
+from node.replica.inbound import MessageProcessor, Parse
 from node.replica.key_ring import EpochKeys, KeyRing
 from node.replica.membership import Member, Membership
 from node.replica.mempool import Action, AnyOperation, Mempool
 from node.replica.outbox import Outbox
-from node.replica.pipeline import MessageProcessor, Parse
-from node.replica.situation import Situation
+from node.replica.peer_budget import PeerBudget, Stopwatch
 from node.replica.state import (
     ChainContext,
     ChainState,
@@ -75,8 +75,8 @@ from node.replica.state import (
     open_epoch,
 )
 from node.replica.state_sync import StateTransfer
+from node.replica.status import ReplicaStatus
 from node.replica.table_timers import TableTimers
-from node.replica.workload import Stopwatch, Workload
 
 SNAPSHOT_BLOCKS = 1_000
 """Blocks between two snapshots: a restart executes at most this many again."""
@@ -88,9 +88,11 @@ _MAY_WAIT = frozenset({ActionLogged, CertificateLogged, FinalLogged})
 """Records that a crash may take: nobody was promised anything yet, or the votes of a quorum say the same
 (PROTOCOL 9.1)."""
 # Messages that are not for the epoch, and a member of an Enum is found slowly.
-_ACTION = Number.ACTION
-_OF_PLACES = frozenset({Number.STATUS, Number.GET_CERT})
-_OF_STATES = frozenset({Number.GET_ANCHOR, Number.GET_STATE, Number.ANCHOR, Number.STATE_CHUNK})
+_ACTION = FrameType.ACTION
+_OF_PLACES = frozenset({FrameType.STATUS, FrameType.GET_CERT})
+_OF_STATES = frozenset(
+    {FrameType.GET_ANCHOR, FrameType.GET_STATE, FrameType.ANCHOR, FrameType.STATE_CHUNK}
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,7 +137,7 @@ class Replica:
         """
         self.setup = setup
         self.pipeline = MessageProcessor(setup.parse)
-        self.workload = Workload(setup.verify, load_block, setup.stopwatch)
+        self.workload = PeerBudget(setup.verify, load_block, setup.stopwatch)
         self._terms = ChainContext(setup.chain_id, setup.params, self.workload.verify)
         self._kid = key_id(setup.identity.public_key)
         self._keys = KeyRing(
@@ -265,10 +267,10 @@ class Replica:
         """Whether this node votes in the current epoch."""
         return self._epoch.votes
 
-    def situation(self, up: Callable[[int], bool] | None = None) -> Situation:
+    def situation(self, up: Callable[[int], bool] | None = None) -> ReplicaStatus:
         """Return what `explain` needs to say why nothing moves; `up` says which peers are linked."""
         final, fetch = self.final, self._transfer.fetch
-        return Situation(
+        return ReplicaStatus(
             halted=self.engine.halted,
             muted=self.engine.own_key.muted,
             floor=self.engine.own_key.floor,
@@ -296,7 +298,7 @@ class Replica:
 
         Before, what made it final may be held here alone.
         """
-        return self._epoch.has_left and self.engine.is_attended
+        return self._epoch.has_left and self.engine.has_quorum_in_epoch
 
     @property
     def is_quiet(self) -> bool:
@@ -318,7 +320,7 @@ class Replica:
     # One step.
 
     def _dispatch(
-        self, sender: PeerId, number: Number, message: Message, data: bytes, now: Now
+        self, sender: PeerId, number: FrameType, message: Message, data: bytes, now: Now
     ) -> str | None:
         if number is _ACTION and isinstance(message, Envelope):
             return self._mempool.admit(message, data[1:], self.final.membership)
@@ -356,7 +358,7 @@ class Replica:
         if epoch > self._epoch.number:
             self._epoch.peer_up(peer, now)
         elif (seal := self._seals.get(epoch)) is not None:
-            self._effects.append(Send(peer, frame(Number.CERTIFICATE, seal)))
+            self._effects.append(Send(peer, frame(FrameType.CERTIFICATE, seal)))
 
     def _step(self, now: Now) -> list[ReplicaEffect]:
         """Let every part act until none has more to do; each round needs news of the last."""
@@ -381,7 +383,7 @@ class Replica:
         voter, final = self._epoch.slot if self._epoch.votes else None, self._epoch.execution.final
         due = self._timers.announce(final, voter, self.engine.timing, now)
         if voter is None and due is None and not self.engine.own_key.muted:
-            due = self._timers.ask_back(final.membership, self.player)
+            due = self._timers.request_vote_back(final.membership, self.player)
         if due is not None:
             self._outbox.say(due)
         busy = True
@@ -473,7 +475,7 @@ class Replica:
         if self._transfer.server.is_waiting:
             self._transfer.server.committed(encode(block.header), block.certificate)
         self._effects.append(Played(block.height, result))
-        self._timers.look_soon(now)
+        self._timers.schedule_check(now)
         self._epoch.take_members(state.membership)
         self.workload.count_members(len(state.membership.members))
         if sealed:
@@ -501,7 +503,7 @@ class Replica:
             )
         )
         self._transfer.server.sealed(number, step, seal, encode_snapshot(state))
-        self._forgotten = ended.engine.own_key.left_behind()
+        self._forgotten = ended.engine.own_key.floor_for_next_epoch()
         self._epoch = self._begin(seal, open_epoch(state, seal))
         self.engine = self._epoch.engine
         self._epoch.inherit(ended)
@@ -534,4 +536,4 @@ class Replica:
         if action.seq != next_seq or ActionLogged in map(type, (*self._resting, *self._records)):
             self._rest_ms = now.mono_ms  # a restart knows of one number alone that it may have used
         self._records.append(ActionLogged(seq=action.seq, envelope=action.envelope))
-        self._effects.append(Send(None, frame(Number.ACTION, action.envelope)))
+        self._effects.append(Send(None, frame(FrameType.ACTION, action.envelope)))

@@ -11,8 +11,10 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from consensus.beacon_items import BeaconContext
-from consensus.beacon_state import BeaconState
+from consensus.beacon.block_items import BeaconContext
+from consensus.beacon.state import BeaconState
+from consensus.crypto.merkle import merkle_root
+from consensus.crypto.signing import Verify
 from consensus.encoding import (
     Bytes32,
     Digest,
@@ -25,12 +27,10 @@ from consensus.encoding import (
     encode_common,
     encode_uint,
 )
-from consensus.merkle import merkle_root
-from consensus.messages import BlockFlag
-from consensus.signing import Verify
-from node.game.leaves import GameLeaves
+from consensus.protocol.messages import BlockFlag
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt
+from node.game.snapshot import GameLeaves
 from node.game.state import GameState
 from node.replica.membership import EPOCH_MS_MIN, Membership
 

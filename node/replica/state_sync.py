@@ -11,8 +11,10 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from consensus.chain import Block, parse_block
-from consensus.effects import (
+from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, verify_proof
+from consensus.encoding import DecodeError, Digest, decode_as, encode
+from consensus.light_client import FinalHeader, Trusted, check_final
+from consensus.protocol.effects import (
     NOTHING_RECOVERED,
     FetchedLogged,
     FetchEnded,
@@ -25,26 +27,24 @@ from consensus.effects import (
     Send,
     SnapshotLogged,
 )
-from consensus.encoding import DecodeError, Digest, decode_as, encode
-from consensus.light import FinalHeader, Trusted, check_final
-from consensus.merkle import EMPTY_ROOT, MerkleTree, verify_proof
-from consensus.messages import (
+from consensus.protocol.messages import (
     LEAVES_PER_CHUNK_MAX,
     STEPS_PER_ANCHOR_MAX,
     Anchor,
     Blocks,
+    FrameType,
     GetAnchor,
     GetBlocks,
     GetState,
     Header,
-    Number,
     StateChunk,
     block_hash,
     frame,
     parse_frame,
 )
-from node.game.leaves import GameLeaves
+from consensus.simplex.chain import Block, parse_block
 from node.game.session import seats_root_of
+from node.game.snapshot import GameLeaves
 from node.replica.effects import PeerId, Rebased, ReplicaEffect
 from node.replica.epoch_change import EpochChange, follow
 from node.replica.state import (
@@ -334,11 +334,11 @@ class StateSync:
 
     def _request(self) -> bytes:
         if self._target is None:
-            return frame(Number.GET_ANCHOR, GetAnchor(self._trusted.epoch))
+            return frame(FrameType.GET_ANCHOR, GetAnchor(self._trusted.epoch))
         if not self._todo:
-            return frame(Number.GET_BLOCKS, GetBlocks(self._target.hash, 1, 0))
+            return frame(FrameType.GET_BLOCKS, GetBlocks(self._target.hash, 1, 0))
         tree = self._todo[0]
-        return frame(Number.GET_STATE, GetState(self._target.hash, tree, len(self._trees[tree])))
+        return frame(FrameType.GET_STATE, GetState(self._target.hash, tree, len(self._trees[tree])))
 
     def _turn(self) -> None:
         """Go on to the next peer. When all were asked in vain the state may be served no more."""
@@ -420,7 +420,7 @@ class StateSync:
             self._todo = deque(range(SEATS))
             self._parts = 0
             for anchor in (*self._way, Anchor(self._trusted.epoch, (), named, final)):
-                self._keep(frame(Number.ANCHOR, anchor))
+                self._keep(frame(FrameType.ANCHOR, anchor))
         return ""
 
     def take_chunk(self, sender: int, chunk: StateChunk) -> str:
@@ -442,7 +442,7 @@ class StateSync:
             self._todo.popleft()
             if tree == SESSIONS:
                 self._add_seats()
-        self._keep(frame(Number.STATE_CHUNK, chunk))
+        self._keep(frame(FrameType.STATE_CHUNK, chunk))
         self._moved()
         return ""
 
@@ -605,8 +605,8 @@ class StateTransfer:
         match ask:
             case GetAnchor():
                 if (anchor := self.server.anchor(ask, epoch)) is not None:
-                    return [Send(peer, frame(Number.ANCHOR, anchor))]
+                    return [Send(peer, frame(FrameType.ANCHOR, anchor))]
             case GetState():
                 if (chunk := self.server.chunk(ask)) is not None:
-                    return [Send(peer, frame(Number.STATE_CHUNK, chunk))]
+                    return [Send(peer, frame(FrameType.STATE_CHUNK, chunk))]
         return []

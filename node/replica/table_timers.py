@@ -1,7 +1,7 @@
 """The table's agreed timers, said by one voter at a time so that one tick is enough (PROTOCOL 12.4)."""
 
-from consensus.effects import Now
-from consensus.timing import Timing, earliest
+from consensus.protocol.effects import Now
+from consensus.protocol.timing import Timing, earliest
 from node.game.operations import Tick
 from node.replica.membership import Membership, SetVote
 from node.replica.mempool import AnyOperation
@@ -25,7 +25,7 @@ class TableTimers:
         self.deadline_ms: int | None = None
         """When `announce` may have something to say, monotonic milliseconds."""
 
-    def look_soon(self, now: Now) -> None:
+    def schedule_check(self, now: Now) -> None:
         """Take note that a block is final: it may have started a timer, and nothing else need follow."""
         self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + LOOK_MS)
 
@@ -59,9 +59,9 @@ class TableTimers:
         self._said = (final.height, operation)
         return operation
 
-    def ask_back(self, membership: Membership, player: int | None) -> AnyOperation | None:
+    def request_vote_back(self, membership: Membership, player: int | None) -> AnyOperation | None:
         """Return what asks for the vote that a member lost by being away, once in an epoch."""
-        if player is None or player in membership.voters or not membership.has_vanished(player):
+        if player is None or player in membership.voters or not membership.is_inactive(player):
             return None
         if self._back_in == membership.epoch:
             return None

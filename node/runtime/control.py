@@ -16,12 +16,12 @@ import trio
 
 from node.errors import NodeEndedError, OperatorError
 from node.game.receipts import Receipt
-from node.network.address_book import is_door
+from node.network.address_book import is_guest_address
 from node.replica.effects import Answer
 from node.replica.mempool import AnyOperation
 from node.replica.rate_limit import TokenBucket
 from node.runtime.events import EVENTS, VIEW_EVENTS, Event, EventSource, Final
-from node.runtime.relayed import RELAYED_BYTES_MAX
+from node.runtime.guest_actions import RELAYED_BYTES_MAX
 from node.runtime.runtime import ProtocolRuntime
 from node.views.diagnosis import facts_of
 from node.views.table import TableView
@@ -273,7 +273,7 @@ class Control(NodeAccess):
             case GetInvite():
                 return InviteReply(runtime.invite())
             case OpenDoor(at=at):
-                if not is_door(at):
+                if not is_guest_address(at):
                     raise OperatorError(f"{at[:40]!r} is not an IPv4 address with a port")
                 runtime.open_door(at)
                 return DoorReply(at)

@@ -8,21 +8,21 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 
-from consensus.beacon_items import recompute_seed
-from consensus.effects import RollLogged
+from consensus.beacon.block_items import recompute_seed
 from consensus.encoding import DecodeError, decode_as, digest
-from consensus.messages import Header
+from consensus.protocol.effects import RollLogged
+from consensus.protocol.messages import Header
 from node.errors import OperatorError
 from node.game.rules import GameRules
 from node.replica.membership import member_facts
 from node.replica.replica import Replica
 from node.runtime.startup import setup_of
-from node.storage.config import Folder
+from node.storage.config import DataDir
 from node.storage.encryption import readable
 from node.storage.journal import open_to_read
 from node.storage.keystore import Keys
 from node.storage.store import Store
-from node.storage.table import load_table, rules_of
+from node.storage.table_file import load_table, rules_of
 from node.views.diagnosis import Diagnosis, explain_down
 from node.views.players import agreed_half
 
@@ -65,7 +65,7 @@ class NodeSummary:
 
 
 @contextmanager
-def open_store(folder: Folder) -> Iterator[Store]:
+def open_store(folder: DataDir) -> Iterator[Store]:
     """Open a folder's store to read; raises `OperatorError`."""
     store = open_to_read(folder.root)
     try:
@@ -74,7 +74,7 @@ def open_store(folder: Folder) -> Iterator[Store]:
         store.close()
 
 
-def read_standing(folder: Folder) -> NodeSummary:
+def read_node_summary(folder: DataDir) -> NodeSummary:
     """Return where the node of a folder stands, worked out from its journal.
 
     Raises:
@@ -101,7 +101,7 @@ def read_standing(folder: Folder) -> NodeSummary:
     )
 
 
-def read_people(folder: Folder) -> dict[str, list[dict[str, object]]]:
+def read_members(folder: DataDir) -> dict[str, list[dict[str, object]]]:
     """Return `members` and `players` as a running node tells them, as far as they are agreed."""
     with open_store(folder) as store:
         setup = setup_of(load_table(folder.table), _NOBODY)
@@ -116,7 +116,7 @@ def read_people(folder: Folder) -> dict[str, list[dict[str, object]]]:
     }
 
 
-def read_why(folder: Folder) -> Diagnosis:
+def read_diagnosis(folder: DataDir) -> Diagnosis:
     """Return why a node that does not run is where it is; raises `OperatorError`."""
     table = load_table(folder.table)
     with open_store(folder) as store:
@@ -172,7 +172,7 @@ def recipe(roll: RollFacts) -> str:
     )
 
 
-def find_roll(folder: Folder, number: int, session: int | None) -> RollFacts:
+def find_roll(folder: DataDir, number: int, session: int | None) -> RollFacts:
     """Return a settled roll by its number, of the game that threw last if none is named.
 
     Raises:

@@ -17,7 +17,8 @@ from typing import Protocol, assert_never
 
 import trio
 
-from consensus.effects import (
+from consensus.crypto.signing import key_id
+from consensus.protocol.effects import (
     Committed,
     Halt,
     LogRecord,
@@ -26,13 +27,12 @@ from consensus.effects import (
     RequestEntropy,
     Send,
 )
-from consensus.messages import Number
-from consensus.signing import key_id
+from consensus.protocol.messages import FrameType
 from node.errors import LeftTableError, NodeEndedError, OperatorError
 from node.game.operations import bets_of
 from node.game.receipts import RollResult
 from node.network.address_book import AddressBook, founders_of
-from node.network.admission import Reception
+from node.network.admission import AdmissionServer
 from node.network.invite import Invite
 from node.network.mesh import Contact, Mesh
 from node.replica.effects import (
@@ -59,19 +59,19 @@ from node.runtime.events import (
     PeerHeldOff,
     VoteChanged,
 )
+from node.runtime.guest_actions import GuestActions, Outcome
 from node.runtime.personal_limits import DayBalance, PersonalLimits
-from node.runtime.relayed import Outcome, RelayedActions
-from node.runtime.statistics import Memory, RuntimeCounters, RuntimeStatistics
+from node.runtime.statistics import RuntimeCounters, RuntimeStatistics, SavedStatistics
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs
-from node.storage.table import Table
+from node.storage.table_file import Table
 from node.views.diagnosis import Diagnosis, clock_text, explain, vote_text
 from node.views.fairness import Fairness, fairness_facts
 from node.views.players import LocalHalf, PlayerSession, agreed_half, staked
 from node.views.table import TableView, build_view, games_of
 from transport.base import Address
-from transport.bell import Bell
 from transport.link import Credentials
+from transport.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
 
@@ -94,7 +94,7 @@ QUIET_SECONDS = (0.1, 0.1, 0.3, 0.5)
 """The journal settles after the first of these pauses in which it was not written, and after the last in any case: what
 others read of it is no further behind the node."""
 _MINUTE_MS = 60_000
-_ACTION = Number.ACTION  # asked of every frame, and a member of an Enum is found slowly
+_ACTION = FrameType.ACTION  # asked of every frame, and a member of an Enum is found slowly
 
 
 class Journal(Protocol):
@@ -141,7 +141,7 @@ class ProtocolRuntime:
         link that is gone; `on_unlinked` is, in the order of its inputs.
         """
         self.table = table
-        self._bell = Bell()
+        self._bell = Wakeup()
         self.book = book or AddressBook(table.chain_id, founders_of(table))
         contacts = [
             Contact(slot, identity, nickname)
@@ -149,7 +149,7 @@ class ProtocolRuntime:
         ]
         self.mesh = Mesh(table.chain_id, contacts, self.book, credentials, self._bell.ring)
         self.events = EventDispatcher()
-        self.reception = Reception(
+        self.reception = AdmissionServer(
             table,
             credentials.identity,
             self.book,
@@ -179,7 +179,7 @@ class ProtocolRuntime:
         self._tally = tally or RuntimeCounters()
         self._written = trio.Event()
         self._submissions = PendingSubmissions(self._bell.ring, self._tally)
-        self._relayed = RelayedActions(self._bell.ring)
+        self._relayed = GuestActions(self._bell.ring)
         self._rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self._scope = trio.CancelScope()
         self._no_vote = self._clock = ""
@@ -205,7 +205,7 @@ class ProtocolRuntime:
                     bound = await nursery.start(self.mesh.run, listen)
                     self.bound = tuple(bound)
                     task_status.started(bound)
-                    nursery.start_soon(self._bell.keep_time)
+                    nursery.start_soon(self._bell.run_timer)
                     nursery.start_soon(self._settle)
                     await self._own()
                     self._journal.settle()
@@ -324,7 +324,7 @@ class ProtocolRuntime:
         self.book.door = door
         self.moved.set()
 
-    def let_in_at(self, outside: Address | None) -> None:
+    def announce_external_address(self, outside: Address | None) -> None:
         """Tell the others where the home router lets them in, if that is news."""
         if outside != self.outside:
             self.outside = outside
@@ -374,7 +374,7 @@ class ProtocolRuntime:
         facts["halted"] = self.halted or ""
         facts["clock"] = self._clock
         facts["listening"] = [str(address) for address in self.bound]
-        facts["seen_as"] = [str(place) for place in self.mesh.seen_as if place.is_for_all]
+        facts["seen_as"] = [str(place) for place in self.mesh.seen_as if place.is_routable]
         if (fairness := self.fairness()) is not None:
             facts["fairness"] = fairness_facts(fairness)
         facts["members"] = self._member_facts()
@@ -483,11 +483,11 @@ class ProtocolRuntime:
         meter = self._tally.fairness
         return None if meter is None else meter.report()
 
-    def memory(self) -> Memory:
+    def memory(self) -> SavedStatistics:
         """Return what the next run of this node should know."""
         tally, counts = self._tally, self._tally.counts
         counts.ran_ms = tally.before.ran_ms + self._now().mono_ms - tally.started_ms
-        return Memory(
+        return SavedStatistics(
             chain_id=self.table.chain_id.hex(),
             height=self._replica.final.height,
             counts=counts,
@@ -757,7 +757,9 @@ class ProtocolRuntime:
         self._tally.count_fault(fault)
         log.warning("fault peer=%d reason=%s", peer, fault)
         if self._faults[peer].exceeds(now.mono_ms):
-            self.mesh.hold_off(peer, f"{FAULTS_PER_MINUTE_MAX} faults in a minute, last: {fault}")
+            self.mesh.ban_temporarily(
+                peer, f"{FAULTS_PER_MINUTE_MAX} faults in a minute, last: {fault}"
+            )
             self.events.publish(PeerHeldOff(peer, fault))
 
     def _halt(self, reason: str) -> None:

@@ -14,13 +14,13 @@ from pathlib import Path
 import msgspec
 import trio
 
-from consensus.beacon_items import recompute_seed
+from consensus.beacon.block_items import recompute_seed
 from consensus.encoding import DecodeError, digest
 from node.errors import OperatorError
 from node.game.receipts import BlockResult, RollResult
 from node.game.rules import GameRules
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.statistics import MEMORY_VERSION, LifetimeCounts, Memory, RuntimeCounters
+from node.runtime.statistics import MEMORY_VERSION, LifetimeCounts, RuntimeCounters, SavedStatistics
 from node.storage.store import Store
 from node.views.fairness import FairnessMeter
 
@@ -34,7 +34,7 @@ KEEP_SECONDS = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Recalled:
+class RestoredStatistics:
     """What the node knows when it starts."""
 
     tally: RuntimeCounters
@@ -43,7 +43,7 @@ class Recalled:
 
 def recall(
     folder: Path, store: Store, rules: GameRules, replayed: Sequence[BlockResult]
-) -> Recalled:
+) -> RestoredStatistics:
     """Return what was counted and settled before this start.
 
     `replayed` are the results of the blocks that the start executed again. Blocks between the file
@@ -70,7 +70,7 @@ def recall(
     meter.add_all(outcomes_above(store, rules, counted))
     tally.fairness = meter
     tally.before = msgspec.convert(msgspec.to_builtins(tally.counts), LifetimeCounts, strict=False)
-    return Recalled(tally, tuple(rolls))
+    return RestoredStatistics(tally, tuple(rolls))
 
 
 def outcomes_above(store: Store, rules: GameRules, height: int) -> list[int]:
@@ -90,12 +90,12 @@ def outcomes_above(store: Store, rules: GameRules, height: int) -> list[int]:
     return found
 
 
-def _read(path: Path, chain_id: str, height: int) -> Memory | None:
+def _read(path: Path, chain_id: str, height: int) -> SavedStatistics | None:
     """Return what the last run left, None if that is nothing that can be used."""
     try:
         with path.open("rb") as stream:
             data = stream.read(MEMORY_BYTES_MAX + 1)
-        memory = msgspec.json.decode(data, type=Memory)
+        memory = msgspec.json.decode(data, type=SavedStatistics)
     except FileNotFoundError:
         return None
     except (OSError, msgspec.DecodeError) as error:
@@ -108,7 +108,7 @@ def _read(path: Path, chain_id: str, height: int) -> Memory | None:
 
 
 def remember(folder: Path, memory: bytes) -> None:
-    """Write an encoded `Memory`, whole or not at all; a disk that refuses is only noted."""
+    """Write an encoded `SavedStatistics`, whole or not at all; a disk that refuses is only noted."""
     path = folder / MEMORY_FILE
     beside = path.with_suffix(".new")
     try:
@@ -121,7 +121,7 @@ def remember(folder: Path, memory: bytes) -> None:
         log.warning("statistics not written file=%s reason=%s", path, error.strerror)
 
 
-async def keep_memory(runtime: ProtocolRuntime, folder: Path) -> None:
+async def save_statistics_periodically(runtime: ProtocolRuntime, folder: Path) -> None:
     """Write the runtime's memory every 20 s, and when it ends or this is cancelled."""
     try:
         while not runtime.ended.is_set():

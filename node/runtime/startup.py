@@ -8,31 +8,31 @@ from functools import partial
 
 import trio
 
-from consensus.dice_key import BoxKey
-from consensus.effects import Now
-from consensus.signing import Signer, SigningKey, key_id, verify
+from consensus.crypto.signing import Signer, SigningKey, key_id, verify
+from consensus.protocol.effects import Now
+from consensus.vss.keys import BoxKey
 from node.errors import LeftTableError, OperatorError
 from node.network.address_book import AddressBook, load_book
-from node.network.home_router import keep_passed_on
 from node.network.mesh import ByBluetooth
+from node.network.upnp import maintain_port_mapping
 from node.recording.entries import Kind, describe
 from node.recording.recorder import RecordedReplica, RecordingTape
-from node.recording.ring import RecordingRing
+from node.recording.ring_buffer import RecordingRing
 from node.replica.key_ring import EpochKeys
 from node.replica.membership import founders_of
+from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
-from node.replica.workload import Stopwatch
 from node.runtime.control_socket import serve_control
-from node.runtime.logbook import ORDERLY, keep_logbook, write_start
-from node.runtime.logs import logging_to
+from node.runtime.log_setup import logging_to
 from node.runtime.personal_limits import PersonalLimits
 from node.runtime.runtime import ProtocolRuntime, wall_clock_ms
-from node.runtime.saved_statistics import keep_memory, recall
-from node.storage.config import Config, Folder, outward_host, whereabouts
+from node.runtime.saved_statistics import recall, save_statistics_periodically
+from node.runtime.status_log import ORDERLY, run_status_log, write_start
+from node.storage.config import Config, DataDir, current_addresses, outward_host
 from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table import Table, params_of, rules_of, save_table
+from node.storage.table_file import Table, params_of, rules_of, save_table
 from node.storage.watermark import SigningWatermark
 from transport.base import Address, parse_address
 
@@ -73,7 +73,7 @@ def own_port(table: Table, book: AddressBook, keys: Keys) -> int:
     return parse_address(addresses[0]).port
 
 
-def begin_table(folder: Folder, table: Table) -> None:
+def begin_table(folder: DataDir, table: Table) -> None:
     """Store a table that was just agreed on, at which nothing was signed yet; `OperatorError`."""
     # First the mark: a table without one is a folder that has lost it.
     SigningWatermark(folder.root, table.chain_id).begin()
@@ -81,7 +81,7 @@ def begin_table(folder: Folder, table: Table) -> None:
 
 
 async def serve_node(
-    folder: Folder,
+    folder: DataDir,
     table: Table,
     keys: Keys,
     config: Config,
@@ -136,10 +136,10 @@ async def serve_node(
             nursery.start_soon(ring.run)
             nursery.start_soon(_tell_moves, runtime, keys.identity, listen, config.public)
             if not config.public:
-                nursery.start_soon(keep_passed_on, listen, runtime.let_in_at)
+                nursery.start_soon(maintain_port_mapping, listen, runtime.announce_external_address)
             await nursery.start(runtime.run, listen)
-            nursery.start_soon(keep_memory, runtime, folder.root)
-            nursery.start_soon(keep_logbook, runtime, folder.root)
+            nursery.start_soon(save_statistics_periodically, runtime, folder.root)
+            nursery.start_soon(run_status_log, runtime, folder.root)
             await nursery.start(serve_control, runtime, folder.root)
             task_status.started(runtime)
             await runtime.ended.wait()
@@ -181,9 +181,9 @@ async def _tell_moves(
         here = outward_host(listen.host) or last
         if here != last:
             last = here
-            runtime.mesh.dial_anew()
+            runtime.mesh.redial_all()
         outside = (runtime.outside,) if runtime.outside is not None else ()
-        places = tuple(map(str, (*whereabouts(listen, public), *outside)))
+        places = tuple(map(str, (*current_addresses(listen, public), *outside)))
         if said := runtime.book.follow(signer, places, wall_clock_ms()):
             log.info("moved places=%s door=%s", ",".join(places), runtime.book.door)
             runtime.mesh.send(None, said)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from consensus.effects import Committed
+from consensus.protocol.effects import Committed
 from node.game.receipts import BlockResult, RollResult
 from node.game.session import GameSession
 from node.game.treasury import BANK, LAYOUT
@@ -205,7 +205,7 @@ class RuntimeCounters:
         faults[fault] = faults.get(fault, 0) + 1
 
 
-class Memory(msgspec.Struct, kw_only=True):
+class SavedStatistics(msgspec.Struct, kw_only=True):
     """What a node tells its next run, as of the final block at `height`."""
 
     version: int = MEMORY_VERSION

@@ -4,7 +4,7 @@ import logging
 from collections.abc import Sequence
 from typing import assert_never
 
-from consensus.effects import Committed, Halt, PeerFault, Persist, RequestEntropy, Send
+from consensus.protocol.effects import Committed, Halt, PeerFault, Persist, RequestEntropy, Send
 from node.replica.effects import Answer, PeerId, Played, Rebased, ReplicaEffect, Submission
 
 log = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
-from node.replica.names import problem_of_name, typed_name
+from node.replica.names import typed_name, validate_name
 from transport.base import Address, parse_address
 
 CONFIG_BYTES_MAX = 64 << 10
@@ -27,7 +27,7 @@ PORT_TRIES = 64
 
 
 @dataclass(frozen=True, slots=True)
-class Folder:
+class DataDir:
     """The data folder of one node at one table."""
 
     root: Path
@@ -80,7 +80,7 @@ class Config:
     public: tuple[str, ...] = ()
 
 
-def read_config(folder: Folder) -> Config:
+def read_config(folder: DataDir) -> Config:
     """Return the settings of a folder that `init` has made.
 
     Raises:
@@ -120,7 +120,7 @@ def parse_config(settings: dict[str, object]) -> Config:
     if not isinstance(nickname, str):
         raise OperatorError(f"nickname = {nickname!r} is not a text")
     nickname = typed_name(nickname)
-    if problem := problem_of_name("nickname", nickname):
+    if problem := validate_name("nickname", nickname):
         raise OperatorError(problem)
     listen = settings.get("listen", DEFAULT_LISTEN)
     if not isinstance(listen, str):
@@ -153,7 +153,7 @@ def parse_public(hosts: Sequence[str]) -> tuple[str, ...]:
     return tuple(hosts)
 
 
-def write_config(folder: Folder, nickname: str, listen: str = DEFAULT_LISTEN) -> None:
+def write_config(folder: DataDir, nickname: str, listen: str = DEFAULT_LISTEN) -> None:
     """Write the settings that a new folder begins with; raises `OperatorError`."""
     text = (
         "# The settings of this node. What a table agreed on stands in the table, not here.\n"
@@ -189,7 +189,7 @@ def reachable(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
     return (listen,)
 
 
-def whereabouts(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
+def current_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
     """Return what `reachable` does by now, nothing if it would have to guess and is in no network."""
     is_known = public or not _is_wildcard(listen.host) or outward_host(listen.host)
     return reachable(listen, public) if is_known else ()

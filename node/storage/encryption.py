@@ -12,8 +12,8 @@ import msgspec
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
-from consensus.effects import EpochKeysLogged, LogRecord, Recovered, SharesLogged
 from consensus.encoding import encode
+from consensus.protocol.effects import EpochKeysLogged, LogRecord, Recovered, SharesLogged
 from node.errors import OperatorError
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys

@@ -19,7 +19,7 @@ GLANCES, GLANCE_SECONDS = 100, 0.002
 """Whoever asks if a node runs has the lock for a moment as well, and must not keep one from starting."""
 
 
-def write_whole(path: Path, tag: str, data: bytes, *, replace: bool) -> None:
+def write_atomic(path: Path, tag: str, data: bytes, *, replace: bool) -> None:
     """Write `data` and its checksum to `path`, mode 0600, so that a crash leaves all or nothing.
 
     Raises:
@@ -58,8 +58,8 @@ def sync_folder(folder: Path) -> None:
         os.close(opened)
 
 
-def read_whole(path: Path, tag: str, bytes_max: int) -> bytes:
-    """Return what `write_whole` wrote.
+def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
+    """Return what `write_atomic` wrote.
 
     Raises:
         OperatorError: The file is missing, unreadable, longer than `bytes_max`, or damaged.
@@ -77,7 +77,7 @@ def read_whole(path: Path, tag: str, bytes_max: int) -> bytes:
     return data
 
 
-def hold_folder(folder: Path) -> IO[str]:
+def lock_data_dir(folder: Path) -> IO[str]:
     """Keep other nodes, and whoever makes a table here, off a folder until the file is closed.
 
     That is by the process's end at the latest.
@@ -105,7 +105,7 @@ def hold_folder(folder: Path) -> IO[str]:
         raise OperatorError(f"cannot lock {path}: {error.strerror}") from None
     if not os.fstat(lock.fileno()).st_nlink:
         lock.close()  # who held it has removed it: it keeps nobody off any more
-        return hold_folder(folder)
+        return lock_data_dir(folder)
     try:
         os.ftruncate(lock.fileno(), 0)
         os.write(lock.fileno(), f"{os.getpid()}\n".encode())

@@ -14,7 +14,8 @@ from pathlib import Path
 
 from msgspec import Raw, msgpack
 
-from consensus.effects import (
+from consensus.encoding import decode_as
+from consensus.protocol.effects import (
     ActionLogged,
     BlockLogged,
     CertificateLogged,
@@ -23,12 +24,11 @@ from consensus.effects import (
     RollLogged,
     VoteLogged,
 )
-from consensus.encoding import decode_as
-from consensus.messages import Body
+from consensus.protocol.messages import Body
 from node.errors import OperatorError
 from node.storage.files import is_held
-from node.storage.steps import STEPS_FILE, StepLog, has_steps, steps_behind
 from node.storage.store import VIEWS_KEPT, NodeStore, Store
+from node.storage.wal import STEPS_FILE, WriteAheadLog, has_steps, steps_behind
 from node.storage.watermark import SigningWatermark, newest_vote
 
 _PLAIN: tuple[type[LogRecord], ...] = (
@@ -70,8 +70,8 @@ class NodeJournal(NodeStore):
             if mark is not None and self.is_stepped and not has_steps(folder):
                 mark.doubt()
             self._votes = {_place(vote): vote.digest for vote in self.every(VoteLogged)}
-            self._log = StepLog(folder)
-            self.become_stepped()
+            self._log = WriteAheadLog(folder)
+            self.enable_wal()
         except OSError as error:
             super().close()
             raise OperatorError(f"cannot write {folder / STEPS_FILE}: {error.strerror}") from None

@@ -18,8 +18,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-from consensus.encoding import DecodeError, Record, decode_as, encode
-from consensus.signing import (
+from consensus.crypto.signing import (
     PROTOCOL_NAME,
     Domain,
     PublicKey,
@@ -27,8 +26,9 @@ from consensus.signing import (
     is_acceptable_key,
     verify,
 )
+from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.errors import OperatorError
-from node.storage.files import read_whole, write_whole
+from node.storage.files import read_checksummed, write_atomic
 from transport.link import Credentials
 
 SECRET_BYTES = 32
@@ -113,7 +113,7 @@ def create_keys(path: Path, passphrase: str = "") -> Keys:
         record = _KeyFile(1, _SCRYPT, salt, nonce, box)
     else:
         record = _KeyFile(1, _PLAIN, b"", b"", master)
-    write_whole(path, _FILE_TAG, encode(record), replace=False)
+    write_atomic(path, _FILE_TAG, encode(record), replace=False)
     return Keys(master)
 
 
@@ -156,7 +156,7 @@ def _read_key_file(path: Path) -> _KeyFile:
             f"{path} has mode {stat.S_IMODE(mode):04o}, so others on this machine can use it: "
             f"set 0600 with `chmod 600 {path}`"
         )
-    data = read_whole(path, _FILE_TAG, KEY_FILE_BYTES_MAX)
+    data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX)
     try:
         record = decode_as(data, _KeyFile)
     except DecodeError as error:

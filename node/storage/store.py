@@ -17,7 +17,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Generic, NamedTuple, NoReturn, TypeAlias, TypeVar
 
-from consensus.effects import (
+from consensus.encoding import decode_as, encode
+from consensus.protocol.effects import (
     ActionLogged,
     BlockLogged,
     CertificateLogged,
@@ -38,11 +39,10 @@ from consensus.effects import (
     SnapshotLogged,
     VoteLogged,
 )
-from consensus.encoding import decode_as, encode
-from consensus.messages import Body, Header
+from consensus.protocol.messages import Body, Header
 from node.errors import OperatorError
-from node.storage.files import hold_folder, sync_folder
-from node.storage.sqlite_files import connect, open_writer, sentence_of
+from node.storage.files import lock_data_dir, sync_folder
+from node.storage.sqlite_connection import connect, describe_sqlite_error, open_writer
 from node.storage.sqlite_wal import has_lost_commits, read_log
 from node.storage.watermark import SigningWatermark, newest_vote
 
@@ -497,7 +497,7 @@ class Store:
         try:
             yield
         except sqlite3.DatabaseError as error:
-            raise OperatorError(sentence_of(self.path, error)) from error
+            raise OperatorError(describe_sqlite_error(self.path, error)) from error
         except UnicodeDecodeError:  # SQLite quotes a damaged name in its complaint
             self._damaged("its schema is not text")
 
@@ -531,7 +531,7 @@ class NodeStore(Store):
         self._actions: dict[bytes, int] = {}
         self._open_blocks: dict[bytes, BlockLogged] = {}
         with ExitStack() as held:
-            held.enter_context(hold_folder(folder))
+            held.enter_context(lock_data_dir(folder))
             if not path.exists():
                 _create(path, chain_id, owner)
             elif has_lost_commits(read_log(path)):
@@ -566,7 +566,7 @@ class NodeStore(Store):
         try:
             self._write(records)
         except sqlite3.Error as error:
-            self._broken = sentence_of(self.path, error)
+            self._broken = describe_sqlite_error(self.path, error)
             raise OperatorError(self._broken) from error
         self.cover(records)
         self._broken = ""
@@ -576,7 +576,7 @@ class NodeStore(Store):
         if self._mark is not None and (place := newest_vote(records)) > (0, 0):
             self._mark.cover(*place)
 
-    def become_stepped(self) -> None:
+    def enable_wal(self) -> None:
         """Note that there is a log of steps from now on; raises `OperatorError`."""
         if not self.is_stepped:
             with self._reading():  # a disk may be full here already
@@ -735,7 +735,7 @@ def _create(path: Path, chain_id: bytes, owner: bytes) -> None:
         beside.rename(path)
         sync_folder(path.parent)
     except sqlite3.Error as error:
-        raise OperatorError(sentence_of(path, error)) from error
+        raise OperatorError(describe_sqlite_error(path, error)) from error
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 

@@ -17,8 +17,8 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from pathlib import Path
 
-from consensus.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
-from consensus.effects import FloorLogged, LogRecord, VoteLogged
+from consensus.protocol.effects import FloorLogged, LogRecord, VoteLogged
+from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
 from node.errors import OperatorError
 from node.storage.files import sync_folder
 

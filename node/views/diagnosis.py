@@ -8,16 +8,16 @@ import enum
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from consensus.effects import VoteLogged
 from consensus.encoding import INT_MAX
 from consensus.evidence import OffenceKind
-from consensus.messages import VoteKind
-from consensus.progress import EngineProgress, ViewStanding
-from consensus.validators import ValidatorIndex, faults_tolerated
+from consensus.protocol.effects import VoteLogged
+from consensus.protocol.messages import VoteKind
+from consensus.protocol.validators import ValidatorIndex, faults_tolerated
+from consensus.simplex.progress import EngineProgress, ViewProgress
 from node.game.session import Phase
 from node.game.state import GameState
 from node.replica.membership import OFFENCES, caught_text, offence_text
-from node.replica.situation import Situation
+from node.replica.status import ReplicaStatus
 
 CLOCK_OFF_MS_MIN = 60_000
 """From here on a clock is wrong in the eyes of a person; the table corrects any (PROTOCOL 8)."""
@@ -88,7 +88,7 @@ def clock_text(lead_ms: int) -> str:
     )
 
 
-def explain(seen: Situation) -> Diagnosis:
+def explain(seen: ReplicaStatus) -> Diagnosis:
     """Return the first cause that applies, and who was caught cheating, whatever the cause."""
     return _with_cheats(
         seen,
@@ -116,7 +116,7 @@ def facts_of(why: Diagnosis) -> dict[str, object]:
     }
 
 
-def explain_down(seen: Situation, own: Sequence[VoteLogged]) -> Diagnosis:
+def explain_down(seen: ReplicaStatus, own: Sequence[VoteLogged]) -> Diagnosis:
     """Return what can be said of a node that does not run, from its journal.
 
     `own` are its votes above the final block; they are no part of `seen`, which knows no signer.
@@ -140,7 +140,7 @@ def explain_down(seen: Situation, own: Sequence[VoteLogged]) -> Diagnosis:
     return _with_cheats(seen, why)
 
 
-def _with_cheats(seen: Situation, why: Diagnosis) -> Diagnosis:
+def _with_cheats(seen: ReplicaStatus, why: Diagnosis) -> Diagnosis:
     """Add to both sentences who is proven to have cheated, until the voters change.
 
     Such a voter is counted for quorums still and leads no more, so views are skipped meanwhile.
@@ -170,7 +170,7 @@ def _with_cheats(seen: Situation, why: Diagnosis) -> Diagnosis:
     )
 
 
-def _stopped(seen: Situation) -> Diagnosis | None:
+def _stopped(seen: ReplicaStatus) -> Diagnosis | None:
     if not seen.halted:
         return None
     return Diagnosis(
@@ -181,7 +181,7 @@ def _stopped(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _muted(seen: Situation) -> Diagnosis | None:
+def _muted(seen: ReplicaStatus) -> Diagnosis | None:
     if not seen.muted:
         return None
     return Diagnosis(
@@ -192,7 +192,7 @@ def _muted(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _doubt(seen: Situation) -> Diagnosis | None:
+def _doubt(seen: ReplicaStatus) -> Diagnosis | None:
     """The journal was lost or is a copy, and it is not known yet from where voting is safe."""
     if seen.floor is not None:
         return None
@@ -208,7 +208,7 @@ def _doubt(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _behind(seen: Situation) -> Diagnosis | None:
+def _behind(seen: ReplicaStatus) -> Diagnosis | None:
     if seen.fetched is not None and seen.fetched[0]:
         height, leaves = seen.fetched
         return Diagnosis(
@@ -237,7 +237,7 @@ def _behind(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _votes(seen: Situation) -> Diagnosis | None:
+def _votes(seen: ReplicaStatus) -> Diagnosis | None:
     """Too few are heard for any certificate: in the current view, or on an open tip.
 
     If too few are linked, what those had said before counts for nothing: more is needed of them.
@@ -265,7 +265,7 @@ def _votes(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _forgotten(seen: Situation) -> str:
+def _forgotten(seen: ReplicaStatus) -> str:
     """Return why this node is one of those who do not vote, if it may have forgotten votes."""
     floor = seen.floor or 0
     if seen.standing.view > floor:
@@ -274,7 +274,7 @@ def _forgotten(seen: Situation) -> str:
     return f"; this node has lost what it signed and votes again {when}"
 
 
-def _stuck_view(standing: EngineProgress, n: int) -> ViewStanding:
+def _stuck_view(standing: EngineProgress, n: int) -> ViewProgress:
     """Return the current view, or the open tip when nobody has said anything in the current one."""
     current = standing.current
     if standing.open and not current.given_up and len(current.silent(n)) >= n - 1:
@@ -282,7 +282,7 @@ def _stuck_view(standing: EngineProgress, n: int) -> ViewStanding:
     return current
 
 
-def _votes_text(seen: Situation, view: ViewStanding, missing: Sequence[int]) -> str:
+def _votes_text(seen: ReplicaStatus, view: ViewProgress, missing: Sequence[int]) -> str:
     def slots(indices: Sequence[int]) -> str:
         return ",".join(seen.names[seen.voters[index]] for index in indices) or "nobody"
 
@@ -295,7 +295,7 @@ def _votes_text(seen: Situation, view: ViewStanding, missing: Sequence[int]) -> 
     )
 
 
-def _shares(seen: Situation) -> Diagnosis | None:
+def _shares(seen: ReplicaStatus) -> Diagnosis | None:
     if not seen.rolls:
         return None
     roll, q = seen.rolls[0], seen.standing.q
@@ -314,7 +314,7 @@ def _shares(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _dealings(seen: Situation) -> Diagnosis | None:
+def _dealings(seen: ReplicaStatus) -> Diagnosis | None:
     """Bets lie on the layout and too few have dealt for a roll to be fixed."""
     state, q = seen.final, seen.standing.q
     if not state.game.has_bets() or state.beacon.can_close() or state.beacon.pending:
@@ -334,7 +334,7 @@ def _dealings(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _agreeing(seen: Situation) -> Diagnosis | None:
+def _agreeing(seen: ReplicaStatus) -> Diagnosis | None:
     if not seen.standing.awake:
         return None
     view = seen.standing.current
@@ -348,7 +348,7 @@ def _agreeing(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _absent(seen: Situation) -> Diagnosis | None:
+def _absent(seen: ReplicaStatus) -> Diagnosis | None:
     """Too few voters are linked for whatever comes next."""
     n, q = len(seen.voters), seen.standing.q
     away = () if seen.up is None else tuple(slot for slot in seen.voters if not seen.up(slot))
@@ -366,7 +366,7 @@ def _absent(seen: Situation) -> Diagnosis | None:
     )
 
 
-def _players(seen: Situation) -> Diagnosis:
+def _players(seen: ReplicaStatus) -> Diagnosis:
     slot, turn = _turn(seen.final.game, seen.names)
     whom = "a player"
     if slot is not None and seen.final.membership.members[slot].guest:
@@ -381,7 +381,7 @@ def _players(seen: Situation) -> Diagnosis:
     )
 
 
-def _asleep(seen: Situation) -> str:
+def _asleep(seen: ReplicaStatus) -> str:
     behind = [seen.names[seen.voters[index]] for index in seen.standing.behind]
     return (
         f"asleep in view {seen.standing.view} at height {seen.final.height}, nothing pending; "
@@ -401,14 +401,14 @@ def _turn(game: GameState, names: Sequence[str]) -> tuple[int | None, str]:
     return None, "no game is open, anybody may begin one"
 
 
-def _names(seen: Situation, slots: Sequence[int]) -> str:
+def _names(seen: ReplicaStatus, slots: Sequence[int]) -> str:
     names = [seen.names[slot] for slot in slots]
     if len(names) < 2:
         return "".join(names) or "nobody"
     return f"{', '.join(names[:-1])} and {names[-1]}"
 
 
-def _unlinked(seen: Situation, slots: Sequence[int]) -> str:
+def _unlinked(seen: ReplicaStatus, slots: Sequence[int]) -> str:
     """Return who of these is not connected to this node, in brackets, if anybody is known to be."""
     if seen.up is None:
         return ""

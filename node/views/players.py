@@ -9,7 +9,7 @@ ever written back.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from node.game.players import Past
+from node.game.players import RollHistoryEntry
 from node.game.state import GameState
 from node.replica.membership import Membership
 
@@ -40,7 +40,7 @@ class AgreedHalf:
     won: int
     lost: int
     actions: int
-    history: tuple[Past, ...]
+    history: tuple[RollHistoryEntry, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

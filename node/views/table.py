@@ -10,8 +10,8 @@ from dataclasses import dataclass, field, replace
 import msgspec
 
 from consensus.encoding import Digest
-from consensus.timing import earliest
-from consensus.validators import faults_tolerated
+from consensus.protocol.timing import earliest
+from consensus.protocol.validators import faults_tolerated
 from node.game.operations import bets_of
 from node.game.players import Account
 from node.game.receipts import BetResult, RollResult

@@ -151,7 +151,7 @@ def test_a_bet_and_a_folder_are_proved_to_strangers_in_little_time_and_space() -
 @pytest.mark.slow
 @own_network
 def test_messages_cross_a_road_that_loses_without_waiting_for_it() -> None:
-    found = run("bench.roads", "--only", "udp", "--seconds", "0.5")["udp"]
+    found = run("bench.transports", "--only", "udp", "--seconds", "0.5")["udp"]
     assert isinstance(found, dict)
     assert 20 <= found["p50_ms_at_0%"] <= found["p99_ms_at_0%"]
     assert 20 <= found["p50_ms_at_30%"] < 100

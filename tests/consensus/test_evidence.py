@@ -8,10 +8,8 @@ import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from consensus.beacon import BeaconState
-from consensus.beacon_rolls import RevealPayload, SecretName, name_secrets
-from consensus.dealing import Dealing, ack_payload
-from consensus.effects import Now
+from consensus.beacon.participant import BeaconState
+from consensus.crypto.signing import Domain, parse_envelope, sign_envelope, verify
 from consensus.encoding import decode_as, digest, encode
 from consensus.evidence import (
     Evidence,
@@ -24,10 +22,12 @@ from consensus.evidence import (
     is_evidence,
     verify_evidence,
 )
-from consensus.messages import Number, SystemItems, VoteKind, frame, vote_payload
-from consensus.signing import Domain, parse_envelope, sign_envelope, verify
-from consensus.validators import ValidatorIndex
-from tests.consensus.beacon_network import (
+from consensus.protocol.effects import Now
+from consensus.protocol.messages import FrameType, SystemItems, VoteKind, frame, vote_payload
+from consensus.protocol.validators import ValidatorIndex
+from consensus.vss.dealing import Dealing, ack_payload
+from consensus.vss.reveal import RevealPayload, SecretName, name_secrets
+from tests.consensus.beacon.harness import (
     CHAIN,
     BeaconTable,
     certify,
@@ -225,11 +225,11 @@ def statements(table: BeaconTable) -> dict[Domain, list[bytes]]:
     """Return every deal header, ack and reveal that a table's nodes sent, each once."""
     said: dict[Domain, dict[bytes, None]] = {Domain.DEAL: {}, Domain.ACK: {}, Domain.REVEAL: {}}
     for _, _, data in table.sent:
-        match Number(data[0]):
-            case Number.DEAL:
+        match FrameType(data[0]):
+            case FrameType.DEAL:
                 envelope = decode_as(data[1:], tuple[bytes, bytes, bytes])[0]
                 said[Domain.DEAL][envelope] = None
-            case Number.ACK | Number.REVEAL:
+            case FrameType.ACK | FrameType.REVEAL:
                 said[Domain(data[0])][data[1:]] = None
             case _:
                 pass
@@ -320,7 +320,7 @@ def test_a_second_header_is_noticed_in_a_certificate_and_in_a_block() -> None:
     other = make_dealing(N, 2, epoch=0)
     other.header = msgspec.structs.replace(other.header, root=digest("another", b"root"))
     certificate = encode(certify(other, N, (0, 1, 2, 3)))
-    table.deliver(0, 1, frame(Number.SYSTEM_ITEMS, SystemItems((certificate,))))
+    table.deliver(0, 1, frame(FrameType.SYSTEM_ITEMS, SystemItems((certificate,))))
     assert proven(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
     no_reports(table)
     state = table.state.fork()
@@ -349,7 +349,7 @@ def test_a_false_share_is_proven_though_the_roll_is_open_or_it_is_no_share_at_al
     table.run(100)
     beacon = table.nodes[0].beacon
     assert beacon.items(table.state)
-    table.deliver(0, 3, frame(Number.REVEAL, table.reveal_of(3, shares=(share,) * N)))
+    table.deliver(0, 3, frame(FrameType.REVEAL, table.reveal_of(3, shares=(share,) * N)))
     assert proven(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
 
 
@@ -360,7 +360,7 @@ def test_a_false_share_that_came_before_its_close_is_proven_when_it_is_final() -
     late = table.reveal_of(3, shares=(bytes(32),) * N)
     table = BeaconTable(N)
     table.stock()
-    table.deliver(0, 3, frame(Number.REVEAL, late))
+    table.deliver(0, 3, frame(FrameType.REVEAL, late))
     table.spoil = lambda _to, sender, data: () if sender == 3 else (data,)
     table.block(close=True)
     table.run(5_000)
@@ -372,7 +372,7 @@ def test_a_false_share_is_proven_though_a_block_opens_the_roll_before_this_node_
     table.stock()
     table.spoil = lambda to, sender, data: () if 3 in {to, sender} or to == 0 else (data,)
     table.block(close=True)
-    table.deliver(0, 3, frame(Number.REVEAL, table.reveal_of(3, shares=(bytes(32),) * N)))
+    table.deliver(0, 3, frame(FrameType.REVEAL, table.reveal_of(3, shares=(bytes(32),) * N)))
     table.run(100)
     beacon = table.nodes[0].beacon
     assert not beacon.items(table.state)  # it has its own share and a false one
@@ -415,7 +415,7 @@ def test_a_late_ack_with_a_key_of_the_epoch_before_is_nobodys_fault() -> None:
     late = ack_payload(msgspec.structs.replace(current[0], epoch=1))
     old_key = next(key for key in make_signers(7) if key.public_key not in VALIDATORS.keys)
     said = sign_envelope(old_key, Domain.ACK, CHAIN, late)
-    table.deliver(0, 3, frame(Number.ACK, said))
+    table.deliver(0, 3, frame(FrameType.ACK, said))
     no_reports(table)
 
 

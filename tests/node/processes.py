@@ -13,7 +13,7 @@ import trio
 
 from node.errors import OperatorError
 from node.runtime.control_socket import open_control
-from node.storage.config import Folder, write_config
+from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.table import TableView
 
@@ -99,8 +99,8 @@ async def view_of(folder: Path) -> TableView:
 
 def new_folder(path: Path, passphrase: str = "") -> Path:
     """Make what `init` would, on loopback, for somebody called like the folder."""
-    write_config(Folder(path), path.name, "127.0.0.1:0")
-    create_keys(Folder(path).identity, passphrase)
+    write_config(DataDir(path), path.name, "127.0.0.1:0")
+    create_keys(DataDir(path).identity, passphrase)
     return path
 
 

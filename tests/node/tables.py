@@ -4,12 +4,12 @@ import socket
 from collections.abc import Callable
 from typing import TypeAlias
 
-from netsim.founding import agreed_table, member_keys
+from netsim.cluster.genesis import agreed_table, member_keys
 from node.network.address_book import AddressBook, founders_of
 from node.network.mesh import Contact, Mesh
 from node.storage.config import Config
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table import Table
+from node.storage.table_file import Table
 from transport.base import Address
 
 HOST = "127.0.0.1"

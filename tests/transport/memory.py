@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import trio
 
-from transport.base import LinkClosed, LinkFault, Road
+from transport.base import LinkClosed, LinkFault, PathInfo
 
 CAPACITY_WRITES = 64
 
@@ -29,9 +29,9 @@ class MemoryCarrier:
         return self._remote
 
     @property
-    def road(self) -> Road:
+    def road(self) -> PathInfo:
         """Neither lets anybody wait nor loses anything."""
-        return Road("memory")
+        return PathInfo("memory")
 
     @property
     def unheard(self) -> float:
@@ -42,7 +42,7 @@ class MemoryCarrier:
         """Wait for ever: whose link is silent notices it."""
         await trio.sleep_forever()
 
-    def ask_again(self) -> None:
+    def send_probe(self) -> None:
         """Leave that to the same."""
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:

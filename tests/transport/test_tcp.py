@@ -12,12 +12,12 @@ import trio
 import trio.testing
 
 from tests.transport.links import STRANGER, TABLE, A, B, anybody, credentials
-from transport import roads
+from transport import endpoint as roads
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
+from transport.endpoint import HALF_OPEN_PER_NETWORK_MAX, LinkListener, dial
 from transport.framing import join_frames
 from transport.link import Link
-from transport.roads import HALF_OPEN_PER_NETWORK_MAX, Door, dial
-from transport.stream import StreamCarrier
+from transport.stream_carrier import StreamCarrier
 
 SECONDS_MAX = 10
 HERE = Address("127.0.0.1", 0)
@@ -41,7 +41,8 @@ async def door(
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
-                Door(credentials(B), TABLE, roster, counters, handler, is_member).serve, HERE
+                LinkListener(credentials(B), TABLE, roster, counters, handler, is_member).serve,
+                HERE,
             )
             yield address, counters
             link = await connect(address)
@@ -425,7 +426,7 @@ async def test_ipv6_is_served_and_its_half_open_handshakes_are_counted_by_64() -
     await listener.aclose()
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
-            served = Door(credentials(B), TABLE, anybody, Counters(), echo)
+            served = LinkListener(credentials(B), TABLE, anybody, Counters(), echo)
             (address, *_) = await nursery.start(served.serve, Address("::1", 0))
             link = await connect(address)
             await link.send([b"x"])
@@ -509,7 +510,7 @@ async def link_that_is_read_late() -> AsyncIterator[
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
-                Door(credentials(B), TABLE, anybody, Counters(), keep).serve, HERE
+                LinkListener(credentials(B), TABLE, anybody, Counters(), keep).serve, HERE
             )
             link = await connect(address)
             yield link, read

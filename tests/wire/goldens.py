@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from consensus.beacon_items import (
+from consensus.beacon.block_items import (
     CERTIFICATE_KIND,
     DealCertificate,
     OpenedSecret,
@@ -19,18 +19,18 @@ from consensus.beacon_items import (
     Settle,
     encode_settle,
 )
-from consensus.beacon_rolls import RevealPayload, SecretName, name_secrets
-from consensus.dealing import AckPayload, Dealing, ack_payload
+from consensus.crypto.signing import Domain, PublicKey, parse_envelope, sign_envelope
 from consensus.encoding import Digest, decode_as, digest, encode
 from consensus.evidence import Evidence, FalseShare, build_evidence, build_false_share
-from consensus.light import FinalHeader
-from consensus.messages import (
+from consensus.light_client import FinalHeader
+from consensus.protocol.messages import (
     NO_DIGEST,
     Anchor,
     Blocks,
     Body,
     Certificate,
     Draft,
+    FrameType,
     GetAnchor,
     GetBlocks,
     GetCert,
@@ -38,7 +38,6 @@ from consensus.messages import (
     GetState,
     Have,
     Header,
-    Number,
     Proposal,
     RevealPaths,
     StateChunk,
@@ -50,9 +49,10 @@ from consensus.messages import (
     body_hash,
     vote_payload,
 )
-from consensus.signing import Domain, PublicKey, parse_envelope, sign_envelope
-from consensus.validators import Validators, bitmap
-from netsim.founding import agreed_table, member_keys
+from consensus.protocol.validators import Validators, bitmap
+from consensus.vss.dealing import AckPayload, Dealing, ack_payload
+from consensus.vss.reveal import RevealPayload, SecretName, name_secrets
+from netsim.cluster.genesis import agreed_table, member_keys
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -71,12 +71,12 @@ from node.game.operations import (
     Working,
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.network.address_book import Known, PeerAddrs
+from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import Invite
 from node.network.lobby_messages import (
     AwaitingApproval,
     Contacts,
-    LobbyNumber,
+    LobbyFrameType,
     LobbyRefusal,
     RoomMessage,
     Saved,
@@ -89,7 +89,7 @@ from node.replica.genesis import Join, lobby_id_of
 from node.replica.membership import Admit, NextKeys, Retire, SetVote
 from node.replica.mempool import ActionBody
 from node.replica.state import ActionReceipts, StateRoots
-from node.storage.table import Accept, sign_join
+from node.storage.table_file import Accept, sign_join
 
 SEATS = 4
 EPOCH, VIEW, HEIGHT = 0, 7, 5
@@ -117,7 +117,7 @@ class Golden:
     rule: str
     body: bytes
     schema: StructType | None
-    number: Number | LobbyNumber | None = None
+    number: FrameType | LobbyFrameType | None = None
 
     @property
     def frame(self) -> bytes:
@@ -151,7 +151,7 @@ class World:
         self.said = sign_envelope(
             self.keys[1].identity, Domain.PEER_ADDRS, self.chain_id, encode(self.announcement)
         )
-        self.contact = Known(self.members[1].identity, NAMES[1], ADDRESSES[1], self.said)
+        self.contact = AddressEntry(self.members[1].identity, NAMES[1], ADDRESSES[1], self.said)
         self.dealing = Dealing(
             self.chain_id, EPOCH, 2, 3, t=3, n=SEATS, entropy=digest("golden", b"entropy")
         )
@@ -345,29 +345,29 @@ def frames() -> list[Golden]:
     status = Status(1, EPOCH, VIEW, HEIGHT, VIEW - 2, digest("golden", b"parent"), 1_799, 1_798)
     path = tuple(digest("golden", bytes((i,))) for i in range(3))
     _, reveal = w.reveal(1)
-    messages: dict[Number, msgspec.Struct | bytes] = {
-        Number.VOTE: w.vote(1, VoteKind.NOTARIZE, VIEW, w.block),
-        Number.ACTION: everything,
-        Number.DEAL: sealed,
-        Number.ACK: w.ack(1),
-        Number.REVEAL: reveal,
-        Number.PROPOSAL: proposal,
-        Number.DRAFT: Draft(proposal.header, proposal.body),
-        Number.CERTIFICATE: final,
-        Number.STATUS: status,
-        Number.GET_CERT: GetCert(EPOCH, VIEW),
-        Number.GET_BLOCKS: GetBlocks(w.block, 128, 1),
-        Number.BLOCKS: Blocks(
+    messages: dict[FrameType, msgspec.Struct | bytes] = {
+        FrameType.VOTE: w.vote(1, VoteKind.NOTARIZE, VIEW, w.block),
+        FrameType.ACTION: everything,
+        FrameType.DEAL: sealed,
+        FrameType.ACK: w.ack(1),
+        FrameType.REVEAL: reveal,
+        FrameType.PROPOSAL: proposal,
+        FrameType.DRAFT: Draft(proposal.header, proposal.body),
+        FrameType.CERTIFICATE: final,
+        FrameType.STATUS: status,
+        FrameType.GET_CERT: GetCert(EPOCH, VIEW),
+        FrameType.GET_BLOCKS: GetBlocks(w.block, 128, 1),
+        FrameType.BLOCKS: Blocks(
             w.block, ((encode(w.header), encode(w.body)), (b"header", b"")), (final,)
         ),
-        Number.GET_REVEAL: GetReveal(EPOCH, 6, 1),
-        Number.HAVE: Have((digest("golden", b"one"), digest("golden", b"two"))),
-        Number.SYSTEM_ITEMS: SystemItems((encode(w.deal_certificate()), w.settle())),
-        Number.REVEAL_PATHS: RevealPaths(reveal, (path, (), path[:1])),
-        Number.GET_STATE: GetState(w.block, 2, 17),
-        Number.STATE_CHUNK: w.chunk(),
-        Number.GET_ANCHOR: GetAnchor(3),
-        Number.ANCHOR: Anchor(3, (w.step(),), w.block, encode(w.final())),
+        FrameType.GET_REVEAL: GetReveal(EPOCH, 6, 1),
+        FrameType.HAVE: Have((digest("golden", b"one"), digest("golden", b"two"))),
+        FrameType.SYSTEM_ITEMS: SystemItems((encode(w.deal_certificate()), w.settle())),
+        FrameType.REVEAL_PATHS: RevealPaths(reveal, (path, (), path[:1])),
+        FrameType.GET_STATE: GetState(w.block, 2, 17),
+        FrameType.STATE_CHUNK: w.chunk(),
+        FrameType.GET_ANCHOR: GetAnchor(3),
+        FrameType.ANCHOR: Anchor(3, (w.step(),), w.block, encode(w.final())),
     }
     return [_message(number, message) for number, message in messages.items()]
 
@@ -375,16 +375,16 @@ def frames() -> list[Golden]:
 def lobby_frames() -> list[Golden]:
     """Return one message of every kind on a lobby link."""
     w = world()
-    messages: dict[LobbyNumber, msgspec.Struct | bytes] = {
-        LobbyNumber.JOIN: sign_join(w.keys[1], w.lobby_id, w.join),
-        LobbyNumber.ACCEPT: w.table.accepts[1],
-        LobbyNumber.DESCRIPTOR: w.terms,
-        LobbyNumber.ROOM: RoomMessage(SEATS, (*NAMES[:2], NAMES[3])),
-        LobbyNumber.REFUSED: LobbyRefusal("the table is full: 4 of 4 seats are taken"),
-        LobbyNumber.TABLE: TableMessage(w.chain_id, w.table.accepts, ADDRESSES),
-        LobbyNumber.SAVED: Saved(w.chain_id),
-        LobbyNumber.WAITING: AwaitingApproval(1, 3),
-        LobbyNumber.CONTACTS: Contacts(
+    messages: dict[LobbyFrameType, msgspec.Struct | bytes] = {
+        LobbyFrameType.JOIN: sign_join(w.keys[1], w.lobby_id, w.join),
+        LobbyFrameType.ACCEPT: w.table.accepts[1],
+        LobbyFrameType.DESCRIPTOR: w.terms,
+        LobbyFrameType.ROOM: RoomMessage(SEATS, (*NAMES[:2], NAMES[3])),
+        LobbyFrameType.REFUSED: LobbyRefusal("the table is full: 4 of 4 seats are taken"),
+        LobbyFrameType.TABLE: TableMessage(w.chain_id, w.table.accepts, ADDRESSES),
+        LobbyFrameType.SAVED: Saved(w.chain_id),
+        LobbyFrameType.WAITING: AwaitingApproval(1, 3),
+        LobbyFrameType.CONTACTS: Contacts(
             2, 0, (w.contact, msgspec.structs.replace(w.contact, said=b""))
         ),
     }
@@ -452,7 +452,7 @@ def objects() -> list[Golden]:
     return [*(_record(name, record) for name, record in records.items()), *encoded]
 
 
-def _message(number: Number | LobbyNumber, message: msgspec.Struct | bytes) -> Golden:
+def _message(number: FrameType | LobbyFrameType, message: msgspec.Struct | bytes) -> Golden:
     name = number.name.lower().replace("_", "-")
     if isinstance(message, bytes):
         return Golden(name, "envelope", message, None, number)

@@ -17,27 +17,8 @@ import msgspec
 import msgspec.inspect
 import pytest
 
-from consensus.beacon_items import RollProof, recompute_seed
-from consensus.dealing import DealHeader, header_hash, open_box
-from consensus.encoding import DecodeError, decode, decode_as, digest, encode
-from consensus.evidence import verify_evidence
-from consensus.messages import (
-    ENVELOPES,
-    RECORDS,
-    Body,
-    Certificate,
-    DealMessage,
-    Header,
-    Number,
-    Proposal,
-    RevealPaths,
-    block_hash,
-    body_hash,
-    frame,
-    parse_frame,
-    vote_payload,
-)
-from consensus.signing import (
+from consensus.beacon.block_items import RollProof, recompute_seed
+from consensus.crypto.signing import (
     Domain,
     PublicKey,
     key_id,
@@ -46,26 +27,47 @@ from consensus.signing import (
     verify,
     verify_envelope,
 )
+from consensus.encoding import DecodeError, decode, decode_as, digest, encode
+from consensus.evidence import verify_evidence
+from consensus.protocol.messages import (
+    ENVELOPES,
+    RECORDS,
+    Body,
+    Certificate,
+    DealMessage,
+    FrameType,
+    Header,
+    Proposal,
+    RevealPaths,
+    block_hash,
+    body_hash,
+    frame,
+    parse_frame,
+    vote_payload,
+)
+from consensus.vss.dealing import DealHeader, header_hash, open_box
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite, parse_invite
-from node.network.lobby_messages import LobbyNumber, TableMessage
+from node.network.lobby_messages import LobbyFrameType, TableMessage
 from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.mempool import ActionBody
 from node.storage.keystore import check_link
-from node.storage.table import is_accepted_by, open_join
+from node.storage.table_file import is_accepted_by, open_join
 from tests.wire.goldens import EPOCH, GROUPS, Golden, World, all_goldens, world
 
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests/data/wire"
 CDDL = (ROOT / "docs/bitcraps.cddl").read_text(encoding="utf-8")
-WITHOUT_FORM = {Number.PEER_ADDRS, Number.DESCRIPTOR, Number.JOIN, Number.ACCEPT}
+WITHOUT_FORM = {FrameType.PEER_ADDRS, FrameType.DESCRIPTOR, FrameType.JOIN, FrameType.ACCEPT}
 """Numbers that no frame for the replica may have: of the lobby, or of the links alone."""
 ABBREVIATED_BYTES = 72
 """Longer byte strings stand as their SHA-256 beside the vector, which has them in full."""
 
 GOLDENS = {golden.name: golden for golden in all_goldens()}
-FRAMES = {name: golden for name, golden in GOLDENS.items() if isinstance(golden.number, Number)}
-LOBBY = {name: golden for name, golden in GOLDENS.items() if isinstance(golden.number, LobbyNumber)}
+FRAMES = {name: golden for name, golden in GOLDENS.items() if isinstance(golden.number, FrameType)}
+LOBBY = {
+    name: golden for name, golden in GOLDENS.items() if isinstance(golden.number, LobbyFrameType)
+}
 
 
 def plain(value: object) -> Any:
@@ -127,7 +129,7 @@ def test_a_golden_decodes_and_encodes_to_itself(name: str) -> None:
     value = read(golden, golden.body)
     if golden.schema is not None:
         assert encode(value) == golden.body
-    if isinstance(golden.number, Number):
+    if isinstance(golden.number, FrameType):
         number, message = parse_frame(golden.frame)
         assert number is golden.number
         assert message == value
@@ -137,9 +139,9 @@ def test_a_golden_decodes_and_encodes_to_itself(name: str) -> None:
 
 
 def test_every_number_has_a_vector() -> None:
-    assert {golden.number for golden in FRAMES.values()} == set(Number) - WITHOUT_FORM
-    assert {golden.number for golden in LOBBY.values()} == set(LobbyNumber)
-    assert {*RECORDS, *ENVELOPES} == set(Number) - WITHOUT_FORM
+    assert {golden.number for golden in FRAMES.values()} == set(FrameType) - WITHOUT_FORM
+    assert {golden.number for golden in LOBBY.values()} == set(LobbyFrameType)
+    assert {*RECORDS, *ENVELOPES} == set(FrameType) - WITHOUT_FORM
 
 
 def test_every_domain_of_an_envelope_has_a_vector_of_its_payload() -> None:
@@ -156,7 +158,7 @@ def test_the_golden_action_has_every_operation() -> None:
 
 
 @pytest.mark.parametrize("number", sorted(WITHOUT_FORM))
-def test_a_number_without_a_form_is_refused_on_a_table_link(number: Number) -> None:
+def test_a_number_without_a_form_is_refused_on_a_table_link(number: FrameType) -> None:
     for golden in (*FRAMES.values(), *LOBBY.values()):
         with pytest.raises(DecodeError, match="does not belong on a table link"):
             parse_frame(bytes((number,)) + golden.body)
@@ -165,7 +167,7 @@ def test_a_number_without_a_form_is_refused_on_a_table_link(number: Number) -> N
 def test_the_protocol_document_lists_every_number_with_its_rule() -> None:
     text = (ROOT / "docs/protocol.md").read_text(encoding="utf-8")
     listed = dict(re.findall(r"^\| (\d+) \| `([A-Z_]+)` \|", text, re.MULTILINE))
-    numbers = {str(number.value): number.name for number in (*Number, *LobbyNumber)}
+    numbers = {str(number.value): number.name for number in (*FrameType, *LobbyFrameType)}
     assert listed == numbers
 
 

@@ -8,9 +8,9 @@ or again for the same one if what it wanted came to nothing, so it must not coun
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from node.client.strategies import chance, craps, sicbo
+from node.client.strategies import craps, fuzz as chance, sicbo
 from node.client.strategies.moves import Strategy
-from node.game.games import CRAPS, SICBO
+from node.game.registry import CRAPS, SICBO
 from node.game.rules import GameRules
 
 Maker = Callable[[GameRules, int], Strategy]

@@ -7,7 +7,7 @@ counts stop where the last bet stops looking, so that there are finitely many bo
 
 from node.game.craps.bets import CRAPLESS_POINTS, POINTS, SMALL_NUMBERS, TALL_NUMBERS, CrapsBet
 from node.game.craps.dice import PAIRS, SUMS
-from node.game.craps.pays import HOT_ROLLER, REPEAT_TIMES, REPLAY_TIMES, RIDE_LINE
+from node.game.craps.payouts import HOT_ROLLER, REPEAT_TIMES, REPLAY_TIMES, RIDE_LINE
 from node.game.dice import SIDES
 from node.game.rules import BetKey, Board
 
@@ -135,6 +135,6 @@ def sight(key: BetKey) -> Board:
     return tuple(caps)
 
 
-def seen_through(board: Board, caps: Board) -> Board:
+def project_board(board: Board, caps: Board) -> Board:
     """Return the board as a bet with this sight sees it: one board for all that look the same."""
     return tuple(map(min, board, caps))

@@ -4,25 +4,25 @@ from collections.abc import Iterator
 from functools import lru_cache
 from math import lcm
 
-from node.game.craps import words
+from node.game.craps import bet_names as words
+from node.game.craps.bet_catalog import BOXED
 from node.game.craps.bets import ALL_KEYS, FLAT_OF, CrapsBet, bet_key
 from node.game.craps.board import POINT
-from node.game.craps.decide import prizes
-from node.game.craps.offers import BOXED
+from node.game.craps.resolution import prizes
 from node.game.craps.rules import CrapsRules
-from node.game.felt import Print
+from node.game.felt import BoxLabel
 from node.game.rules import BetKey, Bets, Board
 
 _ON_THE_LINE = (CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS)
 
 
-def prints(rules: CrapsRules, board: Board, bets: Bets) -> Iterator[Print]:
+def prints(rules: CrapsRules, board: Board, bets: Bets) -> Iterator[BoxLabel]:
     """Yield the bets that the table takes, in key order; odds on a number only behind a flat bet."""
     return (each for each, flat in _prints(rules, board[POINT]) if flat is None or flat in bets)
 
 
 @lru_cache(maxsize=32)
-def _prints(rules: CrapsRules, point: int) -> tuple[tuple[Print, BetKey | None], ...]:
+def _prints(rules: CrapsRules, point: int) -> tuple[tuple[BoxLabel, BetKey | None], ...]:
     """Return all that may be printed while the puck lies there, each with the bet that it waits for."""
     found = []
     for key, kind in ALL_KEYS.items():
@@ -34,5 +34,5 @@ def _prints(rules: CrapsRules, point: int) -> tuple[tuple[Print, BetKey | None],
         if point or not on_the_line:  # on the line nobody knows before there is a point
             pays = words.pays_text(rules.params, key, point)
             step = lcm(*(odds.per for _, odds in prizes(rules.params, key, point)))
-        found.append((Print(key, words.bet_name(key), pays, words.rule_text(key), step), behind))
+        found.append((BoxLabel(key, words.bet_name(key), pays, words.rule_text(key), step), behind))
     return tuple(found)

@@ -16,7 +16,7 @@ MULTIPLE_PART = 10
 """A multiple of the flat bet is counted in tenths: 25 is 2.5 times."""
 MULTIPLE_MAX = 100 * MULTIPLE_PART
 Multiple = Annotated[int, msgspec.Meta(ge=0, le=MULTIPLE_MAX)]
-Number = Annotated[int, msgspec.Meta(ge=2, le=12)]
+FrameType = Annotated[int, msgspec.Meta(ge=2, le=12)]
 
 VIG_PERCENT = 5
 VIG_EXACT, VIG_DOWN, VIG_NEAREST, VIG_UP = range(4)
@@ -31,7 +31,7 @@ class CrapsParams(Record, frozen=True):
 
     crapless: Bit = 0
     """1: pass wins on 7 only, and 2, 3, 11 and 12 are points."""
-    bar: Number = 12
+    bar: FrameType = 12
     """The come-out craps on which don't pass and don't come push: 2 or 12."""
     field_2: Pay = 2
     field_12: Pay = 2
@@ -47,10 +47,10 @@ class CrapsParams(Record, frozen=True):
     """A vig of part of a chip: 0 the stake is refused, 1 down, 2 to the nearest, 3 up (R22)."""
     vig_minimum: Annotated[int, msgspec.Meta(ge=0, le=VIG_MINIMUM_MAX)] = 1
     """Least vig of a bet, in chips."""
-    buy_numbers: tuple[Number, ...] = POINTS
-    lay_numbers: tuple[Number, ...] = POINTS
+    buy_numbers: tuple[FrameType, ...] = POINTS
+    lay_numbers: tuple[FrameType, ...] = POINTS
     """Where a buy or lay bet may be made."""
-    put_numbers: tuple[Number, ...] = (5, 6, 8, 9)
+    put_numbers: tuple[FrameType, ...] = (5, 6, 8, 9)
     """Where a put bet may be made, which is also how a pass bet is raised once it has its point
     (R11, R24); on 4 and 10 it would cost a third of the stake."""
     place_lose: Bit = 1

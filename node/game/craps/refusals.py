@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType
 
+from node.game.craps.bet_names import bet_name
 from node.game.craps.bets import CrapsBet
-from node.game.craps.words import bet_name
 from node.game.rules import BetKey, Refusal
 
 

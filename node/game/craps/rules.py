@@ -12,7 +12,7 @@ from math import lcm
 from operator import attrgetter
 from typing import NamedTuple
 
-from node.game.craps import calls, dice, offers, words
+from node.game.craps import bet_catalog as offers, bet_names as words, bet_parser as calls, dice
 from node.game.craps.bets import (
     ALL_KEYS,
     FLAT_OF,
@@ -24,8 +24,11 @@ from node.game.craps.bets import (
     LimitClass,
     bet_key,
 )
-from node.game.craps.board import OLD, OPENING, POINT, ROLLS, advance, seen_through, sight
-from node.game.craps.decide import (
+from node.game.craps.board import OLD, OPENING, POINT, ROLLS, advance, project_board, sight
+from node.game.craps.params import MULTIPLE_PART, VIG_EXACT, CrapsParams
+from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
+from node.game.craps.refusals import CrapsRefusal, describe
+from node.game.craps.resolution import (
     LOSE,
     NOTHING,
     RETURN,
@@ -36,9 +39,6 @@ from node.game.craps.decide import (
     is_callable,
     prizes,
 )
-from node.game.craps.params import MULTIPLE_PART, VIG_EXACT, CrapsParams
-from node.game.craps.pays import LAY_ODDS, TRUE_ODDS
-from node.game.craps.refusals import CrapsRefusal, describe
 from node.game.craps.vig import VIG_KINDS, exact_vig_unit, least_worthwhile, vig_due
 from node.game.options import load_options
 from node.game.rules import (
@@ -154,7 +154,7 @@ class CrapsRules:
         }
         self._sights = {key: caps for key in ALL_KEYS if any((caps := sight(key))[POINT + 1 :])}
         self._line_least = params.line.least
-        self.far_sighted = self._sights.keys()
+        self.history_dependent_bets = self._sights.keys()
         self._prizes = {key: _greatest_prize(params, key) for key in ALL_KEYS}
         self._rows: dict[tuple[Board | int, BetKey, int], _Row] = {}
         # By puck and outcome, what becomes of bets that look at the puck alone and are not called.
@@ -328,7 +328,7 @@ class CrapsRules:
 
     def _row(self, board: Board, key: BetKey, working: int) -> _Row:
         caps = self._sights.get(key)
-        state = board[POINT] if caps is None else seen_through(board, caps)
+        state = board[POINT] if caps is None else project_board(board, caps)
         row = self._rows.get((state, key, working))
         if row is None:
             row = self._rows[state, key, working] = self._work_out(board, key, working)

@@ -5,7 +5,7 @@ from math import gcd
 
 from node.game.craps.bets import CrapsBet
 from node.game.craps.params import VIG_DOWN, VIG_NEAREST, VIG_PERCENT, CrapsParams
-from node.game.craps.pays import LAY_ODDS, TRUE_ODDS
+from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
 from node.game.rules import BetKey
 
 VIG_KINDS = (CrapsBet.BUY, CrapsBet.LAY)

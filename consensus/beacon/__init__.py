@@ -1,0 +1,1 @@
+"""The randomness beacon that produces the dice rolls (PROTOCOL 11)."""

@@ -1,0 +1,1 @@
+"""Cryptographic primitives: Ed25519 signatures, Merkle trees, Shamir sharing."""

@@ -1,0 +1,1 @@
+"""Definitions shared by consensus and the beacon: messages, effects, validators."""

@@ -1,0 +1,1 @@
+"""Hash-based verifiable secret sharing: dealings, reveals and the keys for them."""

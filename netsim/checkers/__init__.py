@@ -1,0 +1,1 @@
+"""Safety, accounting and fairness checks, independent of the code under test."""

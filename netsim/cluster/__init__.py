@@ -1,0 +1,1 @@
+"""In-memory clusters of replicas on a discrete-event loop."""

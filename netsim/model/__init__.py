@@ -1,0 +1,1 @@
+"""The simulated environment: network, hosts, disks, clocks and sockets."""

@@ -1,0 +1,1 @@
+"""Single runs, seed sweeps, shrinking and reports."""

@@ -1,0 +1,1 @@
+"""Scenario files: schema, validation, seed resolution and replay tokens."""

@@ -1,0 +1,1 @@
+"""Long-running crash, flood and catch-up tests."""

@@ -1,0 +1,1 @@
+"""The three ways to run a scenario: core, node and process."""

@@ -1,0 +1,1 @@
+"""Offline analysis of node recordings, used by `bitcraps log`."""

@@ -1,1 +1,0 @@
-"""What happened at a table, worked out from the recordings of its nodes."""

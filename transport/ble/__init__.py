@@ -1,0 +1,1 @@
+"""Byte streams over Bluetooth Low Energy (PROTOCOL 14.4)."""

@@ -1,0 +1,1 @@
+"""Reliable, congestion-controlled byte streams over UDP (PROTOCOL 14.1)."""
