@@ -1,16 +1,20 @@
-# Two commands do all the set-up: `make demo` and `make test`. CONTRIBUTING.md says what the others do.
+# Each target creates .venv and installs its dependencies on first use. See CONTRIBUTING.md.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
-.PHONY: demo test check coverage sweep soak torture strikes bench twins absence mutants shots clean
+.PHONY: demo test test-fast check coverage sweep soak torture crash-points bench twins catch-up mutants screenshots clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
 
 test: check $(VENV)/.browser $(VENV)/.router
 	$(BIN)/python -m pytest -q -n auto --dist worksteal
+
+# Unit and simulation tests that are not marked slow. They are CPU-bound, so use one worker per core.
+test-fast: $(VENV)/.dev
+	$(BIN)/python -m pytest -q -n logical --dist worksteal -m "(unit or simulation) and not slow and not long"
 
 check: $(VENV)/.dev
 	$(BIN)/ruff check .
@@ -22,7 +26,8 @@ coverage: $(VENV)/.dev
 	$(BIN)/python -m coverage report
 
 sweep: $(VENV)/.dev
-	for scenario in squall swarm wipes ailing partition crashes equivocator coalition flood churn cities party twins conspiracy nodes narrow datagrams line homes; do \
+	for scenario in swarm-short swarm wipes disk-and-version-faults partition crashes equivocator coalition flood churn \
+	    cities party twins coalition-over-limit nodes small-queues lossy-udp chain-topology nat; do \
 	  $(BIN)/netsim sweep $$scenario --seeds 0..$(or $(SEEDS),1999) || exit 1; \
 	done
 	$(BIN)/netsim selftest
@@ -30,47 +35,47 @@ sweep: $(VENV)/.dev
 	GAME_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/node/game/craps/test_settles.py
 	NETSIM_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/simulated/test_stateful.py
 
-# A quarter of an hour of real processes; `SEED` draws other faults.
+# 15 minutes of node processes under injected faults, then flood tests. `SEED` selects other faults.
 soak: $(VENV)/.dev
 	$(BIN)/netsim run soak --seed $(or $(SEED),1)
-	$(BIN)/python -m netsim.stress.flood --seconds 120
-	$(BIN)/python -m netsim.stress.flood --seconds 60 --datagrams 1000000
+	$(BIN)/netsim stress flood --seconds 120
+	$(BIN)/netsim stress flood --seconds 60 --datagrams 1000000
 
-# Real nodes that are killed and let down by disks and clocks; the next run goes on with other rounds.
+# Kill node processes and inject disk and clock faults. The next run continues with new rounds.
 torture: $(VENV)/.dev
-	nice $(BIN)/python -m netsim.stress.crash_recovery --seconds $(or $(SECONDS),600)
+	nice $(BIN)/netsim stress crash-recovery --seconds $(or $(SECONDS),600)
 
-# A real node that is killed at each write of a short run, finds the disk full at each, fails at each sync.
-strikes: $(VENV)/.dev
-	nice $(BIN)/python -m netsim.stress.crash_points
+# Inject a kill and a full disk at every write of a node process, and an I/O error at every sync.
+crash-points: $(VENV)/.dev
+	nice $(BIN)/netsim stress crash-points
 
 bench: $(VENV)/.dev
 	$(BIN)/python -m bench.commit --nodes 4 --clients 256 --seconds 5 --json
 	$(BIN)/python -m bench.runtime --json
-	$(BIN)/python -m bench.agreement --voters 4 16 31 --json
+	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
 	$(BIN)/python -m bench.game --json
 	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
 	$(BIN)/python -m bench.proofs --json
 	$(BIN)/python -m bench.recorder --json
 	$(BIN)/python -m bench.transports --json
 
-# Every scenario of one validator that is two, at a table of four over three views.
+# All Twins scenarios (one validator runs as two nodes) for four validators and three views.
 twins: $(VENV)/.dev
-	$(BIN)/python -m netsim.byzantine.twins
+	$(BIN)/netsim stress twins
 
-# A voter that missed 10,000 blocks and a newcomer with nothing, with one honest peer to learn from.
-absence: $(VENV)/.dev
-	$(BIN)/python -m netsim.stress.catch_up
+# A validator that missed 10,000 blocks and a new member both sync from a single honest peer.
+catch-up: $(VENV)/.dev
+	$(BIN)/netsim stress catch-up
 
-# The rules of the protocol without one check at a time; it goes on where it was stopped.
+# Mutation testing: disable each protocol check in turn and expect a test to fail. Runs are resumable.
 mutants: $(VENV)/.dev
 	nice $(BIN)/python -m tests.mutants --seconds $(or $(SECONDS),3600)
 
-# Pictures of the page's main states, taken while a demo is played; to be looked at.
-shots: $(VENV)/.dev $(VENV)/.browser
-	$(BIN)/python -m tests.node.client.web.screenshots $(or $(DIR),runs/shots)
+# Screenshots of the main states of the web UI during a demo game, for manual review.
+screenshots: $(VENV)/.dev $(VENV)/.browser
+	$(BIN)/python -m tests.node.client.web.screenshots $(or $(DIR),runs/screenshots)
 
-# The page is tested in a real browser, home routers with that of Linux: these are no Python packages.
+# Browser tests need Chromium and NAT tests need nftables. pip cannot install either, so try apt.
 $(VENV)/.browser: PROGRAM = chromium
 $(VENV)/.browser: PACKAGE = chromium
 $(VENV)/.router: PROGRAM = nft
@@ -78,12 +83,12 @@ $(VENV)/.router: PACKAGE = nftables
 $(VENV)/.browser $(VENV)/.router:
 	@command -v $(PROGRAM) >/dev/null || { [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && \
 	  apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y $(PACKAGE) >/dev/null; } || \
-	  echo "Without $(PROGRAM) a part is not tested here. On Debian or Ubuntu: apt install $(PACKAGE)"
+	  echo "$(PROGRAM) is not installed, so the tests that need it are skipped. On Debian or Ubuntu: apt install $(PACKAGE)"
 	@touch $@
 
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || \
-	  { echo "BitCraps needs Python 3.11 or newer, and $(PYTHON) is none. Try: make PYTHON=python3.12 $(MAKECMDGOALS)"; exit 2; }
+	  { echo "BitCraps needs Python 3.11 or newer, but $(PYTHON) is older or missing. Try: make PYTHON=python3.12 $(MAKECMDGOALS)"; exit 2; }
 	@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || \
 	  { echo "Python's venv module is missing. On Debian or Ubuntu: apt install python3-venv"; exit 2; }
 	$(PYTHON) -m venv $(VENV)

@@ -1,1 +1,4 @@
-"""One benchmark a question, beside the peers that a user would pick instead."""
+"""Benchmarks, some of which compare BitCraps with other libraries.
+
+Run each one as `python -m bench.NAME`. Results are in `docs/performance.md`.
+"""

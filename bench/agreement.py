@@ -1,13 +1,16 @@
-"""What agreement costs beside its signatures, for 4 to 100 voters, without sockets and disk.
+"""Benchmark the CPU cost of consensus for 4 to 100 validators, without sockets or disk.
 
-Whole replicas on the simulator's heap, with real Ed25519 and real rules; virtual links of 1 to 3 ms.
-Three players submit one light operation after the other. Measured is the processor time inside the
-replicas: decoding, votes, certificates, execution, roots. It is compared with the signature work
-that nobody can avoid, at what a signature and a verification cost in the same run: a node signs two
-votes a block and verifies those of others that complete two quorums; an action is signed once and
-verified by everybody else. `blocks/s` is what one core does for all of them.
+Complete replicas run in the simulator with real Ed25519 signatures, the real game rules and link
+delays of 1 to 3 ms. Three players submit cheap operations in a closed loop. Only CPU time inside
+the replicas counts: decoding, votes, certificates, execution and state roots. `blocks_per_s` is the
+rate at which one core does this work for all nodes.
 
-Catching up: a node joins with an empty disk behind a chain of blocks; its processor time a block.
+The result is compared with the minimum signature work, priced at the Ed25519 speed of the same run.
+Per block, each node signs two votes and verifies enough votes to complete two quorums. Each action
+is signed once and verified by every other node.
+
+A second measurement gives the CPU time per block of a node that starts with an empty disk and
+catches up.
 """
 
 import argparse
@@ -31,118 +34,120 @@ from netsim.model.host import Disk
 from netsim.model.network_model import Links
 from node.game.operations import CreateSession, Operation, Ready, Sit
 from node.game.registry import CRAPS
-from node.replica.effects import Answer, PeerId, Rebased, Submission
+from node.replica.effects import PeerId, StateSyncCompleted, Submission, SubmissionResult
 from node.replica.key_ring import EpochKeys
-from node.replica.membership import founder
+from node.replica.membership import new_member
 from node.replica.replica import Replica, Setup
 from node.storage.keystore import Keys
 
 CHAIN_ID = digest("bench", b"agreement")
 BLOCKS = {4: 300, 16: 100, 31: 50, 64: 20, 100: 10}
-"""Blocks measured at each size: a second or two of signatures."""
-WARM_BLOCKS = 10
+"""Number of blocks to measure, by validator count. Each is 1 to 2 s of signature work."""
+WARMUP_BLOCKS = 10
 PLAYERS = 3
-"""Who submits, whatever the size: agreement is measured, not the rules."""
+"""Number of players at every table size. It is small so that game rules cost little."""
 CATCH_UP_BLOCKS = 200
 LINKS = Links(latency=DurationDistribution("uniform(1ms,3ms)"))
 RATIO_MAX = 2.0
-BARRED = (16, 31)
-"""The bar: at these sizes replica time is at most `RATIO_MAX` times the signature time."""
+TARGET_SIZES = (16, 31)
+"""Validator counts at which replica time must be at most `RATIO_MAX` x the signature time."""
 PROBES = 2_000
 PROBE_MESSAGE = bytes(150)
-"""About what a vote signs."""
+"""Approximately the size of a vote's signed payload."""
 
 
-class Timed:
-    """A replica that counts the processor time spent in it and keeps its player's answers."""
+class TimedReplica:
+    """Replica wrapper that measures CPU time and collects the results of operations."""
 
     def __init__(self, replica: Replica, *, serves_states: bool = True) -> None:
-        """Wrap; nothing is counted yet. One that serves no states hears no requests for them."""
+        """Wrap `replica`. If `serves_states` is False, state sync requests are dropped."""
         self.replica = replica
         self._serves_states = serves_states
         self.cpu_ns = 0
-        self.answers: list[Answer] = []
+        self.answers: list[SubmissionResult] = []
         self.rebased = False
-        """Whether it has fetched a state: then it is over, and another begins from its disk."""
+        """True once state sync has completed. The replica must then be restarted from its disk."""
 
     @property
     def deadline_ms(self) -> int | None:
-        """When the replica has something to do."""
+        """The replica's next deadline."""
         return self.replica.deadline_ms
 
     def start(self, now: Now) -> Sequence[object]:
-        """Begin."""
+        """Start the replica and add the CPU time to `cpu_ns`."""
         return self._timed(lambda: self.replica.start(now))
 
     def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
-        """Take note of a peer."""
+        """Report a newly connected peer to the replica."""
         return self._timed(lambda: self.replica.peer_up(peer, now))
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
-        """Take frames."""
+        """Deliver received frames to the replica."""
         if not self._serves_states:
-            batch = [one for one in batch if one[1][0] != FrameType.GET_ANCHOR]
+            batch = [received for received in batch if received[1][0] != FrameType.GET_ANCHOR]
         return self._timed(lambda: self.replica.receive(batch, now))
 
     def entropy(self, data: bytes, now: Now) -> Sequence[object]:
-        """Take entropy."""
+        """Supply random bytes to the replica."""
         return self._timed(lambda: self.replica.entropy(data, now))
 
     def handle_deadline(self, now: Now) -> Sequence[object]:
-        """Do what is due."""
+        """Run the replica's expired timers."""
         return self._timed(lambda: self.replica.handle_deadline(now))
 
     def submit(self, operations: Sequence[Operation], now: Now) -> Sequence[object]:
-        """Take operations of the player."""
-        batch = [Submission(ticket, each) for ticket, each in enumerate(operations)]
+        """Submit the local player's operations to the replica."""
+        batch = [Submission(ticket, operation) for ticket, operation in enumerate(operations)]
         return self._timed(lambda: self.replica.submit(batch, now))
 
     def _timed(self, call: Callable[[], Sequence[object]]) -> Sequence[object]:
         start_ns = time.process_time_ns()
         effects = call()
         self.cpu_ns += time.process_time_ns() - start_ns
-        self.answers += [effect for effect in effects if isinstance(effect, Answer)]
-        self.rebased = self.rebased or any(isinstance(effect, Rebased) for effect in effects)
+        self.answers += [effect for effect in effects if isinstance(effect, SubmissionResult)]
+        self.rebased = self.rebased or any(
+            isinstance(effect, StateSyncCompleted) for effect in effects
+        )
         return effects
 
 
-class Bench:
-    """A table of `n` voters of which the first few play, one operation outstanding each."""
+class SimulatedTable:
+    """Simulated table of `n` validators, of which the first `PLAYERS` submit operations."""
 
     def __init__(self, n: int, up: int) -> None:
-        """Boot the first `up` of them and let the players sit down."""
+        """Start the first `up` nodes, create a game session and seat the players."""
         self.keys = make_keys(n)
         self.serves_states = True
-        self.nodes: dict[int, Timed] = {}
+        self.nodes: dict[int, TimedReplica] = {}
         self.network = Network(1, n, self._boot, links=LINKS)
         for index in range(up):
             self.network.boot(index)
-        self.ask(0, CreateSession(CRAPS))
+        self.submit_and_wait(0, CreateSession(CRAPS))
         for player in range(PLAYERS):
-            self.ask(player, Sit(0))
+            self.submit_and_wait(player, Sit(0))
 
-    def _boot(self, index: int, disk: Disk) -> Timed:
+    def _boot(self, index: int, disk: Disk) -> TimedReplica:
         replica = Replica(self.setup(self.keys[index]), disk.load(), disk.block)
-        node = Timed(replica, serves_states=self.serves_states)
+        node = TimedReplica(replica, serves_states=self.serves_states)
         self.nodes[index] = node
         return node
 
     def setup(self, keys: Keys) -> Setup:
-        """Return what the node with these keys starts with."""
+        """Return the startup configuration of the node that owns `keys`."""
         members = tuple(
-            founder(
-                each.identity.public_key,
+            new_member(
+                member_keys.identity.public_key,
                 f"node {i}",
-                each.consensus.public_key,
-                each.dealing_public,
+                member_keys.consensus.public_key,
+                member_keys.dealing_public,
                 votes=True,
             )
-            for i, each in enumerate(self.keys)
+            for i, member_keys in enumerate(self.keys)
         )
         return Setup(
             chain_id=CHAIN_ID,
             members=members,
-            voters=tuple(range(len(members))),
+            validator_slots=tuple(range(len(members))),
             params=PARAMS,
             identity=keys.identity,
             keys=EpochKeys(keys.consensus, BoxKey(keys.dealing_secret)),
@@ -151,25 +156,25 @@ class Bench:
         )
 
     def submit(self, player: int, operation: Operation) -> None:
-        """Let a player act."""
+        """Submit an operation for `player` without waiting for the result."""
         effects = self.nodes[player].submit([operation], self.network.clock(player))
         self.network.perform(player, effects)
 
-    def ask(self, player: int, operation: Operation) -> None:
-        """Let a player act, and wait for the answer."""
+    def submit_and_wait(self, player: int, operation: Operation) -> None:
+        """Submit an operation for `player`, wait for the result and assert that it succeeded."""
         self.submit(player, operation)
-        self.play(lambda: bool(self.nodes[player].answers))
+        self.run_until(lambda: bool(self.nodes[player].answers))
         answers = self.nodes[player].answers
         assert [answer.receipt.code for answer in answers] == [0], answers
         answers.clear()
 
-    def play(self, done: Callable[[], bool]) -> None:
-        """Let virtual time pass."""
+    def run_until(self, done: Callable[[], bool]) -> None:
+        """Advance virtual time until `done` returns True."""
         while not done():
             self.network.run(self.network.now_ms + 1)
 
-    def agree(self, blocks: int) -> None:
-        """Let the players act, each again once it is answered, for so many blocks."""
+    def finalize_blocks(self, blocks: int) -> None:
+        """Finalize `blocks` more blocks, with one operation in flight per player."""
         node = self.nodes[0].replica
         height = node.final.height + blocks
         idle = list(range(PLAYERS))
@@ -182,12 +187,12 @@ class Bench:
                 self.nodes[player].answers.clear()
 
     def cpu_ns(self) -> int:
-        """Return the processor time of all replicas so far."""
+        """Return the total CPU time of all replicas so far."""
         return sum(node.cpu_ns for node in self.nodes.values())
 
 
 def probe_ed25519_ns() -> tuple[float, float]:
-    """Return what a signature and a verification cost in processor time."""
+    """Return the CPU time of one Ed25519 signature and one verification, in nanoseconds."""
     key = SigningKey(digest("bench", b"probe"))
     signature = key.sign(PROBE_MESSAGE)
 
@@ -201,29 +206,29 @@ def probe_ed25519_ns() -> tuple[float, float]:
     return sign_ns, cost_ns(lambda: verify(key.public_key, PROBE_MESSAGE, signature))
 
 
-def unavoidable(n: int, actions_per_block: float) -> tuple[float, float]:
-    """Return the signatures made and verified for one block by all nodes together."""
+def minimum_signature_work(n: int, actions_per_block: float) -> tuple[float, float]:
+    """Return the minimum signatures and verifications per block, summed over all nodes."""
     return 2 * n + actions_per_block, 2 * n * (quorum(n) - 1) + actions_per_block * (n - 1)
 
 
 def measure_size(n: int, blocks: int) -> dict[str, float]:
-    """Return the figures of a table of `n` voters."""
-    bench = Bench(n, up=n)
-    bench.agree(WARM_BLOCKS)
+    """Measure the cost per block at a table of `n` validators."""
+    table = SimulatedTable(n, up=n)
+    table.finalize_blocks(WARMUP_BLOCKS)
     probe_before = probe_ed25519_ns()
-    node, counts = bench.nodes[0].replica, bench.network.counts
+    node, counts = table.nodes[0].replica, table.network.counts
     height, actions = node.final.height, sum(node.final.game.seqs())
-    cpu_ns, sent, frames = bench.cpu_ns(), counts.bytes, counts.frames
-    bench.agree(blocks)
+    cpu_ns, sent, frames = table.cpu_ns(), counts.bytes, counts.frames
+    table.finalize_blocks(blocks)
     blocks = node.final.height - height
     actions_per_block = (sum(node.final.game.seqs()) - actions) / blocks
-    block_ns = (bench.cpu_ns() - cpu_ns) / blocks
-    signed, verified = unavoidable(n, actions_per_block)
+    block_ns = (table.cpu_ns() - cpu_ns) / blocks
+    signed, verified = minimum_signature_work(n, actions_per_block)
     probe_after = probe_ed25519_ns()
     sign_ns, verify_ns = ((a + b) / 2 for a, b in zip(probe_before, probe_after, strict=True))
     signature_ns = signed * sign_ns + verified * verify_ns
     return {
-        "voters": n,
+        "validators": n,
         "blocks": blocks,
         "blocks_per_s": 1e9 / block_ns,
         "actions_per_block": actions_per_block,
@@ -239,75 +244,83 @@ def measure_size(n: int, blocks: int) -> dict[str, float]:
 
 
 def measure_catch_up(n: int) -> dict[str, float]:
-    """Return what it costs a node to fetch and execute the chain that the others made."""
-    bench = Bench(n, up=n - 1)
-    bench.agree(CATCH_UP_BLOCKS)
-    height = bench.nodes[0].replica.final.height
-    others_ns = bench.cpu_ns()
-    bench.network.boot(n - 1)
-    late = bench.nodes[n - 1]
-    start_ms = bench.network.now_ms
-    bench.play(lambda: late.replica.final.height >= height)
+    """Measure the cost for a new node to fetch and execute the existing chain."""
+    table = SimulatedTable(n, up=n - 1)
+    table.finalize_blocks(CATCH_UP_BLOCKS)
+    height = table.nodes[0].replica.final.height
+    others_ns = table.cpu_ns()
+    table.network.boot(n - 1)
+    late = table.nodes[n - 1]
+    start_ms = table.network.now_ms
+    table.run_until(lambda: late.replica.final.height >= height)
     return {
-        "voters": n,
+        "validators": n,
         "blocks": height,
         "blocks_per_s": height * 1e9 / late.cpu_ns,
         "cpu_ms_per_block": late.cpu_ns / height / 1e6,
-        "serving_ms_per_block": (bench.cpu_ns() - others_ns - late.cpu_ns) / height / 1e6,
-        "virtual_ms": bench.network.now_ms - start_ms,
+        "serving_ms_per_block": (table.cpu_ns() - others_ns - late.cpu_ns) / height / 1e6,
+        "virtual_ms": table.network.now_ms - start_ms,
     }
 
 
 def measure(sizes: Sequence[int]) -> dict[str, Any]:
-    """Measure everything that was asked for."""
+    """Run the benchmark for each validator count in `sizes` and return the results."""
     gc.collect()
     gc.freeze()
-    found = [rounded(measure_size(n, BLOCKS.get(n, BLOCKS[100]))) for n in sizes]
+    rows = [rounded(measure_size(n, BLOCKS.get(n, BLOCKS[100]))) for n in sizes]
     return {
         "benchmark": "agreement",
-        "sizes": found,
+        "sizes": rows,
         "catch_up": rounded(measure_catch_up(4)),
         "ratio_max": RATIO_MAX,
-        "holds": all(each["ratio"] <= RATIO_MAX for each in found if each["voters"] in BARRED),  # type: ignore[operator]
+        "meets_target": all(
+            row["ratio"] <= RATIO_MAX  # type: ignore[operator]
+            for row in rows
+            if row["validators"] in TARGET_SIZES
+        ),
     }
 
 
-def show(result: dict[str, Any]) -> str:
-    """Return the figures for people."""
+def format_results(result: dict[str, Any]) -> str:
+    """Format the results as a text table."""
     lines = [
-        f"{'voters':>6}{'blocks/s':>10}{'cpu ms/block':>14}{'a node':>8}{'Ed25519 ms':>12}"
+        f"{'nodes':>6}{'blocks/s':>10}{'cpu ms/block':>14}{'/node':>8}{'Ed25519 ms':>12}"
         f"{'ratio':>7}{'frames':>8}{'KB/block':>10}"
     ]
     lines += [
-        f"{each['voters']:>6}{each['blocks_per_s']:>10.4g}{each['cpu_ms_per_block']:>14.4g}"
-        f"{each['cpu_ms_per_block_and_node']:>8.3g}{each['ed25519_ms_per_block']:>12.4g}"
-        f"{each['ratio']:>7.3g}{each['frames_per_block']:>8.0f}"
-        f"{each['bytes_per_block'] / 1000:>10.4g}"
-        for each in result["sizes"]
+        f"{row['validators']:>6}{row['blocks_per_s']:>10.4g}{row['cpu_ms_per_block']:>14.4g}"
+        f"{row['cpu_ms_per_block_and_node']:>8.3g}{row['ed25519_ms_per_block']:>12.4g}"
+        f"{row['ratio']:>7.3g}{row['frames_per_block']:>8.0f}"
+        f"{row['bytes_per_block'] / 1000:>10.4g}"
+        for row in result["sizes"]
     ]
     late = result["catch_up"]
     lines += [
-        f"catching up, {late['blocks']} blocks of {late['voters']} voters: "
-        f"{late['blocks_per_s']:.4g} blocks/s of processor time, "
-        f"{late['serving_ms_per_block']:.2g} ms a block at those who serve",
-        f"ratio at {' and '.join(map(str, BARRED))} voters is "
-        f"{'at most' if result['holds'] else 'NOT at most'} {result['ratio_max']:g}",
+        f"catching up, {late['blocks']} blocks of {late['validators']} validators: "
+        f"{late['blocks_per_s']:.4g} blocks/s of CPU time, "
+        f"{late['serving_ms_per_block']:.2g} ms per block at the serving nodes",
+        f"ratio at {' and '.join(map(str, TARGET_SIZES))} validators is "
+        f"{'at most' if result['meets_target'] else 'NOT at most'} {result['ratio_max']:g}",
     ]
     return "\n".join(lines)
 
 
 def main() -> None:
-    """Parse the arguments, measure, print."""
+    """Run the benchmark from the command line."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.agreement", description="What agreement costs beside signatures."
+        prog="python -m bench.agreement", description="Measure the CPU cost of consensus."
     )
     parser.add_argument(
-        "--voters", type=int, nargs="+", default=list(BLOCKS), help="sizes to measure, 4 or more"
+        "--validators",
+        type=int,
+        nargs="+",
+        default=list(BLOCKS),
+        help="validator counts, each 4 or more",
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
-    result = measure(arguments.voters)
-    print(json.dumps(result, indent=2) if arguments.json else show(result))
+    result = measure(arguments.validators)
+    print(json.dumps(result, indent=2) if arguments.json else format_results(result))
 
 
 if __name__ == "__main__":

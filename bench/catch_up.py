@@ -1,14 +1,13 @@
-"""What it takes a node to catch up that missed every block of a table of four.
+"""Benchmark how fast a node with an empty disk catches up with a table of four.
 
-The chain is real: three of four replicas with real signatures make it on the simulator's heap. Then
-the fourth comes with nothing: once the others serve states, and once they serve none, so that it
-fetches and executes every block. Processor time is that of the late replica alone, `bytes_per_block`
-is everything that anybody sent meanwhile.
+Three replicas build a chain in the simulator, with real signatures. The fourth then joins twice:
+once by block sync, which fetches and executes every block, and once by state sync. CPU time is that
+of the joining replica only. `bytes_per_block` counts all traffic during the catch-up.
 
-With `--processes` the same happens to real processes with sockets and stores: the three get the chain
-as their journals, the fourth an empty folder. `rss_mib` is the most memory that its process ever had,
-`rss_start_mib` what it had before it heard of anybody. In the end one of the three stops, so that the
-late one's vote is needed for what it does itself.
+With `--processes` the measurement is repeated with real processes, sockets and stores. `rss_mib` is
+the peak memory of the joining process, and `rss_start_mib` is its peak before it connected. Finally
+one of the other three nodes stops and the joining node submits an operation. That operation can be
+finalized only if the joining node votes.
 """
 
 import argparse
@@ -20,16 +19,16 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
-from bench.agreement import Bench
+from bench.agreement import SimulatedTable
 from bench.measures import rounded
-from bench.processes import free_ports, running
+from bench.processes import free_ports, run_workers
 from bench.table import make_table
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import FinalLogged, LogRecord
 from netsim.model.host import Disk
 from node.replica.replica import Setup
-from node.replica.state_sync import BEHIND_BLOCKS
-from node.runtime.startup import setup_of
+from node.replica.state_sync import SYNC_LAG_BLOCKS
+from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
@@ -37,43 +36,47 @@ from node.storage.table_file import Table
 NODES = 4
 BLOCKS = 10_000
 MODULE = "bench.catch_up_node"
-WRITTEN_AT_ONCE = 5_000
-"""Records of one commit when a chain becomes a store."""
+RECORDS_PER_COMMIT = 5_000
+"""Records per transaction when a simulated chain is written to a store."""
 
 
-class MadeChain(Bench):
-    """A table whose terms real nodes know, and the chain that all but one of them made."""
+class PreparedChain(SimulatedTable):
+    """Simulated table at which all nodes but one have built a chain.
+
+    It uses real table parameters, so node processes can load the chain.
+    """
 
     def __init__(self, blocks: int) -> None:
-        """Make the chain."""
+        """Build a chain of `blocks` blocks."""
         self.table: Table | None = None
         super().__init__(NODES, up=NODES - 1)
-        self.agree(blocks)
+        self.finalize_blocks(blocks)
 
     def setup(  # type: ignore[explicit-override]  # typing.override is 3.12
         self, keys: Keys
     ) -> Setup:
-        """Return what the node with these keys starts with."""
+        """Return the startup configuration of the node that owns `keys`."""
         if self.table is None:
             self.ports = free_ports(NODES)
             self.table = make_table(self.keys, self.ports)
-        return setup_of(self.table, keys)
+        return replica_setup(self.table, keys)
 
     @property
     def height(self) -> int:
-        """The height of the newest final block."""
+        """The height of the latest finalized block."""
         return self.nodes[0].replica.final.height
 
 
-def catch_up(chain: MadeChain, *, serves_states: bool) -> dict[str, float]:
-    """Let the fourth come with nothing; return what it cost until it stood at the tip."""
+def measure_simulated(chain: PreparedChain, *, serves_states: bool) -> dict[str, float]:
+    """Start the last node with an empty disk and return the cost of reaching the chain tip."""
     network, height = chain.network, chain.height
     for index in range(NODES - 1):
         network.crash(index)
         chain.serves_states = serves_states
         network.boot(index)
     chain.serves_states = True
-    chain.play(lambda: chain.height >= height)  # what was final last becomes so again
+    # The restarted nodes must finalize their latest blocks again.
+    chain.run_until(lambda: chain.height >= height)
     start_ms, sent = network.now_ms, network.counts.bytes
     network.boot(NODES - 1)
     late = chain.nodes[NODES - 1]
@@ -87,7 +90,9 @@ def catch_up(chain: MadeChain, *, serves_states: bool) -> dict[str, float]:
             late = chain.nodes[NODES - 1]
     spent_ns += late.cpu_ns
     network.crash(NODES - 1)
-    executed = sum(isinstance(one, FinalLogged) for one in network.hosts[NODES - 1].disk.records)
+    executed = sum(
+        isinstance(record, FinalLogged) for record in network.hosts[NODES - 1].disk.records
+    )
     network.hosts[NODES - 1].disk = Disk()
     return {
         "blocks": height,
@@ -99,85 +104,92 @@ def catch_up(chain: MadeChain, *, serves_states: bool) -> dict[str, float]:
     }
 
 
-def write_store(folder: Path, table: Table, keys: Keys, records: Sequence[LogRecord]) -> None:
-    """Make the store of a node of its simulated disk."""
-    with closing(NodeJournal(folder, table.chain_id, key_id(keys.identity.public_key))) as journal:
-        for at in range(0, len(records), WRITTEN_AT_ONCE):
-            journal.append(records[at : at + WRITTEN_AT_ONCE])
+def write_store(data_dir: Path, table: Table, keys: Keys, records: Sequence[LogRecord]) -> None:
+    """Write the records of a simulated disk to a real store in `data_dir`."""
+    with closing(
+        NodeJournal(data_dir, table.chain_id, key_id(keys.identity.public_key))
+    ) as journal:
+        for start in range(0, len(records), RECORDS_PER_COMMIT):
+            journal.append(records[start : start + RECORDS_PER_COMMIT])
 
 
-def with_processes(chain: MadeChain, root: Path, *, serves_states: bool) -> dict[str, float]:
-    """Let real nodes do the same."""
+def measure_processes(chain: PreparedChain, root: Path, *, serves_states: bool) -> dict[str, float]:
+    """Measure the catch-up with real node processes, whose data is stored under `root`."""
     table = chain.table
-    assert table is not None, "a chain has a table"
+    assert table is not None, "the table is created when the first node starts"
     kind = "state" if serves_states else "blocks"
     configurations: list[dict[str, object]] = [
         {
-            "folder": str(root / f"{kind}-{me}"), "me": me, "nodes": NODES, "ports": chain.ports,
+            "data_dir": str(root / f"{kind}-{index}"),
+            "me": index,
+            "nodes": NODES,
+            "ports": chain.ports,
             "serves_states": serves_states,
         }
-        for me in range(NODES)
-    ]  # fmt: skip
-    for me in range(NODES - 1):
-        records = chain.network.hosts[me].disk.records
-        write_store(root / f"{kind}-{me}", table, chain.keys[me], records)
-    with ExitStack() as third, running(MODULE, configurations[:2]):
-        third.enter_context(running(MODULE, configurations[2:3]))
+        for index in range(NODES)
+    ]
+    for index in range(NODES - 1):
+        records = chain.network.hosts[index].disk.records
+        write_store(root / f"{kind}-{index}", table, chain.keys[index], records)
+    with ExitStack() as third, run_workers(MODULE, configurations[:2]):
+        third.enter_context(run_workers(MODULE, configurations[2:3]))
         start = time.perf_counter()
-        with running(MODULE, configurations[3:]) as late:
-            (figures,) = late.phase("reach", height=chain.height)
+        with run_workers(MODULE, configurations[3:]) as late:
+            (metrics,) = late.phase("wait_for_height", height=chain.height)
             seconds = time.perf_counter() - start
             third.close()
-            (answered,) = late.phase("act")
-    assert answered == "final", answered
+            (outcome,) = late.phase("submit")
+    assert outcome == "final", outcome
     return {
         "blocks": chain.height,
-        "blocks_per_s": chain.height / figures["cpu_s"],
+        "blocks_per_s": chain.height / metrics["cpu_s"],
         "wall_s": seconds,
-        **figures,
+        **metrics,
     }
 
 
 def measure(blocks: int, *, processes: bool) -> dict[str, Any]:
-    """Measure everything that was asked for."""
-    chain = MadeChain(blocks)
-    found: dict[str, Any] = {
+    """Run the benchmark and return the results of each catch-up method."""
+    chain = PreparedChain(blocks)
+    results: dict[str, Any] = {
         "benchmark": "catch_up",
         "nodes": NODES,
-        "by_blocks": rounded(catch_up(chain, serves_states=False)),
+        "by_blocks": rounded(measure_simulated(chain, serves_states=False)),
     }
-    if chain.height >= BEHIND_BLOCKS:
-        found["by_state"] = rounded(catch_up(chain, serves_states=True))
+    if chain.height >= SYNC_LAG_BLOCKS:
+        results["by_state"] = rounded(measure_simulated(chain, serves_states=True))
     if processes:
         with tempfile.TemporaryDirectory(prefix="bench-") as root:
-            by_blocks = with_processes(chain, Path(root), serves_states=False)
-            found["processes_by_blocks"] = rounded(by_blocks)
-            if chain.height >= BEHIND_BLOCKS:
-                by_state = with_processes(chain, Path(root), serves_states=True)
-                found["processes_by_state"] = rounded(by_state)
-    return found
+            by_blocks = measure_processes(chain, Path(root), serves_states=False)
+            results["processes_by_blocks"] = rounded(by_blocks)
+            if chain.height >= SYNC_LAG_BLOCKS:
+                by_state = measure_processes(chain, Path(root), serves_states=True)
+                results["processes_by_state"] = rounded(by_state)
+    return results
 
 
-def show(result: dict[str, Any]) -> str:
-    """Return the figures for people, one way of catching up to a line."""
+def format_results(result: dict[str, Any]) -> str:
+    """Format the results as text, with one line per catch-up method."""
     return "\n".join(
-        f"{name}: " + ", ".join(f"{field} {value}" for field, value in figures.items())
-        for name, figures in result.items()
-        if isinstance(figures, dict)
+        f"{name}: " + ", ".join(f"{field} {value}" for field, value in metrics.items())
+        for name, metrics in result.items()
+        if isinstance(metrics, dict)
     )
 
 
 def main() -> None:
-    """Parse the arguments, measure, print."""
+    """Run the benchmark from the command line."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.catch_up", description="What it takes a node to catch up."
+        prog="python -m bench.catch_up", description="Measure how fast a node catches up."
     )
-    parser.add_argument("--blocks", type=int, default=BLOCKS, help="blocks that it missed")
-    parser.add_argument("--processes", action="store_true", help="with real nodes as well")
+    parser.add_argument(
+        "--blocks", type=int, default=BLOCKS, help="number of blocks to catch up on"
+    )
+    parser.add_argument("--processes", action="store_true", help="also measure real node processes")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
     result = measure(arguments.blocks, processes=arguments.processes)
-    print(json.dumps(result, indent=2) if arguments.json else show(result))
+    print(json.dumps(result, indent=2) if arguments.json else format_results(result))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,8 @@
-"""Clients of a benchmark: each sends its next operation when the last is answered, or all at a rate."""
+"""Load generator for benchmarks, with closed-loop and open-loop clients.
+
+`bench.commit --against` copies this file into older checkouts. Those import `Clients` and `Done`,
+so these two names must not change.
+"""
 
 import itertools
 import time
@@ -12,18 +16,18 @@ from bench.measures import quantile
 
 Operation = TypeVar("Operation")
 TICK_SECONDS = 0.001
-"""How often at most operations that are due by now are sent."""
+"""Minimum interval between two batches of open-loop submissions."""
 Done = Callable[[bool], object]
-"""Called with whether the operation was accepted and is final."""
+"""Completion callback. Its argument is True if the operation was accepted and finalized."""
 
 
 class Clients(Generic[Operation]):
-    """Some clients of one node. They count only what was answered inside the window."""
+    """The clients of one node. Only operations that complete in the measurement window count."""
 
     def __init__(
         self, submit: Callable[[Operation, Done], None], sources: Sequence[Iterator[Operation]]
     ) -> None:
-        """Make one client of each source of operations; none starts yet."""
+        """Create one client per iterator in `sources`, without starting them."""
         self._submit = submit
         self._sources = sources
         self._window_ns = (0, 0)
@@ -32,31 +36,35 @@ class Clients(Generic[Operation]):
         self.refused = 0
 
     def start(self, window_ns: tuple[int, int]) -> None:
-        """Start all; count what is answered between two readings of `time.perf_counter_ns`."""
-        self._begin(window_ns)
+        """Start closed-loop load: each client submits again as soon as its operation completes.
+
+        Args:
+            window_ns: Start and end of the measurement window, by `time.perf_counter_ns`.
+        """
+        self._reset(window_ns)
         for source in self._sources:
             self._keep_sending(source)
 
-    async def stream(self, window_ns: tuple[int, int], per_s: float) -> None:
-        """Send so many operations a second, answered or not, until stopped.
+    async def run_open_loop(self, window_ns: tuple[int, int], per_s: float) -> None:
+        """Submit `per_s` operations per second until stopped, without waiting for results.
 
-        Each is timed from when it was due, so a table that falls behind cannot hide it.
+        Latency is measured from each operation's scheduled time, which avoids coordinated omission.
         """
-        self._begin(window_ns)
-        begin_ns, number = time.perf_counter_ns(), 0
+        self._reset(window_ns)
+        start_ns, number = time.perf_counter_ns(), 0
         sources = itertools.cycle(self._sources)
         while self._running:
             now_ns = time.perf_counter_ns()
-            while (due_ns := begin_ns + int(number * 1e9 / per_s)) <= now_ns:
-                self._submit(next(next(sources)), partial(self._count, due_ns))
+            while (due_ns := start_ns + int(number * 1e9 / per_s)) <= now_ns:
+                self._submit(next(next(sources)), partial(self._record, due_ns))
                 number += 1
             await trio.sleep(max(TICK_SECONDS, (due_ns - now_ns) / 1e9))
 
     def stop(self) -> None:
-        """Let no client send another operation."""
+        """Stop submitting new operations."""
         self._running = False
 
-    def _begin(self, window_ns: tuple[int, int]) -> None:
+    def _reset(self, window_ns: tuple[int, int]) -> None:
         self._window_ns, self._running = window_ns, True
         self.latencies_us, self.refused = [], 0
 
@@ -65,33 +73,33 @@ class Clients(Generic[Operation]):
 
         def done(accepted: bool) -> None:
             nonlocal sent_ns
-            sent_ns = self._count(sent_ns, accepted)
+            sent_ns = self._record(sent_ns, accepted)
             if self._running:
                 self._submit(next(source), done)
 
         self._submit(next(source), done)
 
-    def _count(self, due_ns: int, accepted: bool) -> int:
-        """Count an answer that has just come; return when that was."""
+    def _record(self, due_ns: int, accepted: bool) -> int:
+        """Record an operation that has just completed, and return the current time."""
         now_ns = time.perf_counter_ns()
-        begin_ns, end_ns = self._window_ns
-        if begin_ns <= now_ns < end_ns:
+        start_ns, end_ns = self._window_ns
+        if start_ns <= now_ns < end_ns:
             if accepted:
                 self.latencies_us.append((now_ns - due_ns) / 1000)
             else:
                 self.refused += 1
         return now_ns
 
-    def figures(self) -> dict[str, object]:
-        """Return what this node's clients saw, to be joined with the others'."""
+    def results(self) -> dict[str, object]:
+        """Return the latencies and the refusal count of these clients, for `merge_results`."""
         return {"latencies_us": self.latencies_us, "refused": self.refused}
 
 
-def joined(figures: Sequence[Mapping[str, Any]], seconds: float) -> dict[str, float]:
-    """Return the rate and latencies of all nodes' clients together."""
+def merge_results(results: Sequence[Mapping[str, Any]], seconds: float) -> dict[str, float]:
+    """Combine the client results of all nodes into one throughput and latency summary."""
     latencies: list[float] = []
     refused = 0
-    for node in figures:
+    for node in results:
         latencies += node["latencies_us"]
         refused += node["refused"]
     latencies.sort()

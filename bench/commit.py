@@ -1,13 +1,16 @@
-"""How many bets a table agrees on, and how long one takes: beside PySyncObj in the same run.
+"""Benchmark commit throughput and latency, optionally against PySyncObj or an older commit.
 
-N clients sit at the nodes, spread evenly, each with one operation outstanding: it places a bet and
-takes it down again, over 16 sessions in which every player sits. Nobody rolls in the timed window
-and refused operations are not counted. An operation is done when it is final at its node. Every node
-is a process of its own with its own store, linked over loopback; every commit is synced.
+Clients are spread evenly over the nodes, and each has one operation in flight. A client alternately
+places a bet and takes it down, in one of 16 sessions at which all players are seated. No dice are
+rolled during the measurement, and refused operations do not count. An operation is complete when it
+is finalized at the client's node. Each node is a separate process with its own store, connected
+over loopback, and every commit is synced to disk.
 
-PySyncObj replicates 100-byte operations to memory, unsigned and among friends: it is what a user of
-Python would pick instead, not an equal. Figures are medians of the runs; nodes and clients share the
-machine's cores. Where these are shared with others too, many short runs compare better than few long ones.
+PySyncObj replicates unsigned 100-byte operations in memory among trusted nodes. It is the usual
+choice in Python, but gives weaker guarantees.
+
+Results are medians over the runs. Nodes and clients share the machine's cores. On a machine with
+other load, many short runs give a better comparison than a few long ones.
 """
 
 import argparse
@@ -23,9 +26,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.clients import joined
+from bench.clients import merge_results
 from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
-from bench.processes import Processes, free_ports, running
+from bench.processes import Processes, free_ports, run_workers
 
 ROOT = Path(__file__).parent.parent
 PYSYNCOBJ_NODES = 3
@@ -34,38 +37,41 @@ PYSYNCOBJ_VARIANTS: dict[str, dict[str, object]] = {
     "unbatched, 1 ms ticks": {"appendEntriesUseBatch": False, "autoTickPeriod": 0.001},
     "batched every 2 ms": {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001},
 }
-"""Its defaults wait 100 ms for a batch; the others are its best for few and for many clients."""
-OPEN_SHARES = {"half": 0.5, "nine_tenths": 0.9}
-"""Of the rate at which the clients are answered: so much is sent, answered or not."""
-OPEN_FIELDS = ("ops_per_s", "p50_ms", "p99_ms")
-WARM_SECONDS = 1.0
-"""Clients run this long before the window: links, caches and batches are then as they stay."""
+"""PySyncObj configurations to measure.
+
+The defaults wait 100 ms for a batch. The other two are its fastest for few and for many clients.
+"""
+OPEN_LOOP_FRACTIONS = {"half": 0.5, "nine_tenths": 0.9}
+"""Open-loop rates to measure, as fractions of the closed-loop throughput."""
+SUMMARY_FIELDS = ("ops_per_s", "p50_ms", "p99_ms")
+WARMUP_SECONDS = 1.0
+"""Load runs this long before each measurement, so that links, caches and batches are stable."""
 
 
-def spread(clients: int, nodes: int) -> list[int]:
-    """Return how many clients sit at each node."""
+def distribute_clients(clients: int, nodes: int) -> list[int]:
+    """Return the number of clients at each node, distributed as evenly as possible."""
     return [clients // nodes + (i < clients % nodes) for i in range(nodes)]
 
 
-def check_out(commit: str, folder: Path) -> Path:
-    """Return a new folder with the code of a commit, and the clients of this one."""
+def check_out(commit: str, directory: Path) -> Path:
+    """Extract `commit` into the new `directory` and copy the current load generator into it."""
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
         raise SystemExit(f"cannot measure against {commit}: {archive.stderr.decode().strip()}")
-    folder.mkdir()
-    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
-    if not (folder / "bench/commit_node.py").exists():
-        raise SystemExit(f"cannot measure against {commit}: it has no bench/commit_node.py yet")
+    directory.mkdir()
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    if not (directory / "bench/commit_node.py").exists():
+        raise SystemExit(f"cannot measure against {commit}: it has no bench/commit_node.py")
     for name in ("bench/clients.py", "bench/commit_load.py"):
-        shutil.copy(ROOT / name, folder / name)
-    return folder
+        shutil.copy(ROOT / name, directory / name)
+    return directory
 
 
 @contextmanager
-def seated(nodes: int, clients: int, folder: Path, checkout: Path) -> Iterator[Processes]:
-    """Run a new table of the code in a checkout, at which everybody sits."""
+def running_table(nodes: int, clients: int, directory: Path, checkout: Path) -> Iterator[Processes]:
+    """Start a table that runs the code in `checkout`, and seat all players."""
     ports = free_ports(nodes)
-    folder.mkdir()
+    directory.mkdir()
     configurations = [
         {
             "nodes": nodes,
@@ -73,45 +79,54 @@ def seated(nodes: int, clients: int, folder: Path, checkout: Path) -> Iterator[P
             "ports": ports,
             "clients": count,
             "share": count / clients,
-            "folder": str(folder / str(me)),
+            "folder": str(directory / str(me)),
         }
-        for me, count in enumerate(spread(clients, nodes))
+        for me, count in enumerate(distribute_clients(clients, nodes))
     ]
-    with running("bench.commit_load", configurations, checkout) as table:
+    with run_workers("bench.commit_load", configurations, checkout) as table:
         table.phase("open")
         table.phase("sit")
         yield table
 
 
 def measure_table(
-    table: Processes, seconds: float, folder: Path, *, is_open: bool, per_s: float
+    table: Processes, seconds: float, directory: Path, *, is_open: bool, per_s: float
 ) -> dict[str, float]:
-    """Return the figures of one run at a table, if `is_open` also of an open loop."""
-    window = {"warm_s": WARM_SECONDS, "seconds": seconds}
-    figures = table.phase("run", **window, per_s=per_s)
-    result = joined(table.phase("tell"), seconds)
+    """Measure one run at `table` and return its metrics.
+
+    Args:
+        table: The running nodes.
+        seconds: The length of the measurement window.
+        directory: Where to measure the fsync time.
+        is_open: Whether to add open-loop runs at the rates in `OPEN_LOOP_FRACTIONS`.
+        per_s: A fixed rate in operations per second, or 0 for closed-loop load.
+    """
+    window = {"warm_s": WARMUP_SECONDS, "seconds": seconds}
+    node_results = table.phase("run", **window, per_s=per_s)
+    result = merge_results(table.phase("report"), seconds)
     if not result["operations"]:
-        raise SystemExit(f"no operation was answered in {seconds:g} s: give more --seconds")
-    for name, share in OPEN_SHARES.items() if is_open else ():
-        table.phase("run", **window, per_s=result["ops_per_s"] * share)
-        found = joined(table.phase("tell"), seconds)
-        result |= {f"{name}_{field}": found[field] for field in OPEN_FIELDS}
+        raise SystemExit(f"no operation completed in {seconds:g} s: increase --seconds")
+    for name, fraction in OPEN_LOOP_FRACTIONS.items() if is_open else ():
+        table.phase("run", **window, per_s=result["ops_per_s"] * fraction)
+        open_loop = merge_results(table.phase("report"), seconds)
+        result |= {f"{name}_{field}": open_loop[field] for field in SUMMARY_FIELDS}
     operations = result.pop("operations")
     return result | {
-        "cpu_s_per_1000": _sum(figures, "cpu_s") * 1000 / operations,
-        "frames_per_op": _sum(figures, "frames") / operations,
-        "commits_per_op": _sum(figures, "commits") / operations,
-        "signatures_per_op": (_sum(figures, "signed") + _sum(figures, "verified")) / operations,
-        "signed_per_op": _sum(figures, "signed") / operations,
-        "verified_per_op": _sum(figures, "verified") / operations,
-        "blocks_per_s": figures[0]["blocks"] / seconds,
+        "cpu_s_per_1000": _sum(node_results, "cpu_s") * 1000 / operations,
+        "frames_per_op": _sum(node_results, "frames") / operations,
+        "commits_per_op": _sum(node_results, "commits") / operations,
+        "signatures_per_op": (_sum(node_results, "signed") + _sum(node_results, "verified"))
+        / operations,
+        "signed_per_op": _sum(node_results, "signed") / operations,
+        "verified_per_op": _sum(node_results, "verified") / operations,
+        "blocks_per_s": node_results[0]["blocks"] / seconds,
         "ed25519_verify_per_s": probe_verify_per_s(),
-        "fsync_ms_p50": probe_fsync_ms(folder),
+        "fsync_ms_p50": probe_fsync_ms(directory),
     }
 
 
 def measure_pysyncobj(options: dict[str, object], clients: int, seconds: float) -> dict[str, float]:
-    """Return the figures of one run of PySyncObj, each node in a process of its own."""
+    """Measure one run of PySyncObj, with one process per node."""
     addresses = [f"127.0.0.1:{port}" for port in free_ports(PYSYNCOBJ_NODES)]
     configurations = [
         {
@@ -120,44 +135,44 @@ def measure_pysyncobj(options: dict[str, object], clients: int, seconds: float) 
             "clients": count,
             "options": options,
         }
-        for me, count in zip(addresses, spread(clients, PYSYNCOBJ_NODES), strict=True)
+        for me, count in zip(addresses, distribute_clients(clients, PYSYNCOBJ_NODES), strict=True)
     ]
-    with running("bench.pysyncobj_node", configurations) as processes:
-        figures = processes.phase("run", warm_s=WARM_SECONDS, seconds=seconds)
-    result = joined(figures, seconds)
+    with run_workers("bench.pysyncobj_node", configurations) as processes:
+        node_results = processes.phase("run", warm_s=WARMUP_SECONDS, seconds=seconds)
+    result = merge_results(node_results, seconds)
     operations = max(1, result.pop("operations"))
-    return result | {"cpu_s_per_1000": _sum(figures, "cpu_s") * 1000 / operations}
+    return result | {"cpu_s_per_1000": _sum(node_results, "cpu_s") * 1000 / operations}
 
 
-def _sum(figures: Sequence[dict[str, Any]], name: str) -> float:
-    return sum(float(node[name]) for node in figures)
+def _sum(node_results: Sequence[dict[str, Any]], name: str) -> float:
+    return sum(float(node[name]) for node in node_results)
 
 
 def measure(arguments: argparse.Namespace) -> dict[str, object]:
-    """Run everything that was asked for; return it as it is printed."""
+    """Run the measurements selected by `arguments` and return the JSON result."""
     runs: dict[str, list[dict[str, float]]] = defaultdict(list)
-    with ExitStack() as held:
-        place = tempfile.TemporaryDirectory(prefix="bitcraps-bench-", dir=arguments.dir)
-        folder = Path(held.enter_context(place)).absolute()
-        codes = {"now": ROOT}
+    with ExitStack() as cleanup:
+        temporary = tempfile.TemporaryDirectory(prefix="bitcraps-bench-", dir=arguments.dir)
+        directory = Path(cleanup.enter_context(temporary)).absolute()
+        checkouts = {"now": ROOT}
         if arguments.against:
-            codes["before"] = check_out(arguments.against, folder / "code")
+            checkouts["before"] = check_out(arguments.against, directory / "code")
         tables = {
-            name: held.enter_context(
-                seated(arguments.nodes, arguments.clients, folder / name, code)
+            name: cleanup.enter_context(
+                running_table(arguments.nodes, arguments.clients, directory / name, checkout)
             )
-            for name, code in codes.items()
+            for name, checkout in checkouts.items()
         }
         for _ in range(arguments.runs):
             for name, table in tables.items():
-                found = measure_table(
+                metrics = measure_table(
                     table,
                     arguments.seconds,
-                    folder,
+                    directory,
                     is_open=arguments.open,
                     per_s=arguments.rate or 0,
                 )
-                runs[name].append(found)
+                runs[name].append(metrics)
             for name, options in PYSYNCOBJ_VARIANTS.items() if arguments.peer else ():
                 runs[name].append(measure_pysyncobj(options, arguments.clients, arguments.seconds))
     result: dict[str, object] = {
@@ -183,21 +198,21 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
     return result
 
 
-def show(result: dict[str, Any]) -> str:
-    """Return the figures as a table for people."""
+def format_results(result: dict[str, Any]) -> str:
+    """Format the results as a text table."""
     lines = [
         f"clients {result['clients']}, runs {result['runs']} of {result['seconds']:g} s, medians",
         f"{'':44}{'op/s':>10}{'p50 ms':>10}{'p99 ms':>10}{'cpu-s/1000':>12}",
-        *_lines(f"BitCraps, {result['nodes']} nodes, signed, durable", result),
+        *_format_rows(f"BitCraps, {result['nodes']} nodes, signed, durable", result),
     ]
     if before := result.get("against"):
-        lines += _lines(f"the code of {before['commit']}", before)
-        lines.append(_times(f"this code, times {before['commit']}", result, before))
+        lines += _format_rows(f"commit {before['commit']}", before)
+        lines.append(_format_ratios(f"ratio to commit {before['commit']}", result, before))
     if peers := result.get("peers"):
         for peer in peers:
-            lines += _lines(f"PySyncObj, {peer['nodes']} nodes, {peer['variant']}", peer)
+            lines += _format_rows(f"PySyncObj, {peer['nodes']} nodes, {peer['variant']}", peer)
         best = max(peers, key=lambda peer: peer["ops_per_s"])
-        lines.append(_times("this code, times the fastest of them", result, best))
+        lines.append(_format_ratios("ratio to the fastest PySyncObj", result, best))
     lines += [
         f"refused {result['refused']:g}; per operation: {result['frames_per_op']:.4g} frames, "
         f"{result['commits_per_op']:.4g} syncs, {result['signatures_per_op']:.4g} signatures",
@@ -207,60 +222,70 @@ def show(result: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _times(name: str, ours: dict[str, Any], theirs: dict[str, Any]) -> str:
-    times = (ours[field] / (theirs[field] or math.nan) for field in OPEN_FIELDS)
-    return f"{name:44}" + "".join(f"{one:>10.2f}" for one in times)
+def _format_ratios(name: str, ours: dict[str, Any], theirs: dict[str, Any]) -> str:
+    ratios = (ours[field] / (theirs[field] or math.nan) for field in SUMMARY_FIELDS)
+    return f"{name:44}" + "".join(f"{ratio:>10.2f}" for ratio in ratios)
 
 
-def _lines(name: str, row: dict[str, Any]) -> Iterator[str]:
+def _format_rows(name: str, row: dict[str, Any]) -> Iterator[str]:
     def columns(prefix: str) -> str:
-        rate, p50, p99 = (row[prefix + field] for field in OPEN_FIELDS)
+        rate, p50, p99 = (row[prefix + field] for field in SUMMARY_FIELDS)
         return f"{rate:>10,.{int(rate < 10)}f}{p50:>10.2f}{p99:>10.2f}"
 
     yield f"{name:44}{columns('')}{row['cpu_s_per_1000']:>12.4f}"
-    for part, share in OPEN_SHARES.items():
+    for part, fraction in OPEN_LOOP_FRACTIONS.items():
         if f"{part}_p50_ms" in row:
-            yield f"{f'the same, sent whatever is answered: {share:.0%}':44}{columns(f'{part}_')}"
+            yield f"{f'  open loop at {fraction:.0%} of that rate':44}{columns(f'{part}_')}"
 
 
 def _positive(kind: Callable[[str], float]) -> Callable[[str], float]:
     def number(text: str) -> float:
         if not 0 < (value := kind(text)) < math.inf:
-            raise argparse.ArgumentTypeError(f"{text} is no finite number above 0")
+            raise argparse.ArgumentTypeError(f"{text} is not a finite number above 0")
         return value
 
     return number
 
 
 def main() -> None:
-    """Parse the arguments, measure, print."""
+    """Run the benchmark from the command line."""
     parser = argparse.ArgumentParser(
         prog="python -m bench.commit",
         description=__doc__.split("\n", 1)[0],
         formatter_class=argparse.ArgumentDefaultsHelpFormatter,
     )
-    whole, real = _positive(int), _positive(float)
-    parser.add_argument("--nodes", type=whole, default=4, help="nodes of the table")
-    parser.add_argument("--clients", type=whole, default=256, help="operations outstanding")
-    parser.add_argument("--seconds", type=real, default=5.0, help="the timed window of each run")
-    parser.add_argument("--runs", type=whole, default=1, help="runs to take the medians of")
+    positive_int, positive_float = _positive(int), _positive(float)
+    parser.add_argument("--nodes", type=positive_int, default=4, help="number of nodes")
     parser.add_argument(
-        "--open", action="store_true", help="also send at half and nine tenths of the rate reached"
+        "--clients", type=positive_int, default=256, help="number of operations in flight"
     )
-    parser.add_argument("--rate", type=real, help="send so many a second, as people do")
-    parser.add_argument("--against", metavar="COMMIT", help="let the code of a commit take turns")
-    parser.add_argument("--peer", choices=("pysyncobj",), help="measure this as well")
-    parser.add_argument("--dir", help="where the stores lie; a disk, or nothing is durable")
+    parser.add_argument(
+        "--seconds", type=positive_float, default=5.0, help="measurement time per run"
+    )
+    parser.add_argument(
+        "--runs", type=positive_int, default=1, help="number of runs; results are medians"
+    )
+    parser.add_argument(
+        "--open",
+        action="store_true",
+        help="also run open-loop load at 50%% and 90%% of the throughput",
+    )
+    parser.add_argument(
+        "--rate", type=positive_float, help="submit this many operations per second"
+    )
+    parser.add_argument("--against", metavar="COMMIT", help="alternate with runs of this commit")
+    parser.add_argument("--peer", choices=("pysyncobj",), help="also measure this library")
+    parser.add_argument("--dir", help="directory for the stores; use a real disk")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
     if arguments.rate and arguments.peer:
-        parser.error("a peer is measured at its own pace: leave out --rate or --peer")
+        parser.error("--peer supports only closed-loop load: omit --rate or --peer")
     if arguments.peer and importlib.util.find_spec(arguments.peer) is None:
         parser.error(f"{arguments.peer} is not installed: `make check` installs it")
     if arguments.dir and not Path(arguments.dir).is_dir():
-        parser.error(f"{arguments.dir} is no folder")
+        parser.error(f"{arguments.dir} is not a directory")
     result = measure(arguments)
-    print(json.dumps(result, indent=2) if arguments.json else show(result))
+    print(json.dumps(result, indent=2) if arguments.json else format_results(result))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,8 @@
-"""A process of `bench.commit`: the node of some commit, under the clients of this one.
+"""Worker process of `bench.commit`: runs one node under the current load generator.
 
-This file and `clients.py` are laid over an older checkout, so that both codes get the same load.
+For `--against`, this file and `clients.py` are copied into the older checkout, so that both
+versions get the same load. They must therefore work with that checkout's other modules, and may use
+only names that exist there too.
 """
 
 import time
@@ -8,44 +10,50 @@ from typing import Any
 
 import trio
 
-from bench import commit_node
+from bench import commit_node, phases
 from bench.clients import Clients
-from bench.phases import run_led
 from bench.processes import read_line
 from node.game.craps.bets import POINTS
 
 
 class LoadedNode:
-    """A node with the clients that sit at it."""
+    """Benchmark node together with its local clients."""
 
     def __init__(self, config: dict[str, Any]) -> None:
-        make = getattr(commit_node, "Node", None) or commit_node.MeasuredNode  # as in 4db3e5f
-        self._node = node = make(config)
+        # Commit 4db3e5f names the class `Node`.
+        node_class = getattr(commit_node, "Node", None) or commit_node.MeasuredNode
+        self._node = node = node_class(config)
         self.runtime, self.journal, self.listen = node.runtime, node.journal, node.listen
         count = config["clients"]
-        self._share = config["share"]  # of all clients, and so of a rate
-        alone = count <= commit_node.SESSIONS * len(POINTS)
-        sources = [commit_node.bets(client, alone) for client in range(count)]
+        # This node's fraction of all clients, and so of an open-loop rate.
+        self._load_fraction = config["share"]
+        exclusive = count <= commit_node.SESSIONS * len(POINTS)
+        sources = [commit_node.bets(client, exclusive) for client in range(count)]
         self._clients = Clients(node.submit, sources)
 
     async def perform(self, phase: dict[str, Any]) -> object:
-        """Carry out one phase."""
+        """Run one benchmark phase and return its result."""
         match phase["phase"]:
             case "run":
                 return await self._run(phase["warm_s"], phase["seconds"], phase["per_s"])
-            case "tell":  # apart, for a node stands still until so long an answer is read
-                return self._clients.figures()
+            # A separate phase, because the node blocks while it writes this long reply.
+            case "report":
+                return self._clients.results()
             case _:
                 return await self._node.perform(phase)
 
     async def _run(self, warm_s: float, seconds: float, per_s: float) -> object:
-        """Let the clients bet through one window, at their own pace or at a rate, and be answered."""
+        """Run the load for one measurement window and return the counter increases.
+
+        A `per_s` of 0 selects closed-loop load. The method returns once all operations have
+        completed.
+        """
         node, clients = self._node, self._clients
-        begin_ns = time.perf_counter_ns() + int(warm_s * 1e9)
-        window_ns = begin_ns, begin_ns + int(seconds * 1e9)
+        start_ns = time.perf_counter_ns() + int(warm_s * 1e9)
+        window_ns = start_ns, start_ns + int(seconds * 1e9)
         async with trio.open_nursery() as nursery:
-            if per_s and self._share:
-                nursery.start_soon(clients.stream, window_ns, per_s * self._share)
+            if per_s and self._load_fraction:
+                nursery.start_soon(clients.run_open_loop, window_ns, per_s * self._load_fraction)
             else:
                 clients.start(window_ns)
             await trio.sleep(warm_s)
@@ -53,11 +61,19 @@ class LoadedNode:
             await trio.sleep(seconds)
             after = (time.process_time(), node.frames(), *node.totals())
             clients.stop()
-        while self.runtime.statistics().waiting:  # noqa: ASYNC110  (nothing is measured meanwhile)
+        while self._has_pending_operations():  # noqa: ASYNC110  (the measurement is over)
             await trio.sleep(0.05)
         names = ("cpu_s", "frames", "commits", "signed", "verified", "blocks")
         return {name: b - a for name, a, b in zip(names, before, after, strict=True)}
 
+    def _has_pending_operations(self) -> bool:
+        if hasattr(self._node, "has_pending_operations"):
+            return self._node.has_pending_operations()
+        old_runtime: Any = self.runtime  # Commit 3590b3f and earlier.
+        return bool(old_runtime.statistics().waiting)
+
 
 if __name__ == "__main__":
-    run_led(LoadedNode(read_line()))
+    # Commit 3590b3f and earlier name the function `run_led`.
+    run_worker = getattr(phases, "run_led", None) or phases.run_worker
+    run_worker(LoadedNode(read_line()))

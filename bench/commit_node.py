@@ -1,4 +1,8 @@
-"""One node of a real table: real links, real rules, every step durable."""
+"""Node under test for `bench.commit`, with real links, game rules and durable storage.
+
+`bench.commit_load` also runs against older versions of this module. Renaming anything that it uses,
+or a phase or configuration key, breaks `bench.commit --against`.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -14,23 +18,24 @@ from consensus.protocol.effects import LogRecord
 from node.game.craps.bets import POINTS, CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Reduce, Sit, TakeDown
 from node.game.registry import CRAPS
-from node.replica.effects import Answer, PeerId
+from node.replica.effects import PeerId, SubmissionResult
 from node.replica.key_ring import EpochKeys
 from node.replica.replica import Replica
+from node.runtime.reporting import collect_statistics
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import setup_of
+from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from transport.base import Address
 
 SESSIONS = 16
 STAKE = 30
-"""Pays exactly on every point: a multiple of 5 and of 6."""
+"""Stake in chips. As a multiple of 5 and 6, it pays whole chips on every place number."""
 
 
 @dataclass(slots=True)
 class MeasuredCounts:
-    """What the measured node did, beside what its runtime counts."""
+    """Counts of disk commits and signature operations, which the runtime does not track."""
 
     commits: int = 0
     signed: int = 0
@@ -38,24 +43,24 @@ class MeasuredCounts:
 
 
 class CountedJournal:
-    """A journal that counts its commits."""
+    """Journal wrapper that counts commits."""
 
     def __init__(self, journal: NodeJournal, counts: MeasuredCounts) -> None:
         self._journal = journal
         self._counts = counts
 
     def append(self, records: Sequence[LogRecord]) -> None:
-        """Make the records durable."""
+        """Count one commit and write `records` durably."""
         self._counts.commits += 1
         self._journal.append(records)
 
-    def settle(self) -> None:
-        """Bring all to where it is read."""
-        self._journal.settle()
+    def checkpoint(self) -> None:
+        """Move the records in the write-ahead log into the store, where they can be read."""
+        self._journal.checkpoint()
 
 
 class CountedSigner:
-    """A signer that counts its signatures."""
+    """Signer wrapper that counts signatures."""
 
     def __init__(self, signer: Signer, counts: MeasuredCounts) -> None:
         self.public_key = signer.public_key
@@ -63,42 +68,45 @@ class CountedSigner:
         self._counts = counts
 
     def sign(self, message: bytes) -> bytes:
-        """Sign."""
+        """Count one signature and sign `message`."""
         self._counts.signed += 1
         return self._signer.sign(message)
 
 
-def bets(client: int, alone: bool) -> Iterator[Operation]:
-    """Yield place bets and their taking down, for ever; one spot of the table for each client.
+def bets(client: int, exclusive: bool) -> Iterator[Operation]:
+    """Yield an endless sequence of operations that make a place bet and take it down.
 
-    Clients that share a spot take down only what they put there.
+    Args:
+        client: The client's index, which selects the session and the place number.
+        exclusive: True if no other client at the node uses the same bet. Otherwise the client
+            removes only its own stake.
     """
     session = client % SESSIONS
     number = POINTS[client // SESSIONS % len(POINTS)]
     place = PlaceBet(session, CrapsBet.PLACE, number, STAKE)
-    down = (
+    take_down = (
         TakeDown(session, CrapsBet.PLACE, number)
-        if alone
+        if exclusive
         else Reduce(session, CrapsBet.PLACE, number, STAKE)
     )
     while True:
         yield place
-        yield down
+        yield take_down
 
 
 class MeasuredNode:
-    """The node of one process and what the phases do with it."""
+    """Node with instrumented storage and signatures that runs the benchmark's setup phases."""
 
     def __init__(self, config: dict[str, Any]) -> None:
         self.config = config
         self.counts = MeasuredCounts()
         keys = make_keys(config["nodes"])
-        me = PeerId(config["me"])
+        index = PeerId(config["me"])
         table = make_table(keys, config["ports"])
         self.journal = NodeJournal(
-            Path(config["folder"]), table.chain_id, key_id(keys[me].identity.public_key)
+            Path(config["folder"]), table.chain_id, key_id(keys[index].identity.public_key)
         )
-        setup = setup_of(table, keys[me])
+        setup = replica_setup(table, keys[index])
         setup = replace(
             setup,
             verify=self._verify,
@@ -107,51 +115,56 @@ class MeasuredNode:
         )
         replica = Replica(setup, self.journal.load(), self.journal.block)
         journal = CountedJournal(self.journal, self.counts)
-        self.runtime = ProtocolRuntime(replica, journal, table, credentials_of(keys[me]))
-        self.listen = Address("127.0.0.1", config["ports"][me])
+        self.runtime = ProtocolRuntime(replica, journal, table, credentials_of(keys[index]))
+        self.listen = Address("127.0.0.1", config["ports"][index])
 
     def _verify(self, key: PublicKey, message: bytes, signature: bytes) -> bool:
         self.counts.verified += 1
         return verify(key, message, signature)
 
-    async def link(self) -> None:
-        """Wait until every peer is linked."""
-        # Nothing is measured yet, so looking now and then will do.
+    async def wait_for_peers(self) -> None:
+        """Wait until all peers are connected."""
+        # Polling is acceptable here, because the measurement has not started.
         while not all(peer.up for peer in self.runtime.mesh.statistics()):  # noqa: ASYNC110
             await trio.sleep(0.05)
 
-    async def must(self, operations: list[Operation]) -> None:
-        """Submit operations that cannot be refused."""
+    async def submit_checked(self, operations: list[Operation]) -> None:
+        """Submit `operations` and assert that all are accepted."""
         answers = await self.runtime.submit(operations)
-        refused = [each.receipt for each in answers if each.receipt.code]
+        refused = [result.receipt for result in answers if result.receipt.code]
         assert not refused, refused
 
     def submit(self, operation: Operation, done: Done) -> None:
-        """Submit a client's operation."""
+        """Submit a client's operation and call `done` when it completes."""
 
-        def take(given: Answer | None) -> None:
-            if given is not None:
-                done(given.height > 0 and given.receipt.code == 0)
+        def on_result(result: SubmissionResult | None) -> None:
+            if result is not None:
+                done(result.height > 0 and result.receipt.code == 0)
 
-        self.runtime.submit_nowait(operation, take)
+        self.runtime.submit_nowait(operation, on_result)
+
+    def has_pending_operations(self) -> bool:
+        """Return True if a submitted operation has not completed yet."""
+        return bool(collect_statistics(self.runtime).operations_pending)
 
     def frames(self) -> int:
-        """Return the frames sent so far."""
+        """Return the number of frames sent so far."""
         return sum(peer.counters.frames_sent for peer in self.runtime.mesh.statistics())
 
     def totals(self) -> tuple[int, int, int, int]:
+        """Return the commits, signatures and verifications so far, and the finalized height."""
         counts = self.counts
         return counts.commits, counts.signed, counts.verified, self.journal.final_height()
 
     async def perform(self, phase: dict[str, Any]) -> object:
-        """Carry out one phase."""
+        """Run one setup phase. Unknown phases are ignored."""
         match phase["phase"]:
             case "ready":
-                await self.link()
+                await self.wait_for_peers()
             case "open" if self.config["me"] == 0:
-                await self.must([CreateSession(CRAPS)] * SESSIONS)
+                await self.submit_checked([CreateSession(CRAPS)] * SESSIONS)
             case "sit":
-                await self.must([Sit(session) for session in range(SESSIONS)])
+                await self.submit_checked([Sit(session) for session in range(SESSIONS)])
             case _:
                 pass
         return "done"

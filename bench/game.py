@@ -1,16 +1,16 @@
-"""The game by itself: how fast bets are placed and settled in one process, with all its checks.
+"""Benchmark the game rules in one process: how fast bets are placed and settled.
 
-Receipts of every operation, the result of every roll with its postings, and the comparison of all
-books after every block are on: nothing is left out that a node does to the game. Beside it plays
-crapssim, the simulator a craps player would take, if it is installed (extra `bench`), with the same
-strategies; on the same dice both must end with the same money (`chips_apart`).
+The measurement includes all game work of a node: a receipt for each operation, the result and
+ledger postings of each roll, and the ledger check after each block. If the craps simulator crapssim
+is installed (extra `bench`), it plays the same strategies. With the same dice, both programs must
+end with the same balances (`balance_difference` is 0).
 
-Eight players sit at three tables: a busy one, where each has up to thirteen bets of all kinds, one
-where each plays another style with one to four, and one where all play pass with double odds. The
-fuller the layout, the better ours compares, so all are told.
+There are three workloads with eight players: up to 13 bets each, a different strategy with one to
+four bets each, and pass line with double odds for all. BitCraps compares better as the number of
+bets grows, so all three are reported.
 
-Run `python -m bench.game [--json]`. Figures are medians over the runs, in which both programs take
-turns; rolls a second are of processor time, so that a busy machine slows neither.
+Run `python -m bench.game [--json]`. The two programs run alternately, and results are medians over
+the runs. Rates are per second of CPU time, so other load on the machine affects neither.
 """
 
 import argparse
@@ -41,8 +41,8 @@ BUY_IN = 10**7
 BANK = 10**12
 FLAT, ODDS, LAY, FLAT_DONT = 10, 20, 24, 12
 BLOCK_MS = 1_000
-WARM_UP = 500
-"""Rolls of both programs before the clock starts: rules work out each row of theirs once."""
+WARMUP_ROLLS = 500
+"""Rolls that each program plays before timing starts, to fill the rules' caches."""
 PARAMS = GameParams(
     buy_in=BUY_IN,
     bank=BANK,
@@ -51,22 +51,22 @@ PARAMS = GameParams(
     operations_per_block=65_536,
     betting_min_ms=0,
     betting_max_ms=TIMER_MS_MAX,
-    thrower_ms=TIMER_MS_MAX,
+    shooter_ms=TIMER_MS_MAX,
     absent_ms=TIMER_MS_MAX,
 )
 
-Wants = tuple[tuple[BetKey, Operation], ...]
-"""Bets that a player wants to be up, each with the operation that places it."""
+BetPlan = tuple[tuple[BetKey, Operation], ...]
+"""Bets that a player keeps on the layout, each with the operation that places it."""
 
 
 class BettingStyle(NamedTuple):
-    """How a player bets: what shall be up while the puck is off, and while it is on.
+    """Betting strategy: the bets to keep up while the puck is off and while it is on.
 
-    At most two come bets are up at once.
+    A player has at most two come bets at a time.
     """
 
-    off: Wants
-    on: Wants
+    off: BetPlan
+    on: BetPlan
 
 
 def _key(kind: CrapsBet, number: int = 0) -> BetKey:
@@ -85,49 +85,49 @@ CROSS = {5: 10, 6: 12, 8: 12}
 ALL_PLACES = {4: 10, 5: 10, 6: 12, 8: 12, 9: 10, 10: 10}
 
 
-def _wants(*wanted: tuple[BetKey, int]) -> Wants:
-    return tuple((key, PlaceBet(0, *key, chips)) for key, chips in wanted)
+def _plan(*stakes: tuple[BetKey, int]) -> BetPlan:
+    return tuple((key, PlaceBet(0, *key, chips)) for key, chips in stakes)
 
 
-def _places(stakes: Mapping[int, int]) -> Wants:
-    return _wants(*((_key(CrapsBet.PLACE, number), chips) for number, chips in stakes.items()))
+def _place_bets(stakes: Mapping[int, int]) -> BetPlan:
+    return _plan(*((_key(CrapsBet.PLACE, number), chips) for number, chips in stakes.items()))
 
 
-def _hards(*numbers: int) -> Wants:
-    return _wants(*((_key(CrapsBet.HARD, number), 5) for number in numbers))
+def _hardway_bets(*numbers: int) -> BetPlan:
+    return _plan(*((_key(CrapsBet.HARD, number), 5) for number in numbers))
 
 
-def _come_bets(bets: Bets) -> int:
+def _count_come_bets(bets: Bets) -> int:
     return sum(key in bets for key in COMES)
 
 
-_LINE, _LINE_ODDS, _FIELD = _wants((PASS, FLAT)), _wants((PASS_ODDS, ODDS)), _wants((FIELD, 5))
+_LINE, _LINE_ODDS, _FIELD = _plan((PASS, FLAT)), _plan((PASS_ODDS, ODDS)), _plan((FIELD, 5))
 
 PASS_WITH_ODDS = BettingStyle(_LINE, _LINE_ODDS)
-DONT_WITH_ODDS = BettingStyle(_wants((DONT, FLAT_DONT)), _wants((DONT_ODDS, LAY)))
-SIX_AND_EIGHT = BettingStyle((), _places({6: 12, 8: 12}))
+DONT_WITH_ODDS = BettingStyle(_plan((DONT, FLAT_DONT)), _plan((DONT_ODDS, LAY)))
+SIX_AND_EIGHT = BettingStyle((), _place_bets({6: 12, 8: 12}))
 FIELD_ALWAYS = BettingStyle(_FIELD, _FIELD)
-PASS_AND_COMES = BettingStyle(_LINE, _wants((COME, FLAT)))
-PLACE_INSIDE = BettingStyle((), _places(INSIDE))
-HARD_SIX_EIGHT = BettingStyle(_hards(6, 8), _hards(6, 8))
-FIELD_AND_PLACES = BettingStyle(_FIELD, _FIELD + _places(CROSS))
-MUCH = BettingStyle(
-    _LINE + _hards(4, 6, 8, 10) + _FIELD,
-    _LINE_ODDS + _places(ALL_PLACES) + _hards(4, 6, 8, 10) + _FIELD,
+PASS_AND_COMES = BettingStyle(_LINE, _plan((COME, FLAT)))
+PLACE_INSIDE = BettingStyle((), _place_bets(INSIDE))
+HARD_SIX_EIGHT = BettingStyle(_hardway_bets(6, 8), _hardway_bets(6, 8))
+FIELD_AND_PLACES = BettingStyle(_FIELD, _FIELD + _place_bets(CROSS))
+MANY_BETS = BettingStyle(
+    _LINE + _hardway_bets(4, 6, 8, 10) + _FIELD,
+    _LINE_ODDS + _place_bets(ALL_PLACES) + _hardway_bets(4, 6, 8, 10) + _FIELD,
 )
-"""Up to 13 bets at once."""
+"""Strategy with up to 13 bets at a time."""
 
-ONE = (PASS_WITH_ODDS,)
-ALIKE = ONE * 8
-EIGHT = (
+ONE_PLAYER = (PASS_WITH_ODDS,)
+EIGHT_SAME_STYLE = ONE_PLAYER * 8
+EIGHT_STYLES = (
     PASS_WITH_ODDS, DONT_WITH_ODDS, SIX_AND_EIGHT, FIELD_ALWAYS,
     PASS_AND_COMES, PLACE_INSIDE, HARD_SIX_EIGHT, FIELD_AND_PLACES,
 )  # fmt: skip
-BUSY = (MUCH,) * 8
+EIGHT_BUSY = (MANY_BETS,) * 8
 
 
-class Ours:
-    """One session of the game with its players, driven block by block without a node."""
+class BitCrapsGame:
+    """One BitCraps game session with its players, advanced block by block without a node."""
 
     def __init__(self, players: Sequence[BettingStyle], seed: int) -> None:
         self.players = players
@@ -136,9 +136,9 @@ class Ours:
         self.state = GameState.genesis(PARAMS, len(players))
         self.bets = 0
         self.dice: list[tuple[int, ...]] = []
-        self._block((0, CreateSession(CRAPS)), *((i, Sit(0)) for i in range(len(players))))
+        self._apply_block((0, CreateSession(CRAPS)), *((i, Sit(0)) for i in range(len(players))))
 
-    def _block(self, *actions: tuple[int, Operation]) -> tuple[int, ...]:
+    def _apply_block(self, *actions: tuple[int, Operation]) -> tuple[int, ...]:
         state = self.state
         state.begin_block(state.height + 1, state.time_ms + BLOCK_MS, can_close=True)
         for index, (player, operation) in enumerate(actions):
@@ -147,7 +147,7 @@ class Ours:
         return state.end_block()
 
     def play(self, rolls: int) -> None:
-        """Bet and roll so often. One block settles the last roll and calls the next one."""
+        """Play `rolls` rolls. Each block settles one roll, places bets and starts the next."""
         state = self.state
         for _ in range(rolls):
             state.begin_block(state.height + 1, state.time_ms + BLOCK_MS, can_close=True)
@@ -160,15 +160,15 @@ class Ours:
                 assert seat is not None
                 bets = seat.bets
                 for key, operation in style[on]:
-                    if key in bets or (key is COME and _come_bets(bets) == 2):
+                    if key in bets or (key is COME and _count_come_bets(bets) == 2):
                         continue
                     receipt = state.apply(player, operation, index)
                     assert receipt.code == 0, (player, key, receipt)
                     index += 1
             self.bets += index
-            thrower = state.thrower(0)
-            assert thrower is not None
-            receipt = state.apply(thrower, Roll(0), index)
+            shooter = state.shooter(0)
+            assert shooter is not None
+            receipt = state.apply(shooter, Roll(0), index)
             assert receipt.code == 0, receipt
             self.closed = state.end_block()
         state.begin_block(state.height + 1, state.time_ms + BLOCK_MS, can_close=True)
@@ -181,8 +181,8 @@ class Ours:
             self.seed = digest("bench", self.seed)
             self.dice.append(self.state.settle(0, self.seed).dice)
 
-    def money(self) -> list[int]:
-        """Return what each player has, bets included."""
+    def balances(self) -> list[int]:
+        """Return each player's chips, including those on the layout."""
         session = self.state.sessions[0]
         assert session is not None
         racks = [account.chips for account in self.state.accounts]
@@ -193,7 +193,7 @@ class Ours:
 
 
 def crapssim_table(players: Sequence[BettingStyle]) -> Any | None:
-    """Return a table of the other program with the same players, None if it is not installed."""
+    """Return a crapssim table with the same strategies, or None if it is not installed."""
     try:
         from crapssim.strategy.examples import Pass2Come
         from crapssim.strategy.odds import DontPassOddsMultiplier, PassLineOddsMultiplier
@@ -214,9 +214,9 @@ def crapssim_table(players: Sequence[BettingStyle]) -> Any | None:
         amounts = {number: float(chips) for number, chips in stakes.items()}
         return BetPlace(amounts, mode=on, skip_point=False)
 
-    hard: Any = BetHardWay  # its annotation asks for a tuple and its code for a number
+    hard: Any = BetHardWay  # crapssim annotates this argument as a tuple, but expects a number.
     line = BetPassLine(FLAT) + PassLineOddsMultiplier(2)
-    strategies = dict(zip(EIGHT, (
+    strategies = dict(zip(EIGHT_STYLES, (
         line,
         BetDontPass(FLAT_DONT) + DontPassOddsMultiplier(2),
         place({6: 12, 8: 12}),
@@ -228,7 +228,7 @@ def crapssim_table(players: Sequence[BettingStyle]) -> Any | None:
     ), strict=True))  # fmt: skip
     hards = hard(4, 5) + hard(6, 5) + hard(8, 5) + hard(10, 5)
     numbers = place(ALL_PLACES)
-    strategies[MUCH] = line + numbers + hards + BetField(5)
+    strategies[MANY_BETS] = line + numbers + hards + BetField(5)
     table = Table()
     for style in players:
         table.add_player(BUY_IN, strategies[style])
@@ -236,58 +236,68 @@ def crapssim_table(players: Sequence[BettingStyle]) -> Any | None:
 
 
 @dataclass(frozen=True)
-class Side:
-    """How one program did: rolls and, where it counts them, bets a second."""
+class RunResult:
+    """Throughput and final balances of one program. `bets_per_s` is 0 for crapssim."""
 
     rolls_per_s: float
     bets_per_s: float
-    money: list[int]
+    balances: list[int]
 
 
-def play_ours(
+def run_bitcraps(
     players: Sequence[BettingStyle], rolls: int, seed: int
-) -> tuple[Side, list[tuple[int, ...]]]:
-    """Play one run of ours; return also the dice."""
-    game = Ours(players, seed)
-    game.play(WARM_UP)
+) -> tuple[RunResult, list[tuple[int, ...]]]:
+    """Time one run of BitCraps, and return the result and the dice that were rolled."""
+    game = BitCrapsGame(players, seed)
+    game.play(WARMUP_ROLLS)
     bets, start = game.bets, time.process_time()
     game.play(rolls)
     seconds = time.process_time() - start
-    return Side(rolls / seconds, (game.bets - bets) / seconds, game.money()), game.dice
+    return RunResult(rolls / seconds, (game.bets - bets) / seconds, game.balances()), game.dice
 
 
-def play_theirs(
+def run_crapssim(
     players: Sequence[BettingStyle], dice: Iterable[tuple[int, ...]], rolls: int
-) -> Side | None:
-    """Play so many rolls at the other program's table with its own dice; the money is of ours."""
-    table, same = crapssim_table(players), crapssim_table(players)
-    if table is None or same is None:
+) -> RunResult | None:
+    """Time `rolls` rolls of crapssim, or return None if it is not installed.
+
+    The timed run uses crapssim's own dice. The balances come from a second run that replays `dice`.
+    """
+    table, replay = crapssim_table(players), crapssim_table(players)
+    if table is None or replay is None:
         return None
-    table.run(WARM_UP, verbose=False)
+    table.run(WARMUP_ROLLS, verbose=False)
     start = time.process_time()
     table.run(rolls, verbose=False)
     seconds = time.process_time() - start
-    same.fixed_run(dice)
-    return Side(rolls / seconds, 0, [round(player.total_player_cash) for player in same.players])
+    replay.fixed_run(dice)
+    return RunResult(
+        rolls / seconds, 0, [round(player.total_player_cash) for player in replay.players]
+    )
 
 
 def compare(players: Sequence[BettingStyle], rolls: int, seed: int) -> dict[str, object]:
-    """Measure both programs once on one seed."""
-    ours, dice = play_ours(players, rolls, seed)
-    theirs = play_theirs(players, dice, rolls)
+    """Measure one run of each program with the same strategies and compare their balances."""
+    bitcraps, dice = run_bitcraps(players, rolls, seed)
+    reference = run_crapssim(players, dice, rolls)
     return {
-        "rolls_per_s": ours.rolls_per_s,
-        "bets_per_s": ours.bets_per_s,
-        "crapssim_rolls_per_s": theirs.rolls_per_s if theirs else 0.0,
-        "times_crapssim": ours.rolls_per_s / theirs.rolls_per_s if theirs else 0.0,
-        "chips_apart": sum(abs(a - b) for a, b in zip(ours.money, theirs.money, strict=True))
-        if theirs
+        "rolls_per_s": bitcraps.rolls_per_s,
+        "bets_per_s": bitcraps.bets_per_s,
+        "crapssim_rolls_per_s": reference.rolls_per_s if reference else 0.0,
+        "crapssim_speedup": bitcraps.rolls_per_s / reference.rolls_per_s if reference else 0.0,
+        "balance_difference": sum(
+            abs(a - b) for a, b in zip(bitcraps.balances, reference.balances, strict=True)
+        )
+        if reference
         else 0,
     }
 
 
 def measure_blocks(operations: int) -> dict[str, object]:
-    """Time a block of so many operations on a fork, roots included: 64 players in 16 games."""
+    """Time the execution of one block, including the state fork and the state roots.
+
+    The block holds `operations` operations from 64 players in 16 games.
+    """
     state = seated_state(games=16, seats=4)
     block: list[tuple[int, Operation]] = []
     for number in range(operations // 2):
@@ -306,11 +316,11 @@ def measure_blocks(operations: int) -> dict[str, object]:
     return {"apply_block_ms": (time.process_time() - start) * 1_000}
 
 
-def measure_root(players: int, times: int = 200) -> dict[str, object]:
-    """Time fork, one bet and both roots at a table of so many players, one of 250 games each."""
+def measure_root(players: int, runs: int = 200) -> dict[str, object]:
+    """Time one bet and the update of both state roots, with four players per game."""
     state = seated_state(games=players // 4, seats=4)
     apply_us, root_us = [], []
-    for number in range(times):
+    for number in range(runs):
         player = number * 7 % players
         fork = state.fork()
         fork.begin_block(fork.height + 1, fork.time_ms + 1, can_close=True)
@@ -328,7 +338,7 @@ def measure_root(players: int, times: int = 200) -> dict[str, object]:
 
 
 def seated_state(games: int, seats: int) -> GameState:
-    """Return a state with so many open games; player p sits in game p mod games."""
+    """Return a state with `games` full games. Player p is seated in game p mod `games`."""
     players = games * seats
     params = msgspec.structs.replace(PARAMS, buy_in=10_000)
     state = GameState.genesis(params, players)
@@ -346,28 +356,28 @@ def seated_state(games: int, seats: int) -> GameState:
 
 
 def measure_games(games: int, rounds: int, seed: int) -> dict[str, object]:
-    """Play so many games at once; return memory and latencies of an action.
+    """Measure memory per game and latency per operation with `games` concurrent games.
 
-    Up to four players sit at each, as many as a table has room for. Every game bets, says ready, rolls and settles in each round, interleaved as one block would
-    hold them. An action is one operation of one player in one game.
+    Each game has up to four players, within a total of 1,000. Each round is one block, in which
+    every game settles its last roll, takes bets and starts the next roll.
     """
     gc.collect()
     tracemalloc.start()
     before = tracemalloc.get_traced_memory()[0]
     state = seated_state(games, min(4, 1_000 // games) or 1)
-    kept = tracemalloc.get_traced_memory()[0] - before
+    allocated_bytes = tracemalloc.get_traced_memory()[0] - before
     tracemalloc.stop()
-    chance = random.Random(seed)
-    taken: list[float] = []
+    rng = random.Random(seed)
+    latencies: list[float] = []
     players = len(state.accounts)
     seats = players // games
     for _ in range(rounds):
         state = state.fork()
         state.begin_block(state.height + 1, state.time_ms + BLOCK_MS, can_close=True)
-        for slot in _closed(state):
+        for slot in _closed_sessions(state):
             state.settle(slot, digest("bench", state.height.to_bytes(8, "big")))
         index = 0
-        for slot in chance.sample(range(games), games):
+        for slot in rng.sample(range(games), games):
             session = state.sessions[slot]
             assert session is not None
             point = session.board[POINT]
@@ -379,22 +389,22 @@ def measure_games(games: int, rounds: int, seed: int) -> dict[str, object]:
                     index = (index + 1) % 65_536
                     start = time.perf_counter()
                     state.apply(player, operation, index)
-                    taken.append(time.perf_counter() - start)
-            thrower = state.thrower(slot)
-            assert thrower is not None
-            state.apply(thrower, Roll(slot), index)
+                    latencies.append(time.perf_counter() - start)
+            shooter = state.shooter(slot)
+            assert shooter is not None
+            state.apply(shooter, Roll(slot), index)
         state.end_block()
         state.accounts_root(), state.sessions_root()
-    taken.sort()
+    latencies.sort()
     return {
         "players": len(state.accounts),
-        "kib_per_game": kept / games / 1_024,
-        "action_p50_us": quantile(taken, 500) * 1e6,
-        "action_p99_us": quantile(taken, 990) * 1e6,
+        "kib_per_game": allocated_bytes / games / 1_024,
+        "action_p50_us": quantile(latencies, 500) * 1e6,
+        "action_p99_us": quantile(latencies, 990) * 1e6,
     }
 
 
-def _closed(state: GameState) -> list[int]:
+def _closed_sessions(state: GameState) -> list[int]:
     return [
         slot
         for slot, session in enumerate(state.sessions)
@@ -403,21 +413,21 @@ def _closed(state: GameState) -> list[int]:
 
 
 def run(runs: int, rolls: int) -> dict[str, object]:
-    """Measure everything `runs` times; return the medians."""
+    """Run every measurement `runs` times and return the medians."""
     parts: dict[str, Callable[[int], dict[str, object]]] = {
-        "eight_players_busy": lambda seed: compare(BUSY, rolls // 4, seed),
-        "eight_players_alike": lambda seed: compare(ALIKE, rolls, seed),
-        "eight_players_one_style_each": lambda seed: compare(EIGHT, rolls, seed),
-        "one_player": lambda seed: compare(ONE, rolls * 4, seed),
+        "eight_players_busy": lambda seed: compare(EIGHT_BUSY, rolls // 4, seed),
+        "eight_players_same_style": lambda seed: compare(EIGHT_SAME_STYLE, rolls, seed),
+        "eight_players_one_style_each": lambda seed: compare(EIGHT_STYLES, rolls, seed),
+        "one_player": lambda seed: compare(ONE_PLAYER, rolls * 4, seed),
         "block_of_1000": lambda _seed: measure_blocks(1_000),
         "thousand_players": lambda _seed: measure_root(1_000),
         "games_100": lambda seed: measure_games(100, 20, seed),
         "games_1000": lambda seed: measure_games(1_000, 5, seed),
     }
-    figures: dict[str, object] = {"python": platform.python_version(), "runs": runs, "rolls": rolls}
+    results: dict[str, object] = {"python": platform.python_version(), "runs": runs, "rolls": rolls}
     for name, measure in parts.items():
-        figures[name] = rounded(medians([measure(seed) for seed in range(runs)]))
-    return figures
+        results[name] = rounded(medians([measure(seed) for seed in range(runs)]))
+    return results
 
 
 def main() -> None:
@@ -425,17 +435,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     parser.add_argument("--runs", type=int, default=5)
-    parser.add_argument("--rolls", type=int, default=5_000, help="of a run with eight players")
+    parser.add_argument("--rolls", type=int, default=5_000, help="rolls per eight-player run")
     arguments = parser.parse_args()
-    figures = run(arguments.runs, arguments.rolls)
+    results = run(arguments.runs, arguments.rolls)
     if arguments.json:
-        print(json.dumps(figures))
+        print(json.dumps(results))
         return
-    for name, value in figures.items():
+    for name, value in results.items():
         if isinstance(value, dict):
             print(name)
-            for key, figure in value.items():
-                print(f"  {key:<22}{figure}")
+            for key, metric in value.items():
+                print(f"  {key:<22}{metric}")
         else:
             print(f"{name:<24}{value}")
 

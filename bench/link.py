@@ -1,7 +1,7 @@
-"""What one link carries over loopback TCP: small frames coalesced, and bulk.
+"""Benchmark one link over loopback TCP: small frames, bulk data and handshakes.
 
-Both ends run in this process, so a frame here pays for sealing and opening. Rates are per second of
-CPU time, which other work on the machine changes little. Run it as `python -m bench.link`.
+Both ends run in this process, so the cost of a frame includes encryption and decryption. Rates are
+per second of CPU time, which other load on the machine affects little. Run `python -m bench.link`.
 """
 
 import time
@@ -20,62 +20,70 @@ SECONDS = 2
 
 
 async def measure(size: int, batch: int) -> tuple[float, float]:
-    """Return frames and bytes per CPU second of one direction, `batch` frames a write."""
-    a, b = Keys(bytes(32)), Keys(bytes([1]) * 32)
-    seen = 0
+    """Return frames and bytes per CPU second, sending `batch` frames of `size` bytes per write."""
+    client_keys, server_keys = Keys(bytes(32)), Keys(bytes([1]) * 32)
+    received = 0
 
     async def sink(link: Link) -> None:
-        nonlocal seen
+        nonlocal received
         while True:
-            seen += len(await link.receive())
+            received += len(await link.receive())
 
     frames = [bytes((1,)) * size] * batch
     async with trio.open_nursery() as nursery:
-        door = LinkListener(credentials_of(b), b"bench", lambda _: True, Counters(), sink)
-        (address, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
-        link = await dial(address, credentials_of(a), b"bench", lambda _: True, Counters())
-        until, began = time.perf_counter() + SECONDS, time.process_time()
+        listener = LinkListener(
+            credentials_of(server_keys), b"bench", lambda _: True, Counters(), sink
+        )
+        (address, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+        link = await dial(
+            address, credentials_of(client_keys), b"bench", lambda _: True, Counters()
+        )
+        deadline, started_at = time.perf_counter() + SECONDS, time.process_time()
         sent = 0
-        while time.perf_counter() < until:
+        while time.perf_counter() < deadline:
             await link.send(frames)
             sent += batch
-        while seen < sent:  # noqa: ASYNC110  (a counter of the other task)
+        while received < sent:  # noqa: ASYNC110  (polls the receiver's count)
             await trio.sleep(0.001)
-        seconds = time.process_time() - began
+        seconds = time.process_time() - started_at
         await link.aclose()
         nursery.cancel_scope.cancel()
     return sent / seconds, sent * size / seconds
 
 
 async def measure_handshakes(count: int) -> float:
-    """Return CPU milliseconds of one connection with its handshake, both ends together."""
-    a, b = Keys(bytes(32)), Keys(bytes([1]) * 32)
+    """Return the CPU milliseconds per connection and handshake, summed over both ends."""
+    client_keys, server_keys = Keys(bytes(32)), Keys(bytes([1]) * 32)
 
-    async def answer(link: Link) -> None:
+    async def echo(link: Link) -> None:
         await link.send(await link.receive())
 
     async with trio.open_nursery() as nursery:
-        door = LinkListener(credentials_of(b), b"bench", lambda _: True, Counters(), answer)
-        (address, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
-        began = time.process_time()
+        listener = LinkListener(
+            credentials_of(server_keys), b"bench", lambda _: True, Counters(), echo
+        )
+        (address, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+        started_at = time.process_time()
         for _ in range(count):
-            link = await dial(address, credentials_of(a), b"bench", lambda _: True, Counters())
+            link = await dial(
+                address, credentials_of(client_keys), b"bench", lambda _: True, Counters()
+            )
             await link.send([b"x"])
             await link.receive()
             await link.aclose()
-        seconds = time.process_time() - began
+        seconds = time.process_time() - started_at
         nursery.cancel_scope.cancel()
     return 1000 * seconds / count
 
 
 def main() -> None:
-    """Print one line a question."""
+    """Run the measurements and print one line for each."""
     for name, size, batch in (
-        ("votes, one a write", VOTE_BYTES, 1),
-        ("votes, 16 a write", VOTE_BYTES, BATCH_FRAMES),
-        ("votes, 100 a write", VOTE_BYTES, 100),
-        ("one byte, 100 a write", 1, 100),
-        ("bulk of 1 MiB", BULK_BYTES, 1),
+        ("votes, 1 per write", VOTE_BYTES, 1),
+        ("votes, 16 per write", VOTE_BYTES, BATCH_FRAMES),
+        ("votes, 100 per write", VOTE_BYTES, 100),
+        ("1-byte frames, 100 per write", 1, 100),
+        ("1 MiB frames", BULK_BYTES, 1),
     ):
         frames, size_per_second = trio.run(measure, size, batch)
         print(f"{name}: {frames:,.0f} frames/s, {size_per_second / 1e6:,.1f} MB/s")

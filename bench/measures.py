@@ -1,7 +1,7 @@
-"""What every benchmark reports in the same way: quantiles, medians of runs, and two probes.
+"""Statistics helpers and machine speed probes shared by the benchmarks.
 
-The probes say how fast the machine's disk and its signature library were in the same run; durable
-figures mean little without the first, signed ones without the second.
+The probes measure fsync time and Ed25519 speed during the same run. Results that involve the disk
+or signatures can be interpreted only together with these values.
 """
 
 import os
@@ -15,39 +15,44 @@ from consensus.encoding import digest
 
 FSYNC_PROBES = 200
 FSYNC_BYTES = 4096
-"""One page is what a small commit writes at least."""
+"""One page, the minimum that a small commit writes."""
 VERIFY_SECONDS = 0.2
 VERIFY_MESSAGE = bytes(150)
-"""About what a vote signs."""
+"""Approximately the size of a vote's signed payload."""
 
 
 def quantile(ascending: Sequence[float], per_mille: int) -> float:
-    """Return the least value that `per_mille` of the values do not exceed; 0 of none."""
+    """Return the nearest-rank quantile of sorted values, or 0 if there are none.
+
+    Args:
+        ascending: The values in ascending order.
+        per_mille: The quantile in thousandths, such as 990 for p99.
+    """
     if not ascending:
         return 0.0
     return ascending[max(0, -(-len(ascending) * per_mille // 1000) - 1)]
 
 
-def probe_fsync_ms(folder: Path, times: int = FSYNC_PROBES) -> float:
-    """Return the median time of writing a page behind a file's end and syncing it."""
-    path = folder / "fsync-probe"
+def probe_fsync_ms(directory: Path, samples: int = FSYNC_PROBES) -> float:
+    """Return the median milliseconds to sync one page appended to a file in `directory`."""
+    path = directory / "fsync-probe"
     page = os.urandom(FSYNC_BYTES)
-    taken = []
-    file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
+    durations_ms = []
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
     try:
-        for _ in range(times):
-            os.write(file, page)
+        for _ in range(samples):
+            os.write(fd, page)
             start = time.perf_counter()
-            os.fdatasync(file)
-            taken.append((time.perf_counter() - start) * 1000)
+            os.fdatasync(fd)
+            durations_ms.append((time.perf_counter() - start) * 1000)
     finally:
-        os.close(file)
+        os.close(fd)
         path.unlink()
-    return statistics.median(taken)
+    return statistics.median(durations_ms)
 
 
 def probe_verify_per_s(seconds: float = VERIFY_SECONDS) -> float:
-    """Return how many signatures one core verifies a second."""
+    """Return the number of Ed25519 signatures that one core verifies per second."""
     key = SigningKey(digest("bench", b"verify"))
     signature = key.sign(VERIFY_MESSAGE)
     count, start = 0, time.perf_counter()
@@ -59,7 +64,7 @@ def probe_verify_per_s(seconds: float = VERIFY_SECONDS) -> float:
 
 
 def medians(runs: Sequence[Mapping[str, object]]) -> dict[str, object]:
-    """Return the median of each number over all runs; other values must be equal in all."""
+    """Return the median of each numeric field over `runs`. Other fields must not vary."""
     result: dict[str, object] = {}
     for name, first in runs[0].items():
         values = [run[name] for run in runs]
@@ -71,9 +76,9 @@ def medians(runs: Sequence[Mapping[str, object]]) -> dict[str, object]:
     return result
 
 
-def rounded(figures: Mapping[str, object], digits: int = 4) -> dict[str, object]:
-    """Return the figures with as many digits as mean something."""
+def rounded(metrics: Mapping[str, object], digits: int = 4) -> dict[str, object]:
+    """Return `metrics` with each float rounded to `digits` significant digits."""
     return {
         name: float(f"{value:.{digits}g}") if isinstance(value, float) else value
-        for name, value in figures.items()
+        for name, value in metrics.items()
     }

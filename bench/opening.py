@@ -1,9 +1,10 @@
-"""How long a node needs to open its folder, with so many blocks in its books.
+"""Benchmark a node's startup time as a function of the number of stored blocks.
 
-    python -m bench.opening --blocks 200 200000
+Run `python -m bench.opening --blocks 200 200000`.
 
-Somebody plays alone for a moment. Further blocks, with finals and rolls, are written below the first one, which is
-quicker than to play a year. What counts is the processor time of a real node until it answers.
+One player plays a short session. Synthetic blocks, finalizations and rolls are then inserted below
+the first block, which is much faster than playing them. The result is the CPU time of a real node
+process from its start until it answers a status request.
 """
 
 import argparse
@@ -19,7 +20,7 @@ from random import Random
 import trio
 
 from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, RollLogged
-from netsim.stress.crash_recovery import play_alone
+from netsim.stress.crash_recovery import create_played_data_dir
 from node.cli.demo_table import NodeProcess
 from node.errors import OperatorError
 from node.runtime.control_socket import open_control
@@ -27,27 +28,33 @@ from node.storage.config import DataDir
 from node.storage.journal import NodeJournal
 from node.storage.store import Store
 
-PLAYED = 100
+PLAYED_BLOCKS = 100
 BLOCK_BYTES = 1_000
 BLOCKS_PER_ROLL = 4
-PER_COMMIT = 2_000
-START_SECONDS = 120
+BLOCKS_PER_COMMIT = 2_000
+START_TIMEOUT_SECONDS = 120
 
 
-def add_history(folder: Path, blocks: int) -> None:
-    """Write so many blocks below the first one of a folder whose node is stopped."""
-    with closing(Store(folder)) as store:
+def add_history(data_dir: Path, blocks: int) -> None:
+    """Insert `blocks` synthetic blocks below the first block in a stopped node's store."""
+    with closing(Store(data_dir)) as store:
         table, owner = store.chain_id, store.owner
     rng = Random("history")
-    with closing(NodeJournal(folder, table, owner)) as store:
-        for begin in range(0, blocks, PER_COMMIT):
-            store._writer.execute("BEGIN IMMEDIATE")  # noqa: SLF001  (no node writes like this)
-            for number in range(begin, min(begin + PER_COMMIT, blocks)):
-                height, name = -number, rng.randbytes(32)
+    with closing(NodeJournal(data_dir, table, owner)) as store:
+        for start in range(0, blocks, BLOCKS_PER_COMMIT):
+            store._writer.execute("BEGIN IMMEDIATE")  # noqa: SLF001  (bypasses the write-ahead log)
+            for number in range(start, min(start + BLOCKS_PER_COMMIT, blocks)):
+                height, block_hash = -number, rng.randbytes(32)
                 records: list[LogRecord] = [
-                    BlockLogged(hash=name, height=height, view=0, header=b"", body=rng.randbytes(BLOCK_BYTES)),
-                    FinalLogged(height=height, view=0, hash=name, certificate=b""),
-                ]  # fmt: skip
+                    BlockLogged(
+                        hash=block_hash,
+                        height=height,
+                        view=0,
+                        header=b"",
+                        body=rng.randbytes(BLOCK_BYTES),
+                    ),
+                    FinalLogged(height=height, view=0, hash=block_hash, certificate=b""),
+                ]
                 if number % BLOCKS_PER_ROLL == 0:
                     records.append(
                         RollLogged(
@@ -63,53 +70,53 @@ def add_history(folder: Path, blocks: int) -> None:
 def _seal(store: NodeJournal) -> None:
     from node.storage.store import _put_meta
 
-    _put_meta(store._writer, "seal", store._seal.pack())  # noqa: SLF001
+    _put_meta(store._writer, "seal", store._manifest.pack())  # noqa: SLF001
 
 
-async def opening_ms(folder: Path) -> float:
-    """Return the processor time of a node from its start until it answers."""
-    process = NodeProcess("node", DataDir(folder), ("run", "--data", str(folder)))
+async def measure_startup_ms(data_dir: Path) -> float:
+    """Start a node and return its CPU milliseconds until it answers a status request."""
+    process = NodeProcess("node", DataDir(data_dir), ("run", "--data", str(data_dir)))
     await process.start()
-    assert process.process is not None, "it was started"
-    with trio.fail_after(START_SECONDS):
+    assert process.process is not None, "the process has been started"
+    with trio.fail_after(START_TIMEOUT_SECONDS):
         while True:
             try:
-                async with await open_control(folder) as client:
+                async with await open_control(data_dir) as client:
                     await client.status()
                 break
             except OperatorError:
                 await trio.sleep(0.01)
-    took = _processor_ms(process.process.pid)
+    cpu_ms = _process_cpu_ms(process.process.pid)
     await process.stop()
-    return took
+    return cpu_ms
 
 
-def _processor_ms(pid: int) -> float:
+def _process_cpu_ms(pid: int) -> float:
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
     return sum(map(int, fields[11:13])) * 1_000 / os.sysconf("SC_CLK_TCK")
 
 
 def main() -> None:
-    """Parse the arguments, measure in turns, print."""
+    """Run the benchmark from the command line, alternating between the store sizes."""
     parser = argparse.ArgumentParser(
         prog="python -m bench.opening", description=__doc__.split("\n", 1)[0]
     )
     parser.add_argument("--blocks", type=int, nargs="+", default=[200, 200_000])
-    parser.add_argument("--times", type=int, default=5)
-    chosen = parser.parse_args()
+    parser.add_argument("--runs", type=int, default=5)
+    arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="bench-") as root:
-        played = trio.run(play_alone, Path(root) / "played", PLAYED)
-        folders = {}
-        for blocks in chosen.blocks:
-            folders[blocks] = Path(shutil.copytree(played, Path(root) / str(blocks)))
-            add_history(folders[blocks], blocks - PLAYED)
-        took: dict[int, list[float]] = {blocks: [] for blocks in folders}
-        for _ in range(chosen.times):
-            for blocks, folder in folders.items():
-                took[blocks].append(trio.run(opening_ms, folder))
+        template_dir = trio.run(create_played_data_dir, Path(root) / "played", PLAYED_BLOCKS)
+        data_dirs = {}
+        for blocks in arguments.blocks:
+            data_dirs[blocks] = Path(shutil.copytree(template_dir, Path(root) / str(blocks)))
+            add_history(data_dirs[blocks], blocks - PLAYED_BLOCKS)
+        cpu_ms: dict[int, list[float]] = {blocks: [] for blocks in data_dirs}
+        for _ in range(arguments.runs):
+            for blocks, data_dir in data_dirs.items():
+                cpu_ms[blocks].append(trio.run(measure_startup_ms, data_dir))
     print(
         json.dumps(
-            {"opening_ms": {n: statistics.median(ms) for n, ms in took.items()}, "all": took}
+            {"startup_ms": {n: statistics.median(ms) for n, ms in cpu_ms.items()}, "all": cpu_ms}
         )
     )
 

@@ -1,7 +1,7 @@
-"""Processes of a benchmark: started together, led from phase to phase, ended together.
+"""Start benchmark worker processes, step them through phases, and stop them.
 
-A process reads its configuration and then one phase a line from its input, and answers each with
-one line; all lines are JSON. It ends when its input does.
+A worker reads JSON lines from standard input: first its configuration, then one line per phase. It
+replies to each phase with one JSON line, and exits when its input is closed.
 """
 
 import json
@@ -15,22 +15,22 @@ from typing import Any
 
 
 class Processes:
-    """The nodes of one system under test."""
+    """The worker processes of one system under test."""
 
     def __init__(self, children: Sequence["subprocess.Popen[str]"]) -> None:
-        """Lead these."""
+        """Control `children`, which must have pipes for standard input and output."""
         self._children = children
 
     def phase(self, name: str, **values: object) -> list[Any]:
-        """Send a phase to all at once and return their answers, in order."""
+        """Start phase `name` in all workers and return their replies in worker order."""
         line = json.dumps({"phase": name, **values})
         for child in self._children:
             assert child.stdin is not None
             child.stdin.write(f"{line}\n")
             child.stdin.flush()
-        return [self._answer(child) for child in self._children]
+        return [self._read_reply(child) for child in self._children]
 
-    def _answer(self, child: "subprocess.Popen[str]") -> Any:
+    def _read_reply(self, child: "subprocess.Popen[str]") -> Any:
         assert child.stdout is not None
         line = child.stdout.readline()
         if not line:
@@ -39,12 +39,15 @@ class Processes:
 
 
 @contextmanager
-def running(
+def run_workers(
     module: str, configurations: Sequence[dict[str, object]], checkout: Path | None = None
 ) -> Iterator[Processes]:
-    """Run one process of a module for each configuration; all have answered once when it begins.
+    """Start one worker per configuration, wait until all are ready, and stop them on exit.
 
-    They run the code of `checkout`, if there is one.
+    Args:
+        module: The module to run with `python -m`.
+        configurations: The JSON configuration of each worker.
+        checkout: The source tree to run, or None for the current directory.
     """
     children = [
         subprocess.Popen(
@@ -79,7 +82,7 @@ def running(
 
 
 def free_ports(count: int) -> list[int]:
-    """Return loopback ports that nobody listens on now."""
+    """Return `count` loopback TCP ports that are currently unused."""
     sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
     ports = [int(listening.getsockname()[1]) for listening in sockets]
     for listening in sockets:
@@ -88,11 +91,11 @@ def free_ports(count: int) -> list[int]:
 
 
 def read_line() -> Any:
-    """Return the next line that the leader sent, or None when there is no other."""
+    """Read the next JSON line from the parent process, or return None at end of input."""
     line = sys.stdin.readline()
     return json.loads(line) if line else None
 
 
-def answer(value: object) -> None:
-    """Answer the phase to the leader."""
+def send_reply(value: object) -> None:
+    """Send the result of the current phase to the parent process."""
     print(json.dumps(value), flush=True)

@@ -1,9 +1,10 @@
-"""What proofs cost: their bytes, how fast a stranger checks one, and how fast a whole folder.
+"""Benchmark the size of bet proofs and the speed of verifying proofs and stores.
 
-A table of four plays craps with real signatures and changes its voters now and then. Then the newest
-decided bet is proved to a stranger from the whole chain, and a node's folder is verified as with
-`verify FOLDER`: every block executed again, every signature checked. Times are processor time of one
-core. `bundle_max_seals` is for how many changes of voters a proof stays under 16 KiB.
+Four players play craps with real signatures, and the validator set changes twice. The benchmark
+then builds and verifies a proof of a recently settled bet. It also audits a data directory as
+`bitcraps verify` does, which re-executes every block and checks every signature. Times are CPU time
+on one core. `bundle_max_seals` is the number of validator set changes up to which a proof stays
+under 16 KiB.
 """
 
 import argparse
@@ -20,7 +21,7 @@ from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.receipts import ReceiptCode
-from node.proofs.audit import audit_folder
+from node.proofs.audit import audit_data_dir
 from node.proofs.prover import list_bets, prove_bet
 from node.proofs.replay import chain_of_records
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
@@ -30,25 +31,25 @@ from node.storage.store import NodeStore
 from node.storage.table_file import save_table
 
 BLOCKS = 1_000
-VOTE_CHANGES = 2
+VALIDATOR_CHANGES = 2
 BUNDLE_BYTES = 16 << 10
 CHECKS = 100
 LIMIT_MS = 3_600_000
-WRITTEN_AT_ONCE = 5_000
-"""Records of one commit when a chain becomes a store."""
+RECORDS_PER_COMMIT = 5_000
+"""Records per transaction when a simulated chain is written to a store."""
 
 T = TypeVar("T")
 
 
-def play(blocks: int) -> CrapsCluster:
-    """Return a table that made so many blocks, with a change of voters now and then."""
-    table = CrapsCluster(4, seed=1, signatures="memo", described=True)
-    for change in range(VOTE_CHANGES + 1):
-        goal = blocks * (change + 1) // (VOTE_CHANGES + 1)
+def build_chain(blocks: int) -> CrapsCluster:
+    """Simulate a table until it has `blocks` blocks, with evenly spaced validator changes."""
+    table = CrapsCluster(4, seed=1, signatures="cached", with_descriptor=True)
+    for change in range(VALIDATOR_CHANGES + 1):
+        goal = blocks * (change + 1) // (VALIDATOR_CHANGES + 1)
         while table.replicas[0].final.height < goal:
             table.play(len(table.rolls) + 1, LIMIT_MS)
-        if change < VOTE_CHANGES:
-            receipt = table.ask(2, SetVote(change % 2))
+        if change < VALIDATOR_CHANGES:
+            receipt = table.submit_and_wait(2, SetVote(change % 2))
             assert receipt.code == ReceiptCode.DONE, receipt
             table.network.run(table.network.now_ms + EPOCH_MS_MIN + 5_000)
     table.settle()
@@ -56,57 +57,59 @@ def play(blocks: int) -> CrapsCluster:
 
 
 def timed(call: Callable[[], T]) -> tuple[float, T]:
-    """Return the processor seconds of a call, and what it returns."""
+    """Return the CPU seconds and the result of one call."""
     start = time.process_time()
-    found = call()
-    return time.process_time() - start, found
+    result = call()
+    return time.process_time() - start, result
 
 
 def measure(blocks: int) -> dict[str, object]:
-    """Measure everything."""
-    table = play(blocks)
-    assert table.table is not None, "the table is described"
+    """Run the benchmark on a chain of `blocks` blocks and return the results."""
+    table = build_chain(blocks)
+    assert table.table is not None, "the cluster was created with a table file"
     records = table.network.hosts[0].disk.records
     chain = chain_of_records(records)
     last = [result.height for result in table.results if result.rolls][-1]
-    bets = [bet for bet in list_bets(table.table, table.terms, chain) if bet.name.height < last]
+    bets = [bet for bet in list_bets(table.table, table.context, chain) if bet.id.height < last]
     bet = bets[-1]
     prove_s, data = timed(
-        lambda: prove_bet(table.table, table.terms, chain, bet.name)  # type: ignore[arg-type]
+        lambda: prove_bet(table.table, table.context, chain, bet.id)  # type: ignore[arg-type]
     )
     check_s, _ = timed(lambda: [check_bundle(data, verify) for _ in range(CHECKS)])
     seals = decode_as(data[len(MAGIC) :], Bundle).epochs
     seal_bytes = max(len(encode(step)) for step in seals)
-    rest = len(data) - sum(len(encode(step)) for step in seals)
+    base_bytes = len(data) - sum(len(encode(step)) for step in seals)
     with tempfile.TemporaryDirectory(prefix="bench-") as root:
-        folder = DataDir(Path(root))
-        save_table(folder.table, table.table)
-        kid = key_id(table.identity_of(0))
-        with closing(NodeStore(folder.root, table.chain_id, kid)) as journal:
-            for at in range(0, len(records), WRITTEN_AT_ONCE):
-                journal.append(records[at : at + WRITTEN_AT_ONCE])
-        audit_s, audited = timed(lambda: audit_folder(folder.root, table.chain_id))
-        store_bytes = sum(one.stat().st_size for one in folder.root.glob("store.db*"))
+        data_dir = DataDir(Path(root))
+        save_table(data_dir.table, table.table)
+        owner_id = key_id(table.identity_of(0))
+        with closing(NodeStore(data_dir.root, table.chain_id, owner_id)) as journal:
+            for start in range(0, len(records), RECORDS_PER_COMMIT):
+                journal.append(records[start : start + RECORDS_PER_COMMIT])
+        audit_s, audit = timed(lambda: audit_data_dir(data_dir.root, table.chain_id))
+        store_bytes = sum(file.stat().st_size for file in data_dir.root.glob("store.db*"))
     return {
         "benchmark": "proofs",
         "blocks": chain.newest,
-        "epochs": audited.epochs,
+        "epochs": audit.epochs,
         "bundle_bytes": len(data),
         "bundle_bytes_per_seal": seal_bytes,
-        "bundle_max_seals": (BUNDLE_BYTES - rest) // seal_bytes,
+        "bundle_max_seals": (BUNDLE_BYTES - base_bytes) // seal_bytes,
         "prove_s": prove_s,
         "bundles_per_s": CHECKS / check_s,
-        "verified_blocks_per_s": audited.blocks / audit_s,
-        "signatures_per_block": audited.signatures / audited.blocks,
-        "store_bytes_per_block": store_bytes / audited.blocks,
-        "holds": len(data) < BUNDLE_BYTES,
+        "verified_blocks_per_s": audit.blocks / audit_s,
+        "signatures_per_block": audit.signatures / audit.blocks,
+        "store_bytes_per_block": store_bytes / audit.blocks,
+        "meets_target": len(data) < BUNDLE_BYTES,
     }
 
 
 def main() -> None:
-    """Parse the arguments, measure, print."""
-    parser = argparse.ArgumentParser(prog="python -m bench.proofs", description="What proofs cost.")
-    parser.add_argument("--blocks", type=int, default=BLOCKS, help="blocks of the chain")
+    """Run the benchmark from the command line."""
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.proofs", description="Measure proof size and speed."
+    )
+    parser.add_argument("--blocks", type=int, default=BLOCKS, help="length of the chain")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
     result = rounded(measure(arguments.blocks))

@@ -1,8 +1,8 @@
-"""What the flight recorder costs: at one table two of four nodes have it and two have none, in turns.
+"""Benchmark the CPU overhead of the flight recorder.
 
-Real nodes on loopback, each with its own store, its own thread and a bot that plays craps. They do the same
-work at the same time, so whatever else this machine does slows all of them alike; what counts is the
-processor time of their threads for a block.
+Four real nodes play on loopback, each with its own store, thread and craps bot. Two of them record,
+and the recording pair changes with each run. All nodes do the same work at the same time, so other
+load on the machine slows them equally. The result compares their thread CPU time per block.
 """
 
 import argparse
@@ -28,12 +28,12 @@ from node.client.strategies import STRATEGIES
 from node.game.params import GameParams
 from node.game.registry import CRAPS
 from node.recording.recorder import RecordedReplica, RecordingTape
-from node.recording.ring_buffer import RING_FOLDER, RecordingRing
+from node.recording.ring_buffer import RING_DIR, RecordingRing
 from node.replica.replica import Replica
 from node.runtime.control import Control
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import setup_of
-from node.storage.config import held_port
+from node.runtime.startup import replica_setup
+from node.storage.config import reserve_port
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, rules_of
@@ -41,116 +41,124 @@ from transport.base import Address
 
 NODES = 4
 PAIRS = ((0, 1), (2, 3), (0, 2), (1, 3), (0, 3), (1, 2))
-"""Which nodes record, turn by turn: each as often as not."""
+"""The recording nodes of successive runs. Each node records in half of the runs."""
 HOST = "127.0.0.1"
-WARM_ROLLS = 2
-SHARE_MAX = 0.03
-"""The bar."""
-TERMS = GameParams(buy_in=BUY_IN, bank=BANK, betting_min_ms=0)
+WARMUP_ROLLS = 2
+OVERHEAD_MAX = 0.03
+"""Target: the recorder adds at most this fraction of CPU time."""
+PARAMS = GameParams(buy_in=BUY_IN, bank=BANK, betting_min_ms=0)
 
 
 @dataclass(frozen=True, slots=True)
-class _Seat:
-    """One node of the table; `start` lets all begin together."""
+class _BenchNode:
+    """One node of the benchmark table. `finish_barrier` keeps it running until all are done."""
 
     root: Path
     table: Table
     keys: Keys
     port: int
-    records: bool
-    start: threading.Barrier
+    is_recording: bool
+    finish_barrier: threading.Barrier
 
     def play(self, rolls: int) -> tuple[float, int]:
-        """Play so many rolls; return the processor time of a block, in microseconds, and the blocks."""
+        """Play `rolls` rolls and return the CPU microseconds per block and the final height."""
         return trio.run(self._play, rolls)
 
     async def _play(self, rolls: int) -> tuple[float, int]:
         store = NodeJournal(self.root, self.table.chain_id, key_id(self.keys.identity.public_key))
         with closing(store), closing(RecordingRing(self.root)) as ring:
-            resumed = setup_of(self.table, self.keys), store.load(), store.block
-            tape = RecordingTape(ring.keep)
-            ring.account = tape.account
-            replica = RecordedReplica(tape, *resumed) if self.records else Replica(*resumed)
+            resumed = replica_setup(self.table, self.keys), store.load(), store.block
+            tape = RecordingTape(ring.append)
+            ring.get_report = tape.encode_reports
+            replica = RecordedReplica(tape, *resumed) if self.is_recording else Replica(*resumed)
             runtime = ProtocolRuntime(replica, store, self.table, credentials_of(self.keys))
             control, rules = Control(runtime), rules_of(self.table)
             strategy = STRATEGIES[CRAPS]["pass"].make(rules, self.port)
-            bot = Bot(control, strategy, rules, pace_seconds=0, patience_seconds=0)
+            bot = Bot(control, strategy, rules, pace_seconds=0, ready_timeout_seconds=0)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(ring.run)
                 await nursery.start(runtime.run, Address(HOST, self.port))
                 nursery.start_soon(bot.run, None)
-                before = await control.see(lambda view: view.rolls >= WARM_ROLLS)
+                before = await control.wait_for_view(lambda view: view.rolls >= WARMUP_ROLLS)
                 before_s = time.thread_time()
-                after = await control.see(lambda view: view.rolls >= WARM_ROLLS + rolls)
-                taken_s = time.thread_time() - before_s
-                await trio.to_thread.run_sync(self.start.wait)  # nobody leaves before the others
+                after = await control.wait_for_view(lambda view: view.rolls >= WARMUP_ROLLS + rolls)
+                cpu_s = time.thread_time() - before_s
+                # The other nodes may still need this one's votes.
+                await trio.to_thread.run_sync(self.finish_barrier.wait)
                 nursery.cancel_scope.cancel()
         blocks = after.height - before.height
-        return taken_s * 1e6 / blocks, after.height
+        return cpu_s * 1e6 / blocks, after.height
 
 
-def play(folder: Path, rolls: int, recording: Sequence[int]) -> tuple[float, float, float]:
-    """Let a table play at which these nodes record.
+def play(directory: Path, rolls: int, recording: Sequence[int]) -> tuple[float, float, float]:
+    """Run one table at which the nodes with the indexes in `recording` record.
 
-    Returns the processor time of a block for one that records and for one that does not, in microseconds, and what the
-    recording of a block takes, in bytes.
+    Returns:
+        The mean CPU microseconds per block with and without the recorder, and the recorded bytes
+        per block.
     """
     keys = make_keys(NODES)
-    with ExitStack() as held:
-        ports = [held.enter_context(held_port(Address(HOST, 0))).port for _ in keys]
-    table = make_table(keys, ports, TERMS)
+    with ExitStack() as cleanup:
+        ports = [cleanup.enter_context(reserve_port(Address(HOST, 0))).port for _ in keys]
+    table = make_table(keys, ports, PARAMS)
     barrier = threading.Barrier(NODES)
-    seats = [
-        _Seat(folder / str(at), table, each, port, at in recording, barrier)
-        for at, (each, port) in enumerate(zip(keys, ports, strict=True))
+    nodes = [
+        _BenchNode(directory / str(index), table, node_keys, port, index in recording, barrier)
+        for index, (node_keys, port) in enumerate(zip(keys, ports, strict=True))
     ]
     with ThreadPoolExecutor(NODES) as threads:
-        taken = list(threads.map(lambda seat: seat.play(rolls), seats))
-    with_us = [us for seat, (us, _) in zip(seats, taken, strict=True) if seat.records]
-    without_us = [us for seat, (us, _) in zip(seats, taken, strict=True) if not seat.records]
+        results = list(threads.map(lambda node: node.play(rolls), nodes))
+    with_us = [us for node, (us, _) in zip(nodes, results, strict=True) if node.is_recording]
+    without_us = [us for node, (us, _) in zip(nodes, results, strict=True) if not node.is_recording]
     size = sum(
         file.stat().st_size
-        for at in recording
-        for file in (folder / str(at) / RING_FOLDER).glob("*")
+        for index in recording
+        for file in (directory / str(index) / RING_DIR).glob("*")
     )
-    blocks = sum(taken[at][1] for at in recording)
+    blocks = sum(results[index][1] for index in recording)
     return statistics.mean(with_us), statistics.mean(without_us), size / blocks
 
 
-def measure(rolls: int, turns: int) -> dict[str, object]:
-    """Return the figures of all turns."""
-    found = []
-    for turn in range(turns):
-        with tempfile.TemporaryDirectory() as folder:
-            found.append(play(Path(folder), rolls, PAIRS[turn % len(PAIRS)]))
-    with_us, without_us, sizes = (statistics.mean(column) for column in zip(*found, strict=True))
-    share = with_us / without_us - 1
-    figures = {"with_us": with_us, "without_us": without_us, "share": share, "bytes": sizes}
+def measure(rolls: int, runs: int) -> dict[str, object]:
+    """Run `runs` tables of `rolls` rolls each and return the mean results."""
+    results = []
+    for run in range(runs):
+        with tempfile.TemporaryDirectory() as directory:
+            results.append(play(Path(directory), rolls, PAIRS[run % len(PAIRS)]))
+    with_us, without_us, sizes = (statistics.mean(column) for column in zip(*results, strict=True))
+    overhead = with_us / without_us - 1
+    metrics = {
+        "with_us": with_us,
+        "without_us": without_us,
+        "overhead": overhead,
+        "bytes_per_block": sizes,
+    }
     return {
         "benchmark": "recorder",
         "rolls": rolls,
-        "turns": turns,
+        "runs": runs,
         "cores": os.cpu_count(),
-        **rounded(figures),
-        "share_max": SHARE_MAX,
-        "holds": share <= SHARE_MAX,
+        **rounded(metrics),
+        "overhead_max": OVERHEAD_MAX,
+        "meets_target": overhead <= OVERHEAD_MAX,
     }
 
 
 def main() -> None:
-    """Measure and print."""
+    """Run the benchmark from the command line."""
     parser = argparse.ArgumentParser(prog="python -m bench.recorder", description=__doc__)
-    parser.add_argument("--rolls", type=int, default=20, help="in a turn")
-    parser.add_argument("--turns", type=int, default=12, help="a table each")
+    parser.add_argument("--rolls", type=int, default=20, help="rolls per run")
+    parser.add_argument("--runs", type=int, default=12, help="number of runs, each at a new table")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
-    result = measure(arguments.rolls, arguments.turns)
+    result = measure(arguments.rolls, arguments.runs)
     if arguments.json:
         print(json.dumps(result, indent=2))
         return
     print(
-        f"{result['without_us']} us of a processor for a block, {result['with_us']} us with the recorder: "
-        f"{result['share']:.1%} more; it writes {result['bytes']:.0f} bytes"
+        f"CPU per block: {result['without_us']} us without the recorder, "
+        f"{result['with_us']} us with it ({result['overhead']:.1%} more); "
+        f"{result['bytes_per_block']:.0f} bytes recorded per block"
     )
 
 

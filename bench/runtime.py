@@ -1,8 +1,8 @@
-"""What the rules, the books and the state's roots cost by themselves, without network and disk.
+"""Benchmark the game rules, the ledger and the state roots, without network or disk.
 
-`bet`: one accepted place bet, from the operation to its receipt, at a table with 1,000 sessions.
-`block`: building a block of 1,000 such operations from verified actions: fork, rules, ledger,
-receipts, both roots. `root`: the roots after one bet at a table of 1,000 players.
+`bet` is one accepted place bet, from operation to receipt, at a table with 1,000 sessions. `block`
+is building a block of 1,000 such operations from verified actions: state fork, rules, ledger,
+receipts and both roots. `root` is updating the roots after one bet at a table with 1,000 players.
 """
 
 import argparse
@@ -23,7 +23,7 @@ from node.game.operations import CreateSession, Operation, PlaceBet, Sit, TakeDo
 from node.game.registry import CRAPS
 from node.game.state import GameState
 from node.replica.execution import Execution
-from node.replica.membership import Membership, founder
+from node.replica.membership import Membership, new_member
 from node.replica.mempool import Mempool, sign_action
 from node.replica.state import ChainContext, genesis_state
 
@@ -34,36 +34,38 @@ BLOCKS = 30
 BLOCK_OPERATIONS = 1_000
 ROOTS = 300
 BET_P99_MS_MAX = 1.0
-"""The bar: a player never waits for the rules."""
+"""Target for the p99 time of one bet, low enough that a player never notices it."""
 
 
 def timed_us(function: Callable[[], object]) -> float:
-    """Return how long one call takes."""
+    """Return the wall-clock microseconds of one call."""
     start = time.perf_counter_ns()
     function()
     return (time.perf_counter_ns() - start) / 1000
 
 
-def do(state: GameState, player: int, operation: Operation) -> None:
-    """Apply an operation that cannot be refused."""
+def apply_checked(state: GameState, player: int, operation: Operation) -> None:
+    """Apply `operation` and assert that it is accepted."""
     receipt = state.apply(player, operation, 0)
     assert receipt.code == 0, receipt
 
 
-def summary(name: str, taken_us: Sequence[float]) -> dict[str, object]:
-    """Return the quantiles of some durations."""
-    ascending = sorted(taken_us)
+def summarize(name: str, durations_us: Sequence[float]) -> dict[str, object]:
+    """Return the p50 and p99 of `durations_us`, under keys that start with `name`."""
+    ascending = sorted(durations_us)
     return {f"{name}_p50_us": quantile(ascending, 500), f"{name}_p99_us": quantile(ascending, 990)}
 
 
 def measure_bets() -> dict[str, object]:
-    """Open 1,000 sessions, then bet all over them, one block for each 1,000 operations."""
+    """Time creating 1,000 sessions, then placing and taking down bets across all of them."""
     state = GameState.genesis(PARAMS, PLAYERS)
     state.begin_block(1, 1, can_close=False)
-    created = [timed_us(lambda: do(state, 0, CreateSession(CRAPS))) for _ in range(SESSIONS_MAX)]
+    created = [
+        timed_us(lambda: apply_checked(state, 0, CreateSession(CRAPS))) for _ in range(SESSIONS_MAX)
+    ]
     for session in range(SESSIONS_MAX):
         for player in range(PLAYERS):
-            do(state, player, Sit(session))
+            apply_checked(state, player, Sit(session))
     bets, downs = [], []
     for i in range(BETS):
         if i % BLOCK_OPERATIONS == 0:
@@ -74,68 +76,70 @@ def measure_bets() -> dict[str, object]:
         number = POINTS[i % len(POINTS)]
         place = PlaceBet(session, CrapsBet.PLACE, number, STAKE)
         down = TakeDown(session, CrapsBet.PLACE, number)
-        bets.append(timed_us(lambda: do(state, player, place)))  # noqa: B023  (called at once)
-        downs.append(timed_us(lambda: do(state, player, down)))  # noqa: B023
+        bets.append(timed_us(lambda: apply_checked(state, player, place)))  # noqa: B023  (called at once)
+        downs.append(timed_us(lambda: apply_checked(state, player, down)))  # noqa: B023
     return {
         "sessions": len(created),
-        **summary("create_session", created),
-        **summary("bet", bets),
-        **summary("take_down", downs),
+        **summarize("create_session", created),
+        **summarize("bet", bets),
+        **summarize("take_down", downs),
     }
 
 
 def measure_blocks() -> dict[str, object]:
-    """Build blocks of 1,000 operations: one signed action of each of four players."""
+    """Time building blocks of 1,000 operations, with one signed action from each of 4 players."""
     keys = make_keys(PLAYERS)
     chain_id = digest("bench", b"chain")
-    terms = ChainContext(chain_id, PARAMS, verify)
+    context = ChainContext(chain_id, PARAMS, verify)
     membership = Membership.genesis(
         [
-            founder(
-                each.identity.public_key,
+            new_member(
+                member_keys.identity.public_key,
                 f"player {i}",
-                each.consensus.public_key,
-                each.dealing_public,
+                member_keys.consensus.public_key,
+                member_keys.dealing_public,
                 votes=True,
             )
-            for i, each in enumerate(keys)
+            for i, member_keys in enumerate(keys)
         ],
         range(PLAYERS),
     )
     mempool = Mempool(chain_id, verify)
     mempool.prune([0] * PLAYERS)
     base = BlockHash(Digest(bytes(32)))
-    execution = Execution(terms, base, genesis_state(terms, membership), mempool, lambda _state: ())
+    execution = Execution(
+        context, base, genesis_state(context, membership), mempool, lambda _state: ()
+    )
     sit: list[Operation] = [Sit(session) for session in range(16)]
-    each = BLOCK_OPERATIONS // PLAYERS
+    per_player = BLOCK_OPERATIONS // PLAYERS
     place: list[Operation] = [
-        PlaceBet(i % 16, CrapsBet.PLACE, POINTS[i // 16 % 6], STAKE) for i in range(each)
+        PlaceBet(i % 16, CrapsBet.PLACE, POINTS[i // 16 % 6], STAKE) for i in range(per_player)
     ]
     contents: list[list[Operation]] = [[CreateSession(CRAPS)] * 16, sit, *[place] * BLOCKS]
-    taken = []
+    durations_us = []
     for height, operations in enumerate(contents, start=1):
         for player in range(1 if height == 1 else PLAYERS):
             seq = height if player == 0 else height - 1
             mempool.add(sign_action(keys[player].identity, chain_id, player, seq, operations))
-        taken.append(timed_us(lambda: execution.build(base, height, height, height)))  # noqa: B023
+        durations_us.append(timed_us(lambda: execution.build(base, height, height, height)))  # noqa: B023
         block = BlockHash(digest("bench", height.to_bytes(8, "big")))
         execution.adopt(block)
         execution.finalize(block)
         codes = {r.code for _, _, receipts in execution.final.result.actions for r in receipts}
         assert codes == {0}, codes
         base = block
-    figures = summary("block", taken[2:])
-    return {"block_operations": each * PLAYERS, **figures}
+    metrics = summarize("block", durations_us[2:])
+    return {"block_operations": per_player * PLAYERS, **metrics}
 
 
 def measure_roots() -> dict[str, object]:
-    """Bet once a block at a table of 1,000 players, ten of them in each of 100 sessions."""
+    """Time the state fork and root update for one bet per block, with 1,000 players."""
     state = GameState.genesis(PARAMS, MANY_PLAYERS)
     state.begin_block(1, 1, can_close=False)
     for session in range(MANY_PLAYERS // 10):
-        do(state, 0, CreateSession(CRAPS))
+        apply_checked(state, 0, CreateSession(CRAPS))
         for player in range(10 * session, 10 * session + 10):
-            do(state, player, Sit(session))
+            apply_checked(state, player, Sit(session))
     forks, roots = [], []
     for i in range(ROOTS):
         state.accounts_root(), state.sessions_root()
@@ -144,48 +148,54 @@ def measure_roots() -> dict[str, object]:
         forks.append((time.perf_counter_ns() - start) / 1000)
         state.begin_block(i + 2, i + 2, can_close=False)
         player = i * 37 % MANY_PLAYERS
-        do(state, player, PlaceBet(player // 10, CrapsBet.PLACE, POINTS[i % len(POINTS)], STAKE))
+        apply_checked(
+            state, player, PlaceBet(player // 10, CrapsBet.PLACE, POINTS[i % len(POINTS)], STAKE)
+        )
         roots.append(timed_us(lambda: (state.accounts_root(), state.sessions_root())))  # noqa: B023
-    return {"players": MANY_PLAYERS, **summary("fork", forks), **summary("root", roots)}
+    return {"players": MANY_PLAYERS, **summarize("fork", forks), **summarize("root", roots)}
 
 
 def measure() -> dict[str, object]:
-    """Return all figures."""
+    """Run all measurements and return the results."""
     gc.collect()
     gc.freeze()
-    figures = {**measure_bets(), **measure_blocks(), **measure_roots()}
-    bet_p99_ms = float(figures["bet_p99_us"]) / 1000  # type: ignore[arg-type]
+    metrics = {**measure_bets(), **measure_blocks(), **measure_roots()}
+    bet_p99_ms = float(metrics["bet_p99_us"]) / 1000  # type: ignore[arg-type]
     return {
         "benchmark": "runtime",
-        **rounded(figures),
+        **rounded(metrics),
         "bet_p99_ms_max": BET_P99_MS_MAX,
-        "holds": bet_p99_ms < BET_P99_MS_MAX,
+        "meets_target": bet_p99_ms < BET_P99_MS_MAX,
     }
 
 
-def show(result: dict[str, Any]) -> str:
-    """Return the figures for people."""
+def format_results(result: dict[str, Any]) -> str:
+    """Format the results as a text table."""
     lines = [f"{'':34}{'p50 us':>10}{'p99 us':>10}"]
-    for name, what in (
+    for name, label in (
         ("bet", "one accepted bet"),
-        ("take_down", "taking it down"),
+        ("take_down", "taking down one bet"),
         ("create_session", f"creating one of {result['sessions']} sessions"),
         ("block", f"a block of {result['block_operations']} operations"),
         ("fork", f"forking a state of {result['players']} players"),
-        ("root", "its roots after one bet"),
+        ("root", "state roots after one bet"),
     ):
-        lines.append(f"{what:34}{result[f'{name}_p50_us']:>10.4g}{result[f'{name}_p99_us']:>10.4g}")
-    bar = "below" if result["holds"] else "NOT below"
-    return "\n".join([*lines, f"one bet is {bar} {result['bet_p99_ms_max']} ms at p99"])
+        lines.append(
+            f"{label:34}{result[f'{name}_p50_us']:>10.4g}{result[f'{name}_p99_us']:>10.4g}"
+        )
+    verdict = "below" if result["meets_target"] else "NOT below"
+    return "\n".join([*lines, f"one bet is {verdict} {result['bet_p99_ms_max']} ms at p99"])
 
 
 def main() -> None:
-    """Measure and print."""
-    parser = argparse.ArgumentParser(prog="python -m bench.runtime", description="What rules cost.")
+    """Run the benchmark from the command line."""
+    parser = argparse.ArgumentParser(
+        prog="python -m bench.runtime", description="Time the game rules."
+    )
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
     result = measure()
-    print(json.dumps(result, indent=2) if arguments.json else show(result))
+    print(json.dumps(result, indent=2) if arguments.json else format_results(result))
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""A table on loopback whose terms let clients bet without limits and without dice."""
+"""Keys and parameters of a loopback benchmark table with high limits and no automatic rolls."""
 
 from consensus.encoding import digest
-from netsim.cluster.genesis import agreed_table, member_keys
+from netsim.cluster.genesis import build_signed_table, member_keys
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
@@ -18,18 +18,18 @@ PARAMS = GameParams(
     operations_per_block=65_536,
     betting_min_ms=3_000,
     betting_max_ms=TIMER_MS_MAX,
-    thrower_ms=TIMER_MS_MAX,
+    shooter_ms=TIMER_MS_MAX,
     absent_ms=TIMER_MS_MAX,
 )
-"""Nobody rolls, and no timer does it for them."""
+"""Game parameters with all timeouts at their maximum, so that no timer triggers a roll."""
 
 
 def make_keys(nodes: int) -> list[Keys]:
-    """Return the same keys for every call, in the order of the members."""
+    """Return deterministic keys for `nodes` members, in member order."""
     return member_keys(digest("bench", bytes((i,))) for i in range(nodes))
 
 
 def make_table(keys: list[Keys], ports: list[int], params: GameParams = PARAMS) -> Table:
-    """Return a table of these keys that all have accepted, on these ports of 127.0.0.1."""
+    """Return a table that all `keys` have signed, with members on `ports` of 127.0.0.1."""
     addresses = [(f"127.0.0.1:{port}",) for port in ports]
-    return agreed_table(keys, encode_params(params), addresses=addresses)
+    return build_signed_table(keys, encode_params(params), addresses=addresses)

@@ -1,7 +1,8 @@
-"""How long messages take over TCP, QUIC and our UDP on a road that loses, and what that costs.
+"""Compare TCP, QUIC and the BitCraps UDP transport on an emulated lossy path.
 
-Small messages as a table sends them, then 10 MB at once, then the processor time of a message on plain
-loopback. Both ends run in this process. Run it as `python -m bench.transports`; it needs Linux.
+The benchmark measures the latency of small messages at several loss rates, the throughput of a 10
+MB transfer, and the CPU time per message on plain loopback. Both ends run in this process. Run
+`python -m bench.transports`; it requires Linux.
 """
 
 import argparse
@@ -27,7 +28,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from bench.measures import quantile
-from bench.netem import HERE, INSIDE, THERE, enter, road
+from bench.netem import IN_NAMESPACE_OPTION, LOCAL_HOST, REMOTE_HOST, emulated_path, enter_namespace
 from node.storage.keystore import Keys, credentials_of
 from transport.base import Address, Counters, LinkClosed, LinkRefused
 from transport.endpoint import LinkListener
@@ -38,186 +39,202 @@ from transport.udp.connection import connect
 ONE_WAY_SECONDS = 0.02
 LOSSES = (0.0, 0.1, 0.3)
 MESSAGE_BYTES = 200
-GAP_SECONDS = 0.02
-"""Between two messages of one end: what a table of four says while the dice roll."""
+MESSAGE_INTERVAL_SECONDS = 0.02
+"""Interval between the messages of one sender, as at a table of four during a roll."""
 LINKS = 4
 SECONDS = 3.0
 BULK_BYTES = 10_000_000
 CPU_MESSAGES = 10_000
 PORT = 7777
 PROTOCOL = "bench"
-NAMES = ("tcp", "quic", "udp")
-_STAMP = struct.Struct(">d")
+TRANSPORTS = ("tcp", "quic", "udp")
+_TIMESTAMP = struct.Struct(">d")
 
 
-class Times:
-    """What the messages of one measurement took."""
+class LatencyLog:
+    """Collects the one-way latencies and the total size of received messages."""
 
     def __init__(self) -> None:
         self.seconds: list[float] = []
         self.received = 0
 
-    def message(self) -> bytes:
-        """Make one that knows when it was sent."""
-        return _STAMP.pack(time.monotonic()).ljust(MESSAGE_BYTES, b".")
+    def make_message(self) -> bytes:
+        """Return a new message that contains the current time."""
+        return _TIMESTAMP.pack(time.monotonic()).ljust(MESSAGE_BYTES, b".")
 
-    def take(self, message: bytes) -> None:
-        """Count a message that arrived."""
+    def record(self, message: bytes) -> None:
+        """Record the size and latency of a received message."""
         self.received += len(message)
         if len(message) == MESSAGE_BYTES:
-            self.seconds.append(time.monotonic() - _STAMP.unpack_from(message)[0])
+            self.seconds.append(time.monotonic() - _TIMESTAMP.unpack_from(message)[0])
 
 
-# TCP and ours: the same encrypted link over either.
+# TCP and UDP. Both carry the same encrypted link.
 
 
-async def dial(name: str, host: str) -> Link:
-    """Open a link by one of the two roads, however often that takes."""
+async def dial(transport: str, host: str) -> Link:
+    """Open a link over `transport` ("tcp" or "udp"), retrying until the handshake succeeds."""
     address = Address(host, PORT)
-    a = credentials_of(Keys(bytes(32)))
+    credentials = credentials_of(Keys(bytes(32)))
     while True:
-        if name == "tcp":
+        if transport == "tcp":
             carrier = StreamCarrier(await trio.open_tcp_stream(*address), str(address))
         else:
             carrier = StreamCarrier(await connect(address), str(address))
-        with contextlib.suppress(LinkRefused):  # TCP does not always shake hands in 5 s
-            return await open_link(carrier, a, b"bench", lambda _: True, Counters(), initiator=True)
+        # With heavy loss, the handshake over TCP can exceed its 5 s timeout.
+        with contextlib.suppress(LinkRefused):
+            return await open_link(
+                carrier, credentials, b"bench", lambda _: True, Counters(), initiator=True
+            )
 
 
-Ends = Callable[[Link], Awaitable[None]]
+LinkHandler = Callable[[Link], Awaitable[None]]
 
 
-async def between(name: str, host: str, links: int, called: Ends, calling: Ends) -> float:
-    """Run both ends of some links until the calling ones are done; return the processor seconds."""
-    b = credentials_of(Keys(bytes((1,)) * 32))
+async def run_links(
+    transport: str, host: str, links: int, server: LinkHandler, client: LinkHandler
+) -> float:
+    """Open `links` links and run `server` and `client` on their two ends.
 
-    async def call() -> None:
-        link = await dial(name, host)
-        await calling(link)
+    Returns:
+        The CPU seconds used until all clients have finished.
+    """
+    credentials = credentials_of(Keys(bytes((1,)) * 32))
+
+    async def run_client() -> None:
+        link = await dial(transport, host)
+        await client(link)
         await link.aclose()
 
-    began = time.process_time()
+    started_at = time.process_time()
     async with trio.open_nursery() as nursery:
-        door = LinkListener(b, b"bench", lambda _: True, Counters(), called)
-        await nursery.start(door.serve, Address(HERE if host == THERE else host, PORT))
-        async with trio.open_nursery() as callers:
+        listener = LinkListener(credentials, b"bench", lambda _: True, Counters(), server)
+        await nursery.start(
+            listener.serve, Address(LOCAL_HOST if host == REMOTE_HOST else host, PORT)
+        )
+        async with trio.open_nursery() as clients:
             for _ in range(links):
-                callers.start_soon(call)
+                clients.start_soon(run_client)
         nursery.cancel_scope.cancel()
-    return time.process_time() - began
+    return time.process_time() - started_at
 
 
-async def talk(name: str, times: Times, seconds: float) -> None:
-    """Let both ends of some links say small things for so long."""
+async def exchange_messages(transport: str, latencies: LatencyLog, seconds: float) -> None:
+    """Send small messages in both directions on `LINKS` links for `seconds`."""
 
-    async def hear(link: Link) -> None:
+    async def receive_forever(link: Link) -> None:
         while True:
             for message in await link.receive():
-                times.take(message)
+                latencies.record(message)
 
-    async def say(link: Link) -> None:
+    async def send_periodically(link: Link) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(hear, link)
+            nursery.start_soon(receive_forever, link)
             while True:
-                await link.send([times.message()])
-                await trio.sleep(GAP_SECONDS)
+                await link.send([latencies.make_message()])
+                await trio.sleep(MESSAGE_INTERVAL_SECONDS)
 
-    async def say_for_a_while(link: Link) -> None:
+    async def send_until_timeout(link: Link) -> None:
         try:
             with trio.move_on_after(seconds):
-                await say(link)
+                await send_periodically(link)
         except* LinkClosed:
-            pass  # it was ended in the middle of a message
+            pass  # The timeout cancelled a send, which closes the link.
 
-    await between(name, THERE, LINKS, say, say_for_a_while)
+    await run_links(transport, REMOTE_HOST, LINKS, send_periodically, send_until_timeout)
 
 
-async def carry(name: str, times: Times) -> float:
-    """Return how long 10 MB take from one end to the other."""
+async def measure_bulk(transport: str, latencies: LatencyLog) -> float:
+    """Return the seconds needed to transfer 10 MB over one link."""
     done = trio.Event()
-    began = 0.0
+    started_at = 0.0
 
-    async def take(link: Link) -> None:
-        while times.received < BULK_BYTES:
+    async def receive_all(link: Link) -> None:
+        while latencies.received < BULK_BYTES:
             for message in await link.receive():
-                times.take(message)
+                latencies.record(message)
         done.set()
         await trio.sleep_forever()
 
-    async def give(link: Link) -> None:
-        nonlocal began
-        began = time.monotonic()
+    async def send_all(link: Link) -> None:
+        nonlocal started_at
+        started_at = time.monotonic()
         for _ in range(10):
             await link.send([bytes(BULK_BYTES // 10)])
         await done.wait()
 
-    await between(name, THERE, 1, take, give)
-    return time.monotonic() - began
+    await run_links(transport, REMOTE_HOST, 1, receive_all, send_all)
+    return time.monotonic() - started_at
 
 
-async def answer(name: str) -> float:
-    """Return the processor seconds of a message that is answered by the next, on plain loopback."""
+async def measure_ping_pong(transport: str) -> float:
+    """Return the CPU seconds per message of a ping-pong exchange on plain loopback."""
 
     async def echo(link: Link) -> None:
         while True:
             await link.send(await link.receive())
 
-    async def ask(link: Link) -> None:
+    async def ping(link: Link) -> None:
         for _ in range(CPU_MESSAGES // 2):
             await link.send([bytes(MESSAGE_BYTES)])
             await link.receive()
 
-    return await between(name, "127.0.0.1", 1, echo, ask) / CPU_MESSAGES
+    return await run_links(transport, "127.0.0.1", 1, echo, ping) / CPU_MESSAGES
 
 
-# QUIC, by aioquic: one stream a connection.
+# QUIC, using aioquic with one stream per connection.
 
 
-class Quic(QuicConnectionProtocol):
-    """One end that hands on what arrives, cut into messages where there are any."""
+class QuicEndpoint(QuicConnectionProtocol):
+    """QUIC endpoint that passes received stream data to `on_data`."""
 
-    heard: Callable[["Quic", int, bytes], None]
+    on_data: Callable[["QuicEndpoint", int, bytes], None]
 
     def quic_event_received(self, event: QuicEvent) -> None:  # type: ignore[explicit-override]
-        """Take the bytes of a stream."""
+        """Pass received stream data to `on_data`, and ignore other events."""
         if isinstance(event, StreamDataReceived):
-            self.heard(self, event.stream_id, event.data)
+            self.on_data(self, event.stream_id, event.data)
 
-    def say(self, stream: int, data: bytes) -> None:
-        """Send at once."""
+    def send(self, stream: int, data: bytes) -> None:
+        """Send `data` on `stream` immediately."""
         self._quic.send_stream_data(stream, data)
         self.transmit()
 
 
 @contextlib.asynccontextmanager
-async def quic(
-    host: str, links: int, heard: Callable[[Quic, int, bytes], None]
-) -> AsyncIterator[list[Quic]]:
-    """Open connections of QUIC; both ends do the same with what they hear."""
-    called = QuicConfiguration(is_client=False, alpn_protocols=[PROTOCOL])
-    with tempfile.TemporaryDirectory() as folder:
-        called.load_cert_chain(*certificate(Path(folder)))
-    calling = QuicConfiguration(alpn_protocols=[PROTOCOL], verify_mode=ssl.CERT_NONE)
-    end = type("End", (Quic,), {"heard": staticmethod(heard)})
+async def open_quic(
+    host: str, links: int, on_data: Callable[[QuicEndpoint, int, bytes], None]
+) -> AsyncIterator[list[QuicEndpoint]]:
+    """Open `links` QUIC connections and yield the client ends. Both ends use `on_data`."""
+    server_config = QuicConfiguration(is_client=False, alpn_protocols=[PROTOCOL])
+    with tempfile.TemporaryDirectory() as directory:
+        server_config.load_cert_chain(*write_certificate(Path(directory)))
+    client_config = QuicConfiguration(alpn_protocols=[PROTOCOL], verify_mode=ssl.CERT_NONE)
+    protocol_class = type("End", (QuicEndpoint,), {"on_data": staticmethod(on_data)})
     server = await serve_quic(
-        HERE if host == THERE else host, PORT, configuration=called, create_protocol=end
+        LOCAL_HOST if host == REMOTE_HOST else host,
+        PORT,
+        configuration=server_config,
+        create_protocol=protocol_class,
     )
-    async with contextlib.AsyncExitStack() as held:
+    async with contextlib.AsyncExitStack() as cleanup:
         opened = []
         for _ in range(links):
-            made = connect_quic(host, PORT, configuration=calling, create_protocol=end)
-            one = await held.enter_async_context(made)
-            assert isinstance(one, Quic), "made by `end`"
-            opened.append(one)
+            connecting = connect_quic(
+                host, PORT, configuration=client_config, create_protocol=protocol_class
+            )
+            connection = await cleanup.enter_async_context(connecting)
+            assert isinstance(connection, QuicEndpoint), "created by `protocol_class`"
+            opened.append(connection)
         yield opened
         server.close()
 
 
-def certificate(folder: Path) -> tuple[Path, Path]:
-    """Make what QUIC cannot do without."""
+def write_certificate(directory: Path) -> tuple[Path, Path]:
+    """Write a self-signed TLS certificate and its key, and return the two paths."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "bench")])
-    made = (
+    certificate_data = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -227,127 +244,131 @@ def certificate(folder: Path) -> tuple[Path, Path]:
         .not_valid_after(dt.datetime(2100, 1, 1, tzinfo=dt.UTC))
         .sign(key, hashes.SHA256())
     )
-    (folder / "cert").write_bytes(made.public_bytes(serialization.Encoding.PEM))
-    (folder / "key").write_bytes(
+    (directory / "cert").write_bytes(certificate_data.public_bytes(serialization.Encoding.PEM))
+    (directory / "key").write_bytes(
         key.private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
             serialization.NoEncryption(),
         )
     )
-    return folder / "cert", folder / "key"
+    return directory / "cert", directory / "key"
 
 
-async def talk_quic(times: Times, seconds: float) -> None:
-    """Do what `talk` does, over QUIC."""
-    parts: dict[Quic, bytearray] = {}
+async def exchange_messages_quic(latencies: LatencyLog, seconds: float) -> None:
+    """Send small messages in both directions on `LINKS` QUIC connections for `seconds`."""
+    buffers: dict[QuicEndpoint, bytearray] = {}
     until = time.monotonic() + seconds
 
-    async def say(end: Quic, stream: int) -> None:
+    async def send_periodically(end: QuicEndpoint, stream: int) -> None:
         while time.monotonic() < until:
-            end.say(stream, times.message())
-            await asyncio.sleep(GAP_SECONDS)
+            end.send(stream, latencies.make_message())
+            await asyncio.sleep(MESSAGE_INTERVAL_SECONDS)
 
-    def heard(end: Quic, stream: int, data: bytes) -> None:
-        if end not in parts:
-            parts[end] = bytearray()
+    def on_data(end: QuicEndpoint, stream: int, data: bytes) -> None:
+        if end not in buffers:
+            buffers[end] = bytearray()
             if end not in opened:
-                answering.append(asyncio.ensure_future(say(end, stream)))
-        part = parts[end]
-        part += data
-        while len(part) >= MESSAGE_BYTES:
-            times.take(bytes(part[:MESSAGE_BYTES]))
-            del part[:MESSAGE_BYTES]
+                server_tasks.append(asyncio.ensure_future(send_periodically(end, stream)))
+        buffer = buffers[end]
+        buffer += data
+        while len(buffer) >= MESSAGE_BYTES:
+            latencies.record(bytes(buffer[:MESSAGE_BYTES]))
+            del buffer[:MESSAGE_BYTES]
 
-    opened: list[Quic] = []
-    answering: list[asyncio.Future[None]] = []
-    async with quic(THERE, LINKS, heard) as ends:
+    opened: list[QuicEndpoint] = []
+    server_tasks: list[asyncio.Future[None]] = []
+    async with open_quic(REMOTE_HOST, LINKS, on_data) as ends:
         opened += ends
         until = time.monotonic() + seconds
-        await asyncio.gather(*(say(end, 0) for end in ends))
-        await asyncio.gather(*answering)
+        await asyncio.gather(*(send_periodically(end, 0) for end in ends))
+        await asyncio.gather(*server_tasks)
         await asyncio.sleep(1)
 
 
-async def carry_quic(times: Times) -> float:
-    """Do what `carry` does, over QUIC."""
+async def measure_bulk_quic(latencies: LatencyLog) -> float:
+    """Return the seconds needed to transfer 10 MB over one QUIC connection."""
     done = asyncio.Event()
 
-    def heard(_end: Quic, _stream: int, data: bytes) -> None:
-        times.received += len(data)
-        if times.received >= BULK_BYTES:
+    def on_data(_end: QuicEndpoint, _stream: int, data: bytes) -> None:
+        latencies.received += len(data)
+        if latencies.received >= BULK_BYTES:
             done.set()
 
-    async with quic(THERE, 1, heard) as (end,):
-        began = time.monotonic()
-        end.say(0, bytes(BULK_BYTES))
+    async with open_quic(REMOTE_HOST, 1, on_data) as (end,):
+        started_at = time.monotonic()
+        end.send(0, bytes(BULK_BYTES))
         await done.wait()
-        return time.monotonic() - began
+        return time.monotonic() - started_at
 
 
-async def answer_quic() -> float:
-    """Do what `answer` does, over QUIC."""
+async def measure_ping_pong_quic() -> float:
+    """Return the CPU seconds per message of a QUIC ping-pong exchange on plain loopback."""
     done = asyncio.Event()
-    left = CPU_MESSAGES
+    remaining = CPU_MESSAGES
 
-    def heard(end: Quic, stream: int, data: bytes) -> None:
-        nonlocal left
-        left -= 1
-        if left <= 0:
+    def on_data(end: QuicEndpoint, stream: int, data: bytes) -> None:
+        nonlocal remaining
+        remaining -= 1
+        if remaining <= 0:
             done.set()
         else:
-            end.say(stream, data)
+            end.send(stream, data)
 
-    async with quic("127.0.0.1", 1, heard) as (end,):
-        began = time.process_time()
-        end.say(0, bytes(MESSAGE_BYTES))
+    async with open_quic("127.0.0.1", 1, on_data) as (end,):
+        started_at = time.process_time()
+        end.send(0, bytes(MESSAGE_BYTES))
         await done.wait()
-        return (time.process_time() - began) / CPU_MESSAGES
+        return (time.process_time() - started_at) / CPU_MESSAGES
 
 
-def measure(name: str, seconds: float) -> dict[str, float]:
-    """Return all figures of one protocol."""
-    found = {}
+def measure(transport: str, seconds: float) -> dict[str, float]:
+    """Run all measurements for one transport and return the results."""
+    results = {}
     for loss in LOSSES:
-        times = Times()
-        with road(ONE_WAY_SECONDS, loss):
-            if name == "quic":
-                asyncio.run(talk_quic(times, seconds))
+        latencies = LatencyLog()
+        with emulated_path(ONE_WAY_SECONDS, loss):
+            if transport == "quic":
+                asyncio.run(exchange_messages_quic(latencies, seconds))
             else:
-                trio.run(talk, name, times, seconds)
-        took = sorted(times.seconds)
+                trio.run(exchange_messages, transport, latencies, seconds)
+        ascending = sorted(latencies.seconds)
         for label, per_mille in (("p50", 500), ("p99", 990)):
-            found[f"{label}_ms_at_{loss:.0%}"] = round(1000 * quantile(took, per_mille), 1)
-    with road(ONE_WAY_SECONDS, 0.0):
-        if name == "quic":
-            took_all = asyncio.run(carry_quic(Times()))
+            results[f"{label}_ms_at_{loss:.0%}"] = round(1000 * quantile(ascending, per_mille), 1)
+    with emulated_path(ONE_WAY_SECONDS, 0.0):
+        if transport == "quic":
+            bulk_seconds = asyncio.run(measure_bulk_quic(LatencyLog()))
         else:
-            took_all = trio.run(carry, name, Times())
-        found["bulk_mb_per_s"] = round(BULK_BYTES / took_all / 1e6, 1)
-        cpu = asyncio.run(answer_quic()) if name == "quic" else trio.run(answer, name)
-        found["cpu_us_a_message"] = round(cpu * 1e6, 1)
-    return found
+            bulk_seconds = trio.run(measure_bulk, transport, LatencyLog())
+        results["bulk_mb_per_s"] = round(BULK_BYTES / bulk_seconds / 1e6, 1)
+        cpu = (
+            asyncio.run(measure_ping_pong_quic())
+            if transport == "quic"
+            else trio.run(measure_ping_pong, transport)
+        )
+        results["cpu_us_per_message"] = round(cpu * 1e6, 1)
+    return results
 
 
 def main() -> None:
-    """Print the table, or one JSON object."""
+    """Run the benchmark from the command line and print a Markdown table or JSON."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--json", action="store_true")
-    parser.add_argument("--only", nargs="+", default=NAMES, choices=NAMES)
-    parser.add_argument("--seconds", type=float, default=SECONDS, help="of talk at each loss")
-    parser.add_argument(INSIDE, action="store_true", help=argparse.SUPPRESS)
-    chosen = parser.parse_args()
-    enter("bench.transports")
-    found = {name: measure(name, chosen.seconds) for name in chosen.only}
-    if chosen.json:
-        print(json.dumps(found))
+    parser.add_argument("--only", nargs="+", default=TRANSPORTS, choices=TRANSPORTS)
+    parser.add_argument("--seconds", type=float, default=SECONDS, help="duration at each loss rate")
+    parser.add_argument(IN_NAMESPACE_OPTION, action="store_true", help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    enter_namespace("bench.transports")
+    results = {transport: measure(transport, arguments.seconds) for transport in arguments.only}
+    if arguments.json:
+        print(json.dumps(results))
         return
-    names = list(found)
+    names = list(results)
     print("| | " + " | ".join(names) + " |\n" + "|---" * (len(names) + 1) + "|")
-    for figure in found[names[0]]:
+    for metric in results[names[0]]:
         print(
-            f"| {figure.replace('_', ' ')} | "
-            + " | ".join(str(found[n][figure]) for n in names)
+            f"| {metric.replace('_', ' ')} | "
+            + " | ".join(str(results[n][metric]) for n in names)
             + " |"
         )
 

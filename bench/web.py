@@ -1,8 +1,12 @@
-"""What the page costs: a node's processor time while five are open, and a browser's at a fast table.
+"""Benchmark the CPU cost of the web UI, on the node and in the browser.
 
-`node`: a table of four nodes with bots; the processor time of one of them for each roll, alone and with five
-phones at the table, whose pages show and check all of it. `browser`: eight players bet on each of ten rolls a second, and a
-page draws them; what a roll costs the thread that draws. It needs Chromium.
+`node`: four nodes play with bots. Measures one node's CPU time per roll, first without open pages
+and then with five guests whose pages display and verify every roll.
+
+`browser`: eight players bet on every roll at ten rolls per second. Measures the time per roll on a
+page's main thread.
+
+Requires Chromium.
 """
 
 import argparse
@@ -23,7 +27,7 @@ from urllib.request import Request, urlopen
 import trio
 from playwright.sync_api import Page, ViewportSize, sync_playwright
 
-from bench.browser import CHROMIUM, QUIET
+from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from bench.measures import rounded
 from consensus.encoding import digest
 from node.cli.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
@@ -41,146 +45,158 @@ from node.storage.table_file import load_table, member_of, sign_join
 NODES = 4
 PAGES = 5
 PACE_SECONDS = 1.0
-"""Between the bots' bets and their throw: still quicker than people."""
+"""Delay between the bots' bets and their roll. This is still faster than human play."""
 PLAYERS = 8
 ROLLS_PER_SECOND = 10
-QUICK_RULES = ("betting_min_ms=1000", "thrower_ms=2000")
-"""Nobody waits long for those who only look on."""
+QUICK_RULES = ("betting_min_ms=1000", "shooter_ms=2000")
+"""Short timers, so that guests who only watch do not delay the game for long."""
 FAST_RULES = ("betting_min_ms=0",)
 BETS = tuple(
     PlaceBet(0, kind, number, 5)
     for kind, number in ((CrapsBet.FIELD, 0), (CrapsBet.ANY_SEVEN, 0), (CrapsBet.HORN, 11))
 )
-"""Of each player on each roll, which decides them all."""
-NODE_PART_MAX = 0.25
+"""The bets that each player places before each roll. Every roll resolves all of them."""
+NODE_OVERHEAD_MAX = 0.25
 MAIN_THREAD_MS_MAX = 16
-"""The bars: five pages cost a quarter of a node, and a roll is drawn within a frame."""
+"""Targets: five pages add at most 25% to a node's CPU time, and a roll is drawn within one
+frame.
+"""
 WIDE = ViewportSize(width=1280, height=800)
-"""Where most is drawn: all bets are in sight."""
+"""The most expensive viewport to draw, because all bets are visible."""
 
 
-def processor_seconds(process: int) -> float:
-    """Return the processor time that a process has taken so far (proc(5))."""
+def cpu_seconds(process: int) -> float:
+    """Return the CPU time that a process has used so far (proc(5))."""
     fields = Path(f"/proc/{process}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 @contextmanager
-def page_at(folder: Path) -> Iterator[tuple[str, int]]:
-    """Serve the page of a running node, as `play --page` does; yield its address and process."""
+def serve_web_ui(data_dir: Path) -> Iterator[tuple[str, int]]:
+    """Run `play --page` for a running node. Yield the page's URL and the process id."""
     with subprocess.Popen(
-        [sys.executable, "-m", "node", "play", "--page", "--data", folder],
+        [sys.executable, "-m", "node", "play", "--page", "--data", data_dir],
         stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
     ) as process:  # fmt: skip
         assert process.stderr is not None
-        told = (re.search(r"http://\S+", line) for line in process.stderr)
-        yield next(found[0] for found in told if found), process.pid
+        matches = (re.search(r"http://\S+", line) for line in process.stderr)
+        yield next(match[0] for match in matches if match), process.pid
         process.terminate()
 
 
-def door_of(address: str) -> str:
-    """Open the door for guests from a page; return where they come in on this computer."""
+def start_guest_server(address: str) -> str:
+    """Start the guest server through the owner's API, and return its loopback URL."""
     base, _, secret = address.partition("#")
-    asked = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
-    with urlopen(asked) as answer:
-        port = json.load(answer)["entrance"].rpartition(":")[2]
+    request = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
+    with urlopen(request) as response:
+        port = json.load(response)["guest_address"].rpartition(":")[2]
     return f"http://127.0.0.1:{port}/"
 
 
 @contextmanager
-def browsing(address: str, pages: int) -> Iterator[list[Page]]:
-    """Open a page so many times, each on a computer of its own."""
+def open_pages(address: str, pages: int) -> Iterator[list[Page]]:
+    """Open `address` in `pages` separate browser contexts, and yield the pages."""
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         opened = [browser.new_context(viewport=WIDE).new_page() for _ in range(pages)]
-        visit(address, opened)
+        load_and_join(address, opened)
         yield opened
         browser.close()
 
 
-def visit(address: str, pages: Sequence[Page]) -> None:
-    """Look at the table, and take a seat as a guest who has none."""
+def load_and_join(address: str, pages: Sequence[Page]) -> None:
+    """Load `address` in each page, and join as a guest if the page has no seat yet."""
     for number, page in enumerate(pages):
         page.goto(address)
-        page.locator("#gold").wait_for()
+        page.locator("#primary").wait_for()
         if page.locator("#name").count():
             page.locator("#name").fill(f"phone {number}")
-            page.locator("#gold").click()
+            page.locator("#primary").click()
         page.locator("#players .me").wait_for()
 
 
-class Spent(NamedTuple):
-    """Processor seconds of some processes, and the rolls that were settled meanwhile."""
+class CpuUsage(NamedTuple):
+    """CPU seconds used by a set of processes, and the rolls settled in that time."""
 
     seconds: float
     rolls: int
 
 
-async def spend(node: NodeAccess, processes: list[int], seconds: float) -> Spent:
-    """Measure from one roll to another, so that both ends are the same moment of a round."""
+async def measure_cpu(node: NodeAccess, processes: list[int], seconds: float) -> CpuUsage:
+    """Measure CPU time for at least `seconds`, from one roll to another.
+
+    Starting and ending on a roll makes the interval cover only complete betting rounds.
+    """
 
     async def next_roll() -> int:
         rolls = (await node.view()).rolls
-        return (await node.see(lambda view: view.rolls > rolls)).rolls
+        return (await node.wait_for_view(lambda view: view.rolls > rolls)).rolls
 
-    first, before = await next_roll(), sum(map(processor_seconds, processes))
+    first, before = await next_roll(), sum(map(cpu_seconds, processes))
     await trio.sleep(seconds)
     last = await next_roll()
-    return Spent(sum(map(processor_seconds, processes)) - before, last - first)
+    return CpuUsage(sum(map(cpu_seconds, processes)) - before, last - first)
 
 
 async def measure_node(root: Path, seconds: float) -> dict[str, object]:
-    """Return what a roll costs a node of four, in milliseconds, with five guests seated.
+    """Return the CPU milliseconds per roll of one of four nodes, with five guests seated.
 
-    First their phones are dark, then they look on.
+    The first measurement has the guests' pages closed, and the second has them open.
     """
     plan = DemoPlan(
-        root=root, names=NAMES[:NODES], you=None, rolls=None, pace_seconds=PACE_SECONDS, rules=QUICK_RULES
-    )  # fmt: skip
+        root=root,
+        names=NAMES[:NODES],
+        you=None,
+        rolls=None,
+        pace_seconds=PACE_SECONDS,
+        rules=QUICK_RULES,
+    )
     nodes = prepare(plan)
-    async with open_table(plan, nodes), await open_control(nodes[0].folder.root) as node:
-        with page_at(nodes[0].folder.root) as (address, server):
-            processes = [process_of(nodes[0]), server]
-            seated, dark, opened, enough = (trio.Event() for _ in range(4))
+    async with open_table(plan, nodes), await open_control(nodes[0].data_dir.root) as node:
+        with serve_web_ui(nodes[0].data_dir.root) as (address, server):
+            processes = [process_id(nodes[0]), server]
+            seated, baseline_done, opened, finished = (trio.Event() for _ in range(4))
 
-            def look(door: str) -> None:
-                with browsing(door, PAGES) as pages:
+            def run_browsers(guest_url: str) -> None:
+                with open_pages(guest_url, PAGES) as pages:
                     for page in pages:
                         page.goto("about:blank")
                     trio.from_thread.run_sync(seated.set)
-                    trio.from_thread.run(dark.wait)
-                    visit(door, pages)
+                    trio.from_thread.run(baseline_done.wait)
+                    load_and_join(guest_url, pages)
                     trio.from_thread.run_sync(opened.set)
-                    trio.from_thread.run(enough.wait)
+                    trio.from_thread.run(finished.wait)
 
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(partial(trio.to_thread.run_sync, look, door_of(address)))
+                nursery.start_soon(
+                    partial(trio.to_thread.run_sync, run_browsers, start_guest_server(address))
+                )
                 await seated.wait()
-                alone = await spend(node, processes, seconds)
-                dark.set()
+                baseline = await measure_cpu(node, processes, seconds)
+                baseline_done.set()
                 await opened.wait()
-                watched = await spend(node, processes, seconds)
-                enough.set()
-    each = [1000 * one.seconds / one.rolls for one in (alone, watched)]
+                watched = await measure_cpu(node, processes, seconds)
+                finished.set()
+    ms_per_roll = [1000 * usage.seconds / usage.rolls for usage in (baseline, watched)]
     return {
-        "node_roll_ms": each[0],
-        f"node_roll_with_{PAGES}_pages_ms": each[1],
-        "pages_part": each[1] / each[0] - 1,
-        "rolls": alone.rolls + watched.rolls,
+        "node_roll_ms": ms_per_roll[0],
+        f"node_roll_with_{PAGES}_pages_ms": ms_per_roll[1],
+        "pages_part": ms_per_roll[1] / ms_per_roll[0] - 1,
+        "rolls": baseline.rolls + watched.rolls,
     }
 
 
-def process_of(node: NodeProcess) -> int:
-    """Return the id of a node's process."""
+def process_id(node: NodeProcess) -> int:
+    """Return the process id of a node."""
     assert node.process is not None
     return node.process.pid
 
 
-class Visitor:
-    """A member without a node, as a guest is one."""
+class ScriptedGuest:
+    """A member without a node that signs its own actions, as a guest's browser does."""
 
     def __init__(self, number: int, chain_id: bytes) -> None:
-        """Make the keys of one."""
+        """Derive the guest's keys and name from `number`."""
         self.keys = Keys(digest("bench", bytes((number,))))
         self.name = f"guest {number}"
         self._chain_id = chain_id
@@ -188,95 +204,98 @@ class Visitor:
 
     @property
     def join(self) -> bytes:
-        """The request to join the table."""
+        """The guest's signed join request."""
         return sign_join(
             self.keys, self._chain_id, Join(bytes(16), member_of(self.keys, self.name), ())
         )
 
-    async def do(self, node: NodeAccess, *operations: Operation) -> None:
-        """Sign operations and hand them in."""
+    async def submit(self, node: NodeAccess, *operations: Operation) -> None:
+        """Sign operations as one action, relay it through `node`, and assert success."""
         self._actions += 1
         signed = sign_action(self.keys.identity, self._chain_id, 0, self._actions, operations)
         for answer in await node.relay(signed.envelope):
             assert not answer.receipt.code, answer
 
 
-async def play_fast(node: NodeAccess, guests: list[Visitor]) -> None:
-    """Let everybody bet on each roll, at so many rolls a second, until cancelled."""
-    begun = trio.current_time()
+async def play_fast(node: NodeAccess, guests: list[ScriptedGuest]) -> None:
+    """Have every guest bet on every roll, at `ROLLS_PER_SECOND`, until cancelled."""
+    started = trio.current_time()
     for number in range(sys.maxsize):
         async with trio.open_nursery() as nursery:
             for guest in guests:
-                nursery.start_soon(guest.do, node, *BETS)
+                nursery.start_soon(guest.submit, node, *BETS)
         view = await node.view()
         line = () if view.board[0] else (PlaceBet(0, CrapsBet.PASS, 0, 5),)
         await node.submit((*line, Roll(0)))
-        await trio.sleep_until(begun + (number + 1) / ROLLS_PER_SECOND)
+        await trio.sleep_until(started + (number + 1) / ROLLS_PER_SECOND)
 
 
-def watch(address: str, seconds: float) -> dict[str, object]:
-    """Return what a roll costs the main thread of a page, by the browser's own count."""
-    with browsing(address, 1) as (page,):
+def measure_main_thread(address: str, seconds: float) -> dict[str, object]:
+    """Return a page's main-thread time per roll, from Chromium's performance metrics."""
+    with open_pages(address, 1) as (page,):
         session = page.context.new_cdp_session(page)
         session.send("Performance.enable", {"timeDomain": "threadTicks"})
 
-        def look() -> tuple[int, dict[str, float]]:
+        def sample() -> tuple[int, dict[str, float]]:
             rolls = page.locator("#dice .die").first.get_attribute("id")
             assert rolls is not None
-            found = session.send("Performance.getMetrics")["metrics"]
-            return int(rolls.split("-")[1]), {one["name"]: one["value"] for one in found}
+            metrics = session.send("Performance.getMetrics")["metrics"]
+            return int(rolls.split("-")[1]), {metric["name"]: metric["value"] for metric in metrics}
 
-        first, before = look()
+        first, before = sample()
         started = time.perf_counter()
         page.wait_for_timeout(1000 * seconds)
-        last, after = look()
-        taken = time.perf_counter() - started
+        last, after = sample()
+        elapsed = time.perf_counter() - started
     parts = {"main_thread": "TaskDuration", "script": "ScriptDuration", "layout": "LayoutDuration",
              "style": "RecalcStyleDuration"}  # fmt: skip
     rolls = last - first
     return {
-        "rolls_per_s": rolls / taken,
+        "rolls_per_s": rolls / elapsed,
         **{f"{name}_ms": 1000 * (after[key] - before[key]) / rolls for name, key in parts.items()},
     }
 
 
 async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
-    """Return what a roll costs a browser at a table of eight."""
+    """Return the browser's cost per roll at a table of eight players."""
     plan = DemoPlan(root=root, names=("anna",), you="anna", rolls=None, rules=FAST_RULES)
     nodes = prepare(plan)
-    async with open_table(plan, nodes), await open_control(nodes[0].folder.root) as node:
-        chain_id = load_table(nodes[0].folder.table).chain_id
-        guests = [Visitor(number, chain_id) for number in range(1, PLAYERS)]
+    async with open_table(plan, nodes), await open_control(nodes[0].data_dir.root) as node:
+        chain_id = load_table(nodes[0].data_dir.table).chain_id
+        guests = [ScriptedGuest(number, chain_id) for number in range(1, PLAYERS)]
         await node.submit((CreateSession(CRAPS), Sit(0)))
         for guest in guests:
             await node.submit((Admit(guest.join),))
-            await guest.do(node, Sit(0))
-        with page_at(nodes[0].folder.root) as (address, _):
+            await guest.submit(node, Sit(0))
+        with serve_web_ui(nodes[0].data_dir.root) as (address, _):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(play_fast, node, guests)
-                found = await trio.to_thread.run_sync(watch, address, seconds)
+                results = await trio.to_thread.run_sync(measure_main_thread, address, seconds)
                 nursery.cancel_scope.cancel()
-    return found
+    return results
 
 
-MEASURES = {"node": measure_node, "browser": measure_browser}
+BENCHMARKS = {"node": measure_node, "browser": measure_browser}
 
 
 def main() -> None:
-    """Print one JSON object."""
+    """Run the benchmarks and print the results as one JSON object."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--only", choices=MEASURES, help="one of the measurements")
-    parser.add_argument("--seconds", type=float, default=20, help="of each measurement")
-    parser.add_argument("--json", action="store_true", help="print nothing else")
+    parser.add_argument("--only", choices=BENCHMARKS, help="run only this benchmark")
+    parser.add_argument("--seconds", type=float, default=20, help="duration of each measurement")
+    parser.add_argument("--json", action="store_true", help="print only the JSON object")
     options = parser.parse_args()
     figures: dict[str, object] = {"load": os.getloadavg()[0]}
-    with tempfile.TemporaryDirectory(prefix="bitcraps-") as folder:
-        for name in [options.only] if options.only else MEASURES:
-            root = Path(folder) / name
+    with tempfile.TemporaryDirectory(prefix="bitcraps-") as temp_dir:
+        for name in [options.only] if options.only else BENCHMARKS:
+            root = Path(temp_dir) / name
             root.mkdir()
-            figures |= trio.run(MEASURES[name], root, options.seconds)
+            figures |= trio.run(BENCHMARKS[name], root, options.seconds)
     if not options.json:
-        print(f"bars: {NODE_PART_MAX} of a node, {MAIN_THREAD_MS_MAX} ms of the main thread")
+        print(
+            f"targets: node overhead {NODE_OVERHEAD_MAX}, main thread {MAIN_THREAD_MS_MAX} ms "
+            "per roll"
+        )
     print(json.dumps(rounded(figures)))
 
 

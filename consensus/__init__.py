@@ -1,1 +1,4 @@
-"""Byzantine agreement, joint dice and their bytes: pure, without I/O, clock or randomness."""
+"""Simplex BFT consensus, the randomness beacon and their wire format.
+
+This package is sans-IO: it does not read a clock, draw random numbers or open a socket.
+"""

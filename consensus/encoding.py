@@ -1,8 +1,8 @@
-"""One strict door for bytes: deterministic CBOR and domain-separated hashing (PROTOCOL 2).
+"""Deterministic CBOR encoding and domain-separated hashing (PROTOCOL 2).
 
-Values are integers 0..2**63-1, byte strings, text and arrays of these, nothing else. What is decoded
-must have come in its shortest form, so a value has one encoding and a hash has one meaning.
-This module alone imports the CBOR library.
+A value is an integer in 0..2**63-1, a byte string, a text string or an array of values. The decoder
+accepts only the shortest encoding, so each value has exactly one encoding and one hash. No other
+module imports the CBOR library.
 """
 
 import functools
@@ -20,63 +20,69 @@ Value: TypeAlias = "int | bytes | str | Sequence[Value]"
 T = TypeVar("T")
 
 INT_MAX = 2**63 - 1
-"""The greatest integer of the protocol: it fits a signed 64-bit field everywhere."""
+"""Largest integer in the protocol. It fits a signed 64-bit field on every platform."""
 DEPTH_MAX = 8
-"""Nested arrays in one value; the deepest message of the protocol has 6."""
+"""Maximum nesting depth of arrays in one value. The deepest protocol message has depth 6."""
 DIGEST_BYTES = 32
 ITEMS_MAX = 1 << 16
-"""Data items of one value. The greatest honest one, a block of small actions, has some 5,000; an
-empty array costs one byte on the wire and 64 in memory, so a megabyte of them is not built."""
-ENCODINGS_REMEMBERED = 1_024
-"""Of each kind: the library takes ten times as long as to look one up."""
+"""Maximum number of CBOR data items in one value.
+
+The largest honest value, a block of small actions, has about 5,000. The limit prevents memory
+amplification: an empty array takes one byte on the wire but 64 bytes in memory.
+"""
+ENCODING_CACHE_SIZE = 1_024
+"""Size of each encoding cache. A cache hit is about ten times faster than the CBOR library."""
 
 Uint = Annotated[int, msgspec.Meta(ge=0, le=INT_MAX)]
 Bytes32 = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Base of everything that has a wire form: a positional array of fixed length."""
+    """Base class of all wire structures. A record is encoded as a fixed-length array."""
 
 
 class DecodeError(ValueError):
-    """The bytes are not the one encoding of a value of the expected form."""
+    """The input is not the canonical encoding of a value of the expected type."""
 
 
 def encode(value: object) -> bytes:
-    """Return the deterministic encoding of a value or `Record`.
+    """Return the deterministic CBOR encoding of a `Value` or `Record`.
 
-    The caller owns the types: only what a `Record` schema or `Value` allows may be passed.
+    The argument is not validated. The caller must pass only types that the protocol allows.
     """
     return cbor2.dumps(msgspec.to_builtins(value, builtin_types=(bytes,)))
 
 
-@functools.lru_cache(ENCODINGS_REMEMBERED)
-def encode_common(record: Record) -> bytes:
-    """Return the same for a small record that is like many others: an operation, a receipt."""
+@functools.lru_cache(ENCODING_CACHE_SIZE)
+def encode_cached(record: Record) -> bytes:
+    """Encode a small, frequently repeated record (an operation or receipt), with caching."""
     return encode(record)
 
 
 def encode_values(values: Sequence[Value]) -> bytes:
-    """Return the same for an array in which there is no `Record`: leaves are encoded in every block."""
+    """Encode an array that contains no `Record`.
+
+    This is faster than `encode`. It is used for the state leaves that every block encodes.
+    """
     return cbor2.dumps(values)
 
 
-@functools.lru_cache(ENCODINGS_REMEMBERED)
+@functools.lru_cache(ENCODING_CACHE_SIZE)
 def encode_items(*values: int) -> bytes:
-    """Return the encodings of some integers in a row: a part of a leaf that seldom changes.
+    """Return the concatenated encodings of `values`, without an array header, with caching.
 
-    `True` finds what was remembered for 1, so it has to be encoded like that.
+    The cache treats `True` and 1 as the same key, so booleans are encoded as integers.
     """
     return cbor2.dumps(tuple(map(int, values)))[len(array_head(len(values))) :]
 
 
-_SMALL = tuple(map(cbor2.dumps, range(1 << 8)))
+_SMALL_UINTS = tuple(map(cbor2.dumps, range(1 << 8)))
 
 
 def encode_uint(value: int) -> bytes:
-    """Return the encoding of an integer 0..2**63-1."""
+    """Return the CBOR encoding of an integer in 0..2**63-1."""
     if value < 1 << 8:
-        return _SMALL[value]
+        return _SMALL_UINTS[value]
     if value < 1 << 16:
         return (0x19 << 16 | value).to_bytes(3)
     if value < 1 << 32:
@@ -85,47 +91,47 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_array(items: Sequence[bytes]) -> bytes:
-    """Return the encoding of an array whose items are encoded already."""
+    """Return the CBOR encoding of an array whose items are already encoded."""
     return array_head(len(items)) + b"".join(items)
 
 
-@functools.lru_cache(ENCODINGS_REMEMBERED)
+@functools.lru_cache(ENCODING_CACHE_SIZE)
 def array_head(size: int) -> bytes:
-    """Return what stands before so many items (RFC 8949 section 3)."""
+    """Return the CBOR header of an array with `size` items (RFC 8949 section 3)."""
     number = encode_uint(size)
     return bytes((0x80 | number[0],)) + number[1:]
 
 
 def decode(data: bytes) -> Value:
-    """Return the value that `data` encodes.
+    """Decode `data` without a schema.
 
     Raises:
-        DecodeError: The data is not the deterministic encoding of one `Value`.
+        DecodeError: `data` is not the canonical encoding of exactly one `Value`.
     """
     value: Value = _load(data)
     _check_types(value)
     return value
 
 
-def decode_as(data: bytes, kind: type[T]) -> T:
-    """Return `data` decoded and checked against the schema `kind` (a `Record` or a typed array).
+def decode_as(data: bytes, schema: type[T]) -> T:
+    """Decode `data` and validate it against `schema`, a `Record` class or a typed array.
 
     Raises:
-        DecodeError: The data is not the deterministic encoding of such a record.
+        DecodeError: `data` is not the canonical encoding of a value of that type.
     """
-    record = convert_as(_load(data), kind)
-    if _has_optional(kind) and encode(record) != data:  # type: ignore[arg-type]  # it is hashable
-        raise DecodeError("a record with fields left out")
+    record = convert_as(_load(data), schema)
+    if _has_optional(schema) and encode(record) != data:  # type: ignore[arg-type]  # it is hashable
+        raise DecodeError("the record omits optional fields, which is not its canonical encoding")
     return record
 
 
 @functools.cache
-def _has_optional(kind: Hashable) -> bool:
-    """Say whether a schema has a field with a default: only then could one be left out."""
-    waiting: list[object] = [msgspec.inspect.type_info(kind)]
+def _has_optional(schema: Hashable) -> bool:
+    """Return True if `schema` contains a field with a default, which a sender could omit."""
+    pending: list[object] = [msgspec.inspect.type_info(schema)]
     seen: list[object] = []
-    while waiting:
-        node = waiting.pop()
+    while pending:
+        node = pending.pop()
         match node:
             case msgspec.inspect.StructType(cls=cls, fields=fields):
                 if cls in seen:
@@ -133,28 +139,32 @@ def _has_optional(kind: Hashable) -> bool:
                 seen.append(cls)
                 if not all(field.required for field in fields):
                     return True
-                waiting += [field.type for field in fields]
+                pending += [field.type for field in fields]
             case msgspec.inspect.Metadata(type=inner):
-                waiting.append(inner)
+                pending.append(inner)
             case (
                 msgspec.inspect.VarTupleType(item_type=inner)
                 | msgspec.inspect.ListType(item_type=inner)
             ):
-                waiting.append(inner)
+                pending.append(inner)
             case (
                 msgspec.inspect.TupleType(item_types=inners)
                 | msgspec.inspect.UnionType(types=inners)
             ):
-                waiting += inners
+                pending += inners
             case _:
-                pass  # a number, bytes, text
+                pass  # integers, byte strings and text have no fields
     return False
 
 
-def convert_as(value: object, kind: type[T]) -> T:
-    """Check a decoded value against the schema `kind`; raises `DecodeError`."""
+def convert_as(value: object, schema: type[T]) -> T:
+    """Validate an already decoded value against `schema` and convert it to that type.
+
+    Raises:
+        DecodeError: The value does not match the schema.
+    """
     try:
-        return msgspec.convert(value, kind, builtin_types=(bytes,))
+        return msgspec.convert(value, schema, builtin_types=(bytes,))
     except msgspec.ValidationError as error:
         raise DecodeError(str(error)) from None
 
@@ -166,36 +176,41 @@ _SHORT_ITEMS = re.compile(
              [\x00-\x17\x40\x80-\x97]* )*""",
     re.DOTALL | re.VERBOSE,
 )
-"""Integers, heads of arrays, bitmaps, digests and signatures, each in its shortest form (RFC 8949 section 4.2.1)."""
+"""Matches a run of integers, array headers, bitmaps, digests and signatures in shortest form (RFC
+8949 section 4.2.1).
+"""
 _STRING_HEAD = re.compile(rb"\x58[\x18-\xff] | \x59[^\0].", re.DOTALL | re.VERBOSE)
-"""Of 24 to 65,535 bytes, in its shortest form."""
+"""Matches the shortest-form header of a byte string of 24 to 65,535 bytes."""
 _STRINGS_SKIPPED_MAX = 8
-"""With more of these, to step over them takes longer than to encode all again."""
+"""With more long strings than this, re-encoding the value is faster than skipping them."""
 
 
-def _is_plain(data: bytes) -> bool:
-    """Say whether there is nothing but `_SHORT_ITEMS` and a few strings with a `_STRING_HEAD`."""
-    at = 0
+def _is_shortest_form(data: bytes) -> bool:
+    """Return True if a quick pattern match shows that every item has its shortest form.
+
+    False means only that the quick check does not apply.
+    """
+    offset = 0
     for _ in range(_STRINGS_SKIPPED_MAX):
-        items = _SHORT_ITEMS.match(data, at)
-        assert items is not None, "no items are a match as well"
+        items = _SHORT_ITEMS.match(data, offset)
+        assert items is not None, "the pattern also matches the empty string"
         if (head := _STRING_HEAD.match(data, items.end())) is None:
             return items.end() == len(data)
-        at = head.end() + int.from_bytes(head[0][1:])
-        if at >= len(data):
+        offset = head.end() + int.from_bytes(head[0][1:])
+        if offset >= len(data):
             break
-    return at == len(data)
+    return offset == len(data)
 
 
-def _load(data: bytes) -> Any:  # noqa: ANN401  (the schema check gives it a type)
-    if len(data) > ITEMS_MAX:  # a shorter one has no room for so many
+def _load(data: bytes) -> Any:  # noqa: ANN401  # the schema check gives the result a type
+    if len(data) > ITEMS_MAX:  # every item takes at least one byte
         _check_items(data)
     try:
-        if _is_plain(data):
-            # As most messages, which take longer to encode again than to read. Only what stands
-            # behind the value is in doubt: as the first of a pair it has to end before a null.
-            value, behind = cbor2.loads(b"\x82%b\xf6" % data, max_depth=DEPTH_MAX + 1)
-            same = behind is None
+        if _is_shortest_form(data):
+            # Fast path for most messages: it avoids re-encoding. Only trailing bytes remain to be
+            # excluded, so decode the value as the first item of a pair whose second item is null.
+            value, trailer = cbor2.loads(b"\x82%b\xf6" % data, max_depth=DEPTH_MAX + 1)
+            is_canonical = trailer is None
         else:
             value = cbor2.loads(
                 data,
@@ -203,52 +218,53 @@ def _load(data: bytes) -> Any:  # noqa: ANN401  (the schema check gives it a typ
                 allow_indefinite=False,
                 allow_duplicate_keys=False,
                 strict_hashable_types=True,
-                tag_hook=_deny_tag,
-                object_hook=_deny_map,
-                semantic_decoders=_DENIED_TAGS,
+                tag_hook=_reject_tag,
+                object_hook=_reject_map,
+                semantic_decoders=_REJECTED_TAGS,
             )
-            # Catches trailing bytes, lengths and integers that are longer than they need to be.
-            same = cbor2.dumps(value) == data
+            # Re-encoding detects trailing bytes, and lengths or integers that are not in shortest
+            # form.
+            is_canonical = cbor2.dumps(value) == data
     except (cbor2.CBORDecodeError, cbor2.CBOREncodeError, ValueError, RecursionError) as error:
         raise DecodeError(f"not deterministic CBOR: {error}") from None
-    if not same:
+    if not is_canonical:
         raise DecodeError("not deterministic CBOR: the value has a shorter or other encoding")
     return value
 
 
 def _check_items(data: bytes) -> None:
-    """Raise when `data` has more than `ITEMS_MAX` heads; strings are skipped, nothing is built."""
-    at = 0
+    """Raise `DecodeError` if `data` has more than `ITEMS_MAX` items, without decoding it."""
+    offset = 0
     for _ in range(ITEMS_MAX):
-        if at >= len(data):
+        if offset >= len(data):
             return
-        major, low = data[at] >> 5, data[at] & 31
-        at += 1
+        major, low = data[offset] >> 5, data[offset] & 31
+        offset += 1
         argument = low
         if low >= 24:
-            width = 1 << low - 24 if low < 28 else 0  # 28..31 are refused by the decoder
-            argument = int.from_bytes(data[at : at + width], "big")
-            at += width
+            width = 1 << low - 24 if low < 28 else 0  # the decoder rejects 28..31
+            argument = int.from_bytes(data[offset : offset + width], "big")
+            offset += width
         if major in {2, 3}:
-            at += argument
-    if at < len(data):
+            offset += argument
+    if offset < len(data):
         raise DecodeError(f"more than {ITEMS_MAX} items in one value")
 
 
-def _deny_map(*_map: object) -> NoReturn:
+def _reject_map(*_map: object) -> NoReturn:
     raise DecodeError("not deterministic CBOR: maps are not used")
 
 
-def _deny_tag(_decoder: object, *_tag: object) -> NoReturn:
+def _reject_tag(_decoder: object, *_tag: object) -> NoReturn:
     raise DecodeError("not deterministic CBOR: tags are not used")
 
 
-# The library interprets these before it asks the hook; denying each closes the regexp, bignum,
-# shared-reference and date decoders to foreign bytes.
-_DENIED_TAGS: dict[int, Callable[..., object]] = dict.fromkeys(
+# The library decodes these tags itself, without calling the tag hook. Rejecting each one keeps
+# untrusted input away from its regular-expression, bignum, shared-reference and date decoders.
+_REJECTED_TAGS: dict[int, Callable[..., object]] = dict.fromkeys(
     (0, 1, 2, 3, 4, 5, 25, 28, 29, 30, 35, 36, 37, 52, 54, 100, 256, 258, 260, 261, 1004, 43000,
      55799),
-    _deny_tag,
+    _reject_tag,
 )  # fmt: skip
 
 
@@ -264,12 +280,15 @@ def _check_types(value: object) -> None:
 
 
 def digest(tag: str, data: bytes) -> Digest:
-    """Return SHA-256 over one length byte, the domain `tag` (1..255 ASCII bytes) and `data`."""
-    return Digest(sha256(domain(tag) + data).digest())
+    """Return the domain-separated SHA-256 hash of `data`.
+
+    The hash input is the length of `tag` as one byte, `tag` (1 to 255 ASCII bytes), then `data`.
+    """
+    return Digest(sha256(domain_prefix(tag) + data).digest())
 
 
 @functools.lru_cache(256)
-def domain(tag: str) -> bytes:
-    """Return what stands before the data in a digest of this domain."""
+def domain_prefix(tag: str) -> bytes:
+    """Return the length-prefixed tag that `digest` puts in front of the data."""
     name = tag.encode("ascii")
     return bytes((len(name),)) + name

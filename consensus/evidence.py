@@ -1,11 +1,12 @@
-"""Proofs that a validator signed what no honest one signs (PROTOCOL 9.3).
+"""Build and verify evidence that a validator misbehaved (PROTOCOL 9.3).
 
-A proof is either two signed statements of one validator that exclude each other (votes about one
-view, headers of one batch), or a signed reveal with a share that is not the one dealt. It is
-self-contained: who has the chain id and the epoch's keys can check it, whoever hands it over.
+Evidence has two forms. Equivocation evidence is a pair of conflicting signed statements: two votes
+in one view, or two deal headers for one batch. False-share evidence is a signed reveal with a share
+that differs from the dealt one. Both forms are self-contained: verification needs only the chain id
+and the validator keys of the epoch.
 
-What is compared is what was signed. A second valid signature under the same statement proves
-nothing, for a signer can make many.
+Only payloads are compared. Two valid signatures on the same payload are not evidence, because a
+signer can produce many.
 """
 
 import enum
@@ -20,24 +21,25 @@ from consensus.encoding import Bytes32, DecodeError, Record, decode_as, encode
 from consensus.protocol.messages import NO_DIGEST, REVEAL_BYTES_MAX, VoteKind, VotePayload
 from consensus.protocol.validators import VALIDATORS_MAX, ValidatorIndex, Validators
 from consensus.vss.dealing import DealHeader, LeafScheme, is_dealt
-from consensus.vss.reveal import PATH_DIGESTS_MAX, RevealPayload, SecretName, name_secrets
+from consensus.vss.reveal import PATH_DIGESTS_MAX, RevealPayload, SecretId, secrets_digest
 
 ITEM_EVIDENCE = 3
-"""The first field that tells evidence from other system items of a block."""
+"""Value of the first field that marks a block's system item as evidence."""
 STATEMENT_BYTES_MAX = 256
-"""One of two signed statements; the longest, a deal header, has some 170 bytes."""
+"""Maximum size of one signed statement. The largest, a deal header, has about 170 bytes."""
 
-Said: TypeAlias = VotePayload | DealHeader
-_STATEMENTS: dict[int, type[Said]] = {
+SignedStatement: TypeAlias = VotePayload | DealHeader
+_STATEMENTS: dict[int, type[SignedStatement]] = {
     Domain.VOTE: VotePayload,
     Domain.DEAL: DealHeader,
 }
 
 
 class OffenceKind(enum.IntEnum):
-    """What was done. A vote against a certificate is a pair of votes too.
+    """The kinds of provable validator misbehavior.
 
-    The last has no proof of its own: the settle of a roll that used the dealing is one.
+    A vote that conflicts with a certificate counts as a pair of conflicting votes. `FALSE_DEALING`
+    has no evidence record: the settle item of a roll that used the dealing proves it.
     """
 
     TWO_NOTARIZE = 1
@@ -48,123 +50,139 @@ class OffenceKind(enum.IntEnum):
     FALSE_DEALING = 7
 
 
-_Half = Annotated[bytes, msgspec.Meta(max_length=STATEMENT_BYTES_MAX)]
+_StatementBytes = Annotated[bytes, msgspec.Meta(max_length=STATEMENT_BYTES_MAX)]
 
 
 class Evidence(Record, frozen=True):
-    """Two signed statements, the one with the lesser payload first, so a pair has one encoding.
+    """Equivocation evidence: two conflicting statements signed by one validator.
 
-    `about` is the domain that both are signed for.
+    `domain` is the signature domain of both statements. The statement with the smaller payload
+    comes first, so each pair has one encoding.
     """
 
     item: int
-    about: int
-    first: _Half
-    second: _Half
+    domain: int
+    first: _StatementBytes
+    second: _StatementBytes
 
 
 class FalseShare(Record, frozen=True):
-    """A signed reveal, what its shares are said to be of, and at `at` the leaf that was dealt.
+    """Evidence that a signed reveal contains a share that was not dealt.
 
-    `path` leads from the leaf to the root of its secret, which is its first element, and from there
-    to the root of the dealing.
+    `secrets` lists the secrets that the reveal refers to, and `position` is the index of the false
+    share. `leaf` is the Merkle leaf of the dealt share. `path` holds the root of the secret, the
+    path from the leaf to that root, and the path from there to the root of the dealing.
     """
 
     item: int
-    about: int
+    domain: int
     reveal: Annotated[bytes, msgspec.Meta(max_length=REVEAL_BYTES_MAX)]
-    secrets: Annotated[
-        tuple[SecretName, ...], msgspec.Meta(min_length=1, max_length=VALIDATORS_MAX)
-    ]
-    at: Annotated[int, msgspec.Meta(ge=0, lt=VALIDATORS_MAX)]
+    secrets: Annotated[tuple[SecretId, ...], msgspec.Meta(min_length=1, max_length=VALIDATORS_MAX)]
+    position: Annotated[int, msgspec.Meta(ge=0, lt=VALIDATORS_MAX)]
     leaf: Bytes32
     path: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=PATH_DIGESTS_MAX)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offence:
-    """What a proof proves. `at` is the view of the votes, the batch, or the roll."""
+    """The misbehavior that a piece of evidence proves.
+
+    `number` is the view for votes, the batch for dealings, and the roll for shares.
+    """
 
     offender: ValidatorIndex
     kind: OffenceKind
     epoch: int
-    at: int
+    number: int
 
 
-def offence_of(one: Said, other: Said) -> OffenceKind | None:
-    """Return which offence two statements of one signer are, None if honest ones make both."""
-    match one, other:
-        case VotePayload(), VotePayload() if (one.epoch, one.view) == (other.epoch, other.view):
-            if one.kind != other.kind:
-                both = VoteKind.NOTARIZE not in {one.kind, other.kind}
-                return OffenceKind.NULLIFY_AND_FINALIZE if both else None
-            if one.digest == other.digest:
+def offence_of(first: SignedStatement, second: SignedStatement) -> OffenceKind | None:
+    """Return the offence that two statements by one signer prove, or None if compatible."""
+    match first, second:
+        case VotePayload(), VotePayload() if (first.epoch, first.view) == (
+            second.epoch,
+            second.view,
+        ):
+            if first.kind != second.kind:
+                conflicts = VoteKind.NOTARIZE not in {first.kind, second.kind}
+                return OffenceKind.NULLIFY_AND_FINALIZE if conflicts else None
+            if first.digest == second.digest:
                 return None
-            is_first = one.kind == VoteKind.NOTARIZE
-            return OffenceKind.TWO_NOTARIZE if is_first else OffenceKind.TWO_FINALIZE
-        case DealHeader(), DealHeader() if _batch(one) == _batch(other) and one != other:
+            is_notarize = first.kind == VoteKind.NOTARIZE
+            return OffenceKind.TWO_NOTARIZE if is_notarize else OffenceKind.TWO_FINALIZE
+        case DealHeader(), DealHeader() if (
+            _batch_key(first) == _batch_key(second) and first != second
+        ):
             return OffenceKind.TWO_DEALINGS
         case _:
             return None
 
 
-def _batch(said: DealHeader) -> tuple[int, int, int]:
-    return said.epoch, said.dealer, said.batch
+def _batch_key(header: DealHeader) -> tuple[int, int, int]:
+    return header.epoch, header.dealer, header.batch
 
 
-def build_evidence(about: Domain, one: bytes, other: bytes) -> bytes:
-    """Return the proof made of two envelopes of one signer that exclude each other."""
-    first, second = sorted((one, other), key=lambda half: parse_envelope(half).payload)
+def build_evidence(domain: Domain, statement: bytes, conflicting: bytes) -> bytes:
+    """Return encoded equivocation evidence from two conflicting envelopes of one signer."""
+    first, second = sorted(
+        (statement, conflicting), key=lambda envelope: parse_envelope(envelope).payload
+    )
     parsed = (parse_envelope(first), parse_envelope(second))
-    assert parsed[0].kid == parsed[1].kid, "statements of two signers are no offence"
-    said = [_read(about, half) for half in parsed]
-    assert offence_of(*said) is not None, "an honest validator may sign both"
-    return encode(Evidence(ITEM_EVIDENCE, about, first, second))
+    assert parsed[0].kid == parsed[1].kid, "the two statements have different signers"
+    statements = [_parse_statement(domain, envelope) for envelope in parsed]
+    assert offence_of(*statements) is not None, "the two statements do not conflict"
+    return encode(Evidence(ITEM_EVIDENCE, domain, first, second))
 
 
 def build_false_share(
-    reveal: bytes, secrets: Sequence[SecretName], at: int, leaf: bytes, path: Sequence[bytes]
+    reveal: bytes, secrets: Sequence[SecretId], position: int, leaf: bytes, path: Sequence[bytes]
 ) -> bytes:
-    """Return the proof that share `at` of a signed reveal is not the one of the dealt `leaf`."""
+    """Return encoded evidence that share `position` of `reveal` does not match `leaf`."""
     return encode(
-        FalseShare(ITEM_EVIDENCE, Domain.REVEAL, reveal, tuple(secrets), at, leaf, tuple(path))
+        FalseShare(
+            ITEM_EVIDENCE, Domain.REVEAL, reveal, tuple(secrets), position, leaf, tuple(path)
+        )
     )
 
 
 def is_evidence(item: bytes) -> bool:
-    """Say whether a system item says that it is evidence."""
+    """Return True if a system item is tagged as evidence. The item is not validated."""
     return item[1:2] == bytes((ITEM_EVIDENCE,))
 
 
 def epoch_of(proof: bytes) -> int | str:
-    """Return the epoch that a proof says it is of, or why it is no proof."""
+    """Return the epoch that unverified evidence refers to, or an error message."""
     try:
-        if _is_about_share(proof):
+        if _is_false_share(proof):
             envelope = parse_envelope(decode_as(proof, FalseShare).reveal)
             return decode_as(envelope.payload, RevealPayload).epoch
         record = decode_as(proof, Evidence)
-        if record.about not in _STATEMENTS:
-            return f"evidence about statements of domain {record.about}"
-        return _read(record.about, parse_envelope(record.first)).epoch
+        if record.domain not in _STATEMENTS:
+            return f"evidence has unsupported signature domain {record.domain}"
+        return _parse_statement(record.domain, parse_envelope(record.first)).epoch
     except DecodeError as error:
-        return f"evidence that does not parse: {error}"
+        return f"malformed evidence: {error}"
 
 
-def _is_about_share(proof: bytes) -> bool:
-    # The second field, which tells the two forms apart, is a small number.
+def _is_false_share(proof: bytes) -> bool:
+    # The second field distinguishes the two forms. It is a small integer, encoded as one byte.
     return proof[2:3] == bytes((Domain.REVEAL,))
 
 
 def verify_evidence(
     proof: bytes, validators: Validators, chain_id: bytes, epoch: int, verify: Verify
 ) -> Offence | str:
-    """Return the offence that `proof` proves against a validator of `epoch`, or what is wrong."""
+    """Verify evidence against a validator of `epoch`.
+
+    Returns:
+        The proven offence, or an error message if the evidence is invalid.
+    """
     try:
-        if _is_about_share(proof):
+        if _is_false_share(proof):
             return _verify_share(proof, validators, chain_id, epoch, verify)
         return _verify_pair(proof, validators, chain_id, epoch, verify)
     except DecodeError as error:
-        return f"evidence that does not parse: {error}"
+        return f"malformed evidence: {error}"
 
 
 def _verify_pair(
@@ -173,37 +191,39 @@ def _verify_pair(
     record = decode_as(proof, Evidence)
     if record.item != ITEM_EVIDENCE:
         return f"item {record.item} is not evidence"
-    if record.about not in _STATEMENTS:
-        return f"evidence about statements of domain {record.about}"
+    if record.domain not in _STATEMENTS:
+        return f"evidence has unsupported signature domain {record.domain}"
     first, second = parse_envelope(record.first), parse_envelope(record.second)
-    said = (_read(record.about, first), _read(record.about, second))
+    statements = (_parse_statement(record.domain, first), _parse_statement(record.domain, second))
     offender = validators.index_of_kid.get(first.kid)
     if offender is None:
-        return "evidence that names no validator"
+        return "evidence signer is not a validator"
     if first.payload >= second.payload:
-        return "evidence whose statements are not in order"
-    kind = offence_of(*said)
-    if kind is None or said[0].epoch != epoch:
-        return "evidence whose statements do not exclude each other in this epoch"
-    if isinstance(said[0], DealHeader) and said[0].dealer != offender:
-        return f"evidence of a dealing of {said[0].dealer} against {offender}"
+        return "evidence statements are not in canonical order"
+    kind = offence_of(*statements)
+    if kind is None or statements[0].epoch != epoch:
+        return "evidence statements do not conflict in this epoch"
+    if isinstance(statements[0], DealHeader) and statements[0].dealer != offender:
+        return f"evidence against {offender} has a dealing by dealer {statements[0].dealer}"
     key = validators.keys[offender]
     if not all(
-        verify_envelope(verify, key, Domain(record.about), chain_id, half)
-        for half in (first, second)
+        verify_envelope(verify, key, Domain(record.domain), chain_id, envelope)
+        for envelope in (first, second)
     ):
-        return "evidence with a statement that its signer did not sign"
-    at = said[0].view if isinstance(said[0], VotePayload) else said[0].batch
-    return Offence(offender=offender, kind=kind, epoch=epoch, at=at)
+        return "evidence contains a statement with an invalid signature"
+    number = statements[0].view if isinstance(statements[0], VotePayload) else statements[0].batch
+    return Offence(offender=offender, kind=kind, epoch=epoch, number=number)
 
 
-def _read(about: int, envelope: Envelope) -> Said:
-    said = decode_as(envelope.payload, _STATEMENTS[about])
-    if isinstance(said, VotePayload) and (said.kind == VoteKind.NULLIFY) != (
-        said.digest == NO_DIGEST
+def _parse_statement(domain: int, envelope: Envelope) -> SignedStatement:
+    statement = decode_as(envelope.payload, _STATEMENTS[domain])
+    if isinstance(statement, VotePayload) and (statement.kind == VoteKind.NULLIFY) != (
+        statement.digest == NO_DIGEST
     ):
-        raise DecodeError("a nullify vote names no block, every other vote one")
-    return said
+        raise DecodeError(
+            "a nullify vote must have a zero digest, and other votes must name a block"
+        )
+    return statement
 
 
 def _verify_share(
@@ -216,21 +236,23 @@ def _verify_share(
     reveal = decode_as(envelope.payload, RevealPayload)
     offender = validators.index_of_kid.get(envelope.kid)
     if offender is None:
-        return "evidence that names no validator"
+        return "evidence signer is not a validator"
     if reveal.epoch != epoch:
-        return f"evidence of a reveal of epoch {reveal.epoch} in epoch {epoch}"
-    if name_secrets(record.secrets) != reveal.secrets:
-        return "evidence about other secrets than the reveal's"
-    if len(reveal.shares) != len(record.secrets) or record.at >= len(reveal.shares):
-        return f"evidence about share {record.at} of {len(reveal.shares)}"
-    of, share = record.secrets[record.at], reveal.shares[record.at]
-    if not is_dealt(of.root, validators.n, of.index, offender, record.leaf, record.path):
-        return "evidence with a leaf that is not in the dealing"
-    scheme = LeafScheme.of(chain_id, epoch, of.dealer, of.batch)
-    # Who was dealt nothing says nothing, which is no lie.
-    if not share or scheme.leaf(of.index, offender, share) == record.leaf:
-        return "evidence against a share that is not false"
+        return f"evidence contains a reveal from epoch {reveal.epoch}, expected epoch {epoch}"
+    if secrets_digest(record.secrets) != reveal.secrets:
+        return "evidence lists different secrets than the reveal"
+    if len(reveal.shares) != len(record.secrets) or record.position >= len(reveal.shares):
+        return (
+            f"evidence refers to share {record.position}, but the reveal has {len(reveal.shares)}"
+        )
+    secret, share = record.secrets[record.position], reveal.shares[record.position]
+    if not is_dealt(secret.root, validators.n, secret.index, offender, record.leaf, record.path):
+        return "evidence contains a leaf that is not in the dealing"
+    scheme = LeafScheme.of(chain_id, epoch, secret.dealer, secret.batch)
+    # A holder that received no share reveals an empty one, which is not an offence.
+    if not share or scheme.leaf(secret.index, offender, share) == record.leaf:
+        return "evidence accuses a share that is correct"
     key = validators.keys[offender]
     if not verify_envelope(verify, key, Domain.REVEAL, chain_id, envelope):
-        return "evidence with a reveal that its signer did not sign"
-    return Offence(offender=offender, kind=OffenceKind.FALSE_SHARE, epoch=epoch, at=reveal.roll)
+        return "evidence contains a reveal with an invalid signature"
+    return Offence(offender=offender, kind=OffenceKind.FALSE_SHARE, epoch=epoch, number=reveal.roll)

@@ -1,9 +1,10 @@
-"""What is final and who votes, from bytes alone: the light client (PROTOCOL 9, 13).
+"""Light client: verify finality and validator changes from proofs alone (PROTOCOL 9, 13).
 
-Whoever knows the chain id knows the voters of epoch 0. From there each epoch is proven by the one
-before: its seal is final by a quorum, and the state under the seal names the next voters. Nothing
-here trusts a clock, a majority of who answers, or a third of some older set; a header is final if a
-quorum of its own epoch finalized it, or a descendant of it that the headers between lead to.
+The chain id commits to the validators of epoch 0. Each later epoch is proven by the previous one: a
+quorum finalizes the seal (the last block of the epoch), and the state of the seal lists the next
+validators. A header is final if a quorum of its own epoch finalized it or one of its descendants.
+Verification does not rely on a clock, on a majority of responding peers, or on part of an older
+validator set.
 """
 
 from collections.abc import Sequence
@@ -31,16 +32,18 @@ from consensus.simplex.votes import Tally, VoteVerifier
 
 HEADER_BYTES_MAX = 1024
 PATH_MAX = 4_096
-"""Headers from a block to the one that a certificate names; a busy table has one or none."""
+"""Maximum number of headers between a block and its certified descendant. A busy table needs at
+most one.
+"""
 
 HeaderBytes = Annotated[bytes, msgspec.Meta(max_length=HEADER_BYTES_MAX)]
 
 
 class FinalHeader(Record, frozen=True):
-    """A header with what proves it final.
+    """A block header with a proof that it is final.
 
-    `path` are the headers of its descendants in order, the last of them certified; empty when the
-    certificate names the header itself.
+    `path` lists the headers of its descendants in order, and `certificate` finalizes the last of
+    them. `path` is empty if the certificate finalizes the header itself.
     """
 
     header: HeaderBytes
@@ -49,8 +52,8 @@ class FinalHeader(Record, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Trusted:
-    """An epoch whose voters are proven, and the final block that it begins on."""
+class TrustedEpoch:
+    """An epoch with a verified validator set, and the finalized block at which it starts."""
 
     chain_id: bytes
     epoch: int
@@ -58,157 +61,174 @@ class Trusted:
     height: int
     hash: BlockHash
 
-    def electorate(self, verify: Verify) -> VoteVerifier:
-        """Return the voters as those who count votes want them."""
+    def vote_verifier(self, verify: Verify) -> VoteVerifier:
+        """Return a verifier for the votes of this epoch."""
         return VoteVerifier(self.validators, self.chain_id, self.epoch, verify)
 
 
 def validators_of(keys: Sequence[bytes], leader_seed: bytes) -> Validators | str:
-    """Return the voters with these keys, or why they cannot be any."""
+    """Return the validator set with these public keys, or an error message."""
     if not 1 <= len(keys) <= VALIDATORS_MAX:
-        return f"{len(keys)} voters; an epoch has 1 to {VALIDATORS_MAX}"
+        return f"{len(keys)} validators; an epoch must have 1 to {VALIDATORS_MAX}"
     if list(keys) != sorted(keys) or len({key_id(key) for key in keys}) != len(keys):
-        return "the voters are not in order of their keys, or two share a key id"
+        return "the validators are not sorted by key, or two share a key id"
     if not all(map(is_acceptable_key, keys)):
-        return "a voter's key is not an acceptable Ed25519 key"
+        return "a validator's key is not an acceptable Ed25519 key"
     return Validators(tuple(map(PublicKey, keys)), Digest(leader_seed))
 
 
-def trust_genesis(chain_id: bytes, keys: Sequence[bytes]) -> Trusted | str:
-    """Return epoch 0 of a chain; the caller has the keys from what the chain id is the hash of."""
+def trust_genesis(chain_id: bytes, keys: Sequence[bytes]) -> TrustedEpoch | str:
+    """Return epoch 0 of a chain, or an error message if the keys are invalid.
+
+    The caller must take `keys` from the genesis descriptor whose hash is `chain_id`.
+    """
     validators = validators_of(keys, chain_id)
     if isinstance(validators, str):
         return validators
     base = genesis(chain_id)
-    return Trusted(chain_id, 0, validators, base.height, base.hash)
+    return TrustedEpoch(chain_id, 0, validators, base.height, base.hash)
 
 
-def trust_next(trusted: Trusted, seal: bytes, keys: Sequence[bytes]) -> Trusted | str:
-    """Return the epoch behind a seal that was proven final, or why these voters cannot follow.
+def trust_next(trusted: TrustedEpoch, seal: bytes, keys: Sequence[bytes]) -> TrustedEpoch | str:
+    """Return the epoch that follows `seal`, or an error message.
 
-    The caller has the keys from the state that the seal's header commits to.
+    The caller must have verified that the header `seal` is final, and must take `keys` from the
+    state that this header commits to.
     """
     header = decode_as(seal, Header)
     if header.flags != BlockFlag.SEAL:
         return f"block {header.height} does not seal its epoch"
-    named = block_hash(seal)
-    validators = validators_of(keys, named)
+    seal_hash = block_hash(seal)
+    validators = validators_of(keys, seal_hash)
     if isinstance(validators, str):
         return validators
-    return Trusted(trusted.chain_id, trusted.epoch + 1, validators, header.height, named)
+    return TrustedEpoch(trusted.chain_id, trusted.epoch + 1, validators, header.height, seal_hash)
 
 
-def check_final(trusted: Trusted, proof: FinalHeader, verify: Verify) -> Header | str:
-    """Return the header if the voters of its epoch made it final, else what is wrong."""
-    wanted: Header | None = None
+def check_final(trusted: TrustedEpoch, proof: FinalHeader, verify: Verify) -> Header | str:
+    """Return the header in `proof` if its epoch finalized it, otherwise an error message."""
+    target: Header | None = None
     last: Header | None = None
-    named = trusted.hash
+    last_hash = trusted.hash
     for data in (proof.header, *proof.path):
         try:
             header = decode_as(data, Header)
         except DecodeError as error:
-            return f"a header does not parse: {error}"
-        if why := _misplaced(trusted, header):
-            return why
-        if last is not None and (why := _unlinked(last, named, header)):
-            return why
-        wanted, last, named = wanted or header, header, block_hash(data)
-    assert wanted is not None, "a proof has a header"
+            return f"malformed header: {error}"
+        if problem := _check_epoch(trusted, header):
+            return problem
+        if last is not None and (problem := _check_link(last, last_hash, header)):
+            return problem
+        target, last, last_hash = target or header, header, block_hash(data)
+    assert target is not None, "a proof has a header"
     assert last is not None, "a proof has a header"
-    if wanted.flags == BlockFlag.TAIL:
-        return f"block {wanted.height} is a tail: no block of the chain"
-    electorate = trusted.electorate(verify)
-    if why := check_certificate(
-        electorate, proof.certificate, (VoteKind.FINALIZE,), last.view, named
+    if target.flags == BlockFlag.TAIL:
+        return f"block {target.height} is a tail block, which is not part of the chain"
+    verifier = trusted.vote_verifier(verify)
+    if problem := check_certificate(
+        verifier, proof.certificate, (VoteKind.FINALIZE,), last.view, last_hash
     ):
-        return f"block {wanted.height} is not final: {why}"
-    return wanted
+        return f"block {target.height} is not final: {problem}"
+    return target
 
 
-def _misplaced(trusted: Trusted, header: Header) -> str:
-    """Say why a header cannot be of this epoch, or nothing."""
+def _check_epoch(trusted: TrustedEpoch, header: Header) -> str:
+    """Return an error message if `header` cannot belong to the epoch, otherwise ""."""
     if header.chain_id != trusted.chain_id:
-        return f"block {header.height} is of another table"
+        return f"block {header.height} belongs to another table"
     if header.epoch != trusted.epoch:
-        return f"block {header.height} is of epoch {header.epoch}, not {trusted.epoch}"
+        return f"block {header.height} belongs to epoch {header.epoch}, not {trusted.epoch}"
     if header.height <= trusted.height:
         return f"block {header.height} is not above the seal at {trusted.height}"
     if header.height == trusted.height + 1 and header.parent_hash != trusted.hash:
-        return f"block {header.height} does not build on the block that its epoch begins on"
+        return f"block {header.height} does not extend the block at which its epoch starts"
     return ""
 
 
-def _unlinked(parent: Header, named: bytes, header: Header) -> str:
-    """Say why a header is not that of a child of `parent`, or nothing."""
-    if header.parent_hash != named:
-        return f"block {header.height} names another parent"
+def _check_link(parent: Header, parent_hash: bytes, header: Header) -> str:
+    """Return an error message if `header` is not a child of `parent`, otherwise ""."""
+    if header.parent_hash != parent_hash:
+        return f"block {header.height} has a different parent hash"
     if header.height != parent.height + 1 or header.view <= parent.view:
-        return f"block {header.height} in view {header.view} follows {parent.height}"
+        return f"block {header.height} in view {header.view} cannot follow block {parent.height}"
     if parent.flags != BlockFlag.PLAIN and header.flags != BlockFlag.TAIL:
         return f"block {header.height} follows the seal of its epoch"
     return ""
 
 
 def check_certificate(
-    electorate: VoteVerifier, data: bytes, kinds: Sequence[VoteKind], view: int, about: bytes
+    verifier: VoteVerifier, data: bytes, kinds: Sequence[VoteKind], view: int, block_digest: bytes
 ) -> str:
-    """Say why the bytes are no certificate of one of these statements, or nothing.
+    """Verify that `data` is a certificate of one of `kinds` for this view and block.
 
-    Every signature is checked, also those beyond a quorum.
+    Every signature is verified, including those beyond the quorum.
+
+    Returns:
+        An error message, or "" if the certificate is valid.
     """
     try:
         certificate = decode_as(data, Certificate)
     except DecodeError as error:
-        return f"its certificate does not parse: {error}"
+        return f"its certificate is malformed: {error}"
     kind = VoteKind(certificate.kind)
     if kind not in kinds:
-        return f"its certificate is of {kind.name} votes"
-    if (certificate.epoch, certificate.view) != (electorate.epoch, view):
+        return f"its certificate contains {kind.name} votes"
+    if (certificate.epoch, certificate.view) != (verifier.epoch, view):
         return (
-            f"its certificate is of epoch {certificate.epoch} and view {certificate.view}, "
-            f"not of {electorate.epoch} and {view}"
+            f"its certificate is for epoch {certificate.epoch} and view "
+            f"{certificate.view}, not {verifier.epoch} and {view}"
         )
-    if certificate.digest != about:
-        return "its certificate names another block"
-    payload = electorate.payload(kind, view, about)
-    if Tally(electorate, view).accept(certificate, payload) is None:
-        q, n = electorate.validators.q, electorate.validators.n
+    if certificate.digest != block_digest:
+        return "its certificate is for another block"
+    payload = verifier.payload(kind, view, block_digest)
+    if Tally(verifier, view).accept(certificate, payload) is None:
+        q, n = verifier.validators.q, verifier.validators.n
         return (
-            f"its certificate, with {len(certificate.signatures)} signatures, is not signed by "
-            f"{q} of the {n} voters"
+            f"its certificate, with {len(certificate.signatures)} signatures, is not "
+            f"signed by {q} of the {n} validators"
         )
     return ""
 
 
 def check_ancestry(
-    trusted: Trusted, parent: tuple[BlockHash, Header | None], header: Header, body: Body,
+    trusted: TrustedEpoch, parent: tuple[BlockHash, Header | None], header: Header, body: Body,
     verify: Verify,
 ) -> str:  # fmt: skip
-    """Say why a block does not justify where it stands, or nothing (PROTOCOL 7, R2).
+    """Verify a block's leader, parent certificate and skipped views (PROTOCOL 7, R2).
 
-    `parent` is the hash of the block below and its header, None for the one the epoch begins on.
+    `parent` is the hash and header of the parent block. The header is None if the parent is the
+    block at which the epoch starts.
+
+    Returns:
+        An error message, or "" if the block is justified.
     """
-    named, before = parent
-    if why := _misplaced(trusted, header):
-        return why
-    if header.parent_hash != named:
-        return f"block {header.height} names another parent"
-    view = 0 if before is None else before.view
+    parent_hash, parent_header = parent
+    if problem := _check_epoch(trusted, header):
+        return problem
+    if header.parent_hash != parent_hash:
+        return f"block {header.height} has a different parent hash"
+    view = 0 if parent_header is None else parent_header.view
     if header.parent_view != view or header.view <= view:
-        return f"block {header.height} of view {header.view} on parent view {header.parent_view}"
+        return (
+            f"block {header.height} in view {header.view} has the wrong parent view "
+            f"{header.parent_view}"
+        )
     if header.proposer != trusted.validators.leader(header.view):
-        return f"block {header.height} is not by the leader of view {header.view}"
+        return f"block {header.height} was not proposed by the leader of view {header.view}"
     if len(body.skips) != header.view - view - 1:
         return f"block {header.height} has {len(body.skips)} nullifications for its skipped views"
-    electorate = trusted.electorate(verify)
-    if before is None:
+    verifier = trusted.vote_verifier(verify)
+    if parent_header is None:
         if body.parent_cert:
-            return f"block {header.height}, the first of its epoch, certifies its parent"
-    elif why := check_certificate(
-        electorate, body.parent_cert, (VoteKind.NOTARIZE, VoteKind.FINALIZE), view, named
+            return (
+                f"block {header.height} is the first of its epoch and must not have a parent "
+                "certificate"
+            )
+    elif problem := check_certificate(
+        verifier, body.parent_cert, (VoteKind.NOTARIZE, VoteKind.FINALIZE), view, parent_hash
     ):
-        return f"the parent of block {header.height}: {why}"
+        return f"the parent of block {header.height}: {problem}"
     for skipped, skip in enumerate(body.skips, view + 1):
-        if why := check_certificate(electorate, skip, (VoteKind.NULLIFY,), skipped, NO_DIGEST):
-            return f"the skipped view {skipped} below block {header.height}: {why}"
+        if problem := check_certificate(verifier, skip, (VoteKind.NULLIFY,), skipped, NO_DIGEST):
+            return f"the skipped view {skipped} below block {header.height}: {problem}"
     return ""

@@ -1,1 +1,1 @@
-"""Deterministic simulation of networks of peers from one seed."""
+"""Deterministic, seed-driven simulator for testing BitCraps tables under injected faults."""

@@ -1,1 +1,1 @@
-"""A peer: the replica, the game, the disk, the command line."""
+"""A BitCraps node: game rules, replica, storage, networking and user interfaces."""

@@ -1,4 +1,4 @@
-"""The `bitcraps` command."""
+"""Entry point of the `bitcraps` command."""
 
 import logging
 import os
@@ -6,16 +6,16 @@ import sys
 
 
 def main() -> None:
-    """Run the command line; exits with its code.
+    """Run the command line and exit with its status code.
 
-    Money and agreement rest on assertions, so an interpreter that strips them is refused.
+    Refuses to run under `python -O`, because the ledger and consensus checks are assertions.
     """
     if not __debug__:
         sys.stderr.write("bitcraps: `python -O` strips the checks that keep money safe\n")
         sys.exit(2)
-    if sys.stdin is None:  # closed by who started it: nobody types, like at its end
-        sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115, PTH123  (until the end)
-    # Until a node has its own log, what the layers below note is for nobody: people read sentences.
+    if sys.stdin is None:  # The parent process closed stdin, so treat it as empty.
+        sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115, PTH123  (open until exit)
+    # Discard log records until a node opens its log file, so they do not reach the user's terminal.
     logging.getLogger().addHandler(logging.NullHandler())
     from node.cli.main import run_command
 

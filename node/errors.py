@@ -1,27 +1,27 @@
-"""What the operator of a node is told when it cannot go on."""
+"""Errors whose message is shown to the person who runs the node."""
 
 
 class OperatorError(Exception):
-    """A fault of configuration, files or surroundings; its text is the one sentence to show."""
+    """An error in the configuration, files or environment. Its message is shown to the user."""
 
 
 class LeftTableError(OperatorError):
-    """Nothing is wrong: the member of a node has left, so the node has nothing more to do."""
+    """Raised when a node exits normally because its member has left the table."""
 
     def __init__(self, table: str) -> None:
-        """Name the table."""
+        """Build the message for the table named `table`."""
         super().__init__(
-            f"you have left {table!r} for good and its voters go on without you: "
-            "this node has nothing more to do"
+            f"you have left {table!r} permanently and the table continues without you; "
+            "this node is no longer needed"
         )
 
 
-NODE_ENDED = "the node has stopped; its own terminal or `node.log` says why"
+NODE_ENDED = "the node has stopped; see its terminal or `node.log` for the reason"
 
 
 class NodeEndedError(OperatorError):
-    """A client's node has ended. Why, only the node itself can say."""
+    """Raised in a client when its node has stopped. Only the node's own output has the reason."""
 
     def __init__(self) -> None:
-        """Name where the reason stands."""
+        """Use a fixed message that refers to the node's terminal and log."""
         super().__init__(NODE_ENDED)

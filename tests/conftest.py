@@ -1,48 +1,102 @@
-"""Options of the whole suite."""
+"""Pytest configuration for the whole suite: test kinds, Hypothesis settings and `--rewrite`."""
 
 import os
 import signal
 import sys
+from collections.abc import Generator
+from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import settings
 
-# Tests start hundreds of processes of ours: one that finds no compiled modules takes twice the time.
+KINDS = frozenset({"unit", "simulation", "process", "browser", "namespace"})
+"""The marks of which every test has exactly one. They are described in `pyproject.toml`."""
+IN_PROCESS_KINDS = ("unit", "simulation")
+SIMULATED_TESTS = Path(__file__).parent / "simulated"
+
+# Tests start hundreds of Python processes, and each takes twice as long without cached bytecode.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
-# What a script puts into the background is deaf to Ctrl-C, and so is all that it starts.
+# A shell script starts background jobs with SIGINT ignored, and their children inherit that.
+# Restore the default handler so that tests can send Ctrl-C to the processes they start.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# The same examples in every run: one that fails is there for whoever runs it next. No example is held
-# to a time, which a busy machine would miss.
+# Generate the same examples in every run, so that anyone can reproduce a failure. Disable the
+# per-example deadline, which a busy machine would exceed.
 settings.register_profile("repeatable", derandomize=True, deadline=None)
 settings.load_profile("repeatable")
 
+_child_processes: list[str] = []
+"""The Python processes that the current test and its fixtures have started."""
+
+
+def _record_child_process(event: str, arguments: tuple[Any, ...]) -> None:
+    """Audit hook that records forks and Python subprocesses.
+
+    Other programs are ignored, because libraries run tools such as `ldconfig` on first use.
+    """
+    if event == "os.fork" or (event == "subprocess.Popen" and sys.executable in str(arguments[1])):
+        _child_processes.append(f"{event}{arguments[1:2]}")
+
+
+sys.addaudithook(_record_child_process)
+
+
+def _default_kind(item: pytest.Item) -> str:
+    """Return the kind of a test that has no explicit kind mark."""
+    if "browser" in getattr(item, "fixturenames", ()):
+        return "browser"
+    return "simulation" if item.path.is_relative_to(SIMULATED_TESTS) else "unit"
+
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int:
-    """Return one more than there are cores: some tests mostly wait, for a timer or a dead node."""
-    return (os.cpu_count() or 1) + 1
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Return the number of workers: one per core for `-n logical`, and one more for `-n auto`.
+
+    The extra worker helps the full suite, in which some tests mostly wait for timeouts.
+    """
+    cores = os.cpu_count() or 1
+    return cores if config.option.numprocesses == "logical" else cores + 1
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Let a module say how its tests run: pytest-trio looks at the marks of the test alone."""
+    """Give each test exactly one kind before `-m` selects tests, and propagate `trio` marks."""
     for item in items:
+        kinds = KINDS.intersection(mark.name for mark in item.iter_markers())
+        assert len(kinds) <= 1, f"{item.nodeid} is marked with several kinds: {sorted(kinds)}"
+        if not kinds:
+            item.add_marker(_default_kind(item))
+        # pytest-trio reads only the test's own marks, so copy a module-level mark to the test.
         if mark := item.get_closest_marker("trio"):
             item.add_marker(pytest.mark.trio(**mark.kwargs))
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup() -> None:
+    """Discard the child processes recorded for the previous test."""
+    _child_processes.clear()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """Fail a `unit` or `simulation` test that starts a Python process."""
+    yield
+    if _child_processes and any(map(item.get_closest_marker, IN_PROCESS_KINDS)):
+        pytest.fail(f"mark this test with @pytest.mark.process; it called {_child_processes[0]}")
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add `--rewrite`, for golden files."""
+    """Add the `--rewrite` option, which regenerates golden files."""
     parser.addoption(
         "--rewrite",
         action="store_true",
-        help="write golden files anew instead of comparing; a changed one is a protocol change",
+        help="regenerate golden files instead of comparing them; a change may break the protocol",
     )
 
 
 @pytest.fixture
 def rewrite(request: pytest.FixtureRequest) -> bool:
-    """Say whether golden files are written rather than compared."""
+    """Return True if golden files should be regenerated instead of compared."""
     return bool(request.config.getoption("--rewrite"))

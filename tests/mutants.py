@@ -1,19 +1,23 @@
-"""Take out one check of the protocol's rules at a time, and see whether a test notices.
+"""Mutation testing: disable one protocol check at a time and verify that some test fails.
 
-    make mutants
+Run it with `make mutants`.
 
-A check is a condition that makes a function refuse: `if C: return "why"`, `False`, a refusal, or an
-error, each part of an `or` for itself; and each part of an `and` by which a function says that all is
-well. In a copy of the tree every check goes through `_refuses` or `_holds`, which note where one
-fires. Only a test in which it fires can notice that it is gone. So behind each test a child process
-runs it again without each check that has fired in it and that nobody has missed yet.
+A check is a condition that makes a function reject its input by returning an error message, `False`
+or a refusal, or by raising. Each operand of an `or` counts as a separate check. So does each
+operand of an `and` that a predicate returns. A mutant is the code with one check disabled, and a
+test kills the mutant if it fails on it.
 
-What was found stands in `runs/mutants.jsonl`, and the next run goes on from there; a test is tried
-again when its file, or the list of checks, is another one.
+The tool copies the source tree and routes every check through `_rejects` or `_accepts`, which
+record when the check fires. Only a test in which a check fires can kill its mutant. After each
+test, a child process therefore reruns it once for each check that fired and whose mutant is still
+alive.
+
+Results are appended to `runs/mutants.jsonl`, and the next run resumes from them. A test is tried
+again if its file or the list of checks has changed.
 """
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` needs Python 3.12.
 
 import argparse
 import ast
@@ -37,7 +41,7 @@ from _pytest.runner import runtestprotocol
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("consensus", "docs", "netsim", "node", "tests", "transport")
-FOUND = ROOT / "runs" / "mutants.jsonl"
+RESULTS = ROOT / "runs" / "mutants.jsonl"
 MODULES = (
     "consensus/beacon/participant.py",
     "consensus/beacon/block_items.py",
@@ -64,7 +68,7 @@ MODULES = (
     "node/game/shared_state.py",
     "node/game/state.py",
 )  # fmt: skip
-"""Where others' words are judged."""
+"""The modules to mutate: those that validate input from other nodes and players."""
 TESTS = (
     "tests/consensus/simplex/test_engine.py",
     "tests/consensus/simplex/test_views.py",
@@ -102,186 +106,201 @@ TESTS = (
     "tests/consensus/simplex/test_invalid_messages.py",
     "tests/simulated/test_state_sync.py",
 )  # fmt: skip
-"""The quick ones first: what they miss need not be tried in the others."""
+"""The test files to run, fastest first, so that slow tests see only the surviving mutants."""
 REASONS: Mapping[str, str] = {
-    "consensus/beacon/participant.py Beacon._is_due: state.is_faulty(dealer)": (
-        "no block takes the certificate of such a dealing"
+    "consensus/beacon/participant.py Beacon._is_upcoming: state.is_faulty(dealer)": (
+        "no block accepts a deal certificate from a faulty dealer"
     ),
     "consensus/beacon/reconstruction.py _Secret.needs_paths: self.opening is None": (
-        "it saves questions about a secret that is open"
+        "an optimization: it avoids requests for a secret that is already opened"
     ),
     "consensus/simplex/chain.py Chain.execute: header.parent_view != parent.view": (
-        "the certificate that proves the parent names its view"
+        "the parent's certificate already fixes the parent's view"
     ),
-    "consensus/vss/dealing.py read_text: len(box.paths) != BATCH * depth * DIGEST_BYTES": (
-        "shorter paths prove nothing, and what stands behind longer ones is not read"
+    ("consensus/vss/dealing.py parse_plaintext: len(box.paths) != BATCH * depth * DIGEST_BYTES"): (
+        "shorter paths fail verification, and the excess of longer paths is never read"
     ),
-    "consensus/simplex/engine.py Engine._recheck_signing_floor: key.remembers and (not forgotten)": (
-        "a short cut: without a doubt there is nothing to review"
-    ),
-    "consensus/simplex/engine.py Engine._check_proposal: header.epoch != self._electorate.epoch": (
-        "a proposal of another epoch is passed over before"
-    ),
-    "consensus/protocol/messages.py parse_frame: record is None": "what has no form does not parse either",
-    "consensus/crypto/signing.py parse_envelope: payload_end <= _HEAD_AT": (
-        "what is too short for a head has none that fits"
+    (
+        "consensus/simplex/engine.py Engine._recheck_signing_floor: "
+        "guard.journal_is_complete and (not unknown_votes)"
+    ): ("an optimization: if no vote may have been lost, there is nothing to recheck"),
+    (
+        "consensus/simplex/engine.py Engine._check_proposal: "
+        "header.epoch != self._vote_verifier.epoch"
+    ): ("proposals from other epochs are dropped earlier"),
+    "consensus/protocol/messages.py parse_frame: record is None": (
+        "a frame type without a schema also fails to parse"
     ),
     "consensus/crypto/signing.py verify: len(key) != 32": (
-        "libsodium reads on behind a shorter key, and what it finds there verifies nothing"
+        "libsodium reads past the end of a shorter key, and those bytes verify no signature"
     ),
-    "consensus/simplex/views.py Views._is_by_leader: envelope.kid != self._validators.kids[leader]": (
-        "the signature is checked under the leader's key"
-    ),
+    (
+        "consensus/simplex/views.py Views._is_by_leader: "
+        "envelope.kid != self._validators.kids[leader]"
+    ): ("the signature is verified with the leader's key anyway"),
     "consensus/simplex/views.py Views._is_by_leader: envelope.payload != payload": (
-        "the signature is checked over the right words"
+        "the signature is verified over the expected payload anyway"
     ),
-    "consensus/simplex/views.py Views._proves: FINALIZE in kinds": "the view tells the two apart already",
-    "consensus/simplex/views.py Views._proves: about == self.final.hash": (
-        "the view tells the two apart already"
+    "consensus/simplex/views.py Views._proves: FINALIZE in kinds": (
+        "the view number already distinguishes the two cases"
     ),
-    "consensus/simplex/views.py Views.given_up: known is None": "the next part says the same",
-    "consensus/simplex/views.py Views.given_up: statement.count > f": (
-        "a short cut: as many votes are verified one by one behind it"
+    "consensus/simplex/views.py Views._proves: block_digest == self.final.hash": (
+        "the view number already distinguishes the two cases"
     ),
-    "consensus/simplex/views.py Views.certify_quorums: not self._ripe": "a short cut past an empty list",
-    "node/replica/membership.py Membership.refusal_of: len(self.members) >= PLAYERS_MAX": (
-        "the books have the same bound, and are asked first"
+    "consensus/simplex/views.py Views.must_nullify: view_state is None": (
+        "the next operand covers the same case"
     ),
-    "node/replica/state_sync.py StateTransfer.is_wanted: now.mono_ms >= self._not_before_ms": (
-        "it puts off a question, to which only proofs are an answer"
+    "consensus/simplex/views.py Views.must_nullify: statement.count > f": (
+        "an optimization: the code after it verifies the same number of votes individually"
     ),
-    "node/game/session.py GameSession.is_thrown: self.dice < len(self.seats)": (
-        "where somebody bets, the dice lie before a seat"
+    "consensus/simplex/views.py Views.certify_quorums: not self._with_quorum": (
+        "an optimization: it skips an empty list"
     ),
-    "node/game/state.py GameState._change: index is None": "who has no number of a seat has none",
-    "node/game/state.py GameState._change: seat is None": "who has no seat has no number of one",
+    (
+        "node/replica/membership.py Membership.validate_applicant: len(self.members) >= PLAYERS_MAX"
+    ): ("the ledger has the same limit and is checked first"),
+    ("node/replica/state_sync.py StateTransfer.should_start: now.mono_ms >= self._not_before_ms"): (
+        "it only delays a request, and the response must carry a proof anyway"
+    ),
+    "node/game/session.py GameSession.has_shooter: self.dice < len(self.seats)": (
+        "if any player has a bet, some seat holds the dice"
+    ),
+    "node/game/state.py GameState._seat_for_change: index is None": (
+        "a player without a seat index has no seat either"
+    ),
+    "node/game/state.py GameState._seat_for_change: seat is None": (
+        "a player without a seat has no seat index either"
+    ),
     "node/game/state.py GameState._tick: due_ms is not None and due_ms > self.time_ms": (
-        "a short cut: each timer says the same of itself"
+        "an optimization: each timer repeats this check"
     ),
 }
-"""Checks that no test misses, and why none has to."""
+"""Checks whose mutants no test kills, each with the reason why that is acceptable."""
 QUICK_SECONDS = 0.3
+"""Tests that use more CPU time than this are run against mutants after all faster tests."""
 CPU_SECONDS = 5
-"""What a test may take longer without a check; then it hangs, which nobody overlooks."""
+"""Extra CPU time that a test may use on a mutant. Beyond that it hangs, which counts as a kill."""
 
 Value = TypeVar("Value")
 
 
-# In the copy of the tree.
+# Instrumentation. The probe runs in the copy of the tree.
 
 
 @dataclass
 class _Probe:
-    """Which check is out, and which have fired."""
+    """The index of the disabled check (-1 for none), and the indices of the checks that fired."""
 
-    out: int = -1
+    disabled: int = -1
     fired: dict[int, None] = field(default_factory=dict)
 
 
 _PROBE = _Probe()
 
 
-def _refuses(check: int, value: Value) -> Value | bool:
-    """Return whether a check refuses, which one that is out never does."""
-    if check == _PROBE.out:
+def _rejects(check: int, value: Value) -> Value | bool:
+    """Wrap a condition that rejects when true. Return `value`, or False if `check` is disabled."""
+    if check == _PROBE.disabled:
         return False
     if value:
         _PROBE.fired[check] = None
     return value
 
 
-def _holds(check: int, value: Value) -> Value | bool:
-    """Return whether a check is content, as one that is out always is."""
-    if check == _PROBE.out:
+def _accepts(check: int, value: Value) -> Value | bool:
+    """Wrap a condition that rejects when false. Return `value`, or True if `check` is disabled."""
+    if check == _PROBE.disabled:
         return True
     if not value:
         _PROBE.fired[check] = None
     return value
 
 
-class Marker(ast.NodeTransformer):
-    """Send the checks of a module through the probe; `checks` names them in order."""
+class Instrumenter(ast.NodeTransformer):
+    """Wraps each check of a module in a probe call, and appends its name to `checks`."""
 
     def __init__(self, path: str, checks: list[str]) -> None:
         self._path, self.checks = path, checks
-        self._within: list[str] = []
-        self._says = [False]  # whether the function around says yes or no
+        self._scope: list[str] = []
+        self._returns_bool = [False]  # for each enclosing function: does it return bool?
 
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.AST:
-        self._within.append(node.name)
+        self._scope.append(node.name)
         self.generic_visit(node)
-        self._within.pop()
+        self._scope.pop()
         return node
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.AST:
-        self._within.append(node.name)
-        self._says.append(isinstance(node.returns, ast.Name) and node.returns.id == "bool")
+        self._scope.append(node.name)
+        self._returns_bool.append(isinstance(node.returns, ast.Name) and node.returns.id == "bool")
         self.generic_visit(node)
-        self._says.pop()
-        self._within.pop()
+        self._returns_bool.pop()
+        self._scope.pop()
         return node
 
     def visit_If(self, node: ast.If) -> ast.AST:
         self.generic_visit(node)
-        if not node.orelse and _is_refusal(node.body, node.test):
-            node.test = self._split(node.test, refuses=True)
+        if not node.orelse and _is_rejecting_branch(node.body, node.test):
+            node.test = self._split(node.test, rejects=True)
         return node
 
     def visit_Return(self, node: ast.Return) -> ast.AST:
         self.generic_visit(node)
         match node.value:
-            case ast.BoolOp(op=ast.And()) if self._says[-1]:
-                node.value = self._split(node.value, refuses=False)
-            case ast.IfExp(body=ast.Constant(value=None), orelse=other) if _refuses_by(other):
-                node.value.test = self._split(node.value.test, refuses=False)
-            case ast.IfExp(body=other, orelse=ast.Constant(value=None)) if _refuses_by(other):
-                node.value.test = self._split(node.value.test, refuses=True)
+            case ast.BoolOp(op=ast.And()) if self._returns_bool[-1]:
+                node.value = self._split(node.value, rejects=False)
+            case ast.IfExp(body=ast.Constant(value=None), orelse=other) if _is_rejection(other):
+                node.value.test = self._split(node.value.test, rejects=False)
+            case ast.IfExp(body=other, orelse=ast.Constant(value=None)) if _is_rejection(other):
+                node.value.test = self._split(node.value.test, rejects=True)
             case _:
                 pass
         return node
 
-    def _split(self, test: ast.expr, *, refuses: bool) -> ast.expr:
-        """Mark each part of a condition of which one alone decides."""
+    def _split(self, test: ast.expr, *, rejects: bool) -> ast.expr:
+        """Wrap separately each operand of a condition that can cause the rejection on its own."""
         match test:
             case ast.UnaryOp(op=ast.Not(), operand=ast.BoolOp() as inner):
-                return ast.UnaryOp(ast.Not(), self._split(inner, refuses=not refuses))
-            case ast.BoolOp(op=op) if isinstance(op, ast.Or if refuses else ast.And):
-                return ast.BoolOp(op, [self._split(one, refuses=refuses) for one in test.values])
+                return ast.UnaryOp(ast.Not(), self._split(inner, rejects=not rejects))
+            case ast.BoolOp(op=op) if isinstance(op, ast.Or if rejects else ast.And):
+                return ast.BoolOp(
+                    op, [self._split(operand, rejects=rejects) for operand in test.values]
+                )
             case _:
-                return self._mark(test, refuses=refuses)
+                return self._wrap(test, rejects=rejects)
 
-    def _mark(self, test: ast.expr, *, refuses: bool) -> ast.expr:
-        name = f"{self._path} {'.'.join(self._within)}: {ast.unparse(test)}"
-        same = sum(one.partition(" #")[0] == name for one in self.checks)
-        self.checks.append(f"{name} #{same + 1}" if same else name)
-        probe = ast.Name("_refuses" if refuses else "_holds")
+    def _wrap(self, test: ast.expr, *, rejects: bool) -> ast.expr:
+        name = f"{self._path} {'.'.join(self._scope)}: {ast.unparse(test)}"
+        duplicates = sum(check.partition(" #")[0] == name for check in self.checks)
+        self.checks.append(f"{name} #{duplicates + 1}" if duplicates else name)
+        probe = ast.Name("_rejects" if rejects else "_accepts")
         return ast.Call(probe, [ast.Constant(len(self.checks) - 1), test], [])
 
 
-def _is_refusal(body: Sequence[ast.stmt], test: ast.expr) -> bool:
-    """Say whether these statements refuse something."""
-    said = [node.target.id for node in ast.walk(test) if isinstance(node, ast.NamedExpr)]
+def _is_rejecting_branch(body: Sequence[ast.stmt], test: ast.expr) -> bool:
+    """Return True if the body of an `if` with the condition `test` rejects the input."""
+    assigned_names = [node.target.id for node in ast.walk(test) if isinstance(node, ast.NamedExpr)]
     match body[-1]:
         case ast.Raise():
             return True
-        case ast.Return(value=ast.Name(id=name)) if name in said:
+        case ast.Return(value=ast.Name(id=name)) if name in assigned_names:
             return True
         case ast.Return(value=value):
-            blames = any(
+            reports_fault = any(
                 isinstance(node, ast.Attribute) and node.attr in {"faults", "_report"}
                 for statement in body
                 for node in ast.walk(statement)
             )
-            return blames or (value is not None and _refuses_by(value))
+            return reports_fault or (value is not None and _is_rejection(value))
         case _:
             return False
 
 
-def _refuses_by(value: ast.expr) -> bool:
-    """Say whether a function that returns this refuses."""
+def _is_rejection(value: ast.expr) -> bool:
+    """Return True if returning this expression means that the function rejects its input."""
     match value:
-        case ast.Constant(value=said):
-            return said is False or (isinstance(said, str) and said != "")
+        case ast.Constant(value=constant):
+            return constant is False or (isinstance(constant, str) and constant != "")
         case ast.JoinedStr():
             return True
         case ast.Call(func=ast.Name(id=name)):
@@ -292,20 +311,20 @@ def _refuses_by(value: ast.expr) -> bool:
             return False
 
 
-def mark(path: str, source: str, checks: list[str]) -> str:
-    """Return a module whose checks can be taken out; their names are added to `checks`."""
-    tree = Marker(path, checks).visit(ast.parse(source))
-    imports = ast.parse("from tests.mutants import _holds, _refuses").body
-    tree.body[1:1] = imports  # behind the module's text
+def instrument(path: str, source: str, checks: list[str]) -> str:
+    """Return `source` with a probe call around each check, and append their names to `checks`."""
+    tree = Instrumenter(path, checks).visit(ast.parse(source))
+    imports = ast.parse("from tests.mutants import _accepts, _rejects").body
+    tree.body[1:1] = imports  # after the module docstring
     return ast.unparse(ast.fix_missing_locations(tree))
 
 
-# As a plugin of pytest, in the copy.
+# The pytest plugin, which runs in the copy of the tree.
 
 
 @dataclass
-class _Ran:
-    """A test that ran with all checks in place, and which of them fired in it."""
+class _Baseline:
+    """A test's run on the unmutated code: its CPU time and the checks that fired."""
 
     item: pytest.Item
     seconds: float
@@ -313,99 +332,109 @@ class _Ran:
 
 
 @dataclass
-class _Hunt:
-    """What one process of pytest looks for."""
+class _Session:
+    """The state of mutation testing in one pytest process."""
 
     file: Path
     checks: list[str]
-    half: float
-    """When the slow tests have their turn, so that a short run gets on with them as well."""
-    until: float
-    missed: dict[str, str]
-    done: dict[str, str]
+    halfway: float
+    """Halfway through the time budget. Slow tests start then, so short runs also reach them."""
+    deadline: float
+    killed: dict[str, str]
+    tried: dict[str, str]
     failed: bool = False
-    slow: list[_Ran] = field(default_factory=list)
-    """Tests for what the quick ones have not missed."""
+    slow: list[_Baseline] = field(default_factory=list)
+    """Slow tests, deferred so that they only run against mutants that the fast tests left alive."""
 
-    def stamp(self, item: pytest.Item) -> str:
-        """Return what a test's result depends on, as far as it is looked at."""
+    def fingerprint(self, item: pytest.Item) -> str:
+        """Return a hash of the test's file and the list of checks, to detect outdated results."""
         text = item.path.read_bytes() + json.dumps(sorted(self.checks)).encode()
         return hashlib.sha256(text).hexdigest()[:16]
 
-    def look(self, ran: _Ran) -> None:
-        """Run a test without each check that fired in it and that nobody has missed yet."""
-        limit, name = int(ran.seconds) + CPU_SECONDS, ran.item.nodeid
-        missed = [
+    def run_mutants(self, baseline: _Baseline) -> None:
+        """Run a test against the live mutants of the checks that it fired, and log the result."""
+        limit, name = int(baseline.seconds) + CPU_SECONDS, baseline.item.nodeid
+        killed = [
             check
-            for check in ran.fired
-            if check not in self.missed and _misses(ran.item, self.checks.index(check), limit)
+            for check in baseline.fired
+            if check not in self.killed and _kills(baseline.item, self.checks.index(check), limit)
         ]
-        self.missed.update(dict.fromkeys(missed, name))
-        found = {"test": name, "stamp": self.stamp(ran.item), "fired": ran.fired, "missed": missed}
+        self.killed.update(dict.fromkeys(killed, name))
+        record = {
+            "test": name,
+            "stamp": self.fingerprint(baseline.item),
+            "fired": baseline.fired,
+            "missed": killed,
+        }
         with self.file.open("a", encoding="utf-8") as file:
-            file.write(json.dumps(found) + "\n")
+            file.write(json.dumps(record) + "\n")
 
 
-_hunts: list[_Hunt] = []
+_sessions: list[_Session] = []
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Begin where the last run ended."""
+    """Load the results of earlier runs, if `main` started this pytest process."""
     del config
     if "MUTANTS" in os.environ:
-        told = json.loads(os.environ["MUTANTS"])
-        file = Path(told["found"])
-        now, seconds = time.monotonic(), told["seconds"]
+        options = json.loads(os.environ["MUTANTS"])
+        file = Path(options["results"])
+        now, seconds = time.monotonic(), options["seconds"]
         times = now + seconds / 2, now + seconds
-        _hunts.append(_Hunt(file, told["checks"], *times, *_read(file)))
+        _sessions.append(_Session(file, options["checks"], *times, *_read_results(file)))
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Leave out what was tried."""
-    for hunt in _hunts:
-        items[:] = [item for item in items if hunt.done.get(item.nodeid) != hunt.stamp(item)]
+    """Deselect the tests whose results are up to date."""
+    for session in _sessions:
+        items[:] = [
+            item for item in items if session.tried.get(item.nodeid) != session.fingerprint(item)
+        ]
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Note a test that fails with all checks in place: it tells nothing."""
-    for hunt in _hunts:
-        hunt.failed |= report.failed
+    """Record that a test fails on the unmutated code, in which case it cannot kill mutants."""
+    for session in _sessions:
+        session.failed |= report.failed
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(
     item: pytest.Item, nextitem: pytest.Item | None
 ) -> Generator[None, object, object]:
-    """Run a test, then again without each check that fired in it; slow ones wait for the end."""
-    _forget()
+    """Run a test, then rerun it against mutants. The reruns of slow tests are deferred."""
+    _clear_caches()
     _PROBE.fired = {}
-    began = time.process_time()
+    started = time.process_time()
     result = yield
-    for hunt in _hunts:
-        fired = [] if hunt.failed else [hunt.checks[check] for check in sorted(_PROBE.fired)]
-        hunt.failed = False
-        ran = _Ran(item, time.process_time() - began, fired)
-        if ran.seconds > QUICK_SECONDS:
-            hunt.slow.append(ran)
+    for session in _sessions:
+        fired = [] if session.failed else [session.checks[check] for check in sorted(_PROBE.fired)]
+        session.failed = False
+        baseline = _Baseline(item, time.process_time() - started, fired)
+        if baseline.seconds > QUICK_SECONDS:
+            session.slow.append(baseline)
         else:
-            hunt.look(ran)
-        if nextitem is None or time.monotonic() > hunt.half:
-            hunt.slow.sort(key=lambda one: one.seconds)
-            while hunt.slow and time.monotonic() < hunt.until:
-                hunt.look(hunt.slow.pop(0))
-        if time.monotonic() > hunt.until:
-            item.session.shouldstop = "time is over; the next run goes on from here"
+            session.run_mutants(baseline)
+        if nextitem is None or time.monotonic() > session.halfway:
+            session.slow.sort(key=lambda run: run.seconds)
+            while session.slow and time.monotonic() < session.deadline:
+                session.run_mutants(session.slow.pop(0))
+        if time.monotonic() > session.deadline:
+            item.session.shouldstop = "the time budget is used up; the next run resumes here"
     return result
 
 
-def _misses(item: pytest.Item, check: int, seconds: int) -> bool:
-    """Say whether a test fails without a check: in a child, so that nothing of it stays."""
+def _kills(item: pytest.Item, check: int, seconds: int) -> bool:
+    """Return True if a test fails with `check` disabled, or uses more than `seconds` of CPU time.
+
+    The test runs in a forked child, so the mutant cannot affect later tests.
+    """
     child = os.fork()
     if child == 0:
         try:
             resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))
-            _PROBE.out = check
-            _forget()
+            _PROBE.disabled = check
+            _clear_caches()
             item._initrequest()  # type: ignore[attr-defined]
             reports = runtestprotocol(item, log=False, nextitem=item)
             os._exit(any(report.failed for report in reports))
@@ -414,8 +443,8 @@ def _misses(item: pytest.Item, check: int, seconds: int) -> bool:
     return os.waitpid(child, 0)[1] != 0
 
 
-def _forget() -> None:
-    """Clear what was worked out before: a check that is remembered is not asked."""
+def _clear_caches() -> None:
+    """Clear all function caches, because a cached result would bypass the checks."""
     for name, module in list(sys.modules.items()):
         if name.partition(".")[0] in PACKAGES:
             for value in vars(module).values():
@@ -423,72 +452,77 @@ def _forget() -> None:
                     value.cache_clear()
 
 
-# The command.
+# The command line.
 
 
-def _read(file: Path) -> tuple[dict[str, str], dict[str, str]]:
-    """Return which test missed which check, and the stamps of the tests that were tried."""
-    missed: dict[str, str] = {}
-    done: dict[str, str] = {}
-    for found in _lines(file):
-        missed.update(dict.fromkeys(found["missed"], found["test"]))
-        done[found["test"]] = found["stamp"]
-    return missed, done
+def _read_results(file: Path) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the test that killed each mutant, and the fingerprint of each test already tried."""
+    killed: dict[str, str] = {}
+    tried: dict[str, str] = {}
+    for record in _read_records(file):
+        killed.update(dict.fromkeys(record["missed"], record["test"]))
+        tried[record["test"]] = record["stamp"]
+    return killed, tried
 
 
-def _lines(file: Path) -> Iterator[dict[str, Any]]:
+def _read_records(file: Path) -> Iterator[dict[str, Any]]:
     if file.exists():
         yield from map(json.loads, file.read_text("utf-8").splitlines())
 
 
-def copy_marked(folder: Path) -> list[str]:
-    """Copy the tree, with all checks marked; return their names."""
+def copy_instrumented(directory: Path) -> list[str]:
+    """Copy the source tree to `directory`, instrument `MODULES`, and return the check names."""
     checks: list[str] = []
     for package in PACKAGES:
         shutil.copytree(
-            ROOT / package, folder / package, ignore=shutil.ignore_patterns("__pycache__")
+            ROOT / package, directory / package, ignore=shutil.ignore_patterns("__pycache__")
         )
-    shutil.copy(ROOT / "pyproject.toml", folder)
+    shutil.copy(ROOT / "pyproject.toml", directory)
     for path in MODULES:
-        marked = mark(path, (ROOT / path).read_text("utf-8"), checks)
-        (folder / path).write_text(marked, "utf-8")
+        instrumented = instrument(path, (ROOT / path).read_text("utf-8"), checks)
+        (directory / path).write_text(instrumented, "utf-8")
     return checks
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Look for checks that no test misses; return 0 if each of them has its reason."""
+    """Run mutation testing. Return 0 if the surviving mutants are exactly those in `REASONS`."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.mutants", description="See `make mutants`."
     )
-    parser.add_argument("--seconds", type=int, default=3_600, help="to stop after")
-    parser.add_argument("tests", nargs="*", default=TESTS, help="files or folders of tests")
-    words = parser.parse_args(arguments)
-    FOUND.parent.mkdir(exist_ok=True)
+    parser.add_argument("--seconds", type=int, default=3_600, help="time budget in seconds")
+    parser.add_argument("tests", nargs="*", default=TESTS, help="test files or directories")
+    args = parser.parse_args(arguments)
+    RESULTS.parent.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="mutants-") as name:
-        folder = Path(name)
-        checks = copy_marked(folder)
-        told = {"found": str(FOUND), "checks": checks, "seconds": words.seconds}
+        directory = Path(name)
+        checks = copy_instrumented(directory)
+        options = {"results": str(RESULTS), "checks": checks, "seconds": args.seconds}
         plugins = ["-p", "tests.mutants", "-p", "no:xdist", "-p", "no:cacheprovider"]
         plugins.append("--continue-on-collection-errors")
         code = subprocess.run(
-            [sys.executable, "-m", "pytest", "-q", *plugins, *words.tests],
-            cwd=folder,
-            env={**os.environ, "MUTANTS": json.dumps(told)},
+            [sys.executable, "-m", "pytest", "-q", *plugins, *args.tests],
+            cwd=directory,
+            env={**os.environ, "MUTANTS": json.dumps(options)},
             check=False,
         ).returncode
-    missed = _read(FOUND)[0]
-    fired = {name for found in _lines(FOUND) for name in found["fired"]}
-    left = [name for name in checks if name not in missed]
-    for name in left:
-        why = REASONS.get(name) or ("NO TEST MISSES IT" if name in fired else "NO TEST NEEDS IT")
-        print(f"{name}\n    {why}")
-    known = [name for name in left if name in REASONS]
+    killed = _read_results(RESULTS)[0]
+    fired = {name for record in _read_records(RESULTS) for name in record["fired"]}
+    survivors = [name for name in checks if name not in killed]
+    for name in survivors:
+        reason = REASONS.get(name) or (
+            "NO TEST KILLS THIS MUTANT" if name in fired else "NO TEST TRIGGERS THIS CHECK"
+        )
+        print(f"{name}\n    {reason}")
+    explained = [name for name in survivors if name in REASONS]
     print(
-        f"{len(checks)} checks, {len(checks) - len(left)} missed by a test, {len(known)} with a reason"
+        f"{len(checks)} checks, {len(checks) - len(survivors)} killed, "
+        f"{len(explained)} survived with a reason"
     )
-    for name in REASONS.keys() - set(left):
-        print(f"a reason for what a test misses, or for no check: {name}")
-    return int(len(known) < len(left) or len(known) < len(REASONS) or code not in {0, 5})
+    for name in REASONS.keys() - set(survivors):
+        print(f"obsolete REASONS entry (its mutant is killed or its check is gone): {name}")
+    return int(
+        len(explained) < len(survivors) or len(explained) < len(REASONS) or code not in {0, 5}
+    )
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Tests that need a network of their own, which not every machine lets one make."""
+"""Skip marks for tests that need Linux network namespaces, which some machines forbid."""
 
 import os
 import shutil
@@ -7,30 +7,33 @@ import subprocess
 import pytest
 
 
-def is_allowed() -> bool:
-    """Say whether a user may have network namespaces here, with wires and a TUN device in them."""
+def can_create_namespaces() -> bool:
+    """Return True if this user can create network namespaces with veth pairs and a TUN device."""
     if not (shutil.which("unshare") and shutil.which("ip") and os.access("/dev/net/tun", os.W_OK)):
         return False
-    words = ["unshare", "-rn", "ip", "link", "add", "type", "veth"]
-    return subprocess.run(words, check=False, capture_output=True).returncode == 0
+    argv = ["unshare", "-rn", "ip", "link", "add", "type", "veth"]
+    return subprocess.run(argv, check=False, capture_output=True).returncode == 0
 
 
-own_network = pytest.mark.skipif(
-    not is_allowed(), reason="needs Linux with user namespaces, iproute2 and /dev/net/tun"
+needs_network_namespaces = pytest.mark.skipif(
+    not can_create_namespaces(),
+    reason="needs Linux with user namespaces, iproute2 and /dev/net/tun",
 )
 
-APART = ("unshare", "-rnpf", "--kill-child", "--mount-proc")
-"""Before a command: a namespace of processes too, so that none outlives it, however it ends."""
+UNSHARE_PREFIX = ("unshare", "-rnpf", "--kill-child", "--mount-proc")
+"""Command prefix that creates network and PID namespaces, so no child outlives the command."""
 
 
-def has_routers() -> bool:
-    """Say whether a test may put up home routers."""
-    if not (is_allowed() and shutil.which("nft") and shutil.which("nsenter")):
+def can_create_nat_routers() -> bool:
+    """Return True if tests can build NAT routers from namespaces and nftables rules."""
+    if not (can_create_namespaces() and shutil.which("nft") and shutil.which("nsenter")):
         return False
-    return subprocess.run([*APART, "true"], check=False, capture_output=True).returncode == 0
+    return (
+        subprocess.run([*UNSHARE_PREFIX, "true"], check=False, capture_output=True).returncode == 0
+    )
 
 
-home_routers = pytest.mark.skipif(
-    not has_routers(),
+needs_nat_routers = pytest.mark.skipif(
+    not can_create_nat_routers(),
     reason="needs Linux with user namespaces, iproute2, nftables and /dev/net/tun",
 )

@@ -1,7 +1,7 @@
-"""The documents are true: their commands run, their links lead somewhere, what they name is there.
+"""Check that the documentation matches the code: commands run, links resolve and names exist.
 
-Blocks of shell commands behind a comment `<!-- test: NAME -->` are run as they stand, in order of
-appearance, in an empty folder.
+A shell block that follows the comment `<!-- test: NAME -->` is executed by a test. Blocks with the
+same name run in order of appearance, in an empty directory.
 """
 
 import ast
@@ -32,19 +32,20 @@ from node.storage.config import DataDir
 from tests.node.processes import Process, run, start
 
 ROOT = Path(__file__).parent.parent
-DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md")])
+DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 PACKAGES = ("bench", "consensus", "netsim", "node", "tests", "transport")
-SECONDS_MAX = 60
+TIMEOUT_SECONDS = 60
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
-CODE = re.compile(r"`([^`\n]+)`")
-FENCED = re.compile(r"^```.*?^```", re.DOTALL | re.MULTILINE)
-BLOCK = re.compile(r"<!-- test: (\w+) -->\n```sh\n(.*?)```", re.DOTALL)
-NAMED = re.compile(
+CODE_SPAN = re.compile(r"`([^`\n]+)`")
+FENCED_BLOCK = re.compile(r"^ *```.*?^ *```", re.DOTALL | re.MULTILINE)
+SHELL_BLOCK = re.compile(r"^ *```sh\n(.*?)^ *```", re.DOTALL | re.MULTILINE)
+TESTED_BLOCK = re.compile(r"<!-- test: (\w+) -->\n```sh\n(.*?)```", re.DOTALL)
+IDENTIFIER = re.compile(
     r"(?:\w+\.)*_?[A-Z][A-Z0-9]*_[A-Z0-9_]+"  # a constant
     r"|[A-Z][a-z]+(?:[A-Z][a-z]+)+(?:\.\w+)?"  # a class
-    r"|[a-z]\w*\.\w+"  # something in a module
+    r"|[a-z]\w*\.\w+"  # an attribute of a module
 )
-CITED = re.compile(r"PROTOCOL (\d+(?:\.\d+)?)(?:, (\d+(?:\.\d+)?))?(?:(?: and| to) (\d+))?")
+CITATION = re.compile(r"PROTOCOL (\d+(?:\.\d+)?)(?:, (\d+(?:\.\d+)?))?(?:(?: and| to) (\d+))?")
 NODE_SOURCES = sorted(
     path
     for package in ("consensus", "node", "transport")
@@ -53,352 +54,407 @@ NODE_SOURCES = sorted(
 SOURCES = sorted(path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
 
 
-def text_of(name: str) -> str:
+def read_text(name: str | Path) -> str:
     return (ROOT / name).read_text(encoding="utf-8")
 
 
-def prose_of(path: Path) -> str:
-    """Return a document without what it quotes from a terminal."""
-    return FENCED.sub("", path.read_text(encoding="utf-8"))
+def relative_name(path: Path) -> str:
+    return str(path.relative_to(ROOT))
 
 
-def sections_of(text: str) -> set[str]:
+def read_prose(path: Path) -> str:
+    """Return the text of a Markdown file without its fenced code blocks."""
+    return FENCED_BLOCK.sub("", read_text(path))
+
+
+def section_numbers(text: str) -> set[str]:
     return set(re.findall(r"^#+ (\d+(?:\.\d+)?)\.? ", text, re.MULTILINE))
 
 
-def anchors_of(path: Path) -> set[str]:
-    """Return what a link may name behind `#`, as GitHub makes it of headings."""
-    headings = re.findall(r"^#+ (.*)$", path.read_text(encoding="utf-8"), re.MULTILINE)
-    plain = (re.sub(r"[^\w\- ]", "", heading.lower()) for heading in headings)
-    return {heading.replace(" ", "-") for heading in plain}
+def heading_anchors(path: Path) -> set[str]:
+    """Return the link anchors that GitHub generates from the headings of a Markdown file."""
+    headings = re.findall(r"^#+ (.*)$", read_text(path), re.MULTILINE)
+    unpunctuated = (re.sub(r"[^\w\- ]", "", heading.lower()) for heading in headings)
+    return {heading.replace(" ", "-") for heading in unpunctuated}
 
 
-# What a person types.
+def example_commands(path: Path) -> list[str]:
+    """Return the `bitcraps`, `netsim` and `make` command lines in a document's code blocks."""
+    lines = [line for body in SHELL_BLOCK.findall(read_text(path)) for line in body.splitlines()]
+    lines += re.findall(r"^    (.*)$", read_text(path), re.MULTILINE)
+    stripped = (line.strip().removeprefix(".venv/bin/") for line in lines)
+    return [line for line in stripped if re.match(r"(?:bitcraps|netsim|make) ", line)]
 
 
-class Typed:
-    """Runs the commands of a document in a folder of their own; what serves is left running."""
+# Commands and messages.
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._settings = {"PYTHONPATH": str(ROOT), "BITCRAPS_PASSPHRASE": ""}
-        self._serving: list[Process] = []
+
+class CommandRunner:
+    """Runs documented `bitcraps` command lines in one working directory.
+
+    Commands that start a node keep running in the background until `close`. The argument INVITE is
+    replaced with the invite that `host` printed.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._environment = {"PYTHONPATH": str(ROOT), "BITCRAPS_PASSPHRASE": ""}
+        self._nodes: list[Process] = []
         self._invite = ""
 
-    def run(self, line: str, typed: str = "") -> str:
-        """Run one line; return what a command that ends has printed."""
-        program, *words = shlex.split(line)
+    def run(self, line: str, stdin_text: str = "") -> str:
+        """Run one command line and return its standard output, or "" if it starts a node."""
+        program, *argv = shlex.split(line)
         assert program == "bitcraps", line
-        words = [self._invite if word == "INVITE" else word for word in words]
-        if words[0] in {"host", "join", "run"}:
-            self._serve(words)
+        argv = [self._invite if argument == "INVITE" else argument for argument in argv]
+        if argv[0] in {"host", "join", "run"}:
+            self._start_node(argv)
             return ""
-        done = run(*words, typed=typed, cwd=self._folder, **self._settings)
-        assert done.returncode == 0, f"{line}: {done.stderr}"
-        if words[0] == "init":
-            # Tests keep to the loopback interface.
-            settings = DataDir(self._folder / words[words.index("--data") + 1]).config
-            text = settings.read_text(encoding="utf-8")
-            settings.write_text(text.replace("0.0.0.0", "127.0.0.1"), encoding="utf-8")
-        return done.stdout
+        result = run(*argv, stdin_text=stdin_text, cwd=self._directory, **self._environment)
+        assert result.returncode == 0, f"{line}: {result.stderr}"
+        if argv[0] == "init":
+            # Tests must listen on the loopback interface only.
+            config = DataDir(self._directory / argv[argv.index("--data") + 1]).config
+            text = config.read_text(encoding="utf-8")
+            config.write_text(text.replace("0.0.0.0", "127.0.0.1"), encoding="utf-8")
+        return result.stdout
 
     def succeeds(self, line: str) -> bool:
-        words = shlex.split(line)[1:]
-        return run(*words, cwd=self._folder, **self._settings).returncode == 0
+        """Run one command line and return True if its exit code is 0."""
+        argv = shlex.split(line)[1:]
+        return run(*argv, cwd=self._directory, **self._environment).returncode == 0
 
-    def _serve(self, words: Sequence[str]) -> None:
-        environment = {**os.environ, **self._settings}
-        process = start(*words, stdin=subprocess.DEVNULL, cwd=self._folder, env=environment)
-        self._serving.append(process)
+    def _start_node(self, argv: Sequence[str]) -> None:
+        environment = {**os.environ, **self._environment}
+        process = start(*argv, stdin=subprocess.DEVNULL, cwd=self._directory, env=environment)
+        self._nodes.append(process)
         assert process.stdout is not None
         assert process.stderr is not None
-        if words[0] == "host":
+        if argv[0] == "host":
             self._invite = process.stdout.readline().strip()
             assert self._invite, process.stderr.read()
         else:
-            said = ""
-            while "at the table" not in said:
+            output = ""
+            while "at the table" not in output:
                 line = process.stderr.readline()
-                assert line, said
-                said += line
+                assert line, output
+                output += line
 
     def close(self) -> None:
-        for process in self._serving:
+        """Stop all background nodes with SIGTERM, and assert that each exits with code 0."""
+        for process in self._nodes:
             process.send_signal(signal.SIGTERM)
-        for process in self._serving:
-            process.communicate(timeout=SECONDS_MAX)
+        for process in self._nodes:
+            process.communicate(timeout=TIMEOUT_SECONDS)
             assert process.returncode == 0
 
 
 @pytest.fixture
-def typed(tmp_path: Path) -> Iterator[Typed]:
-    running = Typed(tmp_path)
+def runner(tmp_path: Path) -> Iterator[CommandRunner]:
+    command_runner = CommandRunner(tmp_path)
     try:
-        yield running
+        yield command_runner
     finally:
-        running.close()
+        command_runner.close()
 
 
-def blocks_named(name: str) -> list[str]:
-    """Return the lines of a document's blocks of one name."""
-    found = [body for label, body in BLOCK.findall(text_of("README.md")) if label == name]
-    return [line for body in found for line in body.splitlines() if line]
+def readme_block_lines(name: str) -> list[str]:
+    """Return the lines of the README's shell blocks that are marked `<!-- test: name -->`."""
+    blocks = TESTED_BLOCK.findall(read_text("README.md"))
+    return [line for label, body in blocks if label == name for line in body.splitlines() if line]
 
 
-def test_friends_meet_and_play_with_the_commands_of_the_readme(typed: Typed) -> None:
-    lines = blocks_named("friends")
+@pytest.mark.process
+def test_readme_commands_let_two_players_roll_and_recompute_the_dice(runner: CommandRunner) -> None:
+    lines = readme_block_lines("friends")
     assert {line.split()[1] for line in lines} == {"init", "host", "join", "play", "status"}
-    roll = next(line for line in lines if "--roll" in line)
+    show_roll = next(line for line in lines if "--roll" in line)
     for line in lines:
         if line.split()[1] != "play":
-            assert typed.run(line) or line.split()[1] in {"host", "join"}, line
+            assert runner.run(line) or line.split()[1] in {"host", "join"}, line
             continue
-        # As the readme says; the dice may take a moment to be prepared.
-        shown = typed.run(line, "sit\npass 10\nready\n")
-        assert "pass 10" in shown
-        end = time.monotonic() + SECONDS_MAX
-        while not typed.succeeds(roll):
-            assert time.monotonic() < end, shown
-            shown = typed.run(line, "roll\n")
-    recipe = typed.run(roll).splitlines()[-1]
-    printed = subprocess.run(
-        [sys.executable, *shlex.split(recipe)[1:]], capture_output=True, text=True, check=True
+        # Type the README's game commands. Retry `roll`, because the dice may not be ready yet.
+        output = runner.run(line, "sit\npass 10\nready\n")
+        assert "pass 10" in output
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not runner.succeeds(show_roll):
+            assert time.monotonic() < deadline, output
+            output = runner.run(line, "roll\n")
+    check_command = runner.run(show_roll).splitlines()[-1]
+    recomputed = subprocess.run(
+        [sys.executable, *shlex.split(check_command)[1:]],
+        capture_output=True,
+        text=True,
+        check=True,
     ).stdout
-    dice = re.findall(r"\d+", typed.run(roll).splitlines()[0].split(":")[1])
-    assert re.findall(r"\d+", printed) == dice
+    dice = re.findall(r"\d+", runner.run(show_roll).splitlines()[0].split(":")[1])
+    assert re.findall(r"\d+", recomputed) == dice
 
 
-def test_every_block_for_a_test_is_in_one() -> None:
-    labels = {label for path in DOCUMENTS for label, _ in BLOCK.findall(path.read_text("utf-8"))}
-    assert labels == {"friends"}
+def test_every_shell_block_marked_for_testing_is_run_by_a_test() -> None:
+    labels = {
+        (relative_name(path), label)
+        for path in DOCUMENTS
+        for label, _ in TESTED_BLOCK.findall(read_text(path))
+    }
+    assert labels == {("README.md", "friends")}
     for path in DOCUMENTS:
-        text = path.read_text(encoding="utf-8")
-        assert text.count("<!-- test:") == len(BLOCK.findall(text)), path.name
+        text = read_text(path)
+        assert text.count("<!-- test:") == len(TESTED_BLOCK.findall(text)), relative_name(path)
 
 
-def test_every_command_stands_in_the_operators_table() -> None:
-    table = re.findall(r"^\| (`.*?) \|", text_of("docs/operating.md"), re.MULTILINE)
-    named = {word for row in table for word in CODE.findall(row)}
-    assert set(commands.commands) <= named, set(commands.commands) - named
+def test_command_reference_lists_every_bitcraps_command() -> None:
+    first_cells = re.findall(
+        r"^\| (`.*?) \|", read_text("docs/reference/commands.md"), re.MULTILINE
+    )
+    documented = {name for cell in first_cells for name in CODE_SPAN.findall(cell)}
+    assert set(commands.commands) <= documented, set(commands.commands) - documented
 
 
-def test_messages_that_are_explained_are_those_of_the_program() -> None:
-    section = text_of("docs/operating.md").partition("## Messages")[2].partition("\n## ")[0]
-    explained = re.findall(r"^\| (?!message|---)(.*?) \|", section, re.MULTILINE)
-    assert len(explained) > 10
-    # A text that stands on several lines of the source is one text.
-    said = "".join(re.sub(r'"\s+f?"', "", path.read_text("utf-8")) for path in NODE_SOURCES)
-    for message in explained:
-        for piece in re.split(r"…|; |: |\d+", message):
-            assert piece.strip() in said, f"{piece.strip()!r} of {message!r}"
-
-
-def options_of(group: click.Group) -> set[str]:
-    options = {"--help"}
-    for each in group.commands.values():
-        options |= {option for one in each.params for option in one.opts}
-        options |= options_of(each) if isinstance(each, click.Group) else set()
-    return options
-
-
-@pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: path.name)
-def test_every_option_that_a_document_names_exists(path: Path) -> None:
-    text = path.read_text(encoding="utf-8")
-    quoted = [*CODE.findall(FENCED.sub("", text)), *(body for _, body in BLOCK.findall(text))]
-    quoted += re.findall(r"^    ((?:bitcraps|netsim) .*)$", text, re.MULTILINE)
-    for code in quoted:
-        if re.match(r"\S*(?:python|pip|pytest|ruff)\b", code):
-            continue  # other programs have options of their own
-        known = options_of(
-            netsim_commands if "netsim" in {path.stem, code.split()[0]} else commands
-        )
-        for option in re.findall(r"(?<![\w-])--[a-z][a-z-]+", code):
-            assert option in known, f"{option} in {code}"
-
-
-def test_the_document_of_the_simulator_shows_every_command_with_options_that_exist() -> None:
-    text = text_of("docs/netsim.md")
-    lines = [shlex.split(line) for line in re.findall(r"^    netsim (.*)$", text, re.MULTILINE)]
-    assert {words[0] for words in lines} == set(netsim_commands.commands)
-    for name, *words in lines:
-        known = {option for one in netsim_commands.commands[name].params for option in one.opts}
-        assert {word for word in words if word.startswith("--")} <= known, name
-
-
-def test_make_targets_that_documents_name_exist() -> None:
-    targets = set(re.findall(r"^([a-z]+):", text_of("Makefile"), re.MULTILINE))
-    for path in DOCUMENTS:
-        text = prose_of(path)
-        named = re.findall(r"(?:`|^    )make ([a-z]+)\b", text, re.MULTILINE)
-        assert set(named) <= targets, path.name
-
-
-@pytest.mark.parametrize("game", NUMBERS)
-def test_every_bet_of_a_game_is_explained_where_a_player_asks_for_help(game: str) -> None:
-    rules = rules_of_table(encode_choice(NUMBERS[game]))
-    assert not isinstance(rules, str), rules
-    words = {form.split()[0] for form, _ in rules.bet_words}
-    names = {rules.bet_name(key).split()[0] for offer in rules.offers() for key, _ in offer.bets}
-    assert names <= words, names - words
-    shown = help_text(rules, "bets")
-    for form, pays in rules.bet_words:
-        assert form in shown
-        assert pays.split()[0] in shown
-
-
-def test_every_bet_of_craps_stands_in_its_document() -> None:
-    rules = rules_of_table(encode_choice(NUMBERS["craps"]))
-    assert not isinstance(rules, str), rules
-    text = text_of("docs/craps.md")
-    words = dict.fromkeys(form.split()[0] for form, _ in rules.bet_words)
+@pytest.mark.parametrize(
+    ("document", "pattern"),
+    [
+        pytest.param("docs/reference/messages.md", r"^- \*\*(.*)\*\*$", id="errors"),
+        pytest.param("docs/reference/logs.md", r"^\| `([^`]*=…)` \|", id="log"),
+    ],
+)
+def test_documented_messages_appear_in_the_source_code(document: str, pattern: str) -> None:
+    messages = re.findall(pattern, read_text(document), re.MULTILINE)
+    assert len(messages) > 10
+    # Join adjacent string literals, because a long message spans several source lines.
+    source = "".join(re.sub(r'"\s+f?"', "", read_text(path)) for path in NODE_SOURCES)
     missing = [
-        word for word in words if not re.search(rf"(?:^\| |, |`){word}\b", text, re.MULTILINE)
+        (fragment.strip(), message)
+        for message in messages
+        for fragment in re.split(r"…|; |: |\d+", message)
+        if fragment.strip() not in source
     ]
     assert missing == []
 
 
-# What documents point at.
+def all_options(group: click.Group) -> set[str]:
+    """Return the option names of all commands in a click group, including nested groups."""
+    options = {"--help"}
+    for command in group.commands.values():
+        options |= {option for parameter in command.params for option in parameter.opts}
+        options |= all_options(command) if isinstance(command, click.Group) else set()
+    return options
 
 
-@pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: path.name)
-def test_links_lead_somewhere(path: Path) -> None:
-    for link in LINK.findall(prose_of(path)):
+@pytest.mark.parametrize("path", DOCUMENTS, ids=relative_name)
+def test_command_line_options_in_a_document_exist(path: Path) -> None:
+    snippets = [*CODE_SPAN.findall(read_prose(path)), *example_commands(path)]
+    snippets += [body for _, body in TESTED_BLOCK.findall(read_text(path))]
+    for code in snippets:
+        if re.match(r"\S*(?:python|pip|pytest|ruff)\b", code):
+            continue  # These programs have their own options.
+        valid_options = all_options(
+            netsim_commands if "netsim" in {path.stem, code.split()[0]} else commands
+        )
+        for option in re.findall(r"(?<![\w-])--[a-z][a-z-]+", code):
+            assert option in valid_options, f"{option} in {code}"
+
+
+def test_netsim_guide_shows_every_command_and_only_valid_options() -> None:
+    lines = [shlex.split(line) for line in example_commands(ROOT / "docs/netsim.md")]
+    examples = [argv for program, *argv in lines if program == "netsim"]
+    assert {argv[0] for argv in examples} == set(netsim_commands.commands)
+    for name, *arguments in examples:
+        command = netsim_commands.commands[name]
+        if isinstance(command, click.Group):
+            command = command.commands[arguments[0]]
+        valid_options = {option for parameter in command.params for option in parameter.opts}
+        options = {argument for argument in arguments if argument.startswith("--")}
+        assert options <= valid_options, name
+
+
+def test_make_targets_in_documents_exist() -> None:
+    targets = set(re.findall(r"^([a-z-]+):", read_text("Makefile"), re.MULTILINE))
+    for path in DOCUMENTS:
+        text = "\n".join([read_prose(path), *(f"`{line}`" for line in example_commands(path))])
+        documented = re.findall(r"`make ([a-z-]+)\b", text)
+        assert set(documented) <= targets, relative_name(path)
+
+
+@pytest.mark.parametrize("game", NUMBERS)
+def test_terminal_help_explains_every_bet_of_the_game(game: str) -> None:
+    rules = rules_of_table(encode_choice(NUMBERS[game]))
+    assert not isinstance(rules, str), rules
+    bet_words = {form.split()[0] for form, _ in rules.bet_help}
+    names = {
+        rules.bet_name(key).split()[0] for offer in rules.bet_catalog() for key, _ in offer.bets
+    }
+    assert names <= bet_words, names - bet_words
+    bets_help = help_text(rules, "bets")
+    for form, payout in rules.bet_help:
+        assert form in bets_help
+        assert payout.split()[0] in bets_help
+
+
+def test_craps_rules_document_lists_every_bet() -> None:
+    rules = rules_of_table(encode_choice(NUMBERS["craps"]))
+    assert not isinstance(rules, str), rules
+    text = read_text("docs/craps.md")
+    bet_words = dict.fromkeys(form.split()[0] for form, _ in rules.bet_help)
+    missing = [
+        word for word in bet_words if not re.search(rf"(?:^\| |, |`){word}\b", text, re.MULTILINE)
+    ]
+    assert missing == []
+
+
+# Links, files and identifiers.
+
+
+def test_documentation_index_links_to_every_document() -> None:
+    index = ROOT / "docs/README.md"
+    linked = {index.parent / link.partition("#")[0] for link in LINK.findall(read_prose(index))}
+    unlinked = set(index.parent.rglob("*.md")) - linked - {index}
+    assert sorted(map(relative_name, unlinked)) == []
+
+
+@pytest.mark.parametrize("path", DOCUMENTS, ids=relative_name)
+def test_relative_links_point_to_existing_files_and_headings(path: Path) -> None:
+    for link in LINK.findall(read_prose(path)):
         if re.match(r"[a-z]+:", link):
             continue
         name, _, anchor = link.partition("#")
         target = path.parent / name if name else path
         assert target.exists(), link
-        assert not anchor or anchor in anchors_of(target), link
+        assert not anchor or anchor in heading_anchors(target), link
 
 
-@pytest.mark.parametrize("path", DOCUMENTS, ids=lambda path: path.name)
-def test_files_that_a_document_names_exist(path: Path) -> None:
-    tops = (*PACKAGES, "docs")
-    for code in CODE.findall(prose_of(path)):
-        if "NAME" in code:  # to be filled in by the reader
+@pytest.mark.parametrize("path", DOCUMENTS, ids=relative_name)
+def test_repository_files_mentioned_in_a_document_exist(path: Path) -> None:
+    directories = (*PACKAGES, "docs")
+    for code in CODE_SPAN.findall(read_prose(path)):
+        if "NAME" in code:  # A placeholder, not a real path.
             continue
-        if re.fullmatch(r"[\w./-]+", code) and code.split("/")[0] in tops and "/" in code:
+        if re.fullmatch(r"[\w./-]+", code) and code.split("/")[0] in directories and "/" in code:
             assert (ROOT / code).exists(), code
         elif re.fullmatch(r"\w+\.(?:py|md|cddl)", code):
             assert list(ROOT.glob(code)) or any(
                 path.name == code
-                for top in tops
-                for path in (ROOT / top).rglob(f"*{Path(code).suffix}")
+                for directory in directories
+                for path in (ROOT / directory).rglob(f"*{Path(code).suffix}")
             ), code
 
 
-def names_in_sources() -> set[str]:
+def source_identifiers() -> set[str]:
+    """Return every word that occurs in a Python file of the project."""
     return {name for path in SOURCES for name in re.findall(r"\w+", path.read_text("utf-8"))}
 
 
-def test_constants_that_documents_name_exist() -> None:
-    known = names_in_sources()
+def test_constants_and_classes_mentioned_in_documents_exist() -> None:
+    identifiers = source_identifiers()
     for path in DOCUMENTS:
-        for code in CODE.findall(prose_of(path)):
-            if NAMED.fullmatch(code):
-                assert {*code.split(".")} <= known or (ROOT / code).exists(), f"{path.name}: {code}"
+        for code in CODE_SPAN.findall(read_prose(path)):
+            if IDENTIFIER.fullmatch(code):
+                assert {*code.split(".")} <= identifiers or (ROOT / code).exists(), (
+                    f"{relative_name(path)}: {code}"
+                )
 
 
-def test_the_operators_table_has_every_file_of_a_folder() -> None:
-    folder = DataDir(Path())
-    # Whoever writes a file of the folder names it in a constant.
+def test_data_directory_reference_lists_every_file_that_a_node_writes() -> None:
+    data_dir = DataDir(Path())
+    # Each file name is either a `*_FILE` constant or a property of `DataDir`.
     constants = (
         re.findall(r'^[A-Z_]*FILE = "(.*)"$', p.read_text("utf-8"), re.MULTILINE)
         for p in NODE_SOURCES
     )
-    names = {name for found in constants for name in found}
+    names = {name for matches in constants for name in matches}
     assert {"store.db", "control.sock"} <= names
     properties = [name for name, kind in vars(DataDir).items() if isinstance(kind, property)]
-    names |= {str(getattr(folder, name)) for name in properties}
+    names |= {str(getattr(data_dir, name)) for name in properties}
     assert "table.bin" in names
     for name in names:
-        assert f"`{name}`" in text_of("docs/operating.md"), name
+        assert f"`{name}`" in read_text("docs/reference/data-directory.md"), name
 
 
-# The protocol.
+# The protocol specification and the testing guide.
 
 
-def test_citations_of_the_protocol_name_its_sections() -> None:
-    protocol = text_of("docs/protocol.md")
-    sections = sections_of(protocol)
+def test_protocol_citations_refer_to_existing_sections_and_rules() -> None:
+    protocol = read_text("docs/protocol.md")
+    sections = section_numbers(protocol)
     for path in [*SOURCES, *DOCUMENTS, *(ROOT / "docs").glob("*.cddl")]:
         text = path.read_text(encoding="utf-8")
-        for match in CITED.finditer(text):
+        for match in CITATION.finditer(text):
             for number in filter(None, match.groups()):
-                assert number in sections, f"{path.relative_to(ROOT)}: {match.group()}"
+                assert number in sections, f"{relative_name(path)}: {match.group()}"
         for rule in re.findall(r"PROTOCOL 7 (R\d)", text):
-            assert f"**{rule} " in protocol, f"{path.relative_to(ROOT)}: {rule}"
-    for number in re.findall(r"section (\d+(?:\.\d+)?)", prose_of(ROOT / "docs/protocol.md")):
+            assert f"**{rule} " in protocol, f"{relative_name(path)}: {rule}"
+    for number in re.findall(r"section (\d+(?:\.\d+)?)", read_prose(ROOT / "docs/protocol.md")):
         assert number in sections or number in {"4.2.1", "4.2", "2.1"}, number
 
 
-def test_the_table_of_quorums_is_what_the_code_counts() -> None:
-    rows = re.findall(r"^\| ([nfq]) \| ([\d |]+) \|$", text_of("docs/protocol.md"), re.MULTILINE)
+def test_documented_quorum_sizes_and_fault_limits_match_the_code() -> None:
+    rows = re.findall(r"^\| ([nfq]) \| ([\d |]+) \|$", read_text("docs/protocol.md"), re.MULTILINE)
     table = {name: [int(cell) for cell in cells.split("|")] for name, cells in rows}
     assert table["f"] == [faults_tolerated(n) for n in table["n"]]
     assert table["q"] == [quorum(n) for n in table["n"]]
-    players = re.findall(r"^\| (\d+) to (\d+) \| (\w+) \|", text_of("README.md"), re.MULTILINE)
-    for low, high, absent in players:
-        tolerated = {faults_tolerated(n) for n in range(int(low), int(high) + 1)}
-        assert tolerated == {0 if absent == "nobody" else int(absent)}
+    for document in ("README.md", "docs/how-to/manage-players.md"):
+        ranges = re.findall(r"^\| (\d+) to (\d+) \| (\w+) \|", read_text(document), re.MULTILINE)
+        for low, high, offline in ranges:
+            tolerated = {faults_tolerated(n) for n in range(int(low), int(high) + 1)}
+            assert tolerated == {0 if offline == "nobody" else int(offline)}, document
 
 
-def test_the_table_of_operations_is_complete() -> None:
+def test_protocol_lists_every_operation_with_its_wire_tag() -> None:
     rows = re.findall(r"^\| ([\d, ]+) \| ([a-z-]+(?:, [a-z-]+)*) \|.*\| 1\d\.\d \|$",
-                      text_of("docs/protocol.md"), re.MULTILINE)  # fmt: skip
-    written = {
+                      read_text("docs/protocol.md"), re.MULTILINE)  # fmt: skip
+    documented = {
         int(number): name
         for numbers, names in rows
         for number, name in zip(numbers.split(", "), names.split(", "), strict=True)
     }
     kinds = (*typing.get_args(Operation), *typing.get_args(MemberOperation))
-    coded = {
+    implemented = {
         kind.__struct_config__.tag: re.sub(r"(?<!^)(?=[A-Z])", "-", kind.__name__).lower()
         for kind in kinds
     }
-    assert written == coded
+    assert documented == implemented
 
 
-def test_refusals_have_a_number_once() -> None:
-    # An alias in the enumeration would hide a number that is given twice.
-    tree = ast.parse(text_of("node/game/receipts.py"))
+def test_every_receipt_code_has_a_unique_number() -> None:
+    # Enum turns a repeated value into an alias without an error, so count the assignments.
+    tree = ast.parse(read_text("node/game/receipts.py"))
     codes = next(n for n in tree.body if isinstance(n, ast.ClassDef) and n.name == "ReceiptCode")
-    assert sum(isinstance(each, ast.Assign) for each in codes.body) == len(ReceiptCode)
+    assert sum(isinstance(statement, ast.Assign) for statement in codes.body) == len(ReceiptCode)
 
 
-def test_what_the_tests_have_to_catch_is_caught_and_none_of_it_left_out() -> None:
-    rows = re.findall(r"^\|.*\| ([^|]*) \|$", text_of("docs/testing.md"), re.MULTILINE)
-    plants, named = set[str](), set[str]()
+def test_testing_guide_names_only_existing_tests_and_lists_every_attack_test() -> None:
+    rows = re.findall(r"^\|.*\| ([^|]*) \|$", read_text("docs/testing.md"), re.MULTILINE)
+    planted_bugs, documented_tests = set[str](), set[str]()
     for row in rows:
-        plants.update(re.findall(r"plant `([^`]+)`", row))
-        named.update(re.findall(r"(?<!plant )`([^`]+)`", row))
-    assert plants <= {bug.name for bug in BUGS}
+        planted_bugs.update(re.findall(r"plant `([^`]+)`", row))
+        documented_tests.update(re.findall(r"(?<!plant )`([^`]+)`", row))
+    assert planted_bugs <= {bug.name for bug in BUGS}
     sources = {path: path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py")}
     defined = {
         name
         for text in sources.values()
         for name in re.findall(r"^(?:async )?def (\w+)", text, re.MULTILINE)
     }
-    assert named <= defined, named - defined
-    wanted = {
+    assert documented_tests <= defined, documented_tests - defined
+    required_tests = {
         "simulated/test_mutations.py": r"^def (\w+)\(patch: Patch\)",
         "consensus/test_known_bugs.py": r"^def (test_\w+)",
         "consensus/beacon/test_attacks.py": r"^def (test_a\d+_\w+)",
     }
-    for path, pattern in wanted.items():
-        found = set(re.findall(pattern, sources[ROOT / "tests" / path], re.MULTILINE))
-        assert found, path
-        assert found <= named, found - named
+    for path, pattern in required_tests.items():
+        matches = set(re.findall(pattern, sources[ROOT / "tests" / path], re.MULTILINE))
+        assert matches, path
+        assert matches <= documented_tests, matches - documented_tests
 
 
-# Figures.
+# Measurements.
 
 
-def test_measured_figures_name_command_machine_and_date() -> None:
+def test_documented_measurements_state_the_command_machine_and_date() -> None:
     for path in DOCUMENTS:
-        for paragraph in re.split(r"\n\s*\n", prose_of(path)):
+        for paragraph in re.split(r"\n\s*\n", read_prose(path)):
             if re.search(r"\bmeasured\b", paragraph, re.IGNORECASE) and re.search(r"\d", paragraph):
-                said = f"{path.name}: {paragraph[:60]}"
-                assert re.search(r"`[^`]*(?:make|python|bitcraps|bench)[^`]*`", paragraph), said
-                assert re.search(r"\b\d{4}-\d{2}-\d{2}\b", paragraph), said
-                assert re.search(r"\bcores?\b|\bCPU\b", paragraph), said
+                excerpt = f"{relative_name(path)}: {paragraph[:60]}"
+                assert re.search(r"`[^`]*(?:make|python|bitcraps|bench)[^`]*`", paragraph), excerpt
+                assert re.search(r"\b\d{4}-\d{2}-\d{2}\b", paragraph), excerpt
+                assert re.search(r"\bcores?\b|\bCPU\b", paragraph), excerpt

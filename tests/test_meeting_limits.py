@@ -1,6 +1,7 @@
-"""Limits that meet each other, side by side: what one lets in has to fit into the other.
+"""Check that limits defined in different modules are consistent with each other.
 
-Each row says which two meet, in the unit of both, and what goes wrong where the first is greater.
+Each entry of `PAIRS` holds an inner and an outer limit in the same unit. Anything that the inner
+limit allows must also fit within the outer limit.
 """
 
 import pytest
@@ -21,82 +22,96 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import DELTA_MS_MAX, TIMER_MS_MAX
 from consensus.protocol.validators import VALIDATORS_MAX, bitmap, faults_tolerated, quorum
 from consensus.simplex.block_sync import BLOCKS_BYTES_MAX
-from consensus.simplex.engine import ADVANCE_DELTAS, CLOCK_LEAD_MS_MAX
-from consensus.vss.dealing import BATCH, OUTER_PATH
+from consensus.simplex.engine import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
+from consensus.vss.dealing import BATCH, OUTER_PATH_LENGTH
 from node.game.params import GameParams
-from node.game.players import PATIENCE_MS, WORD_MS
+from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.network.mesh import OUTBOX_BYTES_MAX
 from node.network.peer import INBOX_BYTES_MAX
 from node.replica.action_relay import RESEND_BYTES_MAX
 from node.replica.execution import _JUSTIFICATION_BYTES, MEMBER_OPERATIONS_MAX
-from node.replica.membership import EPOCH_MS_MIN, TURN_APART_MS, VOTERS_MAX
+from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, TABLE_VALIDATORS_MAX
 from node.replica.mempool import OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX
-from node.replica.state_sync import CHUNK_BYTES, STEPS_BYTES
+from node.replica.state_sync import CHUNK_BYTES, EPOCH_CHANGES_BYTES_MAX
 from transport import link
 
-TERMS = GameParams()
-LEAD_MS = 5 * CLOCK_LEAD_MS_MAX
-"""A leader may hurry agreed time by a fifth of a timer at most; `betting_min_ms` is by own clocks."""
+PARAMS = GameParams()
+TABLE_TIMER_MS_MIN = 5 * CLOCK_LEAD_MS_MAX
+"""Minimum length of a table timer, so that a leader with a fast clock can shorten it by at most a
+fifth. `betting_min_ms` is exempt, because each node measures it with its local clock.
+"""
 BODY_MAX = MESSAGE_BYTES_MAX - (8 << 10)
 CERTIFIED_MAX = HEADERS_PER_REQUEST_MAX // CERTIFIED_EVERY * CERTIFICATE_BYTES_MAX
 
 
 def settle_bytes(n: int) -> int:
-    """Return the size of the greatest settle: f of the dealers have shared no secret."""
+    """Return the size of the largest `Settle` for `n` validators, f of them with bad dealings."""
     t, depth = quorum(n), (n - 1).bit_length()
-    shares, path = bytes(t * ELEMENT_BYTES), bytes(OUTER_PATH * DIGEST_BYTES)
+    shares, path = bytes(t * ELEMENT_BYTES), bytes(OUTER_PATH_LENGTH * DIGEST_BYTES)
     proof = (bytes(DIGEST_BYTES), *[bytes(depth * DIGEST_BYTES)] * t)
-    good = Opening(bitmap(range(t), n), shares, path)
-    false = Opening(bitmap(range(t), n), shares, path, proof)
+    valid = Opening(bitmap(range(t), n), shares, path)
+    invalid = Opening(bitmap(range(t), n), shares, path, proof)
     dealers = n if n <= 31 else t
     f = faults_tolerated(n)
-    return len(encode(Settle(2, 2**62, (*[false] * f, *[good] * (dealers - f)))))
+    return len(encode(Settle(2, 2**62, (*[invalid] * f, *[valid] * (dealers - f)))))
 
 
 def certificate_bytes(n: int) -> int:
-    """Return the size of the greatest deal certificate, with shares that are published."""
+    """Return the size of the largest deal certificate for `n` validators, with published shares."""
     q, grid = quorum(n), bytes(n * BATCH * DIGEST_BYTES)
     ackers = bitmap(range(q), n)
     return len(encode(DealCertificate(1, bytes(256), ackers, (bytes(64),) * q, ackers, grid)))
 
 
 PAIRS = {
-    "an action beside the dice in a block": (
+    "action fits in a block with beacon items": (
         ACTION_BYTES_MAX,
         BODY_BYTES_MAX - _JUSTIFICATION_BYTES - ITEMS_BYTES_MAX,
     ),
-    "an action's operations in a block": (OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX),
-    "an action's operations in its player's share": (
+    "action's operations fit in a block": (OPERATIONS_PER_ACTION_MAX, OPERATIONS_PER_BLOCK_MAX),
+    "action's operations fit in the per-player quota": (
         OPERATIONS_PER_ACTION_MAX,
-        TERMS.operations_per_block,
+        PARAMS.operations_per_block,
     ),
-    "a settle in a block": (max(map(settle_bytes, range(1, VOTERS_MAX + 1))), ITEMS_BYTES_MAX),
-    "a deal certificate in a block": (certificate_bytes(VALIDATORS_MAX), ITEMS_BYTES_MAX),
-    "the voters of a table in an epoch": (VOTERS_MAX, VALIDATORS_MAX),
-    "a block in a proposal": (BODY_MAX + HEADER_BYTES_MAX + 256 + 16, MESSAGE_BYTES_MAX),
-    "items and skipped views in a block": (BODY_BYTES_MAX + _JUSTIFICATION_BYTES, BODY_MAX),
-    "the greatest block in an answer": (BODY_MAX + HEADER_BYTES_MAX + 64, MESSAGE_BYTES_MAX),
-    "certified blocks in an answer": (BLOCKS_BYTES_MAX + CERTIFIED_MAX + 4_096, MESSAGE_BYTES_MAX),
-    "a state's parts in an answer": (CHUNK_BYTES + 2 * (264 << 10), MESSAGE_BYTES_MAX),
-    "steps over epochs in an answer": (2 * STEPS_BYTES, MESSAGE_BYTES_MAX),
-    "a message on a link": (MESSAGE_BYTES_MAX, link.MESSAGE_BYTES_MAX),
-    "a message in an inbox": (MESSAGE_BYTES_MAX, INBOX_BYTES_MAX),
-    "what is said again in an outbox": (RESEND_BYTES_MAX + 2 * MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX),
-    "two pings in a silence": (2 * link.PING_SECONDS, link.SILENCE_SECONDS),
-    "a slow network in a timer": (ADVANCE_DELTAS * DELTA_MS_MAX, TIMER_MS_MAX),
-    "a fast clock in a thrower's time": (LEAD_MS, TERMS.thrower_ms),
-    "a fast clock in the longest betting": (LEAD_MS, TERMS.betting_max_ms),
-    "a fast clock in an absence": (LEAD_MS, TERMS.absent_ms),
-    "a fast clock in an epoch": (LEAD_MS, EPOCH_MS_MIN),
-    "a fast clock between missed turns": (LEAD_MS, TURN_APART_MS),
-    "what a node says by itself in its player's patience": (
-        2 * MEMBER_OPERATIONS_MAX * WORD_MS,
-        PATIENCE_MS,
+    "settle fits in a block": (
+        max(map(settle_bytes, range(1, TABLE_VALIDATORS_MAX + 1))),
+        ITEMS_BYTES_MAX,
+    ),
+    "deal certificate fits in a block": (certificate_bytes(VALIDATORS_MAX), ITEMS_BYTES_MAX),
+    "table's validators fit in an epoch": (TABLE_VALIDATORS_MAX, VALIDATORS_MAX),
+    "block fits in a proposal": (BODY_MAX + HEADER_BYTES_MAX + 256 + 16, MESSAGE_BYTES_MAX),
+    "items and nullifications fit in a block": (BODY_BYTES_MAX + _JUSTIFICATION_BYTES, BODY_MAX),
+    "largest block fits in a response": (BODY_MAX + HEADER_BYTES_MAX + 64, MESSAGE_BYTES_MAX),
+    "certified blocks fit in a response": (
+        BLOCKS_BYTES_MAX + CERTIFIED_MAX + 4_096,
+        MESSAGE_BYTES_MAX,
+    ),
+    "state chunk fits in a response": (CHUNK_BYTES + 2 * (264 << 10), MESSAGE_BYTES_MAX),
+    "epoch changes fit in a response": (2 * EPOCH_CHANGES_BYTES_MAX, MESSAGE_BYTES_MAX),
+    "message fits on a link": (MESSAGE_BYTES_MAX, link.MESSAGE_BYTES_MAX),
+    "message fits in an inbox": (MESSAGE_BYTES_MAX, INBOX_BYTES_MAX),
+    "retransmitted actions fit in an outbox": (
+        RESEND_BYTES_MAX + 2 * MESSAGE_BYTES_MAX,
+        OUTBOX_BYTES_MAX,
+    ),
+    "two pings fit in the idle timeout": (2 * link.PING_SECONDS, link.IDLE_TIMEOUT_SECONDS),
+    "view timeout at the largest delta fits in a timer": (
+        NOTARIZATION_TIMEOUT_DELTAS * DELTA_MS_MAX,
+        TIMER_MS_MAX,
+    ),
+    "shooter timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.shooter_ms),
+    "betting timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.betting_max_ms),
+    "absence timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.absent_ms),
+    "minimum epoch length tolerates a fast clock": (TABLE_TIMER_MS_MIN, EPOCH_MS_MIN),
+    "missed-turn interval tolerates a fast clock": (TABLE_TIMER_MS_MIN, MISSED_TURN_INTERVAL_MS),
+    "node's automatic operations fit in the player's burst allowance": (
+        2 * MEMBER_OPERATIONS_MAX * OPERATION_COST_MS,
+        BURST_ALLOWANCE_MS,
     ),
 }
 
 
 @pytest.mark.parametrize("pair", PAIRS)
-def test_what_one_limit_lets_in_fits_into_the_other(pair: str) -> None:
+def test_inner_limit_does_not_exceed_the_limit_that_must_contain_it(pair: str) -> None:
     inner, outer = PAIRS[pair]
     assert inner <= outer

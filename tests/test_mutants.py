@@ -1,4 +1,4 @@
-"""The search for checks that no test misses finds the checks, and takes them out."""
+"""The mutation testing tool finds the checks in a module and can disable each of them."""
 
 from collections.abc import Callable
 from typing import Any
@@ -36,17 +36,17 @@ NAMES = [
 
 
 @pytest.fixture
-def marked(monkeypatch: pytest.MonkeyPatch) -> dict[str, Callable[..., Any]]:
+def instrumented(monkeypatch: pytest.MonkeyPatch) -> dict[str, Callable[..., Any]]:
     monkeypatch.setattr(mutants, "_PROBE", mutants._Probe())
     checks: list[str] = []
     module: dict[str, Any] = {"Refusal": str}
-    exec(mutants.mark("m.py", SOURCE, checks), module)
+    exec(mutants.instrument("m.py", SOURCE, checks), module)
     assert checks == NAMES
     return module
 
 
 @pytest.mark.parametrize(
-    ("check", "function", "words", "refused", "taken"),
+    ("check", "function", "arguments", "original_result", "mutant_result"),
     [
         (0, "judge", (10, 1), "10 is wrong", ""),
         (1, "judge", (5, 0), "5 is wrong", ""),
@@ -57,15 +57,15 @@ def marked(monkeypatch: pytest.MonkeyPatch) -> dict[str, Callable[..., Any]]:
         (6, "guard", (0,), "1", None),
     ],
 )
-def test_a_check_that_is_taken_out_refuses_no_more_and_says_before_where_it_did(
-    marked: dict[str, Callable[..., Any]],
+def test_probe_records_a_check_that_fires_and_disabling_it_accepts_the_input(
+    instrumented: dict[str, Callable[..., Any]],
     check: int,
     function: str,
-    words: tuple[int, ...],
-    refused: object,
-    taken: object,
+    arguments: tuple[int, ...],
+    original_result: object,
+    mutant_result: object,
 ) -> None:
-    assert str(marked[function](*words)) == str(refused)
+    assert str(instrumented[function](*arguments)) == str(original_result)
     assert list(mutants._PROBE.fired) == [check]
-    mutants._PROBE.out = check
-    assert marked[function](*words) == taken
+    mutants._PROBE.disabled = check
+    assert instrumented[function](*arguments) == mutant_result

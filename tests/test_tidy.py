@@ -1,20 +1,25 @@
-"""The rules of the source tree that no linter knows: layers, purity, sizes, names, plain texts.
+"""Source tree rules that linters do not cover: layering, determinism, size limits and naming.
 
-Every check is a function from source to complaints, tried here on a small offender as well, so that
-a check that can no longer fail fails.
+Each check is a function from source code to a list of violations. Each is also tested on a small
+violating example, so a check that stops detecting anything fails its own test.
 """
 
 import ast
+import functools
+import graphlib
 import re
 import shutil
 import subprocess
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
+from textwrap import dedent
 from typing import TypeAlias
 
 import pytest
 
-Check: TypeAlias = Callable[[PurePosixPath, ast.Module], Iterator[str]]
+Check: TypeAlias = Callable[["Module"], Iterator[str]]
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("bench", "consensus", "netsim", "node", "tests", "transport")
@@ -27,7 +32,8 @@ PROOFS = ("node.proofs", "node.storage", "node.errors", *REPLICA)
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
 MODEL = ("netsim.model", "node", "consensus", "transport")
 CLUSTER = ("netsim.cluster", "netsim.checkers", "netsim.scenario", *MODEL)
-# What each layer may import of ours; the first prefix that holds a module is its layer.
+# Maps each layer to the project modules that it may import. A module belongs to the first layer
+# whose path contains it.
 LAYERS: dict[str, tuple[str, ...]] = {
     "consensus/crypto": ("consensus.crypto", "consensus.encoding"),
     "consensus/protocol": PROTOCOL,
@@ -60,8 +66,10 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "bench": ("bench", "netsim", "node", "consensus", "transport"),
     "tests": PACKAGES,
 }
-ONE_DOOR = {"cbor2": "consensus/encoding.py", "nacl": "consensus/crypto/signing.py"}
+SOLE_IMPORTERS = {"cbor2": "consensus/encoding.py", "nacl": "consensus/crypto/signing.py"}
+"""Third-party packages that only one module may import. Tests are exempt."""
 PURE = ("consensus", "node/game", "node/replica", "node/views/diagnosis")
+"""Code that must compute the same results on every node, and so may not import `IMPURE`."""
 IMPURE = {
     "trio",
     "socket",
@@ -89,197 +97,242 @@ IMPURE = {
     "weakref",
     "gc",
 }
-ADDRESSES = {"id", "hash"}
-"""Builtins whose answer differs from process to process."""
-OUTSIDE = {"open", "input"}
-PLANTED = PurePosixPath("netsim/runner/planted_bugs.py")
-"""It does on purpose what is forbidden."""
-ORDERLESS = {"sorted", "len", "min", "max", "sum", "any", "all", "set", "frozenset", "bool"}
-"""Whom a set may be handed to: none of them shows its order."""
-VAGUE = {"utils", "helpers", "managers", "types", "constants"}
-# Written in pieces, for this file is read too.
-UNWANTED = re.compile(
+PROCESS_DEPENDENT_BUILTINS = {"id", "hash"}
+"""Builtins whose results differ between processes."""
+IO_BUILTINS = {"open", "input"}
+PLANTED_BUGS = PurePosixPath("netsim/runner/planted_bugs.py")
+"""This module breaks the determinism rules on purpose, to test the simulator."""
+ORDER_INDEPENDENT = {"sorted", "len", "min", "max", "sum", "any", "all", "set", "frozenset", "bool"}
+"""Functions that may receive a set, because their results do not depend on its iteration order."""
+VAGUE_NAMES = {"utils", "helpers", "managers", "types", "constants"}
+# The pattern is split into pieces so that it does not match this file.
+MACHINE_SPECIFIC = re.compile(
     r"\b(?:pypi|pythonhosted|piwheels|anaconda)\.(?:org|com)\b"
     r"|(?<![\w.}])/(?:work|root|home)\b"
     r"|\.\./" + "shared"
 )
 
 
-def is_under(path: PurePosixPath, prefix: str) -> bool:
-    """Say whether a path is the file or lies in the folder `prefix`."""
-    return path.is_relative_to(prefix)
+@dataclass
+class Module:
+    """A Python source file, with its path relative to the repository root."""
+
+    path: PurePosixPath
+    source: str
+
+    @functools.cached_property
+    def nodes(self) -> list[ast.AST]:
+        """All nodes of the syntax tree."""
+        return list(ast.walk(self.tree))
+
+    @functools.cached_property
+    def tree(self) -> ast.Module:
+        """The syntax tree."""
+        return ast.parse(self.source)
 
 
-def imported_names(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
-    """Yield every import as a dotted name; `from a import b` is `a.b`, relative ones resolved."""
-    for node in ast.walk(tree):
+def imported_names(module: Module) -> Iterator[str]:
+    """Yield every import as an absolute dotted name; `from a import b` yields `a.b`."""
+    parts = module.path.parts
+    for node in module.nodes:
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
-            package = path.parts[: len(path.parts) - node.level] if node.level else ()
+            package = parts[: len(parts) - node.level] if node.level else ()
             base = ".".join((*package, *(node.module or "").split("."))).rstrip(".")
             yield from (f"{base}.{alias.name}" for alias in node.names)
 
 
-def check_layers(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
-    """Each layer imports only what lies below it, and each codec or verifier has one door."""
-    allowed = next(below for prefix, below in LAYERS.items() if is_under(path, prefix))
-    for name in imported_names(path, tree):
+def check_layers(module: Module) -> Iterator[str]:
+    """Report imports that `LAYERS` or `SOLE_IMPORTERS` does not allow."""
+    path = module.path
+    allowed = next(layers for prefix, layers in LAYERS.items() if path.is_relative_to(prefix))
+    for name in imported_names(module):
         top = name.partition(".")[0]
         if top in PACKAGES and not any(f"{name}.".startswith(f"{layer}.") for layer in allowed):
-            yield f"imports {name}, which is not below it"
-        door = ONE_DOOR.get(top)
-        if door is not None and str(path) != door and not is_under(path, "tests"):
-            yield f"imports {name}, which {door} alone may"
+            yield f"imports {name}, but its layer may only import {', '.join(allowed)}"
+        importer = SOLE_IMPORTERS.get(top)
+        if importer is not None and str(path) != importer and not path.is_relative_to("tests"):
+            yield f"imports {name}, which only {importer} may import"
 
 
 def is_pure(path: PurePosixPath) -> bool:
-    """Say whether a file, or a name inside a module written as a path, belongs to the pure half."""
-    return any(is_under(path.with_suffix(""), prefix) for prefix in PURE)
+    """Return True if a file, or a dotted name written as a path, is part of the `PURE` code."""
+    return any(path.with_suffix("").is_relative_to(prefix) for prefix in PURE)
 
 
-def check_pure(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
-    """Replicated code has no I/O, clock, chance, floats, or order that differs between peers."""
-    if not is_pure(path):
+def check_pure(module: Module) -> Iterator[str]:
+    """Report floats, true division and imports of I/O, clocks or randomness in pure code."""
+    if not is_pure(module.path):
         return
-    for name in imported_names(path, tree):
+    for name in imported_names(module):
         top = name.partition(".")[0]
         if top in IMPURE or (top in PACKAGES and not is_pure(PurePosixPath(*name.split(".")))):
             yield f"imports {name} into pure code"
-    for node in ast.walk(tree):
+    for node in module.nodes:
         if isinstance(node, ast.Constant) and isinstance(node.value, float | complex):
             yield f"line {node.lineno}: {node.value} is not an integer"
         elif isinstance(node, ast.BinOp | ast.AugAssign) and isinstance(node.op, ast.Div):
-            yield f"line {node.lineno}: / makes a float, use //"
+            yield f"line {node.lineno}: / returns a float; use //"
 
 
-def check_repeatable(path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
-    """Nothing takes the order of a set, or asks where an object lies in memory."""
-    if path == PLANTED or not (is_pure(path) or is_under(path, "netsim")):
+def check_deterministic(module: Module) -> Iterator[str]:
+    """Report code whose result depends on set iteration order, memory addresses or the hash seed.
+
+    The check applies to pure code and to the simulator. Pure code may also not call `open` or
+    `input`.
+    """
+    path = module.path
+    if path == PLANTED_BUGS or not (is_pure(path) or path.is_relative_to("netsim")):
         return
-    banned = ADDRESSES | OUTSIDE if is_pure(path) else ADDRESSES
-    names = {name for node in ast.walk(tree) for name in set_names(node)}
-    in_hash = {
+    banned = (
+        PROCESS_DEPENDENT_BUILTINS | IO_BUILTINS if is_pure(path) else PROCESS_DEPENDENT_BUILTINS
+    )
+    names = {name for node in module.nodes for name in set_names(node)}
+    inside_hash_method = {
         call
-        for node in ast.walk(tree)
+        for node in module.nodes
         if isinstance(node, ast.FunctionDef) and node.name == "__hash__"
         for call in ast.walk(node)
     }
-    for node in ast.walk(tree):
+    for node in module.nodes:
         match node:
             case ast.For() | ast.AsyncFor() | ast.comprehension():
-                shown = [node.iter]
+                iterated = [node.iter]
             case ast.Starred():
-                shown = [node.value]
-            case ast.Call(func=ast.Name(id=name)) if name not in ORDERLESS:
-                shown = node.args
-                if name in banned and node not in in_hash:
-                    yield f"line {node.lineno}: {name}() differs from process to process"
+                iterated = [node.value]
+            case ast.Call(func=ast.Name(id=name)) if name not in ORDER_INDEPENDENT:
+                iterated = node.args
+                if name in banned and node not in inside_hash_method:
+                    yield f"line {node.lineno}: {name}() is not deterministic across processes"
             case ast.Call(func=ast.Attribute(value=owner, attr="pop"), args=[]):
-                shown = [owner]
+                iterated = [owner]
             case ast.Call(func=ast.Attribute(attr="join" | "extend" | "fromkeys")):
-                shown = node.args
+                iterated = node.args
             case _:
                 continue
-        for one in shown:
-            if is_set(one, names):
-                yield f"line {one.lineno}: shows the order of a set, which differs"
+        for operand in iterated:
+            if is_set(operand, names):
+                yield f"line {operand.lineno}: set iteration order varies; sort the set first"
 
 
 def set_names(node: ast.AST) -> Iterator[str]:
-    """Yield the name that a statement or parameter says is a set; of an attribute, its last part."""
+    """Yield the name that an assignment or parameter declares as a set (`x` for `self.x`)."""
     match node:
         case ast.AnnAssign(target=target, annotation=annotation) if is_set_type(annotation):
-            yield from name_of(target)
+            yield from last_name_part(target)
         case ast.arg(arg=name, annotation=annotation) if is_set_type(annotation):
             yield name
         case ast.Assign(targets=[target], value=value) if is_set(value, set()):
-            yield from name_of(target)
+            yield from last_name_part(target)
         case _:
             pass
 
 
-def name_of(node: ast.expr) -> Iterator[str]:
-    """Yield the last part of a name."""
+def last_name_part(node: ast.expr) -> Iterator[str]:
+    """Yield the last component of a name or attribute, and nothing for other expressions."""
     if isinstance(node, ast.Name | ast.Attribute):
         yield node.id if isinstance(node, ast.Name) else node.attr
 
 
 def is_set_type(annotation: ast.expr | None) -> bool:
-    """Say whether an annotation is of a set."""
+    """Return True if an annotation names a set type."""
     if isinstance(annotation, ast.Subscript):
         annotation = annotation.value
-    return next(name_of(annotation), "") in SETS if annotation is not None else False
+    return next(last_name_part(annotation), "") in SET_TYPES if annotation is not None else False
 
 
-SETS = {"set", "frozenset", "Set", "AbstractSet", "MutableSet"}
+SET_TYPES = {"set", "frozenset", "Set", "AbstractSet", "MutableSet"}
 
 
 def is_set(node: ast.expr, names: set[str]) -> bool:
-    """Say whether an expression is visibly a set, `names` being those of sets."""
+    """Return True if an expression is evidently a set. `names` are the variables that hold sets."""
     match node:
         case ast.Call(func=ast.Name(id="set" | "frozenset")) | ast.Set() | ast.SetComp():
             return True
         case ast.BinOp(left=left, right=right, op=ast.BitOr() | ast.BitAnd() | ast.Sub()):
-            return any(is_set(one, names) or is_keys(one) for one in (left, right))
+            return any(is_set(operand, names) or is_keys_call(operand) for operand in (left, right))
         case ast.Name() | ast.Attribute():
-            return next(name_of(node)) in names
+            return next(last_name_part(node)) in names
         case _:
             return False
 
 
-def is_keys(node: ast.expr) -> bool:
-    """Say whether an expression is the keys of a dictionary, which operators make sets of."""
-    return isinstance(node, ast.Call) and next(name_of(node.func), "") == "keys"
+def is_keys_call(node: ast.expr) -> bool:
+    """Return True if an expression is a `.keys()` call, which `|`, `&` and `-` turn into a set."""
+    return isinstance(node, ast.Call) and next(last_name_part(node.func), "") == "keys"
 
 
-def check_sizes(_path: PurePosixPath, tree: ast.Module) -> Iterator[str]:
-    """A function fits a screen and a module an hour."""
-    for node in ast.walk(tree):
+def code_line_numbers(module: Module) -> set[int]:
+    """Return the numbers of all lines that are not blank, a comment or part of a docstring."""
+    lines = enumerate(module.source.split("\n"), start=1)
+    numbers = {number for number, line in lines if line.strip()[:1] not in {"", "#"}}
+    for node in module.nodes:
+        match node:
+            case ast.Expr(value=ast.Constant(value=str())):
+                numbers -= set(line_range(node))
+            case _:
+                pass
+    return numbers
+
+
+def line_range(node: ast.stmt) -> range:
+    """Return the line numbers that a statement spans."""
+    return range(node.lineno, (node.end_lineno or node.lineno) + 1)
+
+
+def check_sizes(module: Module) -> Iterator[str]:
+    """Report functions and modules that have too many lines of code."""
+    code_lines = code_line_numbers(module)
+    for node in module.nodes:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            lines = (node.end_lineno or node.lineno) - node.lineno + 1
-            if lines > FUNCTION_LINES_MAX:
-                yield f"{node.name} has {lines} lines, over {FUNCTION_LINES_MAX}"
-    last = max((node.end_lineno or 0 for node in tree.body), default=0)
-    if last > MODULE_LINES_MAX:
-        yield f"has {last} lines, over {MODULE_LINES_MAX}"
+            size = len(code_lines.intersection(line_range(node)))
+            if size > FUNCTION_LINES_MAX:
+                yield f"{node.name} has {size} lines of code; the limit is {FUNCTION_LINES_MAX}"
+    if len(code_lines) > MODULE_LINES_MAX:
+        yield f"the module has {len(code_lines)} lines of code; the limit is {MODULE_LINES_MAX}"
 
 
-def check_name(path: PurePosixPath, _tree: ast.Module) -> Iterator[str]:
-    """A module is named for what it hides."""
-    for part in (*path.parts[:-1], path.stem):
-        if part in VAGUE:
-            yield f"{part} says nothing about what is inside"
+def check_name(module: Module) -> Iterator[str]:
+    """Report module and package names that do not describe their contents."""
+    for part in module.path.with_suffix("").parts:
+        if part in VAGUE_NAMES:
+            yield f"the name {part} is too vague; name it after its contents"
 
 
 def check_text(text: str) -> Iterator[str]:
-    """A text names no place that only one machine has and no package index."""
-    for found in UNWANTED.finditer(text):
-        line = text.count("\n", 0, found.start()) + 1
-        yield f"line {line}: {found.group()}"
+    """Report machine-specific paths and package index URLs in `text`."""
+    for match in MACHINE_SPECIFIC.finditer(text):
+        line = text.count("\n", 0, match.start()) + 1
+        yield f"line {line}: {match.group()}"
 
 
 CHECKS: tuple[Check, ...] = (
     check_layers,
     check_pure,
-    check_repeatable,
+    check_deterministic,
     check_sizes,
     check_name,
 )
 
 
 def python_files() -> list[PurePosixPath]:
-    """Return every module of ours, relative to the root, in order."""
-    found = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
-    return sorted(PurePosixPath(path.relative_to(ROOT).as_posix()) for path in found)
+    """Return the sorted paths of all project modules, relative to the repository root."""
+    paths = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
+    return sorted(PurePosixPath(path.relative_to(ROOT).as_posix()) for path in paths)
+
+
+def read_module(path: PurePosixPath) -> Module:
+    """Read the module at `path`, which is relative to the repository root."""
+    return Module(path, (ROOT / path).read_text(encoding="utf-8"))
 
 
 def committed_files() -> list[Path]:
-    """Return every file that git tracks and that is still there."""
+    """Return every file that git tracks and that exists in the working tree."""
     git = shutil.which("git")
     if git is None or not (ROOT / ".git").exists():
         pytest.skip("not a git checkout")
-    # A container may own the checkout under another user; nothing here trusts its hooks.
+    # In a container the checkout may belong to another user. `git ls-files` runs no hooks.
     command = [git, "-c", "safe.directory=*", "ls-files", "-z"]
     listing = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
     paths = [ROOT / name for name in listing.stdout.split("\0") if name]
@@ -287,45 +340,103 @@ def committed_files() -> list[Path]:
 
 
 @pytest.mark.parametrize("path", python_files(), ids=str)
-def test_module_keeps_the_rules_of_its_layer(path: PurePosixPath) -> None:
-    tree = ast.parse((ROOT / path).read_text(encoding="utf-8"))
-    assert [complaint for check in CHECKS for complaint in check(path, tree)] == []
+def test_module_passes_all_source_checks(path: PurePosixPath) -> None:
+    module = read_module(path)
+    assert [violation for check in CHECKS for violation in check(module)] == []
 
 
-def test_every_package_is_looked_at() -> None:
+def test_source_checks_cover_every_top_level_package() -> None:
     assert {path.parts[0] for path in python_files()} == set(PACKAGES)
 
 
-def doubled_names(modules: Iterable[tuple[str, ast.Module]]) -> dict[str, list[str]]:
-    """Return the public classes whose name stands for something else elsewhere, with their homes."""
-    homes: dict[str, list[str]] = {}
-    for path, tree in modules:
-        for node in tree.body:
+def duplicate_class_names(modules: Iterable[Module]) -> dict[str, list[str]]:
+    """Return the public class names that one directory defines twice, with the defining files."""
+    files: dict[str, list[str]] = defaultdict(list)
+    for module in modules:
+        for node in module.tree.body:
             if isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
-                homes.setdefault(node.name, []).append(path)
-    return {name: places for name, places in homes.items() if len(places) > 1}
+                files[".".join((*module.path.parent.parts, node.name))].append(module.path.name)
+    return {name: paths for name, paths in files.items() if len(paths) > 1}
 
 
-def test_a_class_name_means_one_thing() -> None:
-    files = [(str(path), ast.parse((ROOT / path).read_text("utf-8"))) for path in python_files()]
-    assert doubled_names(files) == {}
-    one = ast.parse("class Seat: pass\nclass _Row: pass")
-    assert doubled_names([("a.py", one), ("b.py", one)]) == {"Seat": ["a.py", "b.py"]}
+def test_class_names_are_unique_within_each_package() -> None:
+    assert duplicate_class_names(map(read_module, python_files())) == {}
 
 
-def test_committed_texts_name_no_machine_and_no_package_index() -> None:
-    complaints = []
+def test_public_class_name_is_a_duplicate_only_within_one_directory() -> None:
+    source = "class Seat: pass\nclass _Row: pass"
+    paths = ["a/x.py", "a/y.py", "a/b/x.py", "c/x.py"]
+    modules = [Module(PurePosixPath(path), source) for path in paths]
+    assert duplicate_class_names(modules) == {"a.Seat": ["x.py", "y.py"]}
+
+
+def find_import_cycle(modules: Iterable[Module]) -> list[str]:
+    """Return the modules or packages that form an import cycle, or [] if there is none.
+
+    Each import counts as an edge between two entries of the deepest directory that contains both
+    files. For example, an import of `a.c.y` by `a.b.x` is an edge from `a.b` to `a.c`. This finds
+    every cycle between modules, and also packages that depend on each other through different
+    modules. Imports inside functions count too.
+
+    Test directories share fixtures in both directions, so tests are only checked module by module.
+    """
+    imports = {module.path.with_suffix("").parts: set(imported_names(module)) for module in modules}
+    graph: dict[str, set[str]] = defaultdict(set)
+    for importer, names in imports.items():
+        for name in names:
+            parts = tuple(name.split("."))
+            candidates = (parts, (*parts, "__init__"), parts[:-1], (*parts[:-1], "__init__"))
+            target = next((path for path in candidates if path in imports), importer)
+            if target == importer:
+                continue
+            if importer[0] == "tests":
+                graph[".".join(importer)].add(".".join(target))
+            else:
+                depth = next(n for n in range(1, len(target) + 1) if importer[:n] != target[:n])
+                graph[".".join(importer[:depth])].add(".".join(target[:depth]))
+    try:
+        graphlib.TopologicalSorter(graph).prepare()
+    except graphlib.CycleError as error:
+        return sorted(set(error.args[1]))
+    return []
+
+
+def test_there_is_no_import_cycle_between_modules_or_packages() -> None:
+    assert find_import_cycle(map(read_module, python_files())) == []
+
+
+@pytest.mark.parametrize(
+    ("sources", "cycle"),
+    [
+        ({"a/x.py": "import a.y", "a/y.py": "from a.x import Seat"}, ["a.x", "a.y"]),
+        ({"a/x.py": "from a import y", "a/y.py": "def f():\n    from . import x"}, ["a.x", "a.y"]),
+        ({"a/__init__.py": "import a.x", "a/x.py": "from a import Seat"}, ["a.__init__", "a.x"]),
+        ({"a/x.py": "import b.x", "b/x.py": "", "b/y.py": "import a.y", "a/y.py": ""}, ["a", "b"]),
+        ({"tests/a.py": "import tests.b", "tests/b.py": "import tests.a"}, ["tests.a", "tests.b"]),
+        ({"a/x.py": "import a.b.x", "a/b/x.py": "import a.y, time", "a/y.py": ""}, []),
+    ],
+)
+def test_import_cycle_check_reports_the_members_of_a_cycle(
+    sources: dict[str, str], cycle: list[str]
+) -> None:
+    modules = [Module(PurePosixPath(path), source) for path, source in sources.items()]
+    assert find_import_cycle(modules) == cycle
+
+
+def test_committed_files_contain_no_local_path_or_package_index_url() -> None:
+    violations = []
     for path in committed_files():
         try:
             text = path.read_text(encoding="utf-8")
         except UnicodeDecodeError:
-            continue  # not a text
-        complaints += [f"{path.relative_to(ROOT)}: {complaint}" for complaint in check_text(text)]
-    assert complaints == []
+            continue  # binary file
+        violations += [f"{path.relative_to(ROOT)}: {violation}" for violation in check_text(text)]
+    assert violations == []
 
 
 LONG_FUNCTION = "def roll():\n" + "    pass\n" * FUNCTION_LINES_MAX
 LONG_MODULE = "x = 1\n" * (MODULE_LINES_MAX + 1)
+NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
 
 
 @pytest.mark.parametrize(
@@ -364,34 +475,53 @@ LONG_MODULE = "x = 1\n" * (MODULE_LINES_MAX + 1)
         (check_pure, "node/game/treasury.py", "share /= 2"),
         (check_pure, "node/replica/epoch.py", "import uuid"),
         (check_pure, "node/replica/membership.py", "from datetime import datetime"),
-        (check_repeatable, "consensus/simplex/votes.py", "for x in {1, 2}: pass"),
-        (check_repeatable, "consensus/simplex/votes.py", "for x in set(votes): pass"),
-        (check_repeatable, "consensus/simplex/votes.py", "y = [x for x in frozenset(votes)]"),
-        (check_repeatable, "consensus/simplex/votes.py", "y = [x for x in {z for z in votes}]"),
+        (check_deterministic, "consensus/simplex/votes.py", "for x in {1, 2}: pass"),
+        (check_deterministic, "consensus/simplex/votes.py", "for x in set(votes): pass"),
+        (check_deterministic, "consensus/simplex/votes.py", "y = [x for x in frozenset(votes)]"),
+        (check_deterministic, "consensus/simplex/votes.py", "y = [x for x in {z for z in votes}]"),
         (
-            check_repeatable,
+            check_deterministic,
             "consensus/simplex/votes.py",
             "def f(a: set[int]):\n    return tuple(a)",
         ),
-        (check_repeatable, "consensus/simplex/votes.py", "def f(a: frozenset):\n    return [*a]"),
-        (check_repeatable, "consensus/simplex/votes.py", "self.x: set[int] = set()\nself.x.pop()"),
-        (check_repeatable, "consensus/simplex/votes.py", "x = {1}\nb','.join(x)"),
-        (check_repeatable, "consensus/simplex/votes.py", "x = set()\nfor y in enumerate(x): pass"),
-        (check_repeatable, "netsim/tiers/core.py", "for x in a.keys() & b.keys(): pass"),
-        (check_repeatable, "netsim/tiers/core.py", "x = {1}\ny = next(iter(x | z))"),
-        (check_repeatable, "node/replica/replica.py", "order = sorted(peers, key=lambda p: id(p))"),
-        (check_repeatable, "netsim/tiers/core.py", "seed = hash(name)"),
-        (check_repeatable, "node/game/rules.py", "table = open('pays')"),
+        (
+            check_deterministic,
+            "consensus/simplex/votes.py",
+            "def f(a: frozenset):\n    return [*a]",
+        ),
+        (
+            check_deterministic,
+            "consensus/simplex/votes.py",
+            "self.x: set[int] = set()\nself.x.pop()",
+        ),
+        (check_deterministic, "consensus/simplex/votes.py", "x = {1}\nb','.join(x)"),
+        (
+            check_deterministic,
+            "consensus/simplex/votes.py",
+            "x = set()\nfor y in enumerate(x): pass",
+        ),
+        (check_deterministic, "netsim/tiers/core.py", "for x in a.keys() & b.keys(): pass"),
+        (check_deterministic, "netsim/tiers/core.py", "x = {1}\ny = next(iter(x | z))"),
+        (
+            check_deterministic,
+            "node/replica/replica.py",
+            "order = sorted(peers, key=lambda p: id(p))",
+        ),
+        (check_deterministic, "netsim/tiers/core.py", "seed = hash(name)"),
+        (check_deterministic, "node/game/rules.py", "table = open('pays')"),
         (check_sizes, "node/runtime/runtime.py", LONG_FUNCTION),
         (check_sizes, "node/runtime/runtime.py", "async " + LONG_FUNCTION),
         (check_sizes, "node/runtime/runtime.py", LONG_MODULE),
+        (check_sizes, "node/runtime/runtime.py", f"TEXT = '''{LONG_MODULE}'''"),
         (check_name, "node/utils.py", ""),
         (check_name, "node/helpers/__init__.py", ""),
         (check_name, "tests/node/constants.py", ""),
     ],
 )
-def test_check_finds_an_offender(check: Check, path: str, source: str) -> None:
-    assert len(list(check(PurePosixPath(path), ast.parse(source)))) == 1
+def test_source_check_reports_exactly_one_violation_in_a_bad_example(
+    check: Check, path: str, source: str
+) -> None:
+    assert len(list(check(Module(PurePosixPath(path), source)))) == 1
 
 
 @pytest.mark.parametrize(
@@ -425,11 +555,13 @@ def test_check_finds_an_offender(check: Check, path: str, source: str) -> None:
         ("node/game/rules.py", "for x in table.keys(): pass\ny = b - c\nfor z in (y,): pass"),
         ("consensus/simplex/votes.py", LONG_FUNCTION.removesuffix("    pass\n")),
         ("consensus/simplex/votes.py", LONG_MODULE.removesuffix("x = 1\n")),
+        ("consensus/simplex/votes.py", LONG_FUNCTION.replace("    pass\n", NOT_CODE, 1)),
+        ("consensus/simplex/votes.py", LONG_MODULE.removesuffix("x = 1\n") + dedent(NOT_CODE)),
     ],
 )
-def test_checks_accept_what_is_allowed(path: str, source: str) -> None:
-    tree = ast.parse(source)
-    assert [found for check in CHECKS for found in check(PurePosixPath(path), tree)] == []
+def test_source_checks_report_nothing_for_allowed_code(path: str, source: str) -> None:
+    module = Module(PurePosixPath(path), source)
+    assert [violation for check in CHECKS for violation in check(module)] == []
 
 
 @pytest.mark.parametrize(
@@ -443,10 +575,10 @@ def test_checks_accept_what_is_allowed(path: str, source: str) -> None:
         "../" + "shared/notes.md",
     ],
 )
-def test_text_check_finds_an_offender(text: str) -> None:
+def test_text_check_reports_local_paths_and_package_index_urls(text: str) -> None:
     assert len(list(check_text(text))) == 1
 
 
 @pytest.mark.parametrize("text", ["accounts/root", "at work/home", "make demo", "a/../b"])
-def test_text_check_accepts_plain_words(text: str) -> None:
+def test_text_check_accepts_ordinary_relative_paths_and_words(text: str) -> None:
     assert list(check_text(text)) == []

@@ -1,11 +1,11 @@
-"""Whether tests may have strace let calls of a process fail, or kill it there."""
+"""Skip mark for tests that use strace to fail system calls or to kill a process at one."""
 
 import subprocess
 
 import pytest
 
 
-def _may_trace() -> bool:
+def _can_run_strace() -> bool:
     try:
         return (
             subprocess.run(["strace", "-qq", "true"], capture_output=True, check=False).returncode
@@ -15,4 +15,4 @@ def _may_trace() -> bool:
         return False
 
 
-needs_strace = pytest.mark.skipif(not _may_trace(), reason="needs Linux with strace")
+needs_strace = pytest.mark.skipif(not _can_run_strace(), reason="needs Linux with strace")

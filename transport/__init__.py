@@ -1,1 +1,1 @@
-"""Carriers of opaque frames and the secure link over them."""
+"""Authenticated, encrypted links that carry opaque frames over TCP, UDP and Bluetooth."""

@@ -1,4 +1,4 @@
-"""What carries frames, where it goes, and why it ends (PROTOCOL 14)."""
+"""Shared transport types: the carrier interface, addresses and errors (PROTOCOL 14)."""
 
 import enum
 import ipaddress
@@ -8,50 +8,55 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
 RECORD_BYTES_MAX = 65_535
-"""One frame of a carrier: a Noise message at its greatest (Noise specification, section 3)."""
+"""Maximum size of a carrier frame, which holds one Noise message (Noise spec, section 3)."""
 HOST_CHARS_MAX = 64
 
 
 class LinkFault(enum.StrEnum):
-    """Why a connection ended or was refused; the value is the name in counters and logs."""
+    """Reason why a connection was closed or refused.
 
-    HALF_OPEN = "handshake not finished in time"
-    HANDSHAKE = "handshake does not verify: another table, or altered on the way"
-    IDENTITY = "identity signature does not verify"
-    STRANGER = "identity is not on the roster"
-    SELF = "own identity at the other end"
+    Statistics use the member name, and log lines use the value.
+    """
+
+    HALF_OPEN = "handshake timed out"
+    HANDSHAKE = (
+        "handshake failed: the peer is at a different table, or a message was altered in transit"
+    )
+    IDENTITY = "invalid identity signature"
+    NOT_ON_ROSTER = "identity is not on the roster"
+    SELF = "peer has this node's own identity key"
     TOO_MANY = "too many connections or half-open handshakes"
     BAD_RECORD = "record was altered, replayed or out of order"
-    OVERSIZED = "length above the limit"
-    SILENT = "nothing received for too long"
-    STALLED = "a write was not taken for too long"
-    CUT = "connection broke"
+    OVERSIZED = "frame length exceeds the limit"
+    IDLE_TIMEOUT = "idle timeout: no data received"
+    STALLED = "write timeout: the peer is not reading"
+    BROKEN = "connection failed or was lost"
     CLOSED = "closed by the peer"
-    LOCAL = "closed here"
+    LOCAL = "closed by this node"
     CRASHED = "handler failed, see the traceback"
 
 
 class LinkError(Exception):
-    """A connection is over; `fault` says why."""
+    """Base class for errors that end a connection. `fault` holds the reason."""
 
     def __init__(self, fault: LinkFault, detail: str = "") -> None:
-        """Keep the reason as a value; `detail` adds numbers for the log."""
+        """Store the reason and an optional `detail`, which is appended to the message."""
         super().__init__(f"{fault}: {detail}" if detail else str(fault))
         self.fault = fault
         self.detail = detail
 
 
-class LinkRefused(LinkError):  # noqa: N818  (says what happened; LinkError is the base)
-    """The handshake did not end in a link."""
+class LinkRefused(LinkError):  # noqa: N818  (the base class has the suffix)
+    """The connection attempt or the handshake failed, so no link was established."""
 
 
-class LinkClosed(LinkError):  # noqa: N818  (the same)
-    """The link, once open, has ended; nothing more can be sent or received on it."""
+class LinkClosed(LinkError):  # noqa: N818  (the base class has the suffix)
+    """An established link has closed and can no longer send or receive."""
 
 
 @dataclass(slots=True)
 class Counters:
-    """What connections did since the start, shared by all links of a node."""
+    """Traffic and error counters since startup, shared by all links of a node."""
 
     opened: int = 0
     faults: Counter[LinkFault] = field(default_factory=Counter)
@@ -63,78 +68,94 @@ class Counters:
 
 
 class PathInfo(NamedTuple):
-    """By which way a link goes, and what it is like; 0 for what is not known."""
+    """Transport name and quality of a link's network path. Unknown values are 0."""
 
     name: str
     round_trip: float = 0.0
-    """Seconds, smoothed."""
+    """Smoothed round-trip time in seconds."""
     loss: float = 0.0
-    """The share of what was sent that had to be sent again, or did not arrive."""
+    """Fraction of sent packets that were retransmitted or lost."""
 
 
 class Carrier(Protocol):
-    """Moves frames of up to `RECORD_BYTES_MAX` bytes, in order, unprotected."""
+    """Ordered, unencrypted channel for frames of up to `RECORD_BYTES_MAX` bytes."""
 
     @property
     def remote(self) -> str:
-        """The other end, for logs."""
+        """The peer's address, for log lines."""
         ...
 
     @property
-    def road(self) -> PathInfo:
-        """By which way it goes, and what that is like."""
+    def path(self) -> PathInfo:
+        """The transport name, round-trip time and loss rate of this connection."""
         ...
 
     @property
-    def unheard(self) -> float:
-        """Seconds since anything came, 0 where that is not known."""
+    def idle_seconds(self) -> float:
+        """Seconds since the last packet from the peer, or 0 if the carrier does not track this."""
         ...
 
-    async def silence(self) -> None:
-        """Wait until the other end does not answer any more; for ever where that is not known."""
+    async def wait_unresponsive(self) -> None:
+        """Wait until the peer stops responding.
+
+        Never returns if the carrier cannot detect an unresponsive peer.
+        """
         ...
 
     def send_probe(self) -> None:
-        """Ask the other end once more, at once, before it is given up; nothing where it is not known."""
+        """Probe the peer immediately, as a last check before it is declared unreachable.
+
+        Does nothing if the carrier cannot detect an unresponsive peer.
+        """
         ...
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
-        """Send all in one write; raises `LinkClosed`. Cancelled, it leaves the carrier unusable.
+        """Send `frames` in one write, after any data left over from `send_nowait`.
 
-        What `send_nowait` could not send goes out first.
+        The carrier is unusable if this call is cancelled.
+
+        Raises:
+            LinkClosed: The connection is closed or broken.
         """
         ...
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
-        """Take all and send what goes out without waiting; say whether that is all.
+        """Queue `frames` and send as much as possible without blocking.
 
-        If not, or if the carrier is closed, `send_frames` has to be called next, with nothing or
-        more. Not to be called while a `send_frames` is under way.
+        Must not be called while `send_frames` is in progress.
+
+        Returns:
+            True if everything was sent. If data remains or the carrier is closed, the result is
+            False and the caller must call `send_frames` next, possibly with no frames.
         """
         ...
 
     async def receive_frames(self) -> list[bytes]:
-        """Wait for at least one frame and return all that have arrived; raises `LinkClosed`."""
+        """Wait for at least one frame, then return all received frames.
+
+        Raises:
+            LinkClosed: The connection is closed or broken.
+        """
         ...
 
     def unread(self, frames: Sequence[bytes]) -> None:
-        """Give frames back, to be returned first by the next `receive_frames`."""
+        """Push `frames` back, so that the next `receive_frames` call returns them first."""
         ...
 
     async def aclose(self) -> None:
-        """Close at once, without waiting for the peer; ends a waiting `receive_frames`."""
+        """Close without waiting for the peer, and interrupt a pending `receive_frames` call."""
         ...
 
 
 class Address(NamedTuple):
-    """Where to listen or dial: a literal IP address or a host name, and a port."""
+    """Network address to listen on or dial: an IP address or host name, and a port."""
 
     host: str
     port: int
 
     @property
-    def is_here(self) -> bool:
-        """Whether it is this computer, as far as its name tells."""
+    def is_loopback(self) -> bool:
+        """True if the host is a loopback IP address or "localhost". No DNS lookup is made."""
         try:
             return ipaddress.ip_address(self.host).is_loopback
         except ValueError:
@@ -142,7 +163,7 @@ class Address(NamedTuple):
 
     @property
     def is_routable(self) -> bool:
-        """Whether it is the same place for everybody: a name, or not of some network alone."""
+        """True if the host is a globally routable IP address or a host name."""
         try:
             return ipaddress.ip_address(self.host).is_global
         except ValueError:
@@ -152,28 +173,28 @@ class Address(NamedTuple):
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
-PLACE_BYTES = 18
+PACKED_ADDRESS_BYTES = 18
 
 
 def pack_address(host: str, port: int) -> bytes:
-    """Return an IP address, one of IPv4 as RFC 4291 maps it, and a port in 18 bytes."""
+    """Encode an IP address and port in 18 bytes. IPv4 is mapped to IPv6 (RFC 4291)."""
     ip = ipaddress.ip_address(host.partition("%")[0])
     packed = ip.packed if ip.version == 6 else b"\xff\xff".rjust(12, b"\0") + ip.packed
     return packed + port.to_bytes(2, "big")
 
 
 def unpack_address(data: bytes) -> Address:
-    """Return what `pack_address` was given."""
-    assert len(data) == PLACE_BYTES, f"a place of {len(data)} bytes"
+    """Decode the 18 bytes produced by `pack_address`."""
+    assert len(data) == PACKED_ADDRESS_BYTES, f"packed address has {len(data)} bytes"
     ip = ipaddress.IPv6Address(data[:16])
     return Address(str(ip.ipv4_mapped or ip), int.from_bytes(data[16:], "big"))
 
 
 def parse_address(text: str) -> Address:
-    """Return the address of `host:port` or `[ipv6]:port`.
+    """Parse `host:port` or `[ipv6]:port`.
 
     Raises:
-        ValueError: The text is not one; the message names it.
+        ValueError: `text` has neither form. The message quotes its first 80 characters.
     """
     host, colon, port = text.rpartition(":")
     if not colon or not (port.isascii() and port.isdigit() and int(port[:9]) <= 65_535):
@@ -182,7 +203,7 @@ def parse_address(text: str) -> Address:
         host = host[1:-1]
         if not _is_ipv6(host):
             raise ValueError(f"{text[:80]!r} has no IPv6 address in its brackets")
-    elif not (0 < len(host) <= HOST_CHARS_MAX and host.isascii() and _is_host(host)):
+    elif not (0 < len(host) <= HOST_CHARS_MAX and host.isascii() and _is_host_name(host)):
         raise ValueError(f"{text[:80]!r} has no host name or IP address before the port")
     return Address(host, int(port))
 
@@ -192,8 +213,9 @@ def _is_ipv6(host: str) -> bool:
         ipaddress.IPv6Address(host)
     except ValueError:
         return False
-    return host.isascii() and host.isprintable()  # the library takes a zone of any characters
+    # `ipaddress` accepts any characters in the zone ID.
+    return host.isascii() and host.isprintable()
 
 
-def _is_host(host: str) -> bool:
+def _is_host_name(host: str) -> bool:
     return all(char.isalnum() or char in "-._" for char in host)

@@ -1,4 +1,8 @@
-"""How two nodes meet, over TCP or UDP: dialing, and a door that no caller can bring down (PROTOCOL 14)."""
+"""Dial and accept authenticated links over TCP and UDP (PROTOCOL 14).
+
+`dial` opens an outgoing link. `LinkListener` accepts incoming links and limits the number of
+unfinished handshakes, so unauthenticated clients cannot lock members out.
+"""
 
 import ipaddress
 import logging
@@ -10,7 +14,7 @@ from dataclasses import dataclass
 import trio
 
 from transport.base import (
-    PLACE_BYTES,
+    PACKED_ADDRESS_BYTES,
     Address,
     Counters,
     LinkError,
@@ -21,22 +25,28 @@ from transport.base import (
 from transport.link import Credentials, Link, open_link
 from transport.stream_carrier import StreamCarrier
 from transport.udp.connection import DatagramStream, UdpListener, connect
-from transport.udp.sockets import Place
+from transport.udp.sockets import SocketAddress
 
 log = logging.getLogger(__name__)
 
-DIAL_SECONDS = 5
+DIAL_TIMEOUT_SECONDS = 5
 HEAD_START_SECONDS = 0.25
-"""By so much the better road is ahead of the other; who answers first is taken."""
-UDP_ALONE_SECONDS = 1
-"""How long UDP is tried on when TCP has found nobody."""
-GUESTS_MAX = 32
-"""Open links with others than members: a member always finds a place, and who says nothing makes room."""
+"""Delay before a dial also tries TCP. The first transport to connect is used."""
+UDP_GRACE_SECONDS = 1
+"""How long a dial keeps trying UDP after the TCP attempt has failed."""
+NON_MEMBER_LINKS_MAX = 32
+"""Maximum number of open links to non-members. Links to members do not count.
+
+At the limit, a new link evicts one that has not sent any frame.
+"""
 HALF_OPEN_MAX = 64
 HALF_OPEN_PER_NETWORK_MAX = 16
-"""Half-open handshakes from one neighbourhood: a whole table on one machine may dial at once."""
-NEAR = "near"
-"""The neighbourhood of all who call by Bluetooth."""
+"""Maximum number of unfinished handshakes from one source network.
+
+The limit allows all nodes of a table to dial from one machine at the same time.
+"""
+BLUETOOTH_NETWORK = "bluetooth"
+"""Pseudo source network under which all incoming Bluetooth connections are counted."""
 
 
 async def dial(
@@ -46,86 +56,96 @@ async def dial(
     roster: Callable[[bytes], bool],
     counters: Counters,
 ) -> Link:
-    """Connect within 5 s, shake hands within 5 more; raises `LinkRefused` naming the fault."""
-    carrier = await _reach(address)
+    """Connect to `address` and return an authenticated link.
+
+    Connecting and the handshake each time out after 5 s. The other arguments are as in `open_link`.
+
+    Raises:
+        LinkRefused: The connection attempt or the handshake failed.
+    """
+    carrier = await _connect_fastest(address)
     return await open_link(carrier, credentials, prologue, roster, counters, initiator=True)
 
 
-async def _reach(address: Address) -> StreamCarrier:
-    """Return a connection by the road that answers first; raises `LinkRefused`.
+async def _connect_fastest(address: Address) -> StreamCarrier:
+    """Race a UDP and a TCP connection attempt, and return the first that succeeds.
 
-    UDP is ahead, for it minds losses and a change of addresses less. On one computer there are
-    none, and TCP costs less there.
+    UDP gets a head start, because it copes better with packet loss and address changes. Neither
+    occurs on loopback, so TCP is preferred there for its lower CPU cost.
+
+    Raises:
+        LinkRefused: Both attempts failed or timed out.
     """
-    found: list[StreamCarrier] = []
-    problems: list[Exception] = []
+    carriers: list[StreamCarrier] = []
+    tcp_errors: list[Exception] = []
     tcp_failed, udp_failed = trio.Event(), trio.Event()
-    tcp_first = address.is_here
+    tcp_first = address.is_loopback
 
-    async def by_tcp() -> None:
+    async def try_tcp() -> None:
         if not tcp_first:
             with trio.move_on_after(HEAD_START_SECONDS):
                 await udp_failed.wait()
         try:
-            take(await trio.open_tcp_stream(address.host, address.port))
-        except (OSError, UnicodeError) as error:  # some names cannot even be asked for
-            problems.append(error)
+            on_connected(await trio.open_tcp_stream(address.host, address.port))
+        except (OSError, UnicodeError) as error:  # UnicodeError: the host name is invalid for DNS.
+            tcp_errors.append(error)
             tcp_failed.set()
-            attempts.cancel_scope.deadline = trio.current_time() + UDP_ALONE_SECONDS
+            attempts.cancel_scope.deadline = trio.current_time() + UDP_GRACE_SECONDS
 
-    async def by_udp() -> None:
+    async def try_udp() -> None:
         if tcp_first:
-            await tcp_failed.wait()  # here nothing is lost on the way, so it says so soon
+            await tcp_failed.wait()  # Loopback loses no packets, so TCP fails quickly.
         try:
             stream = await connect(address)
         except (OSError, UnicodeError):
             udp_failed.set()
             return
         try:
-            if tcp_first:  # who has begun to listen meanwhile did so over TCP first
+            if tcp_first:  # A peer that has just started listening opened its TCP port first.
                 with suppress(OSError):
-                    take(await trio.open_tcp_stream(address.host, address.port))
+                    on_connected(await trio.open_tcp_stream(address.host, address.port))
         finally:
-            take(stream)
+            on_connected(stream)
 
-    def take(stream: trio.SocketStream | DatagramStream) -> None:
-        found.append(StreamCarrier(stream, str(address)))
+    def on_connected(stream: trio.SocketStream | DatagramStream) -> None:
+        carriers.append(StreamCarrier(stream, str(address)))
         attempts.cancel_scope.cancel()
 
     try:
-        with trio.move_on_after(DIAL_SECONDS):
+        with trio.move_on_after(DIAL_TIMEOUT_SECONDS):
             async with trio.open_nursery() as attempts:
-                attempts.start_soon(by_tcp)
-                attempts.start_soon(by_udp)
-    except BaseException:  # cancelled, most likely: nobody else holds them yet
-        for carrier in found:
+                attempts.start_soon(try_tcp)
+                attempts.start_soon(try_udp)
+    except BaseException:  # Usually a cancellation. No other task will close the carriers.
+        for carrier in carriers:
             await carrier.aclose()
         raise
-    for late in found[1:]:
-        await late.aclose()
-    if found:
-        return found[0]
-    problem = problems[0] if problems else f"did not answer in {DIAL_SECONDS} s"
-    raise LinkRefused(LinkFault.CUT, f"{address}: {problem}")
+    for redundant in carriers[1:]:
+        await redundant.aclose()
+    if carriers:
+        return carriers[0]
+    reason = tcp_errors[0] if tcp_errors else f"no response within {DIAL_TIMEOUT_SECONDS} s"
+    raise LinkRefused(LinkFault.BROKEN, f"{address}: {reason}")
 
 
 @dataclass(frozen=True, slots=True)
 class _HalfOpen:
-    """A connection whose other end has proven nothing yet."""
+    """Incoming connection whose handshake has not completed."""
 
     carrier: StreamCarrier
-    neighbourhood: str
+    network: str
     scope: trio.CancelScope
 
 
 class LinkListener:
-    """Admits incoming connections within the limits and hands each open link to a handler.
+    """Listener that accepts incoming links and passes each one to a handler.
 
-    Whoever knocks takes the place of one who knocked before and has proven nothing, so no number of
-    strangers keeps a member out for longer than a handshake takes.
+    When a limit on unfinished handshakes is reached, a new connection evicts an older
+    unauthenticated one. A flood of unauthenticated connections therefore cannot keep a member out
+    for longer than a handshake takes.
     """
 
-    def __init__(  # noqa: PLR0917  (who, with what, whom it lets in and what becomes of them)
+    def __init__(  # noqa: PLR0917  (the arguments of `open_link`, plus two callbacks)
         self,
         credentials: Credentials,
         prologue: bytes,
@@ -134,139 +154,165 @@ class LinkListener:
         handler: Callable[[Link], Awaitable[None]],
         is_member: Callable[[bytes], bool] = lambda _: False,
     ) -> None:
-        """The handler owns the link until it returns; then the link is closed.
+        """Create a listener. Call `serve` to start it.
 
-        The links of those for whom `is_member` are not counted: there are only so many members.
+        Args:
+            credentials: This node's keys.
+            prologue: The Noise prologue that peers must use.
+            roster: Returns True if a peer's authenticated identity key may connect.
+            counters: Updated by all handshakes and links.
+            handler: Called with each new link. The link is closed when the handler returns.
+            is_member: Returns True for identity keys that are exempt from `NON_MEMBER_LINKS_MAX`.
+                The number of members is already bounded.
         """
         self._credentials, self._prologue, self._roster = credentials, prologue, roster
         self._counters = counters
         self._handler = handler
         self._is_member = is_member
-        self._guests: dict[Link, trio.CancelScope] = {}  # oldest first
-        self._half_open: dict[StreamCarrier, _HalfOpen] = {}  # oldest first
-        self._homes: dict[bytes, str] = {}  # from where each member came last
-        self._porches: dict[int, UdpListener] = {}  # by family of addresses
+        self._non_member_links: dict[Link, trio.CancelScope] = {}  # Oldest first.
+        self._half_open: dict[StreamCarrier, _HalfOpen] = {}  # Oldest first.
+        self._member_hosts: dict[bytes, str] = {}  # Most recent source host of each member.
+        self._udp_listeners: dict[int, UdpListener] = {}  # By address family.
 
     async def serve(
         self,
         address: Address,
         task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Listen until cancelled; reports the bound addresses when it does.
+        """Accept TCP and UDP connections on `address` until cancelled.
+
+        The bound addresses are reported through `task_status`. If the UDP port is unavailable, the
+        listener logs a warning and uses only TCP.
 
         Raises:
-            OSError: The address cannot be listened on.
+            OSError: The TCP port cannot be bound.
         """
         listeners = await trio.open_tcp_listeners(address.port, host=address.host)
         bound = [Address(*listener.socket.getsockname()[:2]) for listener in listeners]
         async with trio.open_nursery() as nursery:
 
-            def let_in(stream: DatagramStream, place: Place) -> None:
-                remote = str(Address(*place[:2]))
-                nursery.start_soon(self._handle, StreamCarrier(stream, remote), place[0])
+            def accept_udp(stream: DatagramStream, source: SocketAddress) -> None:
+                remote = str(Address(*source[:2]))
+                nursery.start_soon(self._handle, StreamCarrier(stream, remote), source[0])
 
-            for one in bound:
+            for bound_address in bound:
                 try:
-                    porch = UdpListener(one, let_in)
+                    udp_listener = UdpListener(bound_address, accept_udp)
                 except OSError as error:
-                    log.warning("no UDP address=%s reason=%s", one, error.strerror)
+                    log.warning(
+                        "cannot listen on UDP, using TCP only address=%s reason=%s",
+                        bound_address,
+                        error.strerror,
+                    )
                 else:
-                    self._porches[porch.family] = porch
-                    nursery.start_soon(porch.serve)
-            await nursery.start(trio.serve_listeners, self._welcome, listeners)
+                    self._udp_listeners[udp_listener.family] = udp_listener
+                    nursery.start_soon(udp_listener.serve)
+            await nursery.start(trio.serve_listeners, self._accept_tcp, listeners)
             task_status.started(bound)
 
-    async def knock(self, places: Sequence[Address]) -> tuple[Address, ...]:
-        """Ask at some places as what they see this door's UDP port, for 1.5 s at most.
+    async def discover_address(self, addresses: Sequence[Address]) -> tuple[Address, ...]:
+        """Probe `addresses` over UDP and return this node's address as observed by each.
 
-        A home router in front of this node lets in what comes from there meanwhile.
+        This takes at most 1.5 s. The probes also make a NAT in front of this node accept incoming
+        datagrams from those addresses.
         """
-        seen: dict[Address, None] = {}
+        observed: dict[Address, None] = {}
 
-        async def ask(place: Address) -> None:
-            for porch, where in await self._ways(place):
-                if welcome := await porch.knock(where):
-                    seen[unpack_address(welcome[-PLACE_BYTES:])] = None
+        async def probe(address: Address) -> None:
+            for udp_listener, sockaddr in await self._resolve(address):
+                if welcome := await udp_listener.probe(sockaddr):
+                    observed[unpack_address(welcome[-PACKED_ADDRESS_BYTES:])] = None
 
         async with trio.open_nursery() as nursery:
-            for place in places:
-                nursery.start_soon(ask, place)
-        return tuple(seen)
+            for address in addresses:
+                nursery.start_soon(probe, address)
+        return tuple(observed)
 
-    async def call(self, places: Sequence[Address], roster: Callable[[bytes], bool]) -> Link:
-        """Link to somebody behind a home router who knocks here meanwhile, and is at one of these places.
+    async def dial_through_nat(
+        self, addresses: Sequence[Address], roster: Callable[[bytes], bool]
+    ) -> Link:
+        """Dial a peer behind a NAT by UDP hole punching (PROTOCOL 14.3).
+
+        The peer must be probing this node at the same time.
+
+        Args:
+            addresses: The peer's candidate addresses. The first one that responds is used.
+            roster: Returns True if the peer's authenticated identity key is the expected one.
 
         Raises:
-            LinkRefused: Names the fault.
+            LinkRefused: No address responded, or the handshake failed.
         """
-        found: list[tuple[UdpListener, Place]] = []
+        responders: list[tuple[UdpListener, SocketAddress]] = []
 
-        async def look(place: Address) -> None:
-            for porch, where in await self._ways(place):
-                if await porch.knock(where):
-                    found.append((porch, where))
+        async def probe(address: Address) -> None:
+            for udp_listener, sockaddr in await self._resolve(address):
+                if await udp_listener.probe(sockaddr):
+                    responders.append((udp_listener, sockaddr))
                     attempts.cancel_scope.cancel()
 
         async with trio.open_nursery() as attempts:
-            for place in places:
-                attempts.start_soon(look, place)
-        for porch, where in found[:1]:
-            if (stream := await porch.call(where)) is not None:
+            for address in addresses:
+                attempts.start_soon(probe, address)
+        for udp_listener, sockaddr in responders[:1]:
+            if (stream := await udp_listener.dial(sockaddr)) is not None:
                 return await open_link(
-                    StreamCarrier(stream, str(Address(*where[:2]))), self._credentials,
+                    StreamCarrier(stream, str(Address(*sockaddr[:2]))), self._credentials,
                     self._prologue, roster, self._counters, initiator=True,
                 )  # fmt: skip
         raise LinkRefused(
-            LinkFault.CUT,
-            f"no way through to {' or '.join(map(str, places)) or 'a place that was not told'}",
+            LinkFault.BROKEN,
+            f"hole punching failed: {' or '.join(map(str, addresses)) or 'no address was given'}",
         )
 
-    async def _ways(self, place: Address) -> list[tuple[UdpListener, Place]]:
-        """Return from which porch a place is reached, and how the system writes it."""
+    async def _resolve(self, address: Address) -> list[tuple[UdpListener, SocketAddress]]:
+        """Resolve `address` and pair the result with the UDP listener for its address family.
+
+        The list is empty if resolution fails or there is no such listener.
+        """
         try:
-            found = await trio.socket.getaddrinfo(*place, type=trio.socket.SOCK_DGRAM)
+            results = await trio.socket.getaddrinfo(*address, type=trio.socket.SOCK_DGRAM)
         except OSError:
             return []
-        family, where = found[0][0], found[0][4]
-        assert isinstance(where[0], str), "Python knows the family"
-        return [(self._porches[family], where)] if family in self._porches else []
+        family, sockaddr = results[0][0], results[0][4]
+        assert isinstance(sockaddr[0], str), "getaddrinfo returned an unsupported address family"
+        return [(self._udp_listeners[family], sockaddr)] if family in self._udp_listeners else []
 
-    async def admit(self, carrier: StreamCarrier) -> None:
-        """Run a connection by Bluetooth to its end."""
-        await self._handle(carrier, NEAR)
+    async def accept_bluetooth(self, carrier: StreamCarrier) -> None:
+        """Handle an incoming Bluetooth connection until it closes."""
+        await self._handle(carrier, BLUETOOTH_NETWORK)
 
-    async def _welcome(self, stream: trio.SocketStream) -> None:
+    async def _accept_tcp(self, stream: trio.SocketStream) -> None:
         try:
             host, port = stream.socket.getpeername()[:2]
-        except OSError:  # gone before it was accepted
+        except OSError:  # The peer disconnected before the connection was accepted.
             await trio.aclose_forcefully(stream)
             return
         await self._handle(StreamCarrier(stream, str(Address(host, port))), host)
 
     async def _handle(self, carrier: StreamCarrier, host: str) -> None:
-        """Run one connection to its end. No exception of it leaves, but a cancellation."""
+        """Handle one incoming connection until it closes. Only cancellation propagates."""
         try:
-            link = await self._open(carrier, host)
-            if link is None or not self._has_room(link.peer):
+            link = await self._handshake(carrier, host)
+            if link is None or not self._make_room_for(link.peer):
                 self._counters.faults[LinkFault.TOO_MANY] += 1
                 log.warning("link refused peer=%s reason=%s", carrier.remote, LinkFault.TOO_MANY)
             else:
-                await self._receive(link, host)
+                await self._run_handler(link, host)
         except* LinkError as errors:
-            log.debug("connection over peer=%s reason=%s", carrier.remote, errors.exceptions[0])
+            log.debug("connection closed peer=%s reason=%s", carrier.remote, errors.exceptions[0])
         except* Exception:
-            # One connection must not end the node, whatever its handler met (PROTOCOL 14).
+            # An error in one connection's handler must not stop the node (PROTOCOL 14).
             self._counters.faults[LinkFault.CRASHED] += 1
-            log.exception("connection failed peer=%s", carrier.remote)
+            log.exception("connection handler failed peer=%s", carrier.remote)
         finally:
             await carrier.aclose()
 
-    async def _open(self, carrier: StreamCarrier, host: str) -> Link | None:
-        """Shake hands; return None if the place was needed for somebody who came later."""
-        neighbourhood = host if host in self._homes.values() else _network(host)
-        self._make_room(neighbourhood)
+    async def _handshake(self, carrier: StreamCarrier, host: str) -> Link | None:
+        """Run the responder's handshake. Return None if a newer connection evicted this one."""
+        network = host if host in self._member_hosts.values() else _network_prefix(host)
+        self._evict_half_open(network)
         with trio.CancelScope() as scope:
-            self._half_open[carrier] = _HalfOpen(carrier, neighbourhood, scope)
+            self._half_open[carrier] = _HalfOpen(carrier, network, scope)
             try:
                 return await open_link(
                     carrier,
@@ -280,44 +326,56 @@ class LinkListener:
                 self._half_open.pop(carrier, None)
         return None
 
-    def _make_room(self, neighbourhood: str) -> None:
-        """End the oldest half-open connection where there are too many, a silent one first."""
-        crowds = Counter(one.neighbourhood for one in self._half_open.values())
-        if crowds[neighbourhood] < HALF_OPEN_PER_NETWORK_MAX:
-            if crowds.total() < HALF_OPEN_MAX:
+    def _evict_half_open(self, network: str) -> None:
+        """Evict one unfinished handshake if a new one from `network` would exceed a limit.
+
+        The victim comes from `network` if that is at its limit, and otherwise from the network with
+        the most handshakes. It is the oldest connection that has sent no data, or else the oldest.
+        """
+        counts = Counter(entry.network for entry in self._half_open.values())
+        if counts[network] < HALF_OPEN_PER_NETWORK_MAX:
+            if counts.total() < HALF_OPEN_MAX:
                 return
-            ((neighbourhood, _),) = crowds.most_common(1)
-        crowd = [one for one in self._half_open.values() if one.neighbourhood == neighbourhood]
-        ended = min(crowd, key=lambda one: one.carrier.has_spoken)
-        del self._half_open[ended.carrier]
-        ended.scope.cancel()
+            ((network, _),) = counts.most_common(1)
+        candidates = [entry for entry in self._half_open.values() if entry.network == network]
+        victim = min(candidates, key=lambda entry: entry.carrier.has_received)
+        del self._half_open[victim.carrier]
+        victim.scope.cancel()
 
-    def _has_room(self, identity: bytes) -> bool:
-        """Say whether one more link may be open; among guests the oldest that is mute ends for it."""
-        if self._is_member(identity) or len(self._guests) < GUESTS_MAX:
+    def _make_room_for(self, identity: bytes) -> bool:
+        """Return True if `identity` may open a link, evicting another link if necessary.
+
+        Members are always accepted. At the limit for non-members, the oldest link that has not sent
+        any frame is closed to make room.
+        """
+        if self._is_member(identity) or len(self._non_member_links) < NON_MEMBER_LINKS_MAX:
             return True
-        mute = next((link for link in self._guests if not link.has_spoken), None)
-        if mute is not None:
-            self._guests.pop(mute).cancel()
-        return mute is not None
+        unused_link = next((link for link in self._non_member_links if not link.has_received), None)
+        if unused_link is not None:
+            self._non_member_links.pop(unused_link).cancel()
+        return unused_link is not None
 
-    async def _receive(self, link: Link, host: str) -> None:
-        """Hand over an open link; a member's next connection from there has places of its own."""
+    async def _run_handler(self, link: Link, host: str) -> None:
+        """Run the handler for a newly established link.
+
+        A member's source host is recorded, so that its next connection gets a separate handshake
+        quota.
+        """
         if self._is_member(link.peer):
-            self._homes[link.peer] = host
+            self._member_hosts[link.peer] = host
             await self._handler(link)
             return
         with trio.CancelScope() as scope:
-            self._guests[link] = scope
+            self._non_member_links[link] = scope
             try:
                 await self._handler(link)
             finally:
-                self._guests.pop(link, None)
+                self._non_member_links.pop(link, None)
 
 
-def _network(host: str) -> str:
-    """Return the /24 or /64 of an address: what one attacker can have many of."""
-    if host == NEAR:
+def _network_prefix(host: str) -> str:
+    """Return the /24 or /64 prefix of `host`, since one attacker may control a whole prefix."""
+    if host == BLUETOOTH_NETWORK:
         return host
     address = ipaddress.ip_address(host.partition("%")[0])
     return str(

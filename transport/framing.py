@@ -1,7 +1,8 @@
-"""Length-prefixed frames over a byte stream, without I/O (PROTOCOL 14).
+"""Length-prefixed framing for byte streams, without I/O (PROTOCOL 14).
 
-A frame is 4 bytes, big-endian, its length, then its bytes. The length is checked as soon as it is
-known, so a peer can make the reader hold at most one frame of the limit and what it was fed.
+A frame is a 4-byte big-endian length followed by the payload. The reader validates the length as
+soon as it arrives. A peer can therefore make it buffer at most one maximum-size frame plus the data
+of one `feed` call.
 """
 
 import struct
@@ -9,59 +10,59 @@ from collections.abc import Sequence
 
 from transport.base import LinkClosed, LinkFault
 
-HEAD_BYTES = 4
-_HEAD = struct.Struct(">I")
+LENGTH_PREFIX_BYTES = 4
+_LENGTH_PREFIX = struct.Struct(">I")
 
 
 def join_frames(frames: Sequence[bytes]) -> bytes:
-    """Return the frames as one piece of a stream."""
+    """Return `frames` concatenated, each preceded by its length prefix."""
     if len(frames) == 1:
-        return _HEAD.pack(len(frames[0])) + frames[0]
-    return b"".join([part for frame in frames for part in (_HEAD.pack(len(frame)), frame)])
+        return _LENGTH_PREFIX.pack(len(frames[0])) + frames[0]
+    return b"".join([part for frame in frames for part in (_LENGTH_PREFIX.pack(len(frame)), frame)])
 
 
 class FrameReader:
-    """Cuts a byte stream into frames, however it is delivered."""
+    """Incremental parser that splits a byte stream into length-prefixed frames."""
 
-    __slots__ = ("_buffer", "_frame_bytes_max", "_wanted")
+    __slots__ = ("_buffer", "_frame_bytes_max", "_needed_bytes")
 
     def __init__(self, frame_bytes_max: int) -> None:
-        """Read frames of up to `frame_bytes_max` bytes."""
+        """Create a reader that accepts frames of up to `frame_bytes_max` bytes."""
         self._frame_bytes_max = frame_bytes_max
-        self._buffer = bytearray()  # the beginning of a frame
-        self._wanted = 0  # so long it has to be for its length, or all of it, to be read
+        self._buffer = bytearray()  # The incomplete frame received so far.
+        self._needed_bytes = 0  # Buffer size at which its length prefix or payload is complete.
 
     @property
     def is_mid_frame(self) -> bool:
-        """Whether the stream would end inside a frame now."""
+        """True if the reader holds an incomplete frame."""
         return bool(self._buffer)
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Take the next bytes and return the frames that they complete.
+        """Parse the next bytes of the stream and return the frames that they complete.
 
         Raises:
-            LinkClosed: A length is above the limit; nothing was allocated for it.
+            LinkClosed: A length prefix exceeds the limit. No memory is allocated for that frame.
         """
         if self._buffer:
             self._buffer += data
-            if len(self._buffer) < self._wanted:
+            if len(self._buffer) < self._needed_bytes:
                 return []
             data = bytes(self._buffer)
             self._buffer.clear()
         frames, start, available = [], 0, len(data)
         while start < available:
-            end = head = start + HEAD_BYTES
-            if head <= available:
-                end += _HEAD.unpack_from(data, start)[0]
-            if end - head > self._frame_bytes_max:
+            end = payload_start = start + LENGTH_PREFIX_BYTES
+            if payload_start <= available:
+                end += _LENGTH_PREFIX.unpack_from(data, start)[0]
+            if end - payload_start > self._frame_bytes_max:
                 raise LinkClosed(
                     LinkFault.OVERSIZED,
-                    f"{end - head} bytes announced; the limit is {self._frame_bytes_max}",
+                    f"{end - payload_start} bytes announced; the limit is {self._frame_bytes_max}",
                 )
             if end > available:
                 self._buffer += data[start:]
-                self._wanted = end - start
+                self._needed_bytes = end - start
                 break
-            frames.append(data[head:end])
+            frames.append(data[payload_start:end])
             start = end
         return frames

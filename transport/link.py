@@ -1,8 +1,9 @@
-"""An authenticated, encrypted link over any carrier: Noise XX bound to an identity (PROTOCOL 14).
+"""Authenticated, encrypted link over any carrier, using Noise XX (PROTOCOL 14).
 
-The handshake payloads carry the identity key and its signature over the handshake hash, so the
-identity holds for this very exchange. Afterwards records carry a stream of length-prefixed frames:
-many small frames share one record, a large one spans several.
+Each handshake payload contains the sender's identity key and its signature of the handshake hash,
+which binds the identity to this connection. After the handshake, encrypted records carry a stream
+of length-prefixed frames. Several small frames share one record, and a large frame spans several
+records.
 """
 
 import contextlib
@@ -31,22 +32,31 @@ from transport.wakeup import Wakeup
 log = logging.getLogger(__name__)
 
 MESSAGE_BYTES_MAX = 1 << 20
-"""One frame of a link; the same as the greatest message of the table."""
-RECORD_PLAIN_BYTES_MAX = 16 << 10
-"""A record is heard when it is whole: on the slowest road of 2 kB/s before that counts as silence."""
-WRITE_RECORDS = 4
-"""So many go out in one write: where a long frame moves slowly, no write is taken for stalled."""
+"""Maximum size of a link frame. It equals the size limit for protocol messages."""
+RECORD_PLAINTEXT_BYTES_MAX = 16 << 10
+"""Maximum plaintext size of one encrypted record.
+
+Only a complete record resets the idle timeout. A record of this size arrives within that timeout
+even on the slowest supported path (2 kB/s).
+"""
+RECORDS_PER_WRITE = 4
+"""Records per write. The limit keeps a large frame on a slow path from hitting the write
+timeout.
+"""
 BATCH_FRAMES_MAX = 100
-HANDSHAKE_SECONDS = 5
+HANDSHAKE_TIMEOUT_SECONDS = 5
 PING_SECONDS = 2
 PING_PAUSE_SECONDS = 0.001
-"""So long a link is not read for each ping, when several come at once."""
-SILENCE_SECONDS = 8
-"""A closed laptop is missed after so long. Whoever was only busy links again at once."""
-STALL_SECONDS = 45
-"""A write that the peer does not take for so long ends the link: it would wait for ever."""
-WATCH_SECONDS = 1
-"""How often silence and stalled writes are looked for, and by how much they may be found late."""
+"""Reading pauses for this long per ping when several pings arrive together."""
+IDLE_TIMEOUT_SECONDS = 8
+"""A link closes when it has received nothing for this long, as from a suspended laptop.
+
+A peer that was only busy reconnects immediately.
+"""
+WRITE_TIMEOUT_SECONDS = 45
+"""A link closes when a write blocks for this long because the peer is not reading."""
+TIMEOUT_POLL_SECONDS = 1
+"""Interval between checks of the idle and write timeouts, which may fire this much late."""
 REKEY_RECORDS = 1 << 20
 _PAYLOAD_VERSION = b"\x01"
 _PAYLOAD_BYTES = 1 + 32 + 64
@@ -54,22 +64,25 @@ _PAYLOAD_BYTES = 1 + 32 + 64
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """Who speaks on a link: the Noise static key, the identity, and how identities sign."""
+    """A node's keys for the link handshake, with functions to sign and verify identities.
+
+    `static` is the Noise static private key and `identity` is the public identity key.
+    """
 
     static: bytes
     identity: bytes
     sign: Callable[[bytes], bytes]
-    check: Callable[[bytes, bytes, bytes], bool]
-    """`check(identity, handshake_hash, signature)`."""
+    verify: Callable[[bytes, bytes, bytes], bool]
+    """Returns True if the signature is valid: `verify(identity, handshake_hash, signature)`."""
 
 
 @dataclass(frozen=True, slots=True)
 class DirectReader:
-    """The way of frames to who waits for a bell, past the task of their link."""
+    """Fast path that delivers frames in the event-loop task, without waking the link's task."""
 
-    bell: Wakeup
-    take: Callable[[Sequence[bytes]], bool]
-    """Takes all of them or none, and says which."""
+    wakeup: Wakeup
+    on_frames: Callable[[Sequence[bytes]], bool]
+    """Consumes all the frames and returns True, or consumes none and returns False."""
 
 
 async def open_link(
@@ -81,22 +94,30 @@ async def open_link(
     *,
     initiator: bool,
 ) -> "Link":
-    """Shake hands within 5 s and return the link; otherwise close the carrier.
+    """Run the Noise handshake over `carrier` and return the established link.
 
-    `roster` decides on the peer's proven identity key. Both ends must name the same `prologue`.
+    The handshake times out after 5 s. The carrier is closed if the handshake fails.
+
+    Args:
+        carrier: An open connection to the peer.
+        credentials: This node's keys.
+        prologue: The Noise prologue. Both ends must use the same value.
+        roster: Returns True if the peer's authenticated identity key may connect.
+        counters: Updated by the handshake and by the link.
+        initiator: True at the end that dialed.
 
     Raises:
-        LinkRefused: Names the fault, which was counted and logged.
+        LinkRefused: The handshake failed. The fault has been counted and logged.
     """
     try:
-        with trio.fail_after(HANDSHAKE_SECONDS):
+        with trio.fail_after(HANDSHAKE_TIMEOUT_SECONDS):
             handshake = Handshake(
                 initiator=initiator,
                 static=credentials.static,
                 ephemeral=os.urandom(32),
                 prologue=prologue,
             )
-            peer = await _shake_hands(carrier, credentials, handshake, roster, initiator)
+            peer = await _run_handshake(carrier, credentials, handshake, roster, initiator)
     except trio.TooSlowError:
         raise await _refuse(carrier, counters, LinkRefused(LinkFault.HALF_OPEN)) from None
     except NoiseError as error:
@@ -105,7 +126,7 @@ async def open_link(
     except LinkError as error:
         refusal = LinkRefused(error.fault, error.detail)
         raise await _refuse(carrier, counters, refusal) from None
-    except BaseException:  # cancelled, most likely: nobody else holds the carrier yet
+    except BaseException:  # Usually a cancellation. No other task will close the carrier.
         with trio.CancelScope(shield=True):
             await carrier.aclose()
         raise
@@ -116,73 +137,80 @@ async def open_link(
 
 async def _refuse(carrier: Carrier, counters: Counters, refusal: LinkRefused) -> LinkRefused:
     counters.faults[refusal.fault] += 1
-    level = logging.INFO if refusal.fault in _ORDINARY else logging.WARNING
+    level = logging.INFO if refusal.fault in _EXPECTED_FAULTS else logging.WARNING
     log.log(level, "link refused peer=%s reason=%s", carrier.remote, refusal)
     await carrier.aclose()
     return refusal
 
 
-async def _shake_hands(
+async def _run_handshake(
     carrier: Carrier,
     credentials: Credentials,
     handshake: Handshake,
     roster: Callable[[bytes], bool],
     initiator: bool,
 ) -> bytes:
-    def own_payload(handshake_hash: bytes) -> bytes:
+    def identity_payload(handshake_hash: bytes) -> bytes:
         return _PAYLOAD_VERSION + credentials.identity + credentials.sign(handshake_hash)
 
-    def admit(message: bytes) -> bytes:
+    def authenticate(message: bytes) -> bytes:
         payload, handshake_hash = handshake.read(message)
         if len(payload) != _PAYLOAD_BYTES or payload[:1] != _PAYLOAD_VERSION:
-            raise LinkRefused(LinkFault.IDENTITY, f"a payload of {len(payload)} bytes")
+            raise LinkRefused(LinkFault.IDENTITY, f"malformed payload of {len(payload)} bytes")
         peer = payload[1:33]
-        if not credentials.check(peer, handshake_hash, payload[33:]):
+        if not credentials.verify(peer, handshake_hash, payload[33:]):
             raise LinkRefused(LinkFault.IDENTITY)
         if peer == credentials.identity:
             raise LinkRefused(LinkFault.SELF)
         if not roster(peer):
-            raise LinkRefused(LinkFault.STRANGER, peer[:8].hex())
+            raise LinkRefused(LinkFault.NOT_ON_ROSTER, peer[:8].hex())
         return peer
 
     if initiator:
         await carrier.send_frames([handshake.write(lambda _: b"")])
-        peer = admit(await _one_frame(carrier))
-        await carrier.send_frames([handshake.write(own_payload)])
+        peer = authenticate(await _receive_handshake_message(carrier))
+        await carrier.send_frames([handshake.write(identity_payload)])
         return peer
-    if handshake.read(await _one_frame(carrier))[0]:
-        raise LinkRefused(LinkFault.HANDSHAKE, "a payload in the first message")
-    await carrier.send_frames([handshake.write(own_payload)])
-    # An initiator may send records right behind its last message; the link takes them over.
-    last, *rest = await carrier.receive_frames()
-    peer = admit(last)
-    carrier.unread(rest)
+    if handshake.read(await _receive_handshake_message(carrier))[0]:
+        raise LinkRefused(LinkFault.HANDSHAKE, "unexpected payload in the first message")
+    await carrier.send_frames([handshake.write(identity_payload)])
+    # The initiator may send records directly after its last handshake message. Push them back for
+    # the link to read.
+    last, *early_records = await carrier.receive_frames()
+    peer = authenticate(last)
+    carrier.unread(early_records)
     return peer
 
 
-async def _one_frame(carrier: Carrier) -> bytes:
-    frame, *more = await carrier.receive_frames()
-    if more:
-        raise LinkRefused(LinkFault.HANDSHAKE, "more than one message at once")
+async def _receive_handshake_message(carrier: Carrier) -> bytes:
+    frame, *extra = await carrier.receive_frames()
+    if extra:
+        raise LinkRefused(LinkFault.HANDSHAKE, "unexpected data after a handshake message")
     return frame
 
 
-class _Pause:
-    """For how long no record went one way, told by their number: so none has to read the clock."""
+class _IdleTimer:
+    """Measures how long one direction of a link has been idle.
+
+    It samples the cipher's nonce, which avoids reading the clock for every record.
+    """
 
     def __init__(self, cipher: CipherState) -> None:
         self._cipher = cipher
         self._records, self._since = cipher.nonce, trio.current_time()
 
     def seconds(self, now: float) -> float:
-        """Return that, too short by no more than the time between two calls."""
+        """Return the idle time. It may be too low by up to the interval between two calls."""
         if self._records != self._cipher.nonce:
             self._records, self._since = self._cipher.nonce, now
         return now - self._since
 
 
 class Link:
-    """An open link. One task receives, any task sends, one task runs `keep_alive`."""
+    """Established link that sends and receives encrypted frames.
+
+    Any task may send, but only one task may receive. One task should run `keep_alive`.
+    """
 
     def __init__(
         self,
@@ -192,11 +220,11 @@ class Link:
         receiving: CipherState,
         counters: Counters,
     ) -> None:
-        """Made by `open_link` only."""
+        """Wrap a carrier whose handshake is complete. Use `open_link` to create a link."""
         self.peer = peer
-        """The identity key that the other end has proven."""
-        self.has_spoken = False
-        """Whether a frame ever came."""
+        """The peer's authenticated identity key."""
+        self.has_received = False
+        """True once a frame other than a ping has been received."""
         self._carrier = carrier
         self._sending, self._receiving = sending, receiving
         self._counters = counters
@@ -204,123 +232,143 @@ class Link:
         self._ready: list[bytes] = []
         self._pings = 0
         self._send_lock = trio.Lock()
-        self._ended: LinkClosed | None = None
+        self._close_reason: LinkClosed | None = None
         self._writing_since: float | None = None
-        self._owes_send = False
+        self._needs_flush = False
 
     @property
     def remote(self) -> str:
-        """The other end's address, for logs."""
+        """The peer's address, for log lines."""
         return self._carrier.remote
 
     @property
-    def road(self) -> PathInfo:
-        """By which way the link goes, and what that is like."""
-        return self._carrier.road
+    def path(self) -> PathInfo:
+        """The transport name, round-trip time and loss rate of this link."""
+        return self._carrier.path
 
     @property
-    def unheard(self) -> float:
-        """Seconds since anything came, 0 where the carrier does not know."""
-        return self._carrier.unheard
+    def idle_seconds(self) -> float:
+        """Seconds since the last packet from the peer, or 0 if the carrier does not track this."""
+        return self._carrier.idle_seconds
 
-    async def silence(self) -> None:
-        """Wait until the other end does not answer any more, long before the link ends for that."""
-        await self._carrier.silence()
+    async def wait_unresponsive(self) -> None:
+        """Wait until the peer stops responding, which is detected well before the idle timeout."""
+        await self._carrier.wait_unresponsive()
 
     def send_probe(self) -> None:
-        """Ask the other end once more, at once, before it is given up."""
-        if self.road.name == "tcp" and not self.is_sending and self._ended is None:
-            self._owes_send = not self._carrier.send_nowait(self._seal(join_frames([b""])))
+        """Probe the peer immediately, as a last check before it is declared unreachable."""
+        if self.path.name == "tcp" and not self.is_sending and self._close_reason is None:
+            self._needs_flush = not self._carrier.send_nowait(
+                self._encrypt_records(join_frames([b""]))
+            )
         self._carrier.send_probe()
 
     async def send(self, frames: Sequence[bytes]) -> None:
-        """Send all frames, 1 byte to 1 MiB each, in one write.
+        """Encrypt and send `frames`. Each frame must be between 1 byte and 1 MiB long.
+
+        Cancelling this call during the write closes the link.
 
         Raises:
-            LinkClosed: The link has ended. Cancelled on the way, a link ends too.
+            LinkClosed: The link is closed.
         """
         for frame in frames:
-            assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"a frame of {len(frame)} bytes"
+            assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"invalid frame size: {len(frame)} bytes"
         await self._write(frames)
         self._counters.frames_sent += len(frames)
 
     @property
     def is_sending(self) -> bool:
-        """Whether a send is under way, or one is owed after `send_nowait`."""
-        return self._owes_send or self._send_lock.locked()
+        """True if a send is in progress, or if `send_nowait` left data that `send` must flush."""
+        return self._needs_flush or self._send_lock.locked()
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
-        """Take all frames and send what goes out without waiting; say whether that is all.
+        """Queue `frames` and send as much as possible without blocking.
 
-        If not, `send` has to be called next, with nothing or more; it also says why a link has
-        ended. Not to be called while `is_sending`.
+        Must not be called while `is_sending` is true.
+
+        Returns:
+            True if everything was sent. Otherwise the caller must call `send` next, possibly with
+            no frames. That call flushes the remaining data, or raises if the link is closed.
         """
-        assert not self.is_sending, "another send is under way"
+        assert not self.is_sending, "another send is in progress"
         for frame in frames:
-            assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"a frame of {len(frame)} bytes"
-        if self._ended:
+            assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"invalid frame size: {len(frame)} bytes"
+        if self._close_reason:
             return False
         stream = join_frames(frames)
-        self._owes_send = not self._carrier.send_nowait(self._seal(stream))
+        self._needs_flush = not self._carrier.send_nowait(self._encrypt_records(stream))
         self._count_write(len(stream))
         self._counters.frames_sent += len(frames)
-        return not self._owes_send
+        return not self._needs_flush
 
-    async def receive(self, shortcut: DirectReader | None = None) -> list[bytes]:
-        """Wait for a frame and return all that have arrived whole, up to 100 in order.
+    async def receive(self, direct_reader: DirectReader | None = None) -> list[bytes]:
+        """Wait for at least one frame, then return up to 100 received frames in order.
 
-        Those that a `shortcut` takes meanwhile are not returned, and do not wake this task.
+        Args:
+            direct_reader: Optional fast path. Frames that it consumes are not returned and do not
+                wake the calling task.
 
         Raises:
-            LinkClosed: The link has ended; the fault was counted and logged.
+            LinkClosed: The link is closed. The fault has been counted and logged.
         """
         ready, carrier = self._ready, self._carrier
         while not ready:
             self._pings = 0
             try:
-                if shortcut is not None and isinstance(carrier, StreamCarrier):
-                    await carrier.lend(shortcut.bell, partial(self._hand_on, shortcut.take))
+                if direct_reader is not None and isinstance(carrier, StreamCarrier):
+                    await carrier.read_directly(
+                        direct_reader.wakeup,
+                        partial(self._deliver_directly, direct_reader.on_frames),
+                    )
                 else:
-                    self._open(await carrier.receive_frames())
+                    self._decrypt_records(await carrier.receive_frames())
             except LinkClosed as error:
-                ready.clear()  # whole frames beside a bad record are as suspect
-                raise await self._end(error) from None
-            if self._pings > 1:  # nobody in order says so much of nothing: it costs who says it
+                ready.clear()  # Do not trust frames that arrived together with a bad record.
+                raise await self._close(error) from None
+            # An honest peer does not send pings in bursts, so throttle this one.
+            if self._pings > 1:
                 await trio.sleep(self._pings * PING_PAUSE_SECONDS)
-        self.has_spoken = True
+        self.has_received = True
         batch = ready[:BATCH_FRAMES_MAX]
         del ready[:BATCH_FRAMES_MAX]
         self._counters.frames_received += len(batch)
         return batch
 
-    def _hand_on(self, take: Callable[[Sequence[bytes]], bool], records: list[bytes]) -> bool:
-        """Offer the frames in records; say whether that leaves nothing to do for who receives."""
-        self._open(records)
+    def _deliver_directly(
+        self, on_frames: Callable[[Sequence[bytes]], bool], records: list[bytes]
+    ) -> bool:
+        """Decrypt `records` and offer their frames to `on_frames`.
+
+        Returns:
+            True if direct reading can continue. False if the link's task must take over, because
+            frames were not consumed or the peer must be throttled.
+        """
+        self._decrypt_records(records)
         ready = self._ready
         if self._pings > 1:
             return False
-        if ready and take(ready):
-            self.has_spoken = True
+        if ready and on_frames(ready):
+            self.has_received = True
             self._counters.frames_received += len(ready)
             ready.clear()
         return not ready
 
     async def keep_alive(self) -> None:
-        """Ping when nothing was sent for a moment; end the link when nothing comes or goes for long.
-
-        Returns when the link has ended.
-        """
-        sent, heard = _Pause(self._sending), _Pause(self._receiving)
+        """Send keepalive pings and enforce the idle and write timeouts until the link closes."""
+        send_idle, receive_idle = _IdleTimer(self._sending), _IdleTimer(self._receiving)
         async with trio.open_nursery() as nursery:
-            while self._ended is None:
-                await trio.sleep(WATCH_SECONDS)
+            while self._close_reason is None:
+                await trio.sleep(TIMEOUT_POLL_SECONDS)
                 now, since = trio.current_time(), self._writing_since
-                if heard.seconds(now) >= SILENCE_SECONDS:
-                    await self._end(LinkClosed(LinkFault.SILENT))
-                elif since is not None and now - since >= STALL_SECONDS:
-                    await self._end(LinkClosed(LinkFault.STALLED))
-                elif sent.seconds(now) + WATCH_SECONDS >= PING_SECONDS and since is None:
-                    nursery.start_soon(self._ping)  # apart, for its write may stall
+                if receive_idle.seconds(now) >= IDLE_TIMEOUT_SECONDS:
+                    await self._close(LinkClosed(LinkFault.IDLE_TIMEOUT))
+                elif since is not None and now - since >= WRITE_TIMEOUT_SECONDS:
+                    await self._close(LinkClosed(LinkFault.STALLED))
+                elif (
+                    send_idle.seconds(now) + TIMEOUT_POLL_SECONDS >= PING_SECONDS and since is None
+                ):
+                    # In a separate task, because the write may block.
+                    nursery.start_soon(self._ping)
             nursery.cancel_scope.cancel()
 
     async def _ping(self) -> None:
@@ -328,57 +376,58 @@ class Link:
             await self._write([b""])
 
     async def aclose(self) -> None:
-        """Close at once."""
-        await self._end(LinkClosed(LinkFault.LOCAL))
+        """Close the link immediately, without waiting for the peer."""
+        await self._close(LinkClosed(LinkFault.LOCAL))
 
-    def _open(self, records: list[bytes]) -> None:
-        """Make the frames in records ready, and count the pings among them."""
+    def _decrypt_records(self, records: list[bytes]) -> None:
+        """Decrypt `records`, queue the frames that they complete, and count the pings."""
         self._pings = 0
         for record in records:
             try:
-                plain = self._receiving.decrypt(b"", record)
+                plaintext = self._receiving.decrypt(b"", record)
             except NoiseError as error:
                 raise LinkClosed(LinkFault.BAD_RECORD, str(error)) from None
             if self._receiving.nonce % REKEY_RECORDS == 0:
                 self._receiving.rekey()
             self._counters.bytes_received += len(record)
-            frames = self._reader.feed(plain)
+            frames = self._reader.feed(plaintext)
             for frame in frames:
                 if frame:
                     self._ready.append(frame)
                 else:
                     self._pings += 1
-            # An honest record that ends no frame is full: any other says as little as a ping.
-            if not frames and len(plain) < RECORD_PLAIN_BYTES_MAX:
+            # An honest peer fills every record that completes no frame. Count a shorter one as a
+            # ping, so that it is throttled too.
+            if not frames and len(plaintext) < RECORD_PLAINTEXT_BYTES_MAX:
                 self._pings += 1
 
     async def _write(self, frames: Sequence[bytes]) -> None:
         stream = join_frames(frames)
         async with self._send_lock:
-            if self._ended:
-                raise LinkClosed(self._ended.fault, self._ended.detail)
-            self._owes_send = False
-            records = self._seal(stream)
+            if self._close_reason:
+                raise LinkClosed(self._close_reason.fault, self._close_reason.detail)
+            self._needs_flush = False
+            records = self._encrypt_records(stream)
             try:
-                for at in range(0, len(records) or 1, WRITE_RECORDS):
+                for start in range(0, len(records) or 1, RECORDS_PER_WRITE):
                     self._writing_since = trio.current_time()
-                    await self._carrier.send_frames(records[at : at + WRITE_RECORDS])
+                    await self._carrier.send_frames(records[start : start + RECORDS_PER_WRITE])
             except LinkClosed as error:
-                raise await self._end(error) from None
+                raise await self._close(error) from None
             except trio.Cancelled:
-                # Part of a record may be out, so nothing can follow it.
+                # A record may be partly written, so the stream cannot be continued.
                 with trio.CancelScope(shield=True):
-                    await self._end(LinkClosed(LinkFault.LOCAL, "a send was cancelled"))
+                    await self._close(LinkClosed(LinkFault.LOCAL, "send was cancelled"))
                 raise
             finally:
                 self._writing_since = None
         self._count_write(len(stream))
 
-    def _seal(self, stream: bytes) -> list[bytes]:
+    def _encrypt_records(self, stream: bytes) -> list[bytes]:
         records = []
-        for start in range(0, len(stream), RECORD_PLAIN_BYTES_MAX):
-            piece = stream[start : start + RECORD_PLAIN_BYTES_MAX]
-            records.append(self._sending.encrypt(b"", piece))
+        for start in range(0, len(stream), RECORD_PLAINTEXT_BYTES_MAX):
+            plaintext = stream[start : start + RECORD_PLAINTEXT_BYTES_MAX]
+            records.append(self._sending.encrypt(b"", plaintext))
             if self._sending.nonce % REKEY_RECORDS == 0:
                 self._sending.rekey()
         return records
@@ -387,15 +436,16 @@ class Link:
         self._counters.writes += 1
         self._counters.bytes_sent += size
 
-    async def _end(self, reason: LinkClosed) -> LinkClosed:
-        """End once: the first reason counts, later calls return it."""
-        if self._ended is None:
-            self._ended = reason
+    async def _close(self, reason: LinkClosed) -> LinkClosed:
+        """Close the link if it is still open, and return the reason for the first close."""
+        if self._close_reason is None:
+            self._close_reason = reason
             self._counters.faults[reason.fault] += 1
-            level = logging.INFO if reason.fault in _ORDINARY else logging.WARNING
+            level = logging.INFO if reason.fault in _EXPECTED_FAULTS else logging.WARNING
             log.log(level, "link ended peer=%s reason=%s", self._carrier.remote, reason)
             await self._carrier.aclose()
-        return LinkClosed(self._ended.fault, self._ended.detail)
+        return LinkClosed(self._close_reason.fault, self._close_reason.detail)
 
 
-_ORDINARY = (LinkFault.LOCAL, LinkFault.CLOSED, LinkFault.CUT)
+_EXPECTED_FAULTS = (LinkFault.LOCAL, LinkFault.CLOSED, LinkFault.BROKEN)
+"""Faults that occur in normal operation. They are logged at INFO level, not as warnings."""

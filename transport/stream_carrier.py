@@ -1,4 +1,4 @@
-"""Frames over a stream of bytes, whichever road it takes (PROTOCOL 14)."""
+"""Carrier that sends frames over a TCP, UDP or Bluetooth byte stream (PROTOCOL 14)."""
 
 import contextlib
 import os
@@ -11,61 +11,70 @@ import trio
 
 from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, PathInfo
 from transport.framing import FrameReader, join_frames
-from transport.wakeup import CAN_WATCH, Wakeup
+from transport.wakeup import HAS_EPOLL, Wakeup
 
 _TCP_INFO_BYTES = 160
 _TCP_ROUND_TRIP = struct.Struct("=68xI28xI52xI")
-"""In `struct tcp_info` of Linux: smoothed round trip in microseconds, segments repeated and sent."""
-_TCP_HEARD = struct.Struct("=2xB49xII")
-"""There too: how often the same was repeated in vain, milliseconds since data and an answer came."""
-UNANSWERED_MAX = 2
-"""Over TCP who has not answered to so many repetitions is silent: 0.6 s after the first try, mostly."""
+"""Fields of Linux `struct tcp_info`: smoothed RTT (µs), segments retransmitted and sent."""
+_TCP_LIVENESS = struct.Struct("=2xB49xII")
+"""Fields of Linux `struct tcp_info`: consecutive retransmits, ms since last data and ACK."""
+TCP_RETRANSMITS_MAX = 2
+"""Consecutive TCP retransmissions after which the peer counts as unresponsive.
+
+This point is usually reached 0.6 s after the first transmission.
+"""
 RECEIVE_BYTES = 1 << 16
-"""Read at once, as by trio."""
-LOOK_SECONDS = 0.2
-"""No repetition follows sooner on the last, so that is looked for no oftener."""
+"""Maximum size of one direct socket read. It equals trio's default."""
+TCP_POLL_SECONDS = 0.2
+"""Minimum TCP retransmission timeout, so polling `tcp_info` more often gains nothing."""
 
 
 class UserspaceStream(Protocol):
-    """A stream that this program makes itself: it knows its road, and can send without waiting."""
+    """Byte stream implemented in this package (UDP or Bluetooth) and not by the kernel.
+
+    Unlike a trio stream, it reports its path quality and can send without blocking.
+    """
 
     @property
-    def road(self) -> PathInfo:
-        """By which way, and what it is like."""
+    def path(self) -> PathInfo:
+        """The transport name, round-trip time and loss rate of this stream."""
         ...
 
     @property
-    def unheard(self) -> float:
-        """Seconds since anything came, 0 if it does not know."""
+    def idle_seconds(self) -> float:
+        """Seconds since the last packet from the peer, or 0 if the stream does not track this."""
         ...
 
-    async def silence(self) -> None:
-        """Wait until the other end does not answer any more, for ever if it does not know."""
+    async def wait_unresponsive(self) -> None:
+        """Wait until the peer stops responding, or forever if the stream cannot detect this."""
         ...
 
     def send_probe(self) -> None:
-        """Ask the other end once more, at once."""
+        """Probe the peer immediately to check that it is still reachable."""
         ...
 
     async def receive_some(self) -> bytes:
-        """As a stream of trio's."""
+        """Wait for data and return it, or return empty bytes at the end of the stream."""
         ...
 
     async def send_all(self, data: bytes) -> None:
-        """As a stream of trio's."""
+        """Send `data`, waiting while the send buffer is full."""
         ...
 
     def send_nowait(self, data: bytes) -> bool:
-        """Take all if none of it would have to wait long; say whether it did."""
+        """Queue all of `data` and return True, or return False if the stream is full or closed."""
         ...
 
     async def aclose(self) -> None:
-        """As a stream of trio's; it never waits."""
+        """Close the stream without waiting for the peer."""
         ...
 
 
 def _system_socket(stream: object) -> trio.socket.SocketType | None:
-    """Return the socket of a stream if it can be read and written like a file; a simulated one cannot."""
+    """Return the stream's socket if `os.read` and `os.write` work on it, otherwise None.
+
+    Simulated sockets have no real file descriptor.
+    """
     if isinstance(stream, trio.SocketStream) and os.name == "posix":
         with contextlib.suppress(OSError):
             os.fstat(stream.socket.fileno())
@@ -74,39 +83,41 @@ def _system_socket(stream: object) -> trio.socket.SocketType | None:
 
 
 class StreamCarrier:
-    """A carrier over any reliable byte stream."""
+    """`Carrier` that sends length-prefixed frames over a reliable byte stream."""
 
     def __init__(self, stream: trio.abc.Stream | UserspaceStream, remote: str) -> None:
-        """Take over the stream."""
+        """Take ownership of `stream`. `remote` is the peer's address, for log lines."""
         self._stream = stream
         self._socket = _system_socket(stream)
         self._reader = FrameReader(RECORD_BYTES_MAX)
         self._ready: list[bytes] = []
-        self._recall: Callable[[], None] = lambda: None
+        self._stop_direct_read: Callable[[], None] = lambda: None
         self._unsent = b""
         self._remote = remote
-        self.has_spoken = False
-        """Whether anything ever came."""
+        self.has_received = False
+        """True once any data has been received from the peer."""
 
     @property
     def remote(self) -> str:
-        """The other end, for logs."""
+        """The peer's address, for log lines."""
         return self._remote
 
     @property
-    def road(self) -> PathInfo:
-        """By which way, and what it is like."""
+    def path(self) -> PathInfo:
+        """The transport name, round-trip time and loss rate of this connection."""
         if not isinstance(self._stream, trio.abc.Stream):
-            return self._stream.road
+            return self._stream.path
         if info := self._tcp_info():
-            round_trip_us, repeated, sent = _TCP_ROUND_TRIP.unpack_from(info)
-            return PathInfo("tcp", round_trip_us / 1_000_000, repeated / max(sent, 1))
+            round_trip_us, retransmits, sent = _TCP_ROUND_TRIP.unpack_from(info)
+            return PathInfo("tcp", round_trip_us / 1_000_000, retransmits / max(sent, 1))
         return PathInfo("tcp")
 
     def _tcp_info(self) -> bytes:
-        """Return what the system knows of a TCP connection; Linux alone tells."""
+        """Return the kernel's `struct tcp_info` for this socket, or empty bytes outside Linux."""
         with contextlib.suppress(AttributeError, OSError):
-            assert isinstance(self._stream, trio.SocketStream), "no other stream leads out"
+            assert isinstance(self._stream, trio.SocketStream), (
+                "the only trio streams in use are TCP sockets"
+            )
             info: bytes = self._stream.socket.getsockopt(
                 socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES
             )
@@ -115,113 +126,129 @@ class StreamCarrier:
         return b""
 
     @property
-    def unheard(self) -> float:
-        """Seconds since anything came, 0 where that is not known."""
+    def idle_seconds(self) -> float:
+        """Seconds since the last packet from the peer, or 0 if the system does not report this."""
         if not isinstance(self._stream, trio.abc.Stream):
-            return self._stream.unheard
+            return self._stream.idle_seconds
         info = self._tcp_info()
-        return min(_TCP_HEARD.unpack_from(info)[1:]) / 1_000 if info else 0.0
+        return min(_TCP_LIVENESS.unpack_from(info)[1:]) / 1_000 if info else 0.0
 
-    async def silence(self) -> None:
-        """Wait until the other end does not answer any more."""
+    async def wait_unresponsive(self) -> None:
+        """Wait until the peer stops responding.
+
+        Over TCP this relies on the retransmission count, which only Linux reports.
+        """
         if not isinstance(self._stream, trio.abc.Stream):
-            await self._stream.silence()
+            await self._stream.wait_unresponsive()
             return
-        repeated = 0
-        while repeated < UNANSWERED_MAX:
-            await trio.sleep(LOOK_SECONDS * (UNANSWERED_MAX - repeated))
+        retransmits = 0
+        while retransmits < TCP_RETRANSMITS_MAX:
+            await trio.sleep(TCP_POLL_SECONDS * (TCP_RETRANSMITS_MAX - retransmits))
             if info := self._tcp_info():
-                repeated = _TCP_HEARD.unpack_from(info)[0]
+                retransmits = _TCP_LIVENESS.unpack_from(info)[0]
 
     def send_probe(self) -> None:
-        """Ask the other end once more, at once; over TCP whatever is sent does."""
+        """Probe the peer immediately. Does nothing over TCP, where any write acts as a probe."""
         if not isinstance(self._stream, trio.abc.Stream):
             self._stream.send_probe()
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
-        """Send all in one write; raises `LinkClosed`."""
+        """Send `frames` in one write, after any data left over from `send_nowait`.
+
+        Raises:
+            LinkClosed: The connection is closed or broken.
+        """
         data, self._unsent = self._unsent + join_frames(frames), b""
         try:
             await self._stream.send_all(data)
         except trio.ClosedResourceError:
             raise LinkClosed(LinkFault.LOCAL) from None
         except trio.BrokenResourceError as error:
-            raise LinkClosed(LinkFault.CUT, str(error)) from None
+            raise LinkClosed(LinkFault.BROKEN, str(error)) from None
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
-        """Take all and send what the system takes at once; say whether that is all."""
+        """Queue `frames` and write without blocking. Return True if no data remains queued."""
         self._unsent = data = self._unsent + join_frames(frames)
         if self._socket is not None:
-            try:  # trio has no send that never waits
+            try:  # trio has no non-blocking send.
                 self._unsent = data[os.write(self._socket.fileno(), data) :]
             except OSError:
-                return False  # `send_frames` will name it
+                return False  # The following `send_frames` call reports the error.
         elif not isinstance(self._stream, trio.abc.Stream) and self._stream.send_nowait(data):
             self._unsent = b""
         return not self._unsent
 
     async def receive_frames(self) -> list[bytes]:
-        """Wait for at least one frame and return all that arrived; raises `LinkClosed`."""
+        """Wait for at least one frame, then return all received frames.
+
+        Raises:
+            LinkClosed: The connection is closed or broken.
+        """
         while not self._ready:
             try:
-                self._ready = self._frames_in(bytes(await self._stream.receive_some()))
+                self._ready = self._parse_frames(bytes(await self._stream.receive_some()))
             except trio.ClosedResourceError:
                 raise LinkClosed(LinkFault.LOCAL) from None
             except trio.BrokenResourceError as error:
-                raise LinkClosed(LinkFault.CUT, str(error)) from None
+                raise LinkClosed(LinkFault.BROKEN, str(error)) from None
         frames, self._ready = self._ready, []
         return frames
 
-    def _frames_in(self, data: bytes) -> list[bytes]:
+    def _parse_frames(self, data: bytes) -> list[bytes]:
         if not data:
-            raise LinkClosed(LinkFault.CUT if self._reader.is_mid_frame else LinkFault.CLOSED)
-        self.has_spoken = True
+            raise LinkClosed(LinkFault.BROKEN if self._reader.is_mid_frame else LinkFault.CLOSED)
+        self.has_received = True
         return self._reader.feed(data)
 
-    async def lend(self, bell: Wakeup, take: Callable[[list[bytes]], bool]) -> None:
-        """Let who waits for a bell read, and hand the frames to `take`, as long as that asks for more.
+    async def read_directly(self, wakeup: Wakeup, on_frames: Callable[[list[bytes]], bool]) -> None:
+        """Let the task that waits on `wakeup` read this socket, which saves a task switch.
 
-        Where there is no socket to lend, this task does so once. Raises `LinkClosed`, as `take` may.
+        That task passes received frames to `on_frames`. This method returns when `on_frames`
+        returns False or the carrier is closed. If the socket cannot be read directly, the calling
+        task receives one batch of frames and passes it to `on_frames` itself.
+
+        Raises:
+            LinkClosed: The connection is closed or broken, or `on_frames` raised this error.
         """
-        if not CAN_WATCH or self._ready or self._socket is None or self._socket.fileno() < 0:
-            take(await self.receive_frames())
+        if not HAS_EPOLL or self._ready or self._socket is None or self._socket.fileno() < 0:
+            on_frames(await self.receive_frames())
             return
-        file, returned, errors = self._socket.fileno(), trio.Event(), list[Exception]()
+        fd, stopped, errors = self._socket.fileno(), trio.Event(), list[Exception]()
 
-        def recall() -> None:
-            if not returned.is_set():
-                returned.set()
-                bell.forget(file)
+        def stop() -> None:
+            if not stopped.is_set():
+                stopped.set()
+                wakeup.unregister(fd)
 
         def read() -> None:
             try:
-                frames = self._frames_in(os.read(file, RECEIVE_BYTES))
-                if not frames or take(frames):
+                frames = self._parse_frames(os.read(fd, RECEIVE_BYTES))
+                if not frames or on_frames(frames):
                     return
             except BlockingIOError:
                 return
             except OSError as error:
-                errors.append(LinkClosed(LinkFault.CUT, str(error)))
-            except Exception as error:  # noqa: BLE001  (raised below: it ends this link, not who reads)
+                errors.append(LinkClosed(LinkFault.BROKEN, str(error)))
+            except Exception as error:  # noqa: BLE001  (re-raised in the link's task)
                 errors.append(error)
-            recall()
+            stop()
 
-        bell.watch(file, read)
-        self._recall = recall
+        wakeup.register(fd, read)
+        self._stop_direct_read = stop
         try:
-            await returned.wait()
+            await stopped.wait()
         finally:
-            recall()
+            stop()
         if errors:
             raise errors.pop()
 
     def unread(self, frames: Sequence[bytes]) -> None:
-        """Give frames back for the next `receive_frames`."""
+        """Push `frames` back, so that the next `receive_frames` call returns them first."""
         self._ready = [*frames, *self._ready]
 
     async def aclose(self) -> None:
-        """Close at once; ends a waiting `receive_frames` or `lend`."""
-        self._recall()
-        with trio.CancelScope() as at_once:
-            at_once.cancel()
+        """Close immediately, and interrupt a pending `receive_frames` or `read_directly` call."""
+        self._stop_direct_read()
+        with trio.CancelScope() as scope:
+            scope.cancel()
             await self._stream.aclose()

@@ -1,7 +1,8 @@
-"""What wakes the one task that takes what links bring: a socket, another task, or the time.
+"""Wake a node's event-loop task on socket data, on a deadline, or from another task.
 
-It sleeps between any two votes, and to wake a task costs as much as a vote does. So links lend it their
-sockets, which it reads itself, and there is one timer for all its sleeps, moved when it has to be.
+The event-loop task sleeps between votes, and waking a task costs as much CPU time as processing a
+vote. To save task switches, links register their sockets here and the event-loop task reads them
+directly. All sleeps share one timer, which is rescheduled only when necessary.
 """
 
 import math
@@ -10,80 +11,96 @@ from collections.abc import Callable
 
 import trio
 
-CAN_WATCH = hasattr(select, "epoll")
-"""On Linux. Elsewhere each link is read by its own task, which rings."""
-SOON_SECONDS = 0.02
-"""A timer that would ring in vain within so long is put off; a later one may yet be needed."""
+HAS_EPOLL = hasattr(select, "epoll")
+"""True on Linux. Elsewhere, each link's own task reads its socket and then calls `wake`."""
+TIMER_POSTPONE_SECONDS = 0.02
+"""An unneeded timer is postponed only if it would fire within this time.
+
+A timer further in the future is left alone, because a later `wait` call may still need it.
+"""
 
 
 class Wakeup:
-    """Any task may ring it, and one waits for it."""
+    """Wakeup signal that one task waits on and any task may trigger."""
 
     def __init__(self) -> None:
-        """Begin with nobody asleep, and no socket."""
-        self._rung: trio.Event | None = None
-        self._sleeps_on: int | None = None
-        self._sockets: select.epoll | None = None
+        """Create a wakeup with no waiting task and no registered sockets."""
+        self._woken: trio.Event | None = None
+        self._waiting_fd: int | None = None
+        self._epoll: select.epoll | None = None
         self._readers: dict[int, Callable[[], None]] = {}
         self._timer = trio.CancelScope()
-        self._rings_at = math.inf
+        self._fires_at = math.inf
 
-    def ring(self) -> None:
-        """Wake who waits, if anybody does."""
-        if self._sleeps_on is not None:
-            trio.lowlevel.notify_closing(self._sleeps_on)  # it ends a wait, and closes nothing
-            self._sleeps_on = None
-        elif self._rung is not None:
-            self._rung.set()
+    def wake(self) -> None:
+        """Wake the waiting task, if there is one."""
+        if self._waiting_fd is not None:
+            # Interrupts the wait without closing the descriptor.
+            trio.lowlevel.notify_closing(self._waiting_fd)
+            self._waiting_fd = None
+        elif self._woken is not None:
+            self._woken.set()
 
-    def watch(self, file: int, read: Callable[[], None]) -> None:
-        """Have `read` called whenever there is something at a socket; raises `OSError`."""
-        if self._sockets is None:
-            self._sockets = select.epoll()
-            self.ring()
-        self._sockets.register(file, select.EPOLLIN)
-        self._readers[file] = read
+    def register(self, fd: int, read: Callable[[], None]) -> None:
+        """Register socket `fd`, so that `poll` and `wait` call `read` when it is readable.
 
-    def forget(self, file: int) -> None:
-        """Stop that, before the socket is closed."""
-        assert self._sockets is not None, "it is watched"
-        self._sockets.unregister(file)
-        del self._readers[file]
+        Raises:
+            OSError: The descriptor cannot be registered with epoll.
+        """
+        if self._epoll is None:
+            self._epoll = select.epoll()
+            self.wake()
+        self._epoll.register(fd, select.EPOLLIN)
+        self._readers[fd] = read
+
+    def unregister(self, fd: int) -> None:
+        """Unregister socket `fd`. Call this before closing the socket."""
+        assert self._epoll is not None, "no socket is registered"
+        self._epoll.unregister(fd)
+        del self._readers[fd]
         if not self._readers:
-            trio.lowlevel.notify_closing(self._sockets)
-            self._sockets.close()
-            self._sockets = self._sleeps_on = None
+            trio.lowlevel.notify_closing(self._epoll)
+            self._epoll.close()
+            self._epoll = self._waiting_fd = None
 
-    def look(self) -> None:
-        """Have each socket read once at which there is something; never waits."""
-        if self._sockets is not None:
-            for file, _ in self._sockets.poll(0, len(self._readers) + 1):
-                self._readers[file]()
+    def poll(self) -> None:
+        """Call the read callback of each readable socket once, without blocking."""
+        if self._epoll is not None:
+            for fd, _ in self._epoll.poll(0, len(self._readers) + 1):
+                self._readers[fd]()
 
     async def wait(self, deadline_ms: int | None) -> None:
-        """Sleep until a socket was read or it rings, which it does by this time of trio's clock."""
+        """Sleep until a socket is readable, `wake` is called or the deadline passes.
+
+        Readable sockets are read before this method returns. It may return before the deadline.
+
+        Args:
+            deadline_ms: Time on trio's clock in milliseconds, or None for no deadline. `run_timer`
+                must be running for the deadline to take effect.
+        """
         due_at = math.inf if deadline_ms is None else deadline_ms / 1000
-        if due_at < self._rings_at or (
-            due_at > self._rings_at and self._rings_at < trio.current_time() + SOON_SECONDS
+        if due_at < self._fires_at or (
+            due_at > self._fires_at
+            and self._fires_at < trio.current_time() + TIMER_POSTPONE_SECONDS
         ):
-            self._timer.deadline = self._rings_at = due_at
+            self._timer.deadline = self._fires_at = due_at
         try:
-            if self._sockets is None:
-                self._rung = trio.Event()
-                await self._rung.wait()
+            if self._epoll is None:
+                self._woken = trio.Event()
+                await self._woken.wait()
             else:
-                self._sleeps_on = self._sockets.fileno()
-                await trio.lowlevel.wait_readable(self._sleeps_on)
+                self._waiting_fd = self._epoll.fileno()
+                await trio.lowlevel.wait_readable(self._waiting_fd)
         except trio.ClosedResourceError:
-            pass  # it rang
+            pass  # `wake` interrupted the wait.
         finally:
-            self._rung = self._sleeps_on = None
-        self.look()
+            self._woken = self._waiting_fd = None
+        self.poll()
 
     async def run_timer(self) -> None:
-        """Ring whenever it is time, until cancelled."""
+        """Call `wake` each time the deadline set by `wait` passes, until cancelled."""
         while True:
             with self._timer:
                 await trio.sleep_forever()
-            self._timer, self._rings_at = trio.CancelScope(), math.inf
-            self.ring()
+            self._timer, self._fires_at = trio.CancelScope(), math.inf
+            self.wake()

@@ -1,9 +1,9 @@
-"""What the beacon puts into blocks, and what makes it valid (PROTOCOL 11.3, 11.6).
+"""The beacon's block items and their validation (PROTOCOL 11.3, 11.6).
 
-A deal certificate says that a dealing can be relied on; a settle opens one roll. Each proves itself:
-whoever has the chain and the item needs no message that was lost. Verdicts depend on the item, the
-validators and the dealings on the chain, never on what a node happened to receive; so they are kept,
-and a proposer, its voters and a replay pay once.
+A deal certificate proves that a dealing's secrets can be reconstructed. A settle item opens the
+secrets of one roll. Both are self-contained: validity depends only on the item, the validator set
+and the dealings on the chain, never on which messages a node received. Results are therefore cached
+and reused for proposing, voting and replaying.
 """
 
 from collections.abc import Sequence
@@ -27,33 +27,37 @@ from consensus.encoding import (
     encode,
 )
 from consensus.protocol.messages import Bitmap, Signature
-from consensus.protocol.validators import VALIDATORS_MAX, Validators, members_of
+from consensus.protocol.validators import VALIDATORS_MAX, Validators, parse_bitmap
 from consensus.vss.dealing import (
     BATCH,
-    OUTER_PATH,
+    OUTER_PATH_LENGTH,
     DealHeader,
     Holder,
     LeafScheme,
     ack_payload,
-    is_element,
+    is_field_element,
     read_grid,
-    split,
+    split_digests,
 )
 
 K = TypeVar("K")
 V = TypeVar("V")
 
 DEAL_BYTES_MAX = 256
-"""A signed deal header."""
+"""Maximum size of a signed deal header."""
 GRID_BYTES_MAX = VALIDATORS_MAX * BATCH * DIGEST_BYTES
-VERDICTS_MAX = 512
-"""Verdicts kept of each sort: certificates of two batches of every dealer, the secrets of the rolls
-that are open in the blocks of a view or two."""
+VALIDATION_CACHE_SIZE = 512
+"""Size of each validation cache. It holds the certificates of two batches per dealer, or the
+secrets of the rolls that are open in one or two views.
+"""
 CERTIFICATE_KIND, SETTLE_KIND = 1, 2
 
 
 class DealCertificate(Record, frozen=True):
-    """A dealing with the acks of at least q holders and the shares of some that did not ack."""
+    """A deal header with acknowledgements from a quorum of holders.
+
+    It can also publish the shares of holders that did not acknowledge.
+    """
 
     kind: Annotated[int, msgspec.Meta(ge=CERTIFICATE_KIND, le=CERTIFICATE_KIND)]
     deal: Annotated[bytes, msgspec.Meta(max_length=DEAL_BYTES_MAX)]
@@ -64,7 +68,7 @@ class DealCertificate(Record, frozen=True):
 
 
 class SecretPosition(Record, frozen=True):
-    """One secret of a roll: the dealer, its batch, the index in it."""
+    """Identifies one secret by its dealer, batch number and index within the batch."""
 
     dealer: Holder
     batch: Uint
@@ -72,17 +76,19 @@ class SecretPosition(Record, frozen=True):
 
 
 class Opening(Record, frozen=True):
-    """What proves one secret: t shares, and the path of its root in the dealing.
+    """The proof of one secret: t shares, and the Merkle path of the secret's root.
 
-    `fault` is empty for a good secret. Else the shares are on no polynomial of degree t - 1, and it
-    holds the committed root, then each share's path to it.
+    `fault` is empty for a correctly shared secret. If the dealt shares are not on one polynomial of
+    degree t - 1, `fault` holds the committed root followed by each share's path to that root.
     """
 
     holders: Bitmap
     shares: Annotated[bytes, msgspec.Meta(max_length=VALIDATORS_MAX * ELEMENT_BYTES)]
     path: Annotated[
         bytes,
-        msgspec.Meta(min_length=OUTER_PATH * DIGEST_BYTES, max_length=OUTER_PATH * DIGEST_BYTES),
+        msgspec.Meta(
+            min_length=OUTER_PATH_LENGTH * DIGEST_BYTES, max_length=OUTER_PATH_LENGTH * DIGEST_BYTES
+        ),
     ]
     fault: Annotated[
         tuple[Annotated[bytes, msgspec.Meta(max_length=7 * DIGEST_BYTES)], ...],
@@ -91,7 +97,7 @@ class Opening(Record, frozen=True):
 
 
 class Settle(Record, frozen=True):
-    """The openings of all secrets of one roll, in the order that its close fixed."""
+    """The block item that settles a roll: one opening per secret, in the roll's order."""
 
     kind: Annotated[int, msgspec.Meta(ge=SETTLE_KIND, le=SETTLE_KIND)]
     roll: Uint
@@ -99,7 +105,7 @@ class Settle(Record, frozen=True):
 
 
 class OpenedSecret(Record, frozen=True):
-    """One secret of a roll: of which dealer, batch and index; empty if the dealing was no sharing."""
+    """One reconstructed secret and its position. `secret` is empty if the dealing was invalid."""
 
     dealer: Holder
     batch: Uint
@@ -108,7 +114,7 @@ class OpenedSecret(Record, frozen=True):
 
 
 class RollProof(Record, frozen=True):
-    """What a roll's seed is the hash of."""
+    """The data that is hashed to produce a roll's random seed."""
 
     chain_id: Bytes32
     epoch: Uint
@@ -120,19 +126,23 @@ class RollProof(Record, frozen=True):
 
 
 def recompute_seed(proof: bytes) -> bytes:
-    """Return the seed that an encoded `RollProof` gives; raises `DecodeError` if it is none.
+    """Return the seed of a roll from its encoded `RollProof`.
 
-    In one line, for who does not trust this program: SHA-256 of the byte 4, "roll" and the proof.
+    To check it independently, compute SHA-256 over the byte 4, the ASCII text "roll" and the proof.
+
+    Raises:
+        DecodeError: `proof` is not an encoded `RollProof`.
     """
     decode_as(proof, RollProof)
     return digest("roll", proof)
 
 
 class PublishedShares(Record, frozen=True):
-    """The shares of holders that did not ack, which the chain keeps for everybody.
+    """Shares that are published on the chain because their holders did not acknowledge them.
 
-    `grid` is that of the certificate, `roots` those of all secrets, end to end: they follow from it,
-    but from 64 trees, and who did not ack needs one for each roll. All is empty if every holder acked.
+    `grid` is copied from the deal certificate. `roots` holds the concatenated roots of all secrets.
+    They could be recomputed from the grid, but a holder without shares needs one for every roll.
+    All fields are empty if every holder acknowledged.
     """
 
     holders: tuple[Holder, ...]
@@ -140,12 +150,12 @@ class PublishedShares(Record, frozen=True):
     grid: bytes
 
     def cell(self, holder: int, index: int) -> bytes:
-        """Return the share of secret `index`, or its leaf if `holder` is none of `holders`."""
-        at = (holder * BATCH + index) * DIGEST_BYTES
-        return self.grid[at : at + DIGEST_BYTES]
+        """Return `holder`'s share of secret `index` if it is published, otherwise its leaf."""
+        offset = (holder * BATCH + index) * DIGEST_BYTES
+        return self.grid[offset : offset + DIGEST_BYTES]
 
     def path(self, scheme: LeafScheme, holder: int, index: int) -> tuple[Digest, ...]:
-        """Return the siblings from a share's leaf to the root of its secret."""
+        """Return the Merkle path from `holder`'s share to the root of secret `index`."""
         row = [self.cell(j, index) for j in range(len(self.grid) // (BATCH * DIGEST_BYTES))]
         for j in self.holders:
             row[j] = scheme.leaf(index, j, row[j])
@@ -157,7 +167,7 @@ NOTHING_PUBLISHED = PublishedShares((), b"", b"")
 
 @dataclass(frozen=True, slots=True)
 class CertifiedDealing:
-    """A certified dealing as the chain keeps it: one batch of one dealer."""
+    """One certified batch of one dealer, as stored in the replicated state."""
 
     batch: int
     root: bytes
@@ -165,16 +175,16 @@ class CertifiedDealing:
 
 
 @dataclass(frozen=True, slots=True)
-class Certified:
-    """A valid certificate, read."""
+class VerifiedDealCertificate:
+    """The dealer and the dealing of a verified deal certificate."""
 
     dealer: int
-    dealt: CertifiedDealing
+    dealing: CertifiedDealing
 
 
 @dataclass(frozen=True, slots=True)
 class KnownSecret:
-    """A secret that was recovered and checked here: the one polynomial under its root."""
+    """A secret that this node reconstructed and verified, with all its shares and its path."""
 
     secret: bytes
     shares: tuple[bytes, ...]
@@ -183,18 +193,23 @@ class KnownSecret:
 
 @dataclass(frozen=True, slots=True)
 class BeaconContext:
-    """One epoch of one chain, and the verdicts reached in it."""
+    """The beacon's parameters for one epoch, with caches of validation results."""
 
     chain_id: bytes
     epoch: int
     validators: Validators
     verify: Verify
     t: int = field(init=False)
-    """Holders whose shares open a secret. As many as make a certificate, so that as many as can
-    forge agreement are needed to know a roll early: 3 of 4, 11 of 16."""
+    """Number of shares needed to reconstruct a secret.
+
+    It equals the quorum size (3 of 4, 11 of 16), so predicting a roll takes a coalition that could
+    also forge a certificate.
+    """
     published_max: int = field(init=False)
-    """Holders whose shares may be published: with f traitors they still lack one share."""
-    _certificates: dict[Digest, Certified | str] = field(init=False, repr=False)
+    """Maximum number of holders whose shares may be published. Together with f Byzantine holders,
+    they are still one share short of t.
+    """
+    _certificates: dict[Digest, VerifiedDealCertificate | str] = field(init=False, repr=False)
     _secrets: dict[tuple[bytes, int], KnownSecret] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -205,62 +220,65 @@ class BeaconContext:
         object.__setattr__(self, "_secrets", {})
 
     def leaf_scheme(self, dealer: int, batch: int) -> LeafScheme:
-        """Return how shares of one dealing of this epoch become leaves."""
+        """Return the leaf scheme of one dealing in this epoch."""
         return LeafScheme.of(self.chain_id, self.epoch, dealer, batch)
 
     def check_deal(self, deal: bytes) -> DealHeader | str:
-        """Read a signed deal header and verify it, or say what is wrong."""
+        """Parse and verify a signed deal header. Return the header or an error message."""
         header = read_deal(deal)
         if isinstance(header, str):
             return header
         if header.epoch != self.epoch:
-            return f"a dealing of epoch {header.epoch} in epoch {self.epoch}"
+            return f"dealing is for epoch {header.epoch}, expected epoch {self.epoch}"
         if header.dealer >= self.validators.n:
-            return f"a dealing of dealer {header.dealer} of {self.validators.n}"
+            return (
+                f"dealing names dealer {header.dealer}, but there are {self.validators.n} "
+                "validators"
+            )
         key = self.validators.keys[header.dealer]
         if not verify_envelope(self.verify, key, Domain.DEAL, self.chain_id, parse_envelope(deal)):
             return "the dealer's signature is invalid"
         return header
 
     def check_ack(self, header: DealHeader, holder: int, signature: bytes) -> bool:
-        """Say whether `holder` signed that it keeps its shares of this dealing."""
+        """Return True if `signature` is `holder`'s acknowledgement of this dealing."""
         kid, key = self.validators.kids[holder], self.validators.keys[holder]
         message = signed_bytes(kid, Domain.ACK, self.chain_id, ack_payload(header))
         return self.verify(key, message, signature)
 
-    def check_certificate(self, item: bytes) -> Certified | str:
-        """Read a deal certificate and verify it, or say what is wrong."""
-        name = digest("item", item)
-        verdict = self._certificates.get(name)
-        if verdict is None:
-            verdict = _check_certificate(self, item)
-            _remember(self._certificates, name, verdict)
-        return verdict
+    def check_certificate(self, item: bytes) -> VerifiedDealCertificate | str:
+        """Verify an encoded deal certificate. Return its dealing or an error message."""
+        item_hash = digest("item", item)
+        result = self._certificates.get(item_hash)
+        if result is None:
+            result = _check_certificate(self, item)
+            _cache_result(self._certificates, item_hash, result)
+        return result
 
     def known_secret(self, root: bytes, index: int) -> KnownSecret | None:
-        """Return secret `index` of the dealing with this root, if it was recovered here."""
+        """Return secret `index` of the dealing with this root, if it is in the cache."""
         return self._secrets.get((root, index))
 
-    def learn_secret(self, root: bytes, index: int, known: KnownSecret) -> None:
-        """Keep a recovered and checked secret."""
-        _remember(self._secrets, (root, index), known)
+    def cache_secret(self, root: bytes, index: int, cached: KnownSecret) -> None:
+        """Cache a secret that has been reconstructed and verified."""
+        _cache_result(self._secrets, (root, index), cached)
 
 
 def read_deal(deal: bytes) -> DealHeader | str:
-    """Read a signed deal header without verifying it, or say what is wrong."""
+    """Parse a signed deal header without verifying it, or return an error message."""
     try:
         return decode_as(parse_envelope(deal).payload, DealHeader)
     except DecodeError as error:
         return f"a deal header is malformed: {error}"
 
 
-def _remember(verdicts: dict[K, V], key: K, verdict: V) -> None:
-    verdicts[key] = verdict
-    if len(verdicts) > VERDICTS_MAX:
-        del verdicts[next(iter(verdicts))]
+def _cache_result(cache: dict[K, V], key: K, result: V) -> None:
+    cache[key] = result
+    if len(cache) > VALIDATION_CACHE_SIZE:
+        del cache[next(iter(cache))]
 
 
-def _check_certificate(context: BeaconContext, item: bytes) -> Certified | str:
+def _check_certificate(context: BeaconContext, item: bytes) -> VerifiedDealCertificate | str:
     try:
         certificate = decode_as(item, DealCertificate)
     except DecodeError as error:
@@ -269,43 +287,49 @@ def _check_certificate(context: BeaconContext, item: bytes) -> Certified | str:
     header = context.check_deal(certificate.deal)
     if isinstance(header, str):
         return header
-    ackers = members_of(certificate.ackers, validators.n)
-    published = members_of(certificate.published, validators.n)
+    ackers = parse_bitmap(certificate.ackers, validators.n)
+    published = parse_bitmap(certificate.published, validators.n)
     if ackers is None or published is None:
-        return "a deal certificate's bitmaps are not over the validators"
-    if why := check_counts(context, ackers, published):
-        return why
+        return "a deal certificate's bitmaps do not match the validator set"
+    if problem := check_counts(context, ackers, published):
+        return problem
     if len(certificate.signatures) != len(ackers):
-        return f"{len(certificate.signatures)} signatures of {len(ackers)} ackers"
+        return f"{len(certificate.signatures)} signatures for {len(ackers)} acknowledging holders"
     for holder, signature in zip(ackers, certificate.signatures, strict=True):
         if not context.check_ack(header, holder, signature):
             return f"the ack of holder {holder} is invalid"
     if not published:
         if certificate.grid:
-            return "published shares of nobody"
-        return Certified(
+            return "a grid is present, but no holder's shares are published"
+        return VerifiedDealCertificate(
             header.dealer, CertifiedDealing(header.batch, header.root, NOTHING_PUBLISHED)
         )
     roots = read_grid(context.chain_id, header, validators.n, published, certificate.grid)
     if isinstance(roots, str):
         return roots
-    kept = PublishedShares(published, roots, certificate.grid)
-    return Certified(header.dealer, CertifiedDealing(header.batch, header.root, kept))
+    published_shares = PublishedShares(published, roots, certificate.grid)
+    return VerifiedDealCertificate(
+        header.dealer, CertifiedDealing(header.batch, header.root, published_shares)
+    )
 
 
 def check_counts(
     context: BeaconContext, ackers: Sequence[int], published: Sequence[int]
 ) -> str | None:
-    """Say what keeps these ackers and published holders from making a certificate.
+    """Check the numbers of acknowledging and published holders in a deal certificate.
 
-    Of the ackers f may have lied; the others and the published must reach t, so that the roll opens
-    whatever those f do. The published and f traitors must stay under t, so that it opens no sooner.
+    Liveness: up to f acknowledgements may be false, so the remaining holders and the published
+    shares must together reach t. Secrecy: the published shares and f Byzantine holders must
+    together stay below t.
+
+    Returns:
+        An error message, or None if the numbers are valid.
     """
     f, q = context.validators.f, context.validators.q
     if len(ackers) < q:
         return f"{len(ackers)} acks; {q} are needed"
     if not set(ackers).isdisjoint(published):
-        return "a share is published of a holder that acked"
+        return "shares are published for a holder that acknowledged them"
     if len(published) > context.published_max:
         return f"shares of {len(published)} holders are published; at most {context.published_max}"
     if len(ackers) - f + len(published) < context.t:
@@ -317,45 +341,50 @@ def check_counts(
 
 
 def check_opening(
-    context: BeaconContext, place: SecretPosition, deal_root: bytes, opening: Opening
+    context: BeaconContext, position: SecretPosition, deal_root: bytes, opening: Opening
 ) -> tuple[bytes, None] | tuple[None, str]:
-    """Return (secret, None) that an opening proves, b"" for no sharing, or (None, why not)."""
-    dealer, index = place.dealer, place.index
-    holders = members_of(opening.holders, context.validators.n)
+    """Verify the opening of one secret against the root of its dealing.
+
+    Returns:
+        (secret, None) if the opening is valid, or (None, error message). The secret is b"" if the
+        opening proves that the dealer's shares were inconsistent.
+    """
+    dealer, index = position.dealer, position.index
+    holders = parse_bitmap(opening.holders, context.validators.n)
     if holders is None or len(holders) != context.t:
-        return None, f"an opening of other than {context.t} holders"
-    shares = split(opening.shares)
+        return None, f"an opening must have exactly {context.t} holders"
+    shares = split_digests(opening.shares)
     if len(opening.shares) != len(holders) * ELEMENT_BYTES:
-        return None, f"{len(opening.shares)} bytes of shares of {len(holders)} holders"
-    if not all(map(is_element, shares)):
-        return None, "a share that is no field element"
-    known = context.known_secret(deal_root, index)
+        return None, f"{len(opening.shares)} bytes of shares for {len(holders)} holders"
+    if not all(map(is_field_element, shares)):
+        return None, "a share is not a field element"
+    cached = context.known_secret(deal_root, index)
     if (
-        known is not None
-        and known.path == opening.path
+        cached is not None
+        and cached.path == opening.path
         and not opening.fault
-        and all(known.shares[j] == share for j, share in zip(holders, shares, strict=True))
+        and all(cached.shares[j] == share for j, share in zip(holders, shares, strict=True))
     ):
-        return known.secret, None
+        return cached.secret, None
     n = context.validators.n
-    scheme = context.leaf_scheme(dealer, place.batch)
-    secret, complete, root = recover_root(scheme, index, n, holders, shares)
-    path = split(opening.path)
+    scheme = context.leaf_scheme(dealer, position.batch)
+    secret, all_shares, root = recover_root(scheme, index, n, holders, shares)
+    path = split_digests(opening.path)
     if not opening.fault:
         if not verify_proof(deal_root, BATCH, index, root, path):
             return None, f"the shares of dealer {dealer} do not open its dealing"
-        context.learn_secret(deal_root, index, KnownSecret(secret, complete, opening.path))
+        context.cache_secret(deal_root, index, KnownSecret(secret, all_shares, opening.path))
         return secret, None
     committed, *paths = opening.fault
     if len(paths) != len(holders):
         return None, f"{len(paths)} paths for {len(holders)} shares"
     if not verify_proof(deal_root, BATCH, index, committed, path):
-        return None, f"a root that dealer {dealer} did not commit to"
+        return None, f"dealer {dealer} did not commit to the root in the opening"
     if committed == root:
-        return None, f"the dealing of dealer {dealer} is called faulty and is not"
+        return None, f"the opening accuses dealer {dealer}, but the dealing is valid"
     for j, share, inner in zip(holders, shares, paths, strict=True):
         if len(inner) % DIGEST_BYTES or not verify_proof(
-            committed, n, j, scheme.leaf(index, j, share), split(inner)
+            committed, n, j, scheme.leaf(index, j, share), split_digests(inner)
         ):
             return None, f"a share of holder {j} is not in the dealing of dealer {dealer}"
     return b"", None
@@ -364,12 +393,12 @@ def check_opening(
 def recover_root(
     scheme: LeafScheme, index: int, n: int, holders: tuple[int, ...], shares: Sequence[bytes]
 ) -> tuple[bytes, tuple[bytes, ...], Digest]:
-    """Return what t shares of secret `index` imply: the secret, all shares, the root over them."""
+    """Interpolate t shares of secret `index`. Return the secret, all shares and their root."""
     secret, values = recover(holders, [int.from_bytes(share, "big") for share in shares], n)
-    complete = tuple([value.to_bytes(ELEMENT_BYTES, "big") for value in values])
-    return secret.to_bytes(ELEMENT_BYTES, "big"), complete, scheme.root(index, complete)
+    all_shares = tuple([value.to_bytes(ELEMENT_BYTES, "big") for value in values])
+    return secret.to_bytes(ELEMENT_BYTES, "big"), all_shares, scheme.root(index, all_shares)
 
 
 def encode_settle(roll: int, openings: Sequence[Opening]) -> bytes:
-    """Return the system item that settles `roll`."""
+    """Return the encoded settle item for `roll`."""
     return encode(Settle(SETTLE_KIND, roll, tuple(openings)))

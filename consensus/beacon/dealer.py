@@ -1,9 +1,9 @@
-"""A validator as dealer: one dealing at a time from key to certificate (PROTOCOL 11.2, 11.3).
+"""The dealer role: distribute shares, collect acks, build a certificate (PROTOCOL 11.2, 11.3).
 
-A dealing is a function of the key, so a dealer that forgot it makes the same bytes again. What is not,
-and durable before anybody sees it, is the choice whose shares to publish: a second choice after a
-restart could publish more shares than secrecy allows. Messages are repeated, with growing pauses,
-until they are acked.
+A dealing is derived from the dealer's key, so a restarted dealer recreates the same bytes. The
+choice of holders whose shares are published is not deterministic, so it is stored before it is
+sent. A second choice after a restart could publish more shares than secrecy allows. Messages are
+retransmitted with exponential backoff until they are acknowledged.
 """
 
 from collections.abc import Sequence
@@ -25,54 +25,60 @@ from consensus.vss.dealing import BATCH, DealHeader, HeldShares
 from consensus.vss.keys import DiceKey, OwnDealing
 
 REFILL_SECRETS = BATCH // 2
-"""A dealer with no more than this left deals again: half a batch lasts while a batch is dealt."""
-PATIENCE_DELTAS = 6
-"""How long a dealing waits for the acks of all, in one-way delays: there, back, a disk, and as much
-again, before the shares of those who are silent are published."""
-SLOW_ROADS_MS = 5_000
-"""The longest wait for the others once a quorum has acked. On a slow road a dealing itself takes long, and
-published shares make all that follows as long again."""
+"""A dealer starts a new batch when at most this many secrets remain. Half a batch lasts until the
+next one is certified.
+"""
+ACK_TIMEOUT_DELTAS = 6
+"""Time to wait for all acknowledgements before publishing the missing holders' shares.
+
+The unit is the one-way delay. The value is twice a round trip plus a disk sync.
+"""
+ACK_GRACE_MS_MAX = 5_000
+"""Maximum additional wait for the remaining holders after a quorum has acknowledged.
+
+On a slow link a dealing takes long to arrive, and published shares would enlarge later messages.
+"""
 RETRY_DELTAS = 4
-"""The first pause before a message is repeated, in one-way delays: a round trip and a disk."""
+"""First retransmission interval, in one-way delays. It covers a round trip and a disk sync."""
 RETRY_MS_MAX = 60_000
-"""The longest pause: a peer that comes back is not kept waiting for longer."""
+"""Maximum retransmission interval, so a peer that reconnects waits at most this long."""
 
 
 class Backoff:
-    """When to repeat something: after 4 one-way delays, then each pause 1.6 times the last."""
+    """Retransmission timer. The interval starts at 4 one-way delays and grows by a factor 1.6."""
 
-    __slots__ = ("_pause_ms", "due_ms")
+    __slots__ = ("_interval_ms", "due_ms")
 
     def __init__(self, now: Now, delta_ms: int) -> None:
-        """Begin now: due at once."""
+        """Create a timer that is due immediately."""
         self.due_ms = now.mono_ms
-        self._pause_ms = RETRY_DELTAS * delta_ms
+        self._interval_ms = RETRY_DELTAS * delta_ms
 
     def postpone(self, now: Now) -> None:
-        """Wait for the next pause, counted from now."""
-        self.due_ms = now.mono_ms + self._pause_ms
-        self._pause_ms = min(self._pause_ms * 8 // 5 + 1, RETRY_MS_MAX)
+        """Schedule the next retransmission and increase the interval."""
+        self.due_ms = now.mono_ms + self._interval_ms
+        self._interval_ms = min(self._interval_ms * 8 // 5 + 1, RETRY_MS_MAX)
 
 
 @dataclass(slots=True)
-class _Open:
-    """A dealing that no final block certifies yet."""
+class _PendingDealing:
+    """This node's dealing whose certificate is not yet in a finalized block."""
 
     dealing: OwnDealing
     envelope: bytes
-    began_ms: int
+    started_ms: int
     acks: dict[int, bytes]
     has_quorum: bool
-    patient_until_ms: int | None
-    boxes: Backoff
-    gossip: Backoff
+    ack_deadline_ms: int | None
+    share_timer: Backoff
+    gossip_timer: Backoff
     item: bytes | None
 
 
 class Dealer:
-    """The own dealings of one validator; what it says goes through the lists given to `advance`."""
+    """Creates this validator's dealings, one at a time, and gets them certified."""
 
-    def __init__(  # noqa: PLR0917  (the order is that of the beacon)
+    def __init__(  # noqa: PLR0917  # same parameter order as `Beacon`
         self,
         context: BeaconContext,
         me: ValidatorIndex,
@@ -81,9 +87,9 @@ class Dealer:
         box_keys: Sequence[bytes],
         logged: Sequence[DealCertificateLogged],
     ) -> None:
-        """Resume from the journal; `box_keys` are the holders' X25519 keys of this epoch.
+        """Restore the dealer from the stored deal certificates in `logged`.
 
-        The own `dice_key` behind one of them makes every dealing.
+        `box_keys` are the holders' X25519 public keys for this epoch, by validator index.
         """
         assert len(box_keys) == context.validators.n, f"{len(box_keys)} box keys"
         self._context = context
@@ -91,102 +97,114 @@ class Dealer:
         self._signer = signer
         self._dice_key = dice_key
         self._box_keys = tuple(box_keys)
-        self._open: _Open | None = None
+        self._pending: _PendingDealing | None = None
         self._items: dict[int, bytes] = {}
         for record in logged:
             if record.epoch == context.epoch:
                 self._items[record.batch] = record.item
 
-    def follow(self, state: BeaconState, now: Now, delta_ms: int, *, wanted: bool) -> None:
-        """Take a new final state: end what it certifies, begin what is `wanted` and due behind it.
+    def on_finalized(self, state: BeaconState, now: Now, delta_ms: int, *, needed: bool) -> None:
+        """Handle a newly finalized state: drop a certified dealing, and start the next if due.
 
-        Due is another dealing when little is left, or only what is half published.
+        A new dealing is due if `needed` is True and either few secrets remain or a remaining batch
+        has published shares.
         """
         batch = state.next_batch(self._me)
-        if self._open is not None and self._open.dealing.header.batch < batch:
-            self._open = None
+        if self._pending is not None and self._pending.dealing.header.batch < batch:
+            self._pending = None
         for old in [b for b in self._items if b < batch]:
             del self._items[old]
-        if not wanted or self._open is not None:
+        if not needed or self._pending is not None:
             return
-        stock = state.stock(self._me)
-        is_due = stock.secrets <= REFILL_SECRETS or stock.published
-        if is_due and state.refuses_batch(self._me, batch) is None:
-            self._begin(batch, now, delta_ms)
+        inventory = state.inventory(self._me)
+        is_due = inventory.secrets <= REFILL_SECRETS or inventory.published
+        if is_due and state.check_batch(self._me, batch) is None:
+            self._start_dealing(batch, now, delta_ms)
 
-    def rest(self) -> None:
-        """Say no more of the dealing under way, until the next `follow`."""
-        self._open = None
+    def abandon(self) -> None:
+        """Abandon the dealing in progress. The next `on_finalized` call may start it again."""
+        self._pending = None
 
-    def own_part(self) -> HeldShares:
-        """Return what the current dealing gives to its own dealer."""
-        assert self._open is not None, "own shares are of the current dealing"
-        return self._open.dealing.part(self._me)
+    def own_shares(self) -> HeldShares:
+        """Return this node's own shares of the dealing in progress."""
+        assert self._pending is not None, "no dealing is in progress"
+        return self._pending.dealing.shares_for(self._me)
 
     @property
     def current(self) -> tuple[DealHeader, bytes] | None:
-        """The dealing under way: its header and its signed header."""
-        return None if self._open is None else (self._open.dealing.header, self._open.envelope)
+        """The header and signed header of the dealing in progress, or None."""
+        return (
+            None
+            if self._pending is None
+            else (self._pending.dealing.header, self._pending.envelope)
+        )
 
     @property
     def item(self) -> tuple[int, bytes] | None:
-        """The certificate that no final block holds yet, behind its batch."""
-        if self._open is None or self._open.item is None:
+        """The batch number and encoded certificate that are waiting for a block, or None."""
+        if self._pending is None or self._pending.item is None:
             return None
-        return self._open.dealing.header.batch, self._open.item
+        return self._pending.dealing.header.batch, self._pending.item
 
     @property
     def due_ms(self) -> int | None:
-        """When `advance` has something to do."""
-        opened = self._open
-        if opened is None:
+        """The monotonic time at which `advance` must run next, or None."""
+        pending = self._pending
+        if pending is None:
             return None
-        if opened.item is not None:
-            return opened.gossip.due_ms
-        due_ms = opened.boxes.due_ms
-        return due_ms if opened.patient_until_ms is None else min(due_ms, opened.patient_until_ms)
+        if pending.item is not None:
+            return pending.gossip_timer.due_ms
+        due_ms = pending.share_timer.due_ms
+        return due_ms if pending.ack_deadline_ms is None else min(due_ms, pending.ack_deadline_ms)
 
-    def wants_ack(self, holder: ValidatorIndex) -> bool:
-        """Say whether an ack of `holder` for the current dealing is news."""
-        opened = self._open
-        return opened is not None and opened.item is None and holder not in opened.acks
+    def needs_ack(self, holder: ValidatorIndex) -> bool:
+        """Return True if the dealing in progress still needs an acknowledgement from `holder`."""
+        pending = self._pending
+        return pending is not None and pending.item is None and holder not in pending.acks
 
-    def take_ack(self, holder: ValidatorIndex, signature: bytes) -> None:
-        """Count a verified ack of the current dealing."""
-        assert self._open is not None, "an ack is of the current dealing"
-        self._open.acks[holder] = signature
+    def add_ack(self, holder: ValidatorIndex, signature: bytes) -> None:
+        """Record a verified acknowledgement of the dealing in progress."""
+        assert self._pending is not None, "no dealing is in progress"
+        self._pending.acks[holder] = signature
 
-    def greet(self, peer: ValidatorIndex, sends: list[Effect]) -> None:
-        """Repeat to a peer that is back what it lacks of the current dealing."""
-        if self._open is not None:
-            self._send_to(self._open, peer, sends)
+    def on_peer_up(self, peer: ValidatorIndex, sends: list[Effect]) -> None:
+        """Retransmit the shares or certificate of the dealing in progress to a reconnected peer."""
+        if self._pending is not None:
+            self._send_to(self._pending, peer, sends)
 
     def advance(self, now: Now, records: list[LogRecord], sends: list[Effect]) -> None:
-        """Send boxes, certify, gossip the certificate: what is due now."""
-        opened = self._open
-        if opened is None:
+        """Send shares, build the certificate or gossip it, whichever is due.
+
+        Journal records are appended to `records`, and messages to `sends`.
+        """
+        pending = self._pending
+        if pending is None:
             return
-        if opened.item is None:
-            self._certify(opened, now, records)
-        if opened.item is not None:
-            if now.mono_ms >= opened.gossip.due_ms:
-                opened.gossip.postpone(now)
-                sends.append(Send(None, frame(FrameType.SYSTEM_ITEMS, SystemItems((opened.item,)))))
-        elif now.mono_ms >= opened.boxes.due_ms:
-            opened.boxes.postpone(now)
+        if pending.item is None:
+            self._certify(pending, now, records)
+        if pending.item is not None:
+            if now.mono_ms >= pending.gossip_timer.due_ms:
+                pending.gossip_timer.postpone(now)
+                sends.append(
+                    Send(None, frame(FrameType.SYSTEM_ITEMS, SystemItems((pending.item,))))
+                )
+        elif now.mono_ms >= pending.share_timer.due_ms:
+            pending.share_timer.postpone(now)
             for holder in self._context.validators.index_of_kid.values():
                 if holder != self._me:
-                    self._send_to(opened, holder, sends)
+                    self._send_to(pending, holder, sends)
 
-    def _send_to(self, opened: _Open, holder: ValidatorIndex, sends: list[Effect]) -> None:
-        if opened.item is not None:
-            sends.append(Send(holder, frame(FrameType.SYSTEM_ITEMS, SystemItems((opened.item,)))))
-        elif holder not in opened.acks:
-            message = opened.dealing.seal(holder, self._box_keys[holder], opened.envelope)
+    def _send_to(
+        self, pending: _PendingDealing, holder: ValidatorIndex, sends: list[Effect]
+    ) -> None:
+        if pending.item is not None:
+            sends.append(Send(holder, frame(FrameType.SYSTEM_ITEMS, SystemItems((pending.item,)))))
+        elif holder not in pending.acks:
+            message = pending.dealing.encrypt_for(holder, self._box_keys[holder], pending.envelope)
             if message is not None:
                 sends.append(Send(holder, frame(FrameType.DEAL, message)))
 
-    def _begin(self, batch: int, now: Now, delta_ms: int) -> None:
+    def _start_dealing(self, batch: int, now: Now, delta_ms: int) -> None:
         context = self._context
         dealing = self._dice_key.deal(
             context.chain_id, context.epoch, self._me, batch, context.t, self._box_keys
@@ -194,46 +212,48 @@ class Dealer:
         envelope = sign_envelope(
             self._signer, Domain.DEAL, context.chain_id, encode(dealing.header)
         )
-        self._open = _Open(
+        self._pending = _PendingDealing(
             dealing,
             envelope,
             now.mono_ms,
             {},
             False,
-            now.mono_ms + PATIENCE_DELTAS * delta_ms,
+            now.mono_ms + ACK_TIMEOUT_DELTAS * delta_ms,
             Backoff(now, delta_ms),
             Backoff(now, delta_ms),
             self._items.get(batch),
         )
 
-    def _certify(self, opened: _Open, now: Now, records: list[LogRecord]) -> None:
-        """Make the certificate when all acked, or when patience with the others has ended."""
+    def _certify(self, pending: _PendingDealing, now: Now, records: list[LogRecord]) -> None:
+        """Build the certificate once all holders acknowledged or the ack timeout has expired."""
         n = self._context.validators.n
-        ackers = sorted(opened.acks)
-        silent = [j for j in range(n) if j not in opened.acks]
-        if len(ackers) >= self._context.validators.q and not opened.has_quorum:
-            # It took most so long; the others get twice as much.
-            opened.has_quorum = True
-            more_ms = min(2 * (now.mono_ms - opened.began_ms), SLOW_ROADS_MS)
-            opened.patient_until_ms = max(opened.patient_until_ms or 0, now.mono_ms + more_ms)
-        if opened.patient_until_ms is not None and now.mono_ms >= opened.patient_until_ms:
-            opened.patient_until_ms = None
-        if silent and opened.patient_until_ms is not None:
+        ackers = sorted(pending.acks)
+        missing = [j for j in range(n) if j not in pending.acks]
+        if len(ackers) >= self._context.validators.q and not pending.has_quorum:
+            # Give the remaining holders twice the time that the quorum needed.
+            pending.has_quorum = True
+            grace_ms = min(2 * (now.mono_ms - pending.started_ms), ACK_GRACE_MS_MAX)
+            pending.ack_deadline_ms = max(pending.ack_deadline_ms or 0, now.mono_ms + grace_ms)
+        if pending.ack_deadline_ms is not None and now.mono_ms >= pending.ack_deadline_ms:
+            pending.ack_deadline_ms = None
+        if missing and pending.ack_deadline_ms is not None:
             return
-        if check_counts(self._context, ackers, silent) is not None:
+        if check_counts(self._context, ackers, missing) is not None:
             return
-        opened.item = encode(
+        pending.item = encode(
             DealCertificate(
                 CERTIFICATE_KIND,
-                opened.envelope,
+                pending.envelope,
                 bitmap(ackers, n),
-                tuple(opened.acks[j] for j in ackers),
-                bitmap(silent, n),
-                opened.dealing.grid(silent) if silent else b"",
+                tuple(pending.acks[j] for j in ackers),
+                bitmap(missing, n),
+                pending.dealing.grid(missing) if missing else b"",
             )
         )
-        opened.gossip.due_ms = now.mono_ms
-        if silent:
-            batch = opened.dealing.header.batch
-            record = DealCertificateLogged(epoch=self._context.epoch, batch=batch, item=opened.item)
+        pending.gossip_timer.due_ms = now.mono_ms
+        if missing:
+            batch = pending.dealing.header.batch
+            record = DealCertificateLogged(
+                epoch=self._context.epoch, batch=batch, item=pending.item
+            )
             records.append(record)

@@ -1,9 +1,12 @@
-"""One validator's part in the joint dice: it deals, holds, reveals and opens (PROTOCOL 11).
+"""One validator's participation in the randomness beacon (PROTOCOL 11).
 
-`BeaconState` is what all agree on; `Beacon` is one node. It deals while there are bets, acks what
-others deal once that is durable, reveals its shares of a roll only when the closing block is final
-and durable, and offers for the next block what it can prove. It is an inner machine like the engine:
-inputs take note, `advance` returns what they led to, records first. No remote input raises.
+`BeaconState` is the replicated state, and `Beacon` is the local state of one node. The node creates
+dealings while bets exist, and acknowledges other dealings after storing their shares. It reveals
+its shares of a roll only after the block that closed betting is final and durable. It offers deal
+certificates and settle items for the next block.
+
+As with the consensus engine, input methods only record their input and `advance` returns the
+effects, `Persist` first. No remote input can raise an exception.
 """
 
 from collections.abc import Sequence
@@ -18,7 +21,7 @@ from consensus.beacon.block_items import (
     recompute_seed,
 )
 from consensus.beacon.dealer import Backoff, Dealer
-from consensus.beacon.reconstruction import OpenRoll
+from consensus.beacon.reconstruction import RollReconstruction
 from consensus.beacon.state import UNUSED_BATCHES_MAX, BeaconState, PendingRoll, SettledRoll
 from consensus.crypto.signing import (
     Domain,
@@ -67,12 +70,16 @@ __all__ = [
     "recompute_seed",
 ]
 
-ASK_DELTAS = 8
-"""How long after a close is final missing reveals are asked for: others may learn of it later."""
+REVEAL_REQUEST_DELTAS = 8
+"""Delay, in Δ̂, between finalizing a close and requesting missing reveals. Peers may finalize the
+block later than this node.
+"""
 EARLY_ROLLS_MAX = 8
-"""Reveals kept of rolls whose close is not final here yet, counted from the next one."""
+"""Number of upcoming rolls for which reveals are buffered until their close is final locally."""
 ITEMS_BYTES_MAX = 384 << 10
-"""The beacon's share of a block body; the largest single item, of 128 validators, is 256 KiB."""
+"""Maximum size of the beacon's items in one block. The largest single item, with 128 validators,
+has 256 KiB.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +90,7 @@ class _Held:
 
 @dataclass(frozen=True, slots=True)
 class RollWaiting:
-    """A roll that block `height` closed, and the holders whose shares are here."""
+    """A roll that was closed at `height` and awaits shares, with the holders received so far."""
 
     roll: int
     height: int
@@ -91,19 +98,22 @@ class RollWaiting:
 
 
 @dataclass(slots=True)
-class _Running:
-    """A roll that waits for shares, what this node says about it, when it asks and answered."""
+class _RollInProgress:
+    """A roll being reconstructed, with this node's reveal and its request timers."""
 
-    roll: OpenRoll
+    roll: RollReconstruction
     reveal: bytes
-    ask: Backoff
-    answered: dict[tuple[ValidatorIndex, int], int] = field(default_factory=dict)
+    request_timer: Backoff
+    last_response_ms: dict[tuple[ValidatorIndex, int], int] = field(default_factory=dict)
 
 
 class Beacon:
-    """See the module's text for the contract."""
+    """Deals, stores, reveals and reconstructs the secrets from which dice rolls are derived.
 
-    def __init__(  # noqa: PLR0917  (the order is that of the journal's and identity's owners)
+    Call the input methods, then `advance`, and perform the returned effects in order.
+    """
+
+    def __init__(  # noqa: PLR0917  # the key arguments follow the order of the node's identity
         self,
         context: BeaconContext,
         me: ValidatorIndex,
@@ -112,18 +122,18 @@ class Beacon:
         box_keys: Sequence[bytes],
         recovered: Recovered = NOTHING_RECOVERED,
     ) -> None:
-        """Resume from the journal; nothing is sent before the first `finalized`.
+        """Restore the beacon from the journal. It sends nothing before the first `finalized` call.
 
         Args:
-            context: The epoch.
-            me: This validator.
-            signer: Its consensus key.
-            dice_key: Its X25519 key of this epoch.
-            box_keys: All validators' X25519 keys, by index.
-            recovered: The journal; what is of other epochs is passed over.
+            context: The beacon parameters of the epoch.
+            me: This node's validator index.
+            signer: This node's consensus key.
+            dice_key: This node's X25519 key for the epoch.
+            box_keys: The X25519 public keys of all validators, by index.
+            recovered: The journal contents. Records of other epochs are ignored.
         """
         self.delta_ms = DELTA_MS_DEFAULT
-        """The one-way delay, until somebody who measures it sets it."""
+        """The estimated one-way delay. The owner of the beacon updates it from measurements."""
         self._proofs: dict[tuple[ValidatorIndex, OffenceKind], bytes] = {}
         self._context = context
         self._me = me
@@ -131,49 +141,52 @@ class Beacon:
         self._dice_key = dice_key
         self._dealer = Dealer(context, me, signer, dice_key, box_keys, recovered.deal_certificates)
         self._state: BeaconState | None = None
-        self.remembers = True
-        """Whether the journal is all that was dealt and acked with this key; see `remember`."""
-        self._wanted = False
+        self.journal_is_complete = True
+        """True if the journal has everything that this key has dealt and acknowledged."""
+        self._dealings_needed = False
         self.changes = 0
-        """How often an input came, or an own item was made: until then `items` stay the same."""
-        self._done = 0  # the changes that `advance` has dealt with
+        """Counts inputs and newly built items. The result of `items` changes only when this
+        does.
+        """
+        self._processed_changes = 0  # value of `changes` at the last `advance`
         self.deadline_ms: int | None = None
-        """When `advance` has something to do without an input, monotonic milliseconds."""
+        """The monotonic time in milliseconds at which `advance` must run next, or None."""
         self._held: dict[tuple[int, int], _Held] = {}
         self._stored: dict[tuple[int, int], SharesLogged] = {}
-        self._deals: dict[tuple[int, int], bytes] = {}  # the first that was seen of each batch
+        # the first signed header seen for each batch
+        self._deals: dict[tuple[int, int], bytes] = {}
         self._certificates: dict[tuple[int, int], bytes] = {}
-        self._running: dict[int, _Running] = {}
-        self._early: dict[tuple[int, int], tuple[RevealPayload, Envelope]] = {}
+        self._rolls: dict[int, _RollInProgress] = {}
+        self._early_reveals: dict[tuple[int, int], tuple[RevealPayload, Envelope]] = {}
         self._records: list[LogRecord] = []
         self._effects: list[Effect] = []
         for record in recovered.shares:
             if record.epoch == context.epoch:
                 self._stored[record.dealer, record.batch] = record
 
-    def _find(self, key: tuple[int, int]) -> _Held | None:
-        """Return what this node holds of a dealing; the journal's is read when first needed."""
+    def _find_shares(self, key: tuple[int, int]) -> _Held | None:
+        """Return this node's shares of a dealing, loading them from the journal on first use."""
         record = self._stored.pop(key, None)
         if record is not None:
             header = read_deal(record.deal)
-            assert isinstance(header, DealHeader), f"a dealing in the journal: {header}"
-            shares = self._dice_key.restore(record.shares, *self._part_of(header))
-            assert isinstance(shares, HeldShares), f"shares in the journal: {shares}"
+            assert isinstance(header, DealHeader), f"invalid deal header in the journal: {header}"
+            shares = self._dice_key.restore(record.shares, *self._verification_args(header))
+            assert isinstance(shares, HeldShares), f"invalid shares in the journal: {shares}"
             self._held[key] = _Held(shares, record.deal)
             self._deals[key] = record.deal
         return self._held.get(key)
 
-    def _part_of(self, header: DealHeader) -> tuple[bytes, DealHeader, int, int]:
-        """Return what names this node's part of a dealing."""
+    def _verification_args(self, header: DealHeader) -> tuple[bytes, DealHeader, int, int]:
+        """Return the arguments with which `DiceKey` verifies this node's shares of a dealing."""
         context = self._context
         return context.chain_id, header, self._me, context.validators.n
 
     @property
     def evidence(self) -> tuple[bytes, ...]:
-        """The proofs of fault found here, one for each offender and kind of offence."""
+        """Encoded evidence found by this beacon, one item per offender and kind of offence."""
         return tuple(self._proofs.values())
 
-    # Inputs from this node.
+    # Local inputs.
 
     def finalized(
         self,
@@ -181,71 +194,79 @@ class Beacon:
         now: Now,
         *,
         block: bytes,
-        wanted: bool,
+        needed: bool,
         items: Sequence[bytes] = (),
     ) -> None:
-        """Take a state that is final and, before anything this leads to is sent, durable.
+        """Handle a newly finalized state, and reveal this node's shares of each closed roll.
 
-        Call it at the start as well. A close is final from here on, so its shares are revealed.
+        Call this at startup too. The caller must make the block durable before it sends the
+        resulting messages.
 
         Args:
-            state: The state after the newest final block; never changed afterwards.
-            now: The clocks.
-            block: The hash of that block: it names the close that the block itself holds.
-            wanted: Whether some session has a bet, so that dealings must be in stock.
+            state: The state after the newest finalized block. It must not be modified afterwards.
+            now: The current time.
+            block: The hash of that block, which identifies a close that the block contains.
+            needed: True if any session has a bet, so that dealings must be available.
             items: The system items of that block.
         """
         for item in items:
             if item[1] == CERTIFICATE_KIND:
-                self._note_deal(decode_as(item, DealCertificate).deal)
-        before, self._state = self._state, state
-        self._wanted = wanted
+                self._record_deal(decode_as(item, DealCertificate).deal)
+        previous, self._state = self._state, state
+        self._dealings_needed = needed
         self._resume(now)
-        if before is not None and before.root() == state.root() and self._dealer.current is None:
-            return  # as after most blocks: no close, no settle, no dealing
+        if (
+            previous is not None
+            and previous.root() == state.root()
+            and self._dealer.current is None
+        ):
+            return  # the common case: the block had no close, settle or deal certificate
         self.changes += 1
         for dealer in range(self._context.validators.n):
             dealings = state.dealings(dealer)
-            if before is None or before.dealings(dealer) is not dealings:
+            if previous is None or previous.dealings(dealer) is not dealings:
                 self._drop_dealings(dealer, dealings[0].batch if dealings else None)
         pending = {roll.roll: roll for roll in state.pending}
-        for number in [number for number in self._running if number not in pending]:
-            self._blame(self._running.pop(number), is_settled=True)
-        for number, roll in pending.items():
-            if number not in self._running:
-                bound = roll if roll.close_hash else roll.bound(block)
-                self._running[number] = self._run(state, bound, now)
-        for key in [key for key in self._early if key[0] < state.next_roll]:
-            del self._early[key]
+        for roll_number in [
+            roll_number for roll_number in self._rolls if roll_number not in pending
+        ]:
+            self._collect_evidence(self._rolls.pop(roll_number), is_settled=True)
+        for roll_number, roll in pending.items():
+            if roll_number not in self._rolls:
+                bound = roll if roll.close_hash else roll.with_close_hash(block)
+                self._rolls[roll_number] = self._start_roll(state, bound, now)
+        for key in [key for key in self._early_reveals if key[0] < state.next_roll]:
+            del self._early_reveals[key]
 
-    def remember(self, now: Now, *, everything: bool) -> None:
-        """Take note whether the journal is all that was said with this key in this epoch.
+    def set_journal_complete(self, now: Now, *, complete: bool) -> None:
+        """Set whether the journal has everything that this key signed in this epoch.
 
-        Who may have forgotten whose shares it published deals nothing (PROTOCOL 9.2).
+        A node that may have lost the record of which shares it published must not deal
+        (PROTOCOL 9.2).
         """
-        if everything != self.remembers:
+        if complete != self.journal_is_complete:
             self.changes += 1
-            self.remembers = everything
-            self._dealer.rest()
+            self.journal_is_complete = complete
+            self._dealer.abandon()
             self._resume(now)
 
     def _resume(self, now: Now) -> None:
-        if self._state is not None and self.remembers:
-            self._dealer.follow(self._state, now, self.delta_ms, wanted=self._wanted)
-            self._hold_own()
+        if self._state is not None and self.journal_is_complete:
+            self._dealer.on_finalized(self._state, now, self.delta_ms, needed=self._dealings_needed)
+            self._store_own_shares()
 
     def peer_up(self, peer: ValidatorIndex, _now: Now) -> None:
-        """Repeat to a peer that is back what it may have missed."""
+        """Retransmit the pending dealing and reveals to a peer that has reconnected."""
         self.changes += 1
-        self._dealer.greet(peer, self._effects)
-        for running in self._running.values():
-            if running.reveal:
-                self._effects.append(Send(peer, frame(FrameType.REVEAL, running.reveal)))
+        self._dealer.on_peer_up(peer, self._effects)
+        for in_progress in self._rolls.values():
+            if in_progress.reveal:
+                self._effects.append(Send(peer, frame(FrameType.REVEAL, in_progress.reveal)))
 
     def advance(self, now: Now) -> list[Effect]:
-        """Return the effects of all inputs since the last call and of deadlines that came."""
+        """Return the effects of all inputs since the last call and of all expired timers."""
         is_due = self.deadline_ms is not None and now.mono_ms >= self.deadline_ms
-        if self._done == self.changes and not is_due:
+        if self._processed_changes == self.changes and not is_due:
             return []
         state = self._state
         if state is not None:
@@ -254,11 +275,15 @@ class Beacon:
                 batch, item = own
                 self._certificates[self._me, batch] = item
                 self.changes += 1
-            for running in self._running.values():
-                self._ask(running, now)
-        self._done = self.changes
-        asks = [one.ask.due_ms for one in self._running.values() if one.roll.item is None]
-        self.deadline_ms = earliest(self._dealer.due_ms, *asks)
+            for in_progress in self._rolls.values():
+                self._request_reveals(in_progress, now)
+        self._processed_changes = self.changes
+        request_times = [
+            in_progress.request_timer.due_ms
+            for in_progress in self._rolls.values()
+            if in_progress.roll.item is None
+        ]
+        self.deadline_ms = earliest(self._dealer.due_ms, *request_times)
         effects, self._effects = self._effects, []
         if self._records:
             effects.insert(0, Persist(tuple(self._records)))
@@ -266,48 +291,53 @@ class Beacon:
         return effects
 
     def waiting(self) -> tuple[RollWaiting, ...]:
-        """Return the closed rolls whose secrets are not all known here, oldest first."""
+        """Return the closed rolls that this node has not fully reconstructed, oldest first."""
         waiting = []
-        for _, running in sorted(self._running.items()):
-            roll = running.roll
+        for _, in_progress in sorted(self._rolls.items()):
+            roll = in_progress.roll
             if roll.item is None:
-                own = (self._me,) if running.reveal else ()
-                heard = (*own, *(holder for holder in roll.heard if holder != self._me))
-                waiting.append(RollWaiting(roll.roll.roll, roll.roll.height, tuple(sorted(heard))))
+                own = (self._me,) if in_progress.reveal else ()
+                holders = (*own, *(holder for holder in roll.revealed if holder != self._me))
+                waiting.append(
+                    RollWaiting(roll.roll.roll, roll.roll.height, tuple(sorted(holders)))
+                )
         return tuple(waiting)
 
     def items(self, state: BeaconState) -> tuple[bytes, ...]:
-        """Return the system items that can follow in a block on `state`, certificates first.
+        """Return the beacon items for a block that extends `state`: certificates, then settles.
 
-        A roll that `state` has just closed counts as well: its block is final here.
+        A roll that was closed in the block of `state` is included if that block is final locally.
         """
         if not (state.pending or self._certificates):
             return ()
         settles = []
         for pending in state.pending:
-            running = self._running.get(pending.roll)
-            if running is not None and running.roll.item is not None:
-                ours = running.roll.roll
-                if pending.places == ours.places and pending.close_hash in {b"", ours.close_hash}:
-                    settles.append(running.roll.item)
+            in_progress = self._rolls.get(pending.roll)
+            if in_progress is not None and in_progress.roll.item is not None:
+                local_roll = in_progress.roll.roll
+                if pending.positions == local_roll.positions and pending.close_hash in {
+                    b"",
+                    local_roll.close_hash,
+                }:
+                    settles.append(in_progress.roll.item)
         certificates = [
             item
             for (dealer, batch), item in self._certificates.items()
-            if state.refuses_batch(dealer, batch) is None
+            if state.check_batch(dealer, batch) is None
         ]
-        # Who waits for dice comes first: dealings are for later rolls.
-        settles = _fitting(settles, ITEMS_BYTES_MAX)
+        # Settles get block space first, because players are waiting. Dealings serve later rolls.
+        settles = _take_within(settles, ITEMS_BYTES_MAX)
         room = ITEMS_BYTES_MAX - sum(map(len, settles))
         if settles and certificates and len(certificates[0]) > room:
             return tuple(settles)
-        return (*_fitting(certificates, room), *settles)
+        return (*_take_within(certificates, room), *settles)
 
     # Messages.
 
     def receive(
-        self, sender: ValidatorIndex, number: FrameType, message: Message, now: Now
+        self, sender: ValidatorIndex, frame_type: FrameType, message: Message, now: Now
     ) -> None:
-        """Take a decoded message of an authenticated peer; what is wrong is reported."""
+        """Process a decoded message from an authenticated peer, and report it if invalid."""
         if self._state is None:
             return
         self.changes += 1
@@ -315,9 +345,9 @@ class Beacon:
         match message:
             case DealMessage():
                 fault = self._receive_deal(self._state, message)
-            case Envelope() if number is FrameType.ACK:
+            case Envelope() if frame_type is FrameType.ACK:
                 fault = self._receive_ack(message)
-            case Envelope() if number is FrameType.REVEAL:
+            case Envelope() if frame_type is FrameType.REVEAL:
                 fault = self._receive_reveal(self._state, sender, message, now)
             case GetReveal():
                 self._receive_get_reveal(sender, message, now)
@@ -337,34 +367,35 @@ class Beacon:
         if header.epoch != self._context.epoch:
             return None
         key = (header.dealer, header.batch)
-        held = self._find(key)
+        held = self._find_shares(key)
         if held is not None and held.deal == message.deal:
             self._send_ack(header)
             return None
-        # Of what is held, another is taken note of however late it comes.
-        if held is None and not self._is_due(state, *key):
+        # If this node holds the batch, check a second header for equivocation however late it
+        # arrives.
+        if held is None and not self._is_upcoming(state, *key):
             return None
         checked = self._context.check_deal(message.deal)
         if isinstance(checked, str):
             return checked
-        if self._note_deal(message.deal):
-            return f"dealer {header.dealer} signed two dealings as batch {header.batch}"
+        if self._record_deal(message.deal):
+            return f"dealer {header.dealer} signed two dealings for batch {header.batch}"
         if held is not None:
             self._send_ack(header)
             return None
-        shares = self._dice_key.open(message, *self._part_of(header))
+        shares = self._dice_key.decrypt_shares(message, *self._verification_args(header))
         if isinstance(shares, str):
             return shares
-        self._hold(shares, message.deal)
+        self._store_shares(shares, message.deal)
         self._send_ack(header)
         return None
 
-    def _note_deal(self, deal: bytes) -> bool:
-        """Take note of a verified header; say whether it is another than the dealer's first."""
+    def _record_deal(self, deal: bytes) -> bool:
+        """Record a verified deal header. Return True if it conflicts with an earlier one."""
         signed = parse_envelope(deal)
         header = decode_as(signed.payload, DealHeader)
         key = (header.dealer, header.batch)
-        self._find(key)
+        self._find_shares(key)
         first = self._deals.setdefault(key, deal)
         if parse_envelope(first).payload == signed.payload:
             return False
@@ -372,8 +403,8 @@ class Beacon:
         self._proofs.setdefault((ValidatorIndex(header.dealer), OffenceKind.TWO_DEALINGS), proof)
         return True
 
-    def _is_due(self, state: BeaconState, dealer: int, batch: int) -> bool:
-        """Say whether a dealing may be certified soon: this bounds what is kept of each dealer."""
+    def _is_upcoming(self, state: BeaconState, dealer: int, batch: int) -> bool:
+        """Return True if this batch can be certified soon. This bounds the storage per dealer."""
         if dealer >= self._context.validators.n or state.is_faulty(dealer):
             return False
         return 0 <= batch - state.next_batch(dealer) < UNUSED_BATCHES_MAX
@@ -384,15 +415,15 @@ class Beacon:
             return None
         header, _ = current
         if envelope.payload != ack_payload(header):
-            return None  # an honest one is late, perhaps under its key of the epoch before
+            return None  # not a fault: an honest ack can be late, even from the previous epoch
         holder = self._context.validators.index_of_kid.get(envelope.kid)
         if holder is None:
-            return "an ack of a stranger"
-        if not self._dealer.wants_ack(holder):
+            return "ack signer is not a validator"
+        if not self._dealer.needs_ack(holder):
             return None
-        if not self._signed(Domain.ACK, holder, envelope):
-            return f"an ack that holder {holder} did not sign"
-        self._dealer.take_ack(holder, envelope.signature)
+        if not self._is_signed_by(Domain.ACK, holder, envelope):
+            return f"ack from holder {holder} has an invalid signature"
+        self._dealer.add_ack(holder, envelope.signature)
         return None
 
     def _receive_reveal(
@@ -406,53 +437,53 @@ class Beacon:
             return None
         holder = self._context.validators.index_of_kid.get(envelope.kid)
         if holder is None:
-            return "a reveal of a stranger"
+            return "reveal signer is not a validator"
         if holder == self._me:
             return None
-        running = self._running.get(reveal.roll)
+        in_progress = self._rolls.get(reveal.roll)
         early = 0 <= reveal.roll - state.next_roll < EARLY_ROLLS_MAX
-        if not early and (running is None or holder in running.roll.heard):
+        if not early and (in_progress is None or holder in in_progress.roll.revealed):
             return None
-        # A link says who sends; what comes by another's hands is checked by its signature.
-        if holder != sender and not self._signed(Domain.REVEAL, holder, envelope):
-            return f"a reveal that holder {holder} did not sign"
-        if running is None:
-            self._early.setdefault((reveal.roll, holder), (reveal, envelope))
+        # The link authenticates a direct reveal. Only a relayed one needs a signature check.
+        if holder != sender and not self._is_signed_by(Domain.REVEAL, holder, envelope):
+            return f"reveal from holder {holder} has an invalid signature"
+        if in_progress is None:
+            self._early_reveals.setdefault((reveal.roll, holder), (reveal, envelope))
             return None
-        return self._take_reveal(running, holder, reveal, envelope, now)
+        return self._add_reveal(in_progress, holder, reveal, envelope, now)
 
-    def _take_reveal(
+    def _add_reveal(
         self,
-        running: _Running,
+        in_progress: _RollInProgress,
         holder: ValidatorIndex,
         reveal: RevealPayload,
         envelope: Envelope,
         now: Now,
     ) -> str | None:
-        fault = running.roll.check(reveal)
+        fault = in_progress.roll.check(reveal)
         if fault is None:
-            doubted = running.roll.doubted
-            fault = running.roll.take(holder, reveal, envelope)
-            self._blame(running)
-            if running.roll.doubted and not doubted:
-                running.ask = Backoff(now, self.delta_ms)
+            was_blocked = in_progress.roll.is_blocked
+            fault = in_progress.roll.add_reveal(holder, reveal, envelope)
+            self._collect_evidence(in_progress)
+            if in_progress.roll.is_blocked and not was_blocked:
+                in_progress.request_timer = Backoff(now, self.delta_ms)
         return fault
 
-    def _receive_get_reveal(self, sender: ValidatorIndex, ask: GetReveal, now: Now) -> None:
-        running = self._running.get(ask.roll)
-        if running is None or not running.reveal or ask.epoch != self._context.epoch:
+    def _receive_get_reveal(self, sender: ValidatorIndex, request: GetReveal, now: Now) -> None:
+        in_progress = self._rolls.get(request.roll)
+        if in_progress is None or not in_progress.reveal or request.epoch != self._context.epoch:
             return
-        last_ms = running.answered.get((sender, ask.paths))
+        last_ms = in_progress.last_response_ms.get((sender, request.paths))
         if last_ms is not None and now.mono_ms < last_ms + self.delta_ms:
             return
-        running.answered[sender, ask.paths] = now.mono_ms
-        if ask.paths:
-            answer = frame(
-                FrameType.REVEAL_PATHS, RevealPaths(running.reveal, running.roll.paths())
+        in_progress.last_response_ms[sender, request.paths] = now.mono_ms
+        if request.paths:
+            response = frame(
+                FrameType.REVEAL_PATHS, RevealPaths(in_progress.reveal, in_progress.roll.paths())
             )
         else:
-            answer = frame(FrameType.REVEAL, running.reveal)
-        self._effects.append(Send(sender, answer))
+            response = frame(FrameType.REVEAL, in_progress.reveal)
+        self._effects.append(Send(sender, response))
 
     def _receive_paths(self, sender: ValidatorIndex, message: RevealPaths) -> str | None:
         try:
@@ -461,63 +492,70 @@ class Beacon:
         except DecodeError as error:
             return f"a reveal with paths is malformed: {error}"
         holder = self._context.validators.index_of_kid.get(envelope.kid)
-        running = self._running.get(reveal.roll)
-        if reveal.epoch != self._context.epoch or running is None or holder is None:
+        in_progress = self._rolls.get(reveal.roll)
+        if reveal.epoch != self._context.epoch or in_progress is None or holder is None:
             return None
-        # Asked of the holder itself, so that nobody else can spoil its paths.
-        if holder != sender or holder in running.roll.heard_paths or not running.roll.needs_paths:
+        # Accept paths only from the holder itself: they are unsigned, so a relay could corrupt
+        # them.
+        if (
+            holder != sender
+            or holder in in_progress.roll.revealed_with_paths
+            or not in_progress.roll.needs_paths
+        ):
             return None
-        fault = running.roll.check(reveal)
+        fault = in_progress.roll.check(reveal)
         if fault is not None:
             return fault
         if len(message.paths) != len(reveal.shares):
-            return f"{len(message.paths)} paths of {len(reveal.shares)} shares"
-        if not self._signed(Domain.REVEAL, holder, envelope):
-            return f"a reveal that holder {holder} did not sign"
-        wrong = running.roll.take_paths(holder, reveal, envelope, message.paths)
-        self._blame(running)
-        return f"{len(wrong)} shares of roll {reveal.roll} are not those dealt" if wrong else None
+            return f"{len(message.paths)} paths for {len(reveal.shares)} shares"
+        if not self._is_signed_by(Domain.REVEAL, holder, envelope):
+            return f"reveal from holder {holder} has an invalid signature"
+        wrong = in_progress.roll.add_reveal_with_paths(holder, reveal, envelope, message.paths)
+        self._collect_evidence(in_progress)
+        return (
+            f"{len(wrong)} shares of roll {reveal.roll} do not match the dealing" if wrong else None
+        )
 
     def _receive_items(self, state: BeaconState, message: SystemItems) -> str | None:
         for item in message.items:
             try:
                 certificate = decode_as(item, DealCertificate)
             except DecodeError as error:
-                return f"a system item is no deal certificate: {error}"
+                return f"a system item is not a deal certificate: {error}"
             header = read_deal(certificate.deal)
             if isinstance(header, str):
                 return header
             if header.epoch != self._context.epoch:
                 continue
             key = (header.dealer, header.batch)
-            if key in self._certificates or not self._is_due(state, *key):
+            if key in self._certificates or not self._is_upcoming(state, *key):
                 continue
             certified = self._context.check_certificate(item)
             if isinstance(certified, str):
                 return certified
-            self._note_deal(certificate.deal)
+            self._record_deal(certificate.deal)
             self._certificates[key] = item
         return None
 
-    def _signed(self, domain: Domain, holder: ValidatorIndex, envelope: Envelope) -> bool:
+    def _is_signed_by(self, domain: Domain, holder: ValidatorIndex, envelope: Envelope) -> bool:
         context = self._context
         key = context.validators.keys[holder]
         return verify_envelope(context.verify, key, domain, context.chain_id, envelope)
 
-    # Dealings held.
+    # Stored dealings.
 
-    def _hold_own(self) -> None:
-        """Hold and ack what this node dealt to itself, if it is not in the journal yet."""
+    def _store_own_shares(self) -> None:
+        """Store and acknowledge this node's shares of its own dealing, if not done yet."""
         current = self._dealer.current
-        if current is None or not self._dealer.wants_ack(self._me):
+        if current is None or not self._dealer.needs_ack(self._me):
             return
         header, deal = current
-        if self._find((self._me, header.batch)) is None:
-            shares = self._dealer.own_part()
-            self._hold(shares, deal)
-        self._dealer.take_ack(self._me, parse_envelope(self._ack(header)).signature)
+        if self._find_shares((self._me, header.batch)) is None:
+            shares = self._dealer.own_shares()
+            self._store_shares(shares, deal)
+        self._dealer.add_ack(self._me, parse_envelope(self._ack(header)).signature)
 
-    def _hold(self, shares: HeldShares, deal: bytes) -> None:
+    def _store_shares(self, shares: HeldShares, deal: bytes) -> None:
         header = shares.header
         self._held[header.dealer, header.batch] = _Held(shares, deal)
         self._deals[header.dealer, header.batch] = deal
@@ -527,12 +565,12 @@ class Beacon:
                 dealer=header.dealer,
                 batch=header.batch,
                 deal=deal,
-                shares=shares.text(),
+                shares=shares.plaintext(),
             )
         )
 
     def _ack(self, header: DealHeader) -> bytes:
-        # Made anew each time: the signature is a function of key and payload.
+        # Ed25519 is deterministic, so signing again gives the same bytes.
         return sign_envelope(self._signer, Domain.ACK, self._context.chain_id, ack_payload(header))
 
     def _send_ack(self, header: DealHeader) -> None:
@@ -540,9 +578,9 @@ class Beacon:
         self._effects.append(Send(to, frame(FrameType.ACK, self._ack(header))))
 
     def _drop_dealings(self, dealer: int, oldest: int | None) -> None:
-        """Forget shares that no roll can need and certificates that came too late."""
+        """Drop a dealer's shares that no roll can use, and its obsolete certificates."""
         state = self._state
-        assert state is not None, "dropped behind a final state"
+        assert state is not None, "dealings are dropped only after a finalized state"
         next_batch = state.next_batch(dealer)
         first = next_batch if oldest is None else oldest
         for key in [key for key in self._held if key[0] == dealer and key[1] < first]:
@@ -557,62 +595,65 @@ class Beacon:
 
     # Rolls.
 
-    def _run(self, state: BeaconState, pending: PendingRoll, now: Now) -> _Running:
-        """Begin to open a roll: reveal, and take what came before its close was final here."""
-        held = [self._find((place.dealer, place.batch)) for place in pending.places]
-        dealings = [state.dealt(place) for place in pending.places]
-        # A dealer may have given this node shares of a dealing that is not the certified one.
-        parts = [
-            part.shares if part is not None and part.shares.header.root == dealt.root else None
-            for part, dealt in zip(held, dealings, strict=True)
+    def _start_roll(self, state: BeaconState, pending: PendingRoll, now: Now) -> _RollInProgress:
+        """Start reconstructing a roll: reveal this node's shares and process buffered reveals."""
+        held = [
+            self._find_shares((position.dealer, position.batch)) for position in pending.positions
         ]
-        roll = OpenRoll(self._context, pending, dealings, parts)
-        running = _Running(roll, b"", Backoff(now, self.delta_ms))
-        running.ask.due_ms += ASK_DELTAS * self.delta_ms
+        dealings = [state.dealing_at(position) for position in pending.positions]
+        # A Byzantine dealer may have sent this node shares of a dealing other than the certified
+        # one.
+        parts = [
+            part.shares if part is not None and part.shares.header.root == dealing.root else None
+            for part, dealing in zip(held, dealings, strict=True)
+        ]
+        roll = RollReconstruction(self._context, pending, dealings, parts)
+        in_progress = _RollInProgress(roll, b"", Backoff(now, self.delta_ms))
+        in_progress.request_timer.due_ms += REVEAL_REQUEST_DELTAS * self.delta_ms
         if any(part is not None for part in parts):
-            running.reveal = sign_envelope(
+            in_progress.reveal = sign_envelope(
                 self._signer, Domain.REVEAL, self._context.chain_id, roll.payload()
             )
-            self._effects.append(Send(None, frame(FrameType.REVEAL, running.reveal)))
+            self._effects.append(Send(None, frame(FrameType.REVEAL, in_progress.reveal)))
         roll.start()
         for holder in self._context.validators.index_of_kid.values():
-            early = self._early.pop((pending.roll, holder), None)
+            early = self._early_reveals.pop((pending.roll, holder), None)
             if early is None:
                 continue
-            fault = self._take_reveal(running, holder, *early, now)
+            fault = self._add_reveal(in_progress, holder, *early, now)
             if fault is not None:
                 self._effects.append(PeerFault(holder, fault))
-        return running
+        return in_progress
 
-    def _ask(self, running: _Running, now: Now) -> None:
-        """Ask again for what is missing: everybody, because any t holders are enough."""
-        roll = running.roll
-        if roll.item is not None or now.mono_ms < running.ask.due_ms:
+    def _request_reveals(self, in_progress: _RollInProgress, now: Now) -> None:
+        """Request missing reveals from all holders, because any t of them are enough."""
+        roll = in_progress.roll
+        if roll.item is not None or now.mono_ms < in_progress.request_timer.due_ms:
             return
-        running.ask.postpone(now)
+        in_progress.request_timer.postpone(now)
         paths = roll.needs_paths
-        known = roll.heard_paths if paths else roll.heard
-        ask = frame(
+        received = roll.revealed_with_paths if paths else roll.revealed
+        request = frame(
             FrameType.GET_REVEAL, GetReveal(self._context.epoch, roll.roll.roll, int(paths))
         )
         for holder in self._context.validators.index_of_kid.values():
-            if holder != self._me and holder not in known:
-                self._effects.append(Send(holder, ask))
+            if holder != self._me and holder not in received:
+                self._effects.append(Send(holder, request))
 
-    def _blame(self, running: _Running, *, is_settled: bool = False) -> None:
-        """Keep a proof of each signed reveal that the opened roll shows to be false."""
-        for lie in running.roll.take_lies(is_settled=is_settled):
-            holder, said = ValidatorIndex(lie.holder), lie.reveal
+    def _collect_evidence(self, in_progress: _RollInProgress, *, is_settled: bool = False) -> None:
+        """Build evidence for each signed reveal that the reconstructed roll proves false."""
+        for invalid in in_progress.roll.pop_invalid_reveals(is_settled=is_settled):
+            holder, envelope = ValidatorIndex(invalid.holder), invalid.reveal
             key = (holder, OffenceKind.FALSE_SHARE)
-            if key not in self._proofs and self._signed(Domain.REVEAL, holder, said):
-                signed = build_envelope(said.kid, said.payload, said.signature)
+            if key not in self._proofs and self._is_signed_by(Domain.REVEAL, holder, envelope):
+                signed = build_envelope(envelope.kid, envelope.payload, envelope.signature)
                 self._proofs[key] = build_false_share(
-                    signed, running.roll.secrets, lie.at, lie.leaf, lie.path
+                    signed, in_progress.roll.secrets, invalid.position, invalid.leaf, invalid.path
                 )
 
 
-def _fitting(items: list[bytes], room: int) -> list[bytes]:
-    """Return the first items that fit, one at least if there is any."""
+def _take_within(items: list[bytes], room: int) -> list[bytes]:
+    """Return the longest prefix of `items` that fits `room` bytes, but at least one item."""
     size = 0
     for count, item in enumerate(items):
         size += len(item)

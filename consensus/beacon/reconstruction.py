@@ -1,9 +1,10 @@
-"""One roll being opened: shares come in, secrets come out (PROTOCOL 11.5).
+"""Reconstruction of a roll's secrets from revealed shares (PROTOCOL 11.5).
 
-On the fast path a reveal is 32 bytes for each secret and no path: any t shares give the polynomial,
-and its leaves must give the root that was dealt. Only if they do not, shares must come with their
-paths; then a wrong share is dropped, and t proven shares that still give another root prove that the
-dealer shared no secret. Nothing here fails for want of one share: it waits for t of any holders.
+On the fast path, a reveal has 32 bytes per secret and no Merkle paths. Any t shares determine the
+polynomial, and the root over all its shares must equal the committed root. If it does not, the node
+requests shares with paths and discards the invalid ones. If t proven shares still yield another
+root, they prove that the dealer's shares were inconsistent. Reconstruction never depends on one
+particular holder.
 """
 
 from collections.abc import Sequence
@@ -26,129 +27,132 @@ from consensus.protocol.validators import ValidatorIndex, bitmap
 from consensus.vss.dealing import (
     HeldShares,
     is_dealt,
-    is_element,
+    is_field_element,
     path_length,
-    split,
+    split_digests,
 )
-from consensus.vss.reveal import RevealPayload, SecretName, name_secrets
+from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 
 Path = tuple[bytes, ...]
 
 
 class _Secret:
-    """One secret of the roll."""
+    """The shares collected for one secret of a roll."""
 
     __slots__ = (
-        "claimed",
         "context",
-        "dealt",
+        "dealing",
+        "has_invalid_share",
         "opening",
         "outer",
-        "place",
+        "position",
         "proven",
         "root",
-        "suspect",
+        "unproven",
     )
 
     def __init__(
         self,
         context: BeaconContext,
-        place: SecretPosition,
-        dealt: CertifiedDealing,
+        position: SecretPosition,
+        dealing: CertifiedDealing,
         held: HeldShares | None,
     ) -> None:
         self.context = context
-        self.place = place
-        self.dealt = dealt
+        self.position = position
+        self.dealing = dealing
         self.root: bytes | None = None
         self.outer: Path = ()
-        self.claimed: dict[int, bytes] = {}
+        self.unproven: dict[int, bytes] = {}
         self.proven: dict[int, tuple[bytes, Path]] = {}
-        self.suspect = False
+        self.has_invalid_share = False
         self.opening: Opening | None = None
-        index = place.index
+        index = position.index
         if held is not None:
             self.root, self.outer = held.roots[index], held.outer_path(index)
-            self.proven[held.holder] = (held.show(index), held.inner_path(index))
-        elif dealt.published.holders:
-            roots = split(dealt.published.roots)
+            self.proven[held.holder] = (held.reveal_share(index), held.inner_path(index))
+        elif dealing.published.holders:
+            roots = split_digests(dealing.published.roots)
             self.root, self.outer = roots[index], MerkleTree(roots).proof(index)
-        for holder in dealt.published.holders:
-            # Its path takes a tree, and only a dealing that shares no secret needs it.
-            self.proven[holder] = (dealt.published.cell(holder, index), ())
+        for holder in dealing.published.holders:
+            # Computing the path needs a whole tree, so defer it until an invalid dealing must be
+            # proven.
+            self.proven[holder] = (dealing.published.cell(holder, index), ())
 
-    def take_path(self, holder: int, share: bytes, path: Path) -> bool:
-        """Take a share with root, inner and outer path; False when they prove nothing."""
-        place, n = self.place, self.context.validators.n
-        leaf = self.context.leaf_scheme(place.dealer, place.batch).leaf(place.index, holder, share)
-        if not is_element(share) or not is_dealt(
-            self.dealt.root, n, place.index, holder, leaf, path
+    def add_proven_share(self, holder: int, share: bytes, path: Path) -> bool:
+        """Add a share with its Merkle proof. Return False if the proof is invalid."""
+        position, n = self.position, self.context.validators.n
+        leaf = self.context.leaf_scheme(position.dealer, position.batch).leaf(
+            position.index, holder, share
+        )
+        if not is_field_element(share) or not is_dealt(
+            self.dealing.root, n, position.index, holder, leaf, path
         ):
             return False
         inner = path_length(n, holder)
         self.root, self.outer = path[0], path[1 + inner :]
-        self.claimed.pop(holder, None)
+        self.unproven.pop(holder, None)
         self.proven.setdefault(holder, (share, path[1 : 1 + inner]))
         return True
 
     def prove_leaf(self, holder: int, share: bytes) -> tuple[Digest, Path] | None:
-        """Return the leaf and path of holder's true share if the secret is known and it is another.
+        """Return the true leaf and its proof if `share` is known to be false, otherwise None.
 
-        Of a dealing that shares no secret not all leaves are known, so nobody is proven wrong.
+        If the dealing itself is invalid, not all leaves are known, so no share can be proven false.
         """
-        index = self.place.index
-        known = self.context.known_secret(self.dealt.root, index)
-        if known is None or known.shares[holder] == share:
+        index = self.position.index
+        cached = self.context.known_secret(self.dealing.root, index)
+        if cached is None or cached.shares[holder] == share:
             return None
-        scheme = self.context.leaf_scheme(self.place.dealer, self.place.batch)
-        leaves = [scheme.leaf(index, j, true) for j, true in enumerate(known.shares)]
+        scheme = self.context.leaf_scheme(self.position.dealer, self.position.batch)
+        leaves = [scheme.leaf(index, j, true_share) for j, true_share in enumerate(cached.shares)]
         tree = MerkleTree(leaves)
-        return leaves[holder], (tree.root(), *tree.proof(holder), *split(known.path))
+        return leaves[holder], (tree.root(), *tree.proof(holder), *split_digests(cached.path))
 
     @property
     def needs_paths(self) -> bool:
-        """Whether only shares with paths are of use."""
-        return self.opening is None and (self.suspect or self.root is None)
+        """True if reconstruction can continue only with shares that have Merkle paths."""
+        return self.opening is None and (self.has_invalid_share or self.root is None)
 
-    def attempt(self) -> None:
-        """Recover the secret, or prove that there is none, from t shares if they are here."""
+    def try_reconstruct(self) -> None:
+        """If t shares are available, reconstruct the secret or prove the dealing invalid."""
         if self.opening is not None or self.root is None:
             return
-        # A holder is never in both.
-        have = len(self.proven) + (0 if self.suspect else len(self.claimed))
-        if have < self.context.t:
+        # A holder is never in both `proven` and `unproven`.
+        available = len(self.proven) + (0 if self.has_invalid_share else len(self.unproven))
+        if available < self.context.t:
             return
         proven = {holder: share for holder, (share, _) in self.proven.items()}
-        if not self.suspect:
-            if self._solve(proven | self.claimed):
+        if not self.has_invalid_share:
+            if self._interpolate(proven | self.unproven):
                 return
-            self.suspect = True
-        if len(proven) >= self.context.t and not self._solve(proven):
-            self._condemn(sorted(proven)[: self.context.t])
+            self.has_invalid_share = True
+        if len(proven) >= self.context.t and not self._interpolate(proven):
+            self._prove_invalid_dealing(sorted(proven)[: self.context.t])
 
-    def _solve(self, shares: dict[int, bytes]) -> bool:
-        context, place = self.context, self.place
+    def _interpolate(self, shares: dict[int, bytes]) -> bool:
+        context, position = self.context, self.position
         holders = tuple(sorted(list(shares)[: context.t]))
         chosen = [shares[holder] for holder in holders]
-        scheme = context.leaf_scheme(place.dealer, place.batch)
-        secret, complete, root = recover_root(
-            scheme, place.index, context.validators.n, holders, chosen
+        scheme = context.leaf_scheme(position.dealer, position.batch)
+        secret, all_shares, root = recover_root(
+            scheme, position.index, context.validators.n, holders, chosen
         )
         if root != self.root:
             return False
         path = b"".join(self.outer)
-        known = KnownSecret(secret, complete, path)
-        context.learn_secret(self.dealt.root, place.index, known)
+        cached = KnownSecret(secret, all_shares, path)
+        context.cache_secret(self.dealing.root, position.index, cached)
         self.opening = Opening(bitmap(holders, context.validators.n), b"".join(chosen), path)
         return True
 
-    def _condemn(self, holders: Sequence[int]) -> None:
-        """Prove with t shares of the tree that its dealer shared no secret."""
-        assert self.root is not None, "shares are proven under a root"
-        place, published = self.place, self.dealt.published
-        scheme = self.context.leaf_scheme(place.dealer, place.batch)
+    def _prove_invalid_dealing(self, holders: Sequence[int]) -> None:
+        """Build an opening from t proven shares that shows that the dealing is invalid."""
+        assert self.root is not None, "proven shares imply a known root"
+        position, published = self.position, self.dealing.published
+        scheme = self.context.leaf_scheme(position.dealer, position.batch)
         paths = (
-            published.path(scheme, holder, place.index)
+            published.path(scheme, holder, position.index)
             if holder in published.holders
             else self.proven[holder][1]
             for holder in holders
@@ -163,17 +167,17 @@ class _Secret:
 
 @dataclass(frozen=True, slots=True)
 class InvalidReveal:
-    """A reveal whose share `at` is false, and the leaf that was dealt, with its path."""
+    """A reveal with a false share at `position`, and the proof of the leaf that was dealt."""
 
     holder: int
     reveal: Envelope
-    at: int
+    position: int
     leaf: Digest
     path: Path
 
 
-class OpenRoll:
-    """A closed roll whose close is final: collects shares until every secret is known."""
+class RollReconstruction:
+    """Collects shares for a roll whose close is final, until every secret is reconstructed."""
 
     def __init__(
         self,
@@ -182,125 +186,132 @@ class OpenRoll:
         dealings: Sequence[CertifiedDealing],
         held: Sequence[HeldShares | None],
     ) -> None:
-        """Begin with the published shares and with what this node holds, None where nothing."""
+        """Start with the published shares and this node's own. `held` has None for missing ones."""
         assert roll.close_hash, f"roll {roll.roll} has no close hash"
         self.roll = roll
         self.item: bytes | None = None
-        """The settle, as soon as every secret is known."""
-        self.heard: dict[int, None] = {}
-        """Holders whose reveal is here."""
-        self.heard_paths: dict[int, None] = {}
-        """Holders whose reveal with paths is here."""
-        self._unjudged: dict[tuple[int, bool], tuple[RevealPayload, Envelope]] = {}
+        """The encoded settle item, once every secret is reconstructed."""
+        self.revealed: dict[int, None] = {}
+        """The holders whose reveal has been received."""
+        self.revealed_with_paths: dict[int, None] = {}
+        """The holders whose reveal with Merkle paths has been received."""
+        self._unchecked_reveals: dict[tuple[int, bool], tuple[RevealPayload, Envelope]] = {}
         self.secrets = tuple(
-            SecretName(place.dealer, place.batch, place.index, dealt.root)
-            for place, dealt in zip(roll.places, dealings, strict=True)
+            SecretId(position.dealer, position.batch, position.index, dealing.root)
+            for position, dealing in zip(roll.positions, dealings, strict=True)
         )
-        self._name = name_secrets(self.secrets)
+        self._secrets_digest = secrets_digest(self.secrets)
         self._context = context
         self._secrets = [
-            _Secret(context, place, dealt, mine)
-            for place, dealt, mine in zip(roll.places, dealings, held, strict=True)
+            _Secret(context, position, dealing, own_shares)
+            for position, dealing, own_shares in zip(roll.positions, dealings, held, strict=True)
         ]
         self._held = tuple(held)
 
     def payload(self) -> bytes:
-        """Return the bytes of this node's reveal."""
+        """Return the encoded `RevealPayload` with this node's shares."""
         roll = self.roll
         shares = tuple(
-            b"" if held is None else held.show(place.index)
-            for place, held in zip(roll.places, self._held, strict=True)
+            b"" if held is None else held.reveal_share(position.index)
+            for position, held in zip(roll.positions, self._held, strict=True)
         )
         epoch = self._context.epoch
-        return encode(RevealPayload(epoch, roll.roll, roll.close_hash, self._name, shares))
+        return encode(
+            RevealPayload(epoch, roll.roll, roll.close_hash, self._secrets_digest, shares)
+        )
 
     def paths(self) -> tuple[Path, ...]:
-        """Return what proves each share of `payload`."""
+        """Return the Merkle proof of each share in `payload`."""
         return tuple(
-            () if held is None else held.path(place.index)
-            for place, held in zip(self.roll.places, self._held, strict=True)
+            () if held is None else held.path(position.index)
+            for position, held in zip(self.roll.positions, self._held, strict=True)
         )
 
     @property
     def needs_paths(self) -> bool:
-        """Whether some secret is stuck until shares come with paths."""
+        """True if some secret can be reconstructed only from shares with Merkle paths."""
         return any(secret.needs_paths for secret in self._secrets)
 
     @property
-    def doubted(self) -> bool:
-        """Whether some secret is stuck because a share was wrong."""
-        return any(secret.suspect and secret.opening is None for secret in self._secrets)
+    def is_blocked(self) -> bool:
+        """True if some secret is blocked because a revealed share was invalid."""
+        return any(secret.has_invalid_share and secret.opening is None for secret in self._secrets)
 
-    def take_lies(self, *, is_settled: bool = False) -> list["InvalidReveal"]:
-        """Return, once, the reveals with a share that the opened roll shows to be false.
+    def pop_invalid_reveals(self, *, is_settled: bool = False) -> list["InvalidReveal"]:
+        """Remove and return the reveals that contain a provably false share.
 
-        Nobody has looked at their signatures yet. It is open once its secrets are known here, or
-        when it `is_settled` by a block, which opened it for all.
+        Their signatures have not been verified. The list is empty until the secrets are known,
+        either from local reconstruction or, if `is_settled` is True, from a block.
         """
         if self.item is None and not is_settled:
             return []
-        lies = []
-        for (holder, _), (reveal, signed) in self._unjudged.items():
+        invalid_reveals = []
+        for (holder, _), (reveal, signed) in self._unchecked_reveals.items():
             for at, (secret, share) in enumerate(zip(self._secrets, reveal.shares, strict=True)):
-                if share and (truth := secret.prove_leaf(holder, share)) is not None:
-                    lies.append(InvalidReveal(holder, signed, at, *truth))
+                if share and (proof := secret.prove_leaf(holder, share)) is not None:
+                    invalid_reveals.append(InvalidReveal(holder, signed, at, *proof))
                     break
-        self._unjudged.clear()
-        return lies
+        self._unchecked_reveals.clear()
+        return invalid_reveals
 
     def start(self) -> None:
-        """Open what needs nobody else: a lone player's roll."""
-        self._attempt()
+        """Try to reconstruct from local shares alone, which succeeds with a single validator."""
+        self._try_reconstruct()
 
     def check(self, reveal: RevealPayload) -> str | None:
-        """Say what makes a reveal useless whatever its shares are."""
+        """Return an error message if `reveal` does not belong to this roll, otherwise None."""
         if reveal.close_hash != self.roll.close_hash:
-            return f"a reveal of roll {self.roll.roll} behind another block"
-        if reveal.secrets != self._name:
-            return f"a reveal of roll {self.roll.roll} of other secrets"
+            return f"reveal for roll {self.roll.roll} names another closing block"
+        if reveal.secrets != self._secrets_digest:
+            return f"reveal for roll {self.roll.roll} names other secrets"
         if len(reveal.shares) != len(self._secrets):
-            return f"a reveal of {len(reveal.shares)} shares of {len(self._secrets)} secrets"
+            return f"reveal has {len(reveal.shares)} shares for {len(self._secrets)} secrets"
         return None
 
-    def take(self, holder: ValidatorIndex, reveal: RevealPayload, signed: Envelope) -> str | None:
-        """Take a checked reveal on trust; only a holder's first counts."""
-        if holder in self.heard:
+    def add_reveal(
+        self, holder: ValidatorIndex, reveal: RevealPayload, signed: Envelope
+    ) -> str | None:
+        """Add the unproven shares of a reveal that passed `check`, or return an error message.
+
+        Only the first reveal of each holder counts.
+        """
+        if holder in self.revealed:
             return None
-        self._unjudged.setdefault((holder, False), (reveal, signed))
-        if not all(not share or is_element(share) for share in reveal.shares):
-            return "a revealed share is no field element"
-        self.heard[holder] = None
+        self._unchecked_reveals.setdefault((holder, False), (reveal, signed))
+        if not all(not share or is_field_element(share) for share in reveal.shares):
+            return "a revealed share is not a field element"
+        self.revealed[holder] = None
         for secret, share in zip(self._secrets, reveal.shares, strict=True):
             if share and holder not in secret.proven:
-                secret.claimed[holder] = share
-        self._attempt()
+                secret.unproven[holder] = share
+        self._try_reconstruct()
         return None
 
-    def take_paths(
+    def add_reveal_with_paths(
         self,
         holder: ValidatorIndex,
         reveal: RevealPayload,
         signed: Envelope,
         paths: Sequence[Path],
     ) -> tuple[SecretPosition, ...]:
-        """Take a checked reveal with paths; return where its share is not what was dealt."""
-        self.heard_paths[holder] = None
-        self.heard.setdefault(holder, None)
-        self._unjudged[holder, True] = (reveal, signed)
-        wrong = []
+        """Add a reveal with Merkle paths, and return the positions of its invalid shares."""
+        self.revealed_with_paths[holder] = None
+        self.revealed.setdefault(holder, None)
+        self._unchecked_reveals[holder, True] = (reveal, signed)
+        invalid_positions = []
         for secret, share, path in zip(self._secrets, reveal.shares, paths, strict=True):
             if not share:
                 continue
-            if not secret.take_path(holder, share, path):
-                wrong.append(secret.place)
-        self._attempt()
-        return tuple(wrong)
+            if not secret.add_proven_share(holder, share, path):
+                invalid_positions.append(secret.position)
+        self._try_reconstruct()
+        return tuple(invalid_positions)
 
-    def _attempt(self) -> None:
+    def _try_reconstruct(self) -> None:
         if self.item is not None:
             return
         for secret in self._secrets:
-            secret.attempt()
+            secret.try_reconstruct()
         openings = [secret.opening for secret in self._secrets if secret.opening is not None]
         if len(openings) == len(self._secrets):
             self.item = encode_settle(self.roll.roll, openings)

@@ -1,24 +1,29 @@
-"""Merkle trees over slots: one root, short proofs, dirty leaves only (PROTOCOL 4).
+"""Merkle trees with inclusion proofs and incremental updates (PROTOCOL 4).
 
-The shape is that of RFC 9162 section 2.1 (left subtree = the largest power of two), with this
-project's hash: leaf and node digests have tags of their own, and the root binds the leaf count.
+The tree shape follows RFC 9162 section 2.1: the left subtree holds the largest power of two. The
+hashing differs: leaves, inner nodes and roots have separate domain tags, and the root commits to
+the number of leaves.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 
-from consensus.encoding import Digest, digest, domain
+from consensus.encoding import Digest, digest, domain_prefix
 
 Row = Sequence[bytes]
-"""What stands at one place in each of many trees."""
+"""The values at one position in each tree of a `MerkleBatch`."""
 
-_LEAF, _NODE, _ROOT = domain("merkle/leaf"), domain("merkle/node"), domain("merkle/root")
+_LEAF, _NODE, _ROOT = (
+    domain_prefix("merkle/leaf"),
+    domain_prefix("merkle/node"),
+    domain_prefix("merkle/root"),
+)
 EMPTY_ROOT = digest("merkle/root", bytes(8))
-"""The root of no leaves."""
+"""Root of a tree without leaves."""
 
 
 def leaf_digest(data: bytes) -> Digest:
-    """Return the digest of one leaf's content."""
+    """Return the Merkle leaf hash of `data`."""
     return Digest(sha256(_LEAF + data).digest())
 
 
@@ -26,61 +31,64 @@ def _node(left: bytes, right: bytes) -> bytes:
     return sha256(_NODE + left + right).digest()
 
 
-def _seal(count: int, top: bytes) -> Digest:
+def _root_digest(count: int, top: bytes) -> Digest:
     return Digest(sha256(_ROOT + count.to_bytes(8, "big") + top).digest())
 
 
 class MerkleTree:
-    """Layers of digests, bottom first. It never changes, so states may share one."""
+    """An immutable Merkle tree, stored as layers of hashes. Several states can share one."""
 
     __slots__ = ("_layers",)
 
     def __init__(self, leaves: Iterable[bytes] = ()) -> None:
-        """Build the tree over leaf contents, in order."""
-        self._layers = _layers_over(_leaf_row(leaves))
+        """Build the tree over the leaf contents in order."""
+        self._layers = _build_layers(_leaf_row(leaves))
 
     def __len__(self) -> int:
         return len(self._layers[0])
 
-    def changed(self, leaves: Mapping[int, bytes]) -> "MerkleTree":
-        """Return a tree with these leaves at their places, of which new ones follow on the last.
+    def updated(self, leaves: Mapping[int, bytes]) -> "MerkleTree":
+        """Return a copy of the tree with the given leaves replaced or appended.
 
-        Unless it grows, only their paths are hashed.
+        `leaves` maps a leaf index to its new content. Appended leaves must not leave a gap. If no
+        leaf is appended, only the paths of the replaced leaves are rehashed.
         """
-        twin: MerkleTree = MerkleTree.__new__(MerkleTree)
-        below, places = self._layers[0].copy(), sorted(leaves)
+        tree: MerkleTree = MerkleTree.__new__(MerkleTree)
+        below, indices = self._layers[0].copy(), sorted(leaves)
         count = len(below)
-        for at in places:
-            if at < count:
-                below[at] = sha256(_LEAF + leaves[at]).digest()
+        for position in indices:
+            if position < count:
+                below[position] = sha256(_LEAF + leaves[position]).digest()
             else:
-                assert at == len(below), f"leaf {at} behind {len(below)}"
-                below.append(sha256(_LEAF + leaves[at]).digest())
+                assert position == len(below), (
+                    f"leaf {position} would leave a gap after {len(below)} leaves"
+                )
+                below.append(sha256(_LEAF + leaves[position]).digest())
         if len(below) > count:
-            twin._layers = _layers_over(below)
-            return twin
-        twin._layers = [below]
+            tree._layers = _build_layers(below)
+            return tree
+        tree._layers = [below]
         for layer in self._layers[1:]:
             above, parents, parent, last = layer.copy(), [], -1, len(below) - 1
-            for at in places:
-                if at >> 1 != parent:
-                    parents.append(parent := at >> 1)
+            for position in indices:
+                if position >> 1 != parent:
+                    parents.append(parent := position >> 1)
                     above[parent] = (
-                        below[at]
-                        if at | 1 > last
-                        else sha256(_NODE + below[at & ~1] + below[at | 1]).digest()
+                        below[position]
+                        if position | 1 > last
+                        else sha256(_NODE + below[position & ~1] + below[position | 1]).digest()
                     )
-            twin._layers.append(above)
-            below, places = above, parents
-        return twin
+            tree._layers.append(above)
+            below, indices = above, parents
+        return tree
 
     def root(self) -> Digest:
-        """Return the root."""
+        """Return the Merkle root."""
         layers = self._layers
-        return _seal(len(layers[0]), layers[-1][0]) if layers[0] else EMPTY_ROOT
+        return _root_digest(len(layers[0]), layers[-1][0]) if layers[0] else EMPTY_ROOT
 
     def proof(self, index: int) -> tuple[Digest, ...]:
-        """Return the siblings of leaf `index`, bottom first, for `verify_proof`."""
+        """Return the inclusion proof of leaf `index`: its sibling hashes, bottom first."""
         assert 0 <= index < len(self), f"leaf {index} of {len(self)}"
         path: list[Digest] = []
         for layer in self._layers[:-1]:
@@ -91,45 +99,52 @@ class MerkleTree:
         return tuple(path)
 
 
-def _layers_over(below: list[bytes]) -> list[list[bytes]]:
+def _build_layers(below: list[bytes]) -> list[list[bytes]]:
     layers = [below]
     while len(below) > 1:
         above = [
-            sha256(_NODE + below[at - 1] + below[at]).digest() for at in range(1, len(below), 2)
+            sha256(_NODE + below[position - 1] + below[position]).digest()
+            for position in range(1, len(below), 2)
         ]
-        if len(below) & 1:  # a lone last node moves up unchanged, as in RFC 9162
+        if len(below) & 1:  # an unpaired last node moves up unchanged, as in RFC 9162
             above.append(below[-1])
         layers.append(below := above)
     return layers
 
 
 def merkle_root(leaves: Sequence[bytes]) -> Digest:
-    """Return the root over leaf contents."""
-    return _seal(len(leaves), _layers_over(_leaf_row(leaves))[-1][0]) if leaves else EMPTY_ROOT
+    """Return the Merkle root over the leaf contents."""
+    return (
+        _root_digest(len(leaves), _build_layers(_leaf_row(leaves))[-1][0]) if leaves else EMPTY_ROOT
+    )
 
 
 class MerkleBatch:
-    """Trees of one size, hashed side by side: Python is slow between hashes, and does it in rows."""
+    """Many Merkle trees of equal size, built together.
+
+    Hashing one position of all trees in a single comprehension reduces interpreter overhead.
+    """
 
     __slots__ = ("_layers",)
 
     def __init__(self, leaves: Iterable[Row]) -> None:
-        """Build the trees over leaf contents, of which there is one at least: place by place."""
+        """Build the trees from one row per leaf position. There must be at least one row."""
         layer: list[Row] = [_leaf_row(row) for row in leaves]
         self._layers = [layer]
         while len(layer) > 1:
             above: list[Row] = [
-                _node_row(*layer[at : at + 2]) for at in range(0, len(layer) - 1, 2)
+                _node_row(*layer[position : position + 2])
+                for position in range(0, len(layer) - 1, 2)
             ]
             layer = above + layer[2 * len(above) :]
             self._layers.append(layer)
 
     def roots(self) -> list[Digest]:
-        """Return the root of every tree."""
-        return _seal_row(len(self._layers[0]), self._layers[-1][0])
+        """Return the root of each tree."""
+        return _root_row(len(self._layers[0]), self._layers[-1][0])
 
     def proofs(self, index: int) -> list[Row]:
-        """Return the siblings of leaf `index` in every tree, bottom first, for `roots_above`."""
+        """Return the sibling hashes of leaf `index` in each tree, one row per level."""
         siblings = []
         for layer in self._layers[:-1]:
             if index ^ 1 < len(layer):
@@ -138,12 +153,16 @@ class MerkleBatch:
         return siblings
 
 
-def roots_above(count: int, index: int, leaves: Row, siblings: Iterable[Row]) -> list[Digest]:
-    """Return the roots to which paths lead from leaf `index` in each of many trees of one size."""
+def roots_from_proofs(count: int, index: int, leaves: Row, siblings: Iterable[Row]) -> list[Digest]:
+    """Return the root that each inclusion proof yields, for many trees of `count` leaves.
+
+    `leaves` holds leaf `index` of each tree. `siblings` has the form that `MerkleBatch.proofs`
+    returns.
+    """
     nodes: Row = _leaf_row(leaves)
-    for is_left, row in zip(sides(count, index), siblings, strict=True):
+    for is_left, row in zip(sibling_sides(count, index), siblings, strict=True):
         nodes = _node_row(row, nodes) if is_left else _node_row(nodes, row)
-    return _seal_row(count, nodes)
+    return _root_row(count, nodes)
 
 
 def _leaf_row(row: Iterable[bytes]) -> list[bytes]:
@@ -151,37 +170,40 @@ def _leaf_row(row: Iterable[bytes]) -> list[bytes]:
 
 
 def _node_row(left: Row, right: Row) -> list[bytes]:
-    return [sha256(_NODE + one + other).digest() for one, other in zip(left, right, strict=True)]
+    return [
+        sha256(_NODE + left_hash + right_hash).digest()
+        for left_hash, right_hash in zip(left, right, strict=True)
+    ]
 
 
-def _seal_row(count: int, tops: Row) -> list[Digest]:
-    return [_seal(count, top) for top in tops]
+def _root_row(count: int, tops: Row) -> list[Digest]:
+    return [_root_digest(count, top) for top in tops]
 
 
-def sides(count: int, index: int) -> list[bool]:
-    """Say of each sibling on the path of leaf `index` of `count` whether it stands on the left."""
-    found = []
+def sibling_sides(count: int, index: int) -> list[bool]:
+    """For each sibling on the path of leaf `index`, return True if it is the left child."""
+    is_left = []
     while count > 1:
         if index ^ 1 < count:
-            found.append(bool(index & 1))
+            is_left.append(bool(index & 1))
         index >>= 1
         count = (count + 1) // 2
-    return found
+    return is_left
 
 
 def verify_proof(root: bytes, count: int, index: int, leaf: bytes, path: Sequence[bytes]) -> bool:
-    """Say whether `leaf` stands at `index` of the `count` leaves under `root`."""
-    return root_above(count, index, leaf, path) == root
+    """Return True if `path` proves that `leaf` is leaf `index` of `count` under `root`."""
+    return root_from_proof(count, index, leaf, path) == root
 
 
-def root_above(count: int, index: int, leaf: bytes, path: Sequence[bytes]) -> Digest | None:
-    """Return the root to which a path leads from `leaf` at `index` of `count`, None if to none."""
+def root_from_proof(count: int, index: int, leaf: bytes, path: Sequence[bytes]) -> Digest | None:
+    """Return the root that an inclusion proof yields, or None if the proof is malformed."""
     if not 0 <= index < count:
         return None
-    turns = sides(count, index)
-    if len(turns) != len(path):
+    sides = sibling_sides(count, index)
+    if len(sides) != len(path):
         return None
     node: bytes = leaf_digest(leaf)
-    for is_left, sibling in zip(turns, path, strict=True):
+    for is_left, sibling in zip(sides, path, strict=True):
         node = _node(sibling, node) if is_left else _node(node, sibling)
-    return _seal(count, node)
+    return _root_digest(count, node)

@@ -1,8 +1,10 @@
-"""Shamir's secret sharing over GF(2**255 - 19) (PROTOCOL 11; A. Shamir, CACM 22(11), 1979).
+"""Shamir secret sharing over GF(2**255 - 19) (PROTOCOL 11).
 
-A secret is the value at 0 of a polynomial of degree t - 1; holder `j` has the value at `j + 1`. Any t
-values determine all others, fewer say nothing about the secret. Field elements are Python integers
-here and 32 big-endian bytes outside.
+The secret is the value at 0 of a polynomial of degree t - 1. Holder `j` receives the value at `j +
+1`. Any t shares determine the polynomial; fewer reveal nothing about the secret. Field elements are
+integers in this module and 32 big-endian bytes elsewhere.
+
+Source: A. Shamir, "How to share a secret", CACM 22(11), 1979.
 """
 
 import math
@@ -12,14 +14,15 @@ from operator import mul
 
 PRIME = 2**255 - 19
 ELEMENT_BYTES = 32
-_MATRICES_MAX = 32
-"""Sets of holders whose interpolation is kept; one takes up to 0.5 MiB at 128 holders."""
+_MATRIX_CACHE_SIZE = 32
+"""Number of cached interpolation matrices. One takes up to 0.5 MiB with 128 holders."""
 
 
 def evaluate(coefficients: Sequence[int], x: int) -> int:
-    """Return the polynomial's value at `x`, lowest coefficient first.
+    """Evaluate a polynomial at `x`. `coefficients` starts with the constant term.
 
-    For small `x` (a holder's) it reduces once, at the end: the sum grows by few bits a step.
+    The result is reduced once, at the end. For a small `x`, such as a holder's, the intermediate
+    value grows by only a few bits per step.
     """
     value = 0
     for coefficient in reversed(coefficients):
@@ -28,26 +31,27 @@ def evaluate(coefficients: Sequence[int], x: int) -> int:
 
 
 def recover(holders: tuple[int, ...], values: Sequence[int], n: int) -> tuple[int, list[int]]:
-    """Return the secret and all `n` holders' values from those of exactly t distinct `holders`.
+    """Interpolate the secret and the shares of all `n` holders.
 
-    With more than t holders of one polynomial the result is the same; t is the caller's to know.
+    `holders` must list at least t distinct holders, and `values` their shares. The threshold t is
+    not checked here.
     """
     secret_row, rows = _matrix(holders, n)
-    complete = [0] * n
+    all_shares = [0] * n
     for holder, value in zip(holders, values, strict=True):
-        complete[holder] = value
+        all_shares[holder] = value
     for holder, row in rows:
-        complete[holder] = sum(map(mul, row, values)) % PRIME
-    return sum(map(mul, secret_row, values)) % PRIME, complete
+        all_shares[holder] = sum(map(mul, row, values)) % PRIME
+    return sum(map(mul, secret_row, values)) % PRIME, all_shares
 
 
 _Row = tuple[int, ...]
 
 
-@lru_cache(maxsize=_MATRICES_MAX)
+@lru_cache(maxsize=_MATRIX_CACHE_SIZE)
 def _matrix(holders: tuple[int, ...], n: int) -> tuple[_Row, tuple[tuple[int, _Row], ...]]:
-    """Return the Lagrange coefficients at 0 and at every holder that is not in `holders`."""
-    assert len(set(holders)) == len(holders), f"holders {holders} repeat"
+    """Return the Lagrange coefficients at 0 and at each holder that is not in `holders`."""
+    assert len(set(holders)) == len(holders), f"duplicate holders in {holders}"
     points = [holder + 1 for holder in holders]
     weights = [
         pow(math.prod(point - other for other in points if other != point), -1, PRIME)

@@ -1,9 +1,10 @@
-"""Ed25519 in one COSE_Sign1 profile and one verify function with pinned acceptance (PROTOCOL 3).
+"""Ed25519 signatures in a fixed COSE_Sign1 profile, with strict verification (PROTOCOL 3).
 
-An envelope is the untagged array `[h'a2012704 48 kid', {}, payload, signature]` of RFC 9052 with
-algorithm EdDSA and an 8-byte key id. The header is compared byte for byte, so there is one envelope
-for each (key, payload, signature). What is signed also covers `external_aad`: the protocol, the kind
-of message and the chain, so no signature means anything anywhere else.
+An envelope is the untagged array `[h'a2012704 48 kid', {}, payload, signature]` of RFC 9052, with
+algorithm EdDSA and an 8-byte key id. The header is compared byte for byte, so each (key, payload,
+signature) has exactly one envelope. The signature also covers `external_aad`, which holds the
+protocol name, the signature domain and the chain id. A signature therefore cannot be replayed in
+another context.
 """
 
 import enum
@@ -24,18 +25,18 @@ KeyId = NewType("KeyId", bytes)
 PROTOCOL_NAME = b"bitcraps/1"
 KID_BYTES = 8
 SIGNATURE_BYTES = 64
-KEYS_REMEMBERED = 1_024
-"""Keys whose id and whose head of all they sign are worked out once: those of a few full tables."""
-_SIG_STRUCTURE = b"\x84\x6aSignature1"  # an array of four, the first its context string
-_HEADER = bytes.fromhex("a201270448")  # {1: -8 (EdDSA), 4: kid}, kid follows
+KEY_CACHE_SIZE = 1_024
+"""Size of the caches for key ids and signing prefixes. It is enough for a few full tables."""
+_SIG_STRUCTURE = b"\x84\x6aSignature1"  # header of a four-item array, then the context string
+_HEADER = bytes.fromhex("a201270448")  # {1: -8 (EdDSA), 4: kid}; the key id follows
 _PREFIX = bytes((0x84, 0x40 + len(_HEADER) + KID_BYTES)) + _HEADER
-_NO_HEADERS = b"\xa0"  # none that is not signed
+_NO_HEADERS = b"\xa0"  # an empty map of unprotected headers
 _SIGNATURE_PREFIX = bytes((0x58, SIGNATURE_BYTES))
-_NO_ENVELOPE = "not a COSE_Sign1 envelope of the profile"
+_INVALID_ENVELOPE = "not a COSE_Sign1 envelope in the BitCraps profile"
 
 
 class Domain(enum.IntEnum):
-    """What a signature is for; also the wire number of the message that carries it."""
+    """Signature domain: the purpose of a signature. It equals the frame type that carries it."""
 
     VOTE = 1
     ACTION = 2
@@ -49,7 +50,7 @@ class Domain(enum.IntEnum):
 
 
 class Signer(Protocol):
-    """A private key: the half of an identity that never leaves its node."""
+    """A private signing key. It never leaves its node."""
 
     @property
     def public_key(self) -> PublicKey:
@@ -62,20 +63,20 @@ class Signer(Protocol):
 
 
 class Verify(Protocol):
-    """`verify(key, message, signature)`; the key has passed `is_acceptable_key`."""
+    """A signature verification function. The key must have passed `is_acceptable_key`."""
 
     def __call__(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        """Say whether the signature is acceptable."""
+        """Return True if `signature` is valid for `message` under `key`."""
         ...
 
 
 class SigningKey:
-    """An Ed25519 private key from its 32-byte seed (RFC 8032)."""
+    """An Ed25519 private key, derived from a 32-byte seed (RFC 8032)."""
 
     __slots__ = ("_secret", "public_key")
 
     def __init__(self, seed: bytes) -> None:
-        """Expand the seed; exactly 32 bytes."""
+        """Derive the key pair from `seed`, which must be exactly 32 bytes."""
         public, self._secret = nacl.bindings.crypto_sign_seed_keypair(seed)
         self.public_key = PublicKey(public)
 
@@ -85,10 +86,11 @@ class SigningKey:
 
 
 def verify(key: PublicKey, message: bytes, signature: bytes) -> bool:
-    """Say whether `signature` is one that every node accepts: libsodium's strict verification.
+    """Return True if `signature` passes libsodium's strict Ed25519 verification.
 
-    It rejects S >= L, small-order and non-canonical R or key. The only verifier of the project,
-    because certificates stand inside blocks and two verifiers could disagree about a block.
+    It rejects S >= L, and an R or key that is non-canonical or has small order. All nodes must use
+    this one verifier: blocks contain certificates, so two different verifiers could disagree about
+    the validity of a block.
     """
     if len(signature) != SIGNATURE_BYTES or len(key) != 32:
         return False
@@ -100,18 +102,18 @@ def verify(key: PublicKey, message: bytes, signature: bytes) -> bool:
 
 
 def is_acceptable_key(key: bytes) -> bool:
-    """Say whether a key may enter a roster: canonical and in the prime-order subgroup."""
+    """Return True if a public key is canonical and in the prime-order subgroup."""
     return len(key) == 32 and bool(nacl.bindings.crypto_core_ed25519_is_valid_point(key))
 
 
-@functools.lru_cache(KEYS_REMEMBERED)
+@functools.lru_cache(KEY_CACHE_SIZE)
 def key_id(key: bytes) -> KeyId:
-    """Return the 8-byte key id; a roster in which two keys share one is refused."""
+    """Return the 8-byte id of a public key. Key ids must be unique within a validator set."""
     return KeyId(sha256(key).digest()[:KID_BYTES])
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
-    """A parsed, not yet verified COSE_Sign1."""
+    """A COSE_Sign1 envelope that has been parsed but not verified."""
 
     kid: KeyId
     payload: bytes
@@ -119,52 +121,56 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
 
 
 def parse_envelope(data: bytes) -> Envelope:
-    """Split an envelope of the profile; anything else raises `DecodeError`."""
+    """Parse a COSE_Sign1 envelope without verifying its signature.
+
+    Raises:
+        DecodeError: `data` is not an envelope in the BitCraps profile.
+    """
     layout, head = _layout(len(data))
-    prefix, kid, before, payload, behind, signature = layout.unpack(data)
-    if prefix != _PREFIX or before != head or behind != _SIGNATURE_PREFIX:
-        raise DecodeError(_NO_ENVELOPE)
+    prefix, kid, payload_header, payload, signature_header, signature = layout.unpack(data)
+    if prefix != _PREFIX or payload_header != head or signature_header != _SIGNATURE_PREFIX:
+        raise DecodeError(_INVALID_ENVELOPE)
     return Envelope(kid, payload, signature)
 
 
 @functools.lru_cache(256)
 def _layout(size: int) -> tuple[Struct, bytes]:
-    """Return the parts of any envelope of so many bytes, and what stands before its payload."""
+    """Return the field layout of an envelope of `size` bytes, and its payload header."""
     for width in (0, *_WIDTHS.values()):
         length = size - _EMPTY_BYTES - width
         if length >= 0 and len(bstr_head(length)) == 1 + width:
             head = _NO_HEADERS + bstr_head(length)
             parts = len(_PREFIX), KID_BYTES, len(head), length, 2, SIGNATURE_BYTES
             return Struct("".join(f"{part}s" for part in parts)), head
-    raise DecodeError(_NO_ENVELOPE)
+    raise DecodeError(_INVALID_ENVELOPE)
 
 
 def build_envelope(kid: KeyId, payload: bytes, signature: bytes) -> bytes:
-    """Return the one envelope of these parts."""
+    """Return the encoded COSE_Sign1 envelope for a key id, payload and signature."""
     return b"".join(
         (_PREFIX, kid, _NO_HEADERS, bstr_head(len(payload)), payload, _SIGNATURE_PREFIX, signature)
     )
 
 
 def signed_bytes(kid: KeyId, domain: Domain, chain_id: bytes, payload: bytes) -> bytes:
-    """Return what a signature covers: the Sig_structure with this project's header and data."""
-    return signed_head(kid, domain, chain_id) + bstr_head(len(payload)) + payload
+    """Return the bytes that a signature covers: the COSE Sig_structure for this payload."""
+    return signing_prefix(kid, domain, chain_id) + bstr_head(len(payload)) + payload
 
 
-@functools.lru_cache(KEYS_REMEMBERED)
-def signed_head(kid: KeyId, domain: Domain, chain_id: bytes) -> bytes:
-    """Return what stands before the payload in all that one key signs for one purpose."""
+@functools.lru_cache(KEY_CACHE_SIZE)
+def signing_prefix(kid: KeyId, domain: Domain, chain_id: bytes) -> bytes:
+    """Return the part of `signed_bytes` that precedes the payload."""
     aad = PROTOCOL_NAME + bytes((domain,)) + chain_id
     return _sig_head(_HEADER + kid, aad)
 
 
-def purpose_and_payload(message: bytes) -> bytes:
-    """Return what differs between the messages that a key signs on one chain.
+def domain_and_payload(message: bytes) -> bytes:
+    """Extract the domain byte and the payload from a result of `signed_bytes`.
 
-    That is the number of the `Domain` and the payload of what `signed_bytes` made.
+    These are the only parts that differ between the messages that one key signs on one chain.
     """
-    payload_at = _PAYLOAD_AT + 1 + _WIDTHS.get(message[_PAYLOAD_AT], 0)
-    return message[_DOMAIN_AT : _DOMAIN_AT + 1] + message[payload_at:]
+    payload_offset = _PAYLOAD_OFFSET + 1 + _WIDTHS.get(message[_PAYLOAD_OFFSET], 0)
+    return message[_DOMAIN_OFFSET : _DOMAIN_OFFSET + 1] + message[payload_offset:]
 
 
 def sig_structure(protected: bytes, external_aad: bytes, payload: bytes) -> bytes:
@@ -185,7 +191,7 @@ def _sig_head(protected: bytes, external_aad: bytes) -> bytes:
 
 
 def sign_envelope(signer: Signer, domain: Domain, chain_id: bytes, payload: bytes) -> bytes:
-    """Sign `payload` for one purpose on one chain and return the envelope."""
+    """Sign `payload` for a signature domain and chain, and return the encoded envelope."""
     kid = key_id(signer.public_key)
     return build_envelope(kid, payload, signer.sign(signed_bytes(kid, domain, chain_id, payload)))
 
@@ -193,7 +199,7 @@ def sign_envelope(signer: Signer, domain: Domain, chain_id: bytes, payload: byte
 def verify_envelope(
     check: Verify, key: PublicKey, domain: Domain, chain_id: bytes, envelope: Envelope
 ) -> bool:
-    """Say whether `envelope` was signed by `key` for this purpose on this chain."""
+    """Return True if `key` signed `envelope` for this signature domain and chain."""
     if envelope.kid != key_id(key):
         return False
     message = signed_bytes(envelope.kid, domain, chain_id, envelope.payload)
@@ -201,7 +207,7 @@ def verify_envelope(
 
 
 _WIDTHS = {0x58: 1, 0x59: 2, 0x5A: 4}
-"""Bytes of the length behind each first byte of a longer byte string."""
+"""Maps the first byte of a CBOR byte string to the size of the length field that follows."""
 
 
 _SHORT_HEADS = (
@@ -211,12 +217,12 @@ _SHORT_HEADS = (
 
 
 def encode_bytes(content: bytes) -> bytes:
-    """Return the encoding of a byte string."""
+    """Return the CBOR encoding of a byte string."""
     return bstr_head(len(content)) + content
 
 
 def bstr_head(size: int) -> bytes:
-    """Return what stands before the content of a byte string (RFC 8949 section 3)."""
+    """Return the CBOR header of a byte string of `size` bytes (RFC 8949 section 3)."""
     if size < 256:
         return _SHORT_HEADS[size]
     if size < 1 << 16:
@@ -225,6 +231,8 @@ def bstr_head(size: int) -> bytes:
 
 
 _EMPTY_BYTES = len(build_envelope(KeyId(bytes(KID_BYTES)), b"", bytes(SIGNATURE_BYTES)))
-_PAYLOAD_AT = len(signed_head(KeyId(bytes(KID_BYTES)), Domain.VOTE, bytes(DIGEST_BYTES)))
-"""Every head is as long: key ids and chain ids are."""
-_DOMAIN_AT = _PAYLOAD_AT - DIGEST_BYTES - 1
+_PAYLOAD_OFFSET = len(signing_prefix(KeyId(bytes(KID_BYTES)), Domain.VOTE, bytes(DIGEST_BYTES)))
+"""Offset of the payload in the signed bytes. It is constant, because key ids and chain ids have a
+fixed size.
+"""
+_DOMAIN_OFFSET = _PAYLOAD_OFFSET - DIGEST_BYTES - 1

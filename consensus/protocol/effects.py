@@ -1,7 +1,7 @@
-"""What goes into and comes out of the pure core: the clock readings, the effects, the journal.
+"""Inputs and outputs of the sans-IO core: clock readings, effects and journal records.
 
-Effects are performed in list order. A `Persist` is durable before the next effect is performed, so
-nothing is sent that could be forgotten (PROTOCOL 9).
+The runtime performs effects in list order. It makes a `Persist` durable before it performs the next
+effect, so a node never sends a message that it could lose in a crash (PROTOCOL 9).
 """
 
 from collections import defaultdict
@@ -17,14 +17,14 @@ from consensus.protocol.validators import ValidatorIndex
 
 
 class Now(msgspec.Struct, frozen=True, gc=False):
-    """The clocks as an input: monotonic for deadlines, wall for the table clock. Milliseconds."""
+    """Clock readings in milliseconds: monotonic for deadlines, wall-clock for block times."""
 
     mono_ms: int
     wall_ms: int
 
 
 class VoteLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """An own vote; the envelope is resent verbatim and never made anew."""
+    """Journal record of a vote by this node. Retransmissions reuse the stored envelope."""
 
     kind: int
     epoch: int
@@ -34,14 +34,17 @@ class VoteLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class FloorLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """This node votes in no view of the epoch up to this one: it may have, and forgotten it."""
+    """Journal record of a signing floor: this node must not vote in views up to `view`.
+
+    It may have voted in those views and lost the records.
+    """
 
     epoch: int
     view: int
 
 
 class BlockLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A block that this node proposed, notarized, or fetched because it is final."""
+    """Journal record of a block that this node proposed, voted for, or fetched."""
 
     hash: bytes
     height: int
@@ -51,7 +54,7 @@ class BlockLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class CertificateLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A notarization or nullification held, so that a restart resumes at its view."""
+    """Journal record of a notarization or nullification, so a restart resumes at its view."""
 
     kind: int
     epoch: int
@@ -61,7 +64,10 @@ class CertificateLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class FinalLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A final block; the certificate is empty when a descendant's proves it."""
+    """Journal record that marks a block as final.
+
+    `certificate` is empty if the block became final through a descendant's finalization.
+    """
 
     height: int
     view: int
@@ -70,7 +76,7 @@ class FinalLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class SharesLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The shares that a dealer gave this node, as opened from the box, before they are acked."""
+    """Journal record of decrypted shares from a dealer, stored before they are acknowledged."""
 
     epoch: int
     dealer: int
@@ -80,7 +86,10 @@ class SharesLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class DealCertificateLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """An own deal certificate that publishes shares: no other one of its dealing is ever sent."""
+    """Journal record of this node's deal certificate, if the certificate publishes shares.
+
+    The node never sends a different certificate for the same dealing.
+    """
 
     epoch: int
     batch: int
@@ -88,14 +97,14 @@ class DealCertificateLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False)
 
 
 class ActionLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """An own signed action that is not final yet."""
+    """Journal record of an action that this node signed and that is not final yet."""
 
     seq: int
     envelope: bytes
 
 
 class SnapshotLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The whole state after a final block, as its own encoding; older blocks need no replay."""
+    """Journal record of the full state after a final block. Older blocks need no replay."""
 
     height: int
     hash: bytes
@@ -103,7 +112,7 @@ class SnapshotLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class RollLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A settled roll and what recomputes it: an encoded `beacon.RollProof`."""
+    """Journal record of a settled roll, with the encoded `RollProof` that recomputes it."""
 
     session: int
     number: int
@@ -112,7 +121,7 @@ class RollLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class EpochKeysLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Own keys for an epoch to come, durable before anybody is told of them."""
+    """Journal record of this node's keys for a future epoch, stored before they are announced."""
 
     epoch: int
     vote_seed: bytes
@@ -120,9 +129,10 @@ class EpochKeysLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class EpochKeysErased(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Dealings and shares of all epochs before this one have done their work: forget them.
+    """Instruction to erase key material that is no longer needed.
 
-    So have own keys that were made for epochs before `keys`; later ones may be in use still.
+    It erases the dealings and shares of all epochs before `epoch`, and this node's keys for all
+    epochs before `keys`.
     """
 
     epoch: int
@@ -130,9 +140,10 @@ class EpochKeysErased(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class SealLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """What made the seal of an epoch final: the certificate of the seal, or of a tail behind it.
+    """Journal record of an epoch's seal (its last block) and the finalizing certificate.
 
-    `step` proves to others that it is, and who votes next: an encoded `EpochChange`.
+    The certificate is for the seal itself or for a tail block after it. `step` is an encoded
+    `EpochChange`, which proves the seal and the next validator set to other nodes.
     """
 
     epoch: int
@@ -143,25 +154,25 @@ class SealLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class FetchedLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """An answer that counted in a fetch of a state, as it was framed: it is not asked for again."""
+    """Journal record of a state-sync response, so that a restart need not request it again."""
 
     part: int
     message: bytes
 
 
 class FetchEnded(msgspec.Struct, frozen=True, gc=False):
-    """The fetched answers have done their work, or lead nowhere any more: forget them."""
+    """Instruction to erase stored state-sync responses after the sync ends or is abandoned."""
 
 
 class EvidenceLogged(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A proof of fault against the member at `slot`, until a final block convicts it."""
+    """Journal record of evidence against the member at `slot`, kept until a block has it."""
 
     slot: int
     proof: bytes
 
 
 class EvidenceErased(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """The proof against the member at `slot` has done its work, or convicts nobody any more."""
+    """Instruction to erase the evidence against the member at `slot`: it is used or expired."""
 
     slot: int
 
@@ -192,9 +203,9 @@ Logged = TypeVar("Logged", bound=LogRecord)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recovered:
-    """What a start finds in the journal: a field for each kind of record, oldest first.
+    """The journal contents that a node loads at startup, grouped by type, oldest first.
 
-    The `snapshot` is the newest. Blocks, finals and rolls are there from its height on.
+    `snapshot` is the newest snapshot. Blocks, finality records and rolls start at its height.
     """
 
     snapshot: SnapshotLogged | None = None
@@ -214,72 +225,75 @@ class Recovered:
 
     @classmethod
     def of(cls, records: Iterable[LogRecord]) -> "Recovered":
-        """Sort records by kind; those that say what is to be forgotten have no field."""
-        kinds: dict[type, list[LogRecord]] = defaultdict(list)
+        """Group journal records by type. Erase instructions are ignored."""
+        by_type: dict[type, list[LogRecord]] = defaultdict(list)
         for record in records:
-            kinds[type(record)].append(record)
+            by_type[type(record)].append(record)
 
-        def every(kind: type[Logged]) -> tuple[Logged, ...]:
-            return tuple(record for record in kinds[kind] if isinstance(record, kind))
+        def of_type(kind: type[Logged]) -> tuple[Logged, ...]:
+            return tuple(record for record in by_type[kind] if isinstance(record, kind))
 
         return cls(
-            snapshot=next(reversed(every(SnapshotLogged)), None),
-            blocks=every(BlockLogged),
-            finals=every(FinalLogged),
-            rolls=every(RollLogged),
-            votes=every(VoteLogged),
-            certificates=every(CertificateLogged),
-            floors=every(FloorLogged),
-            shares=every(SharesLogged),
-            deal_certificates=every(DealCertificateLogged),
-            actions=every(ActionLogged),
-            epoch_keys=every(EpochKeysLogged),
-            seals=every(SealLogged),
-            fetched=every(FetchedLogged),
-            evidence=every(EvidenceLogged),
+            snapshot=next(reversed(of_type(SnapshotLogged)), None),
+            blocks=of_type(BlockLogged),
+            finals=of_type(FinalLogged),
+            rolls=of_type(RollLogged),
+            votes=of_type(VoteLogged),
+            certificates=of_type(CertificateLogged),
+            floors=of_type(FloorLogged),
+            shares=of_type(SharesLogged),
+            deal_certificates=of_type(DealCertificateLogged),
+            actions=of_type(ActionLogged),
+            epoch_keys=of_type(EpochKeysLogged),
+            seals=of_type(SealLogged),
+            fetched=of_type(FetchedLogged),
+            evidence=of_type(EvidenceLogged),
         )
 
 
 NOTHING_RECOVERED = Recovered()
-"""The journal of a first start."""
+"""The journal contents on a node's first start."""
 
 
 @final
 class Persist(msgspec.Struct, frozen=True, gc=False):
-    """Make these durable, all or none, before the next effect."""
+    """Effect: store these records atomically and durably before performing the next effect."""
 
     records: tuple[LogRecord, ...]
 
 
-Party = TypeVar("Party")
+PeerT = TypeVar("PeerT")
 
 
-class Send(msgspec.Struct, Generic[Party], frozen=True, gc=False):
-    """Hand a frame to one peer, or to all others when `to` is None.
+class Send(msgspec.Struct, Generic[PeerT], frozen=True, gc=False):
+    """Effect: send a frame to one peer, or to all peers if `to` is None.
 
-    Engine and beacon number the parties of their epoch, validators first (`ValidatorIndex`); who
-    drives a whole replica names a peer in another way.
+    The engine and the beacon address peers by their index in the epoch, validators first. A replica
+    uses its own peer identifier.
     """
 
-    to: Party | None
+    to: PeerT | None
     frame: bytes
 
 
 class RequestEntropy(msgspec.Struct, frozen=True, gc=False):
-    """Ask for `size` random bytes; they come back by the core's `entropy` input."""
+    """Effect: request `size` random bytes, which the runtime passes to the `entropy` input."""
 
     size: int
 
 
-class PeerFault(msgspec.Struct, Generic[Party], frozen=True, gc=False):
-    """A peer broke a rule: `fault` names it. Counted and logged; the peer is never answered."""
+class PeerFault(msgspec.Struct, Generic[PeerT], frozen=True, gc=False):
+    """Effect: report that a peer violated the protocol, with a description in `fault`.
 
-    peer: Party
+    The runtime counts and logs the fault. It sends no reply to the peer.
+    """
+
+    peer: PeerT
     fault: str
 
 
 class Committed(msgspec.Struct, frozen=True, gc=False):
-    """A block became final and durable, in height order."""
+    """Effect: a block is final and durable. Blocks are reported in height order."""
 
     height: int
     hash: Digest
@@ -289,7 +303,7 @@ class Committed(msgspec.Struct, frozen=True, gc=False):
 
 
 class Halt(msgspec.Struct, frozen=True, gc=False):
-    """The state diverged: stop, keep the journal, say why. Never guess."""
+    """Effect: stop the node because its state diverged. The journal is kept for analysis."""
 
     reason: str
 

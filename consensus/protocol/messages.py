@@ -1,7 +1,8 @@
-"""Every message between peers and every object that is hashed or signed (PROTOCOL 6).
+"""Wire messages, and the structures that are hashed or signed (PROTOCOL 6).
 
-A frame on a link is one byte, the message number, then its body: an envelope for the signed kinds
-(numbers below 16, equal to their `Domain`), a `Record` for those that the link authenticates.
+A frame is one byte for the frame type, followed by a body. Frame types below 16 carry a signed
+envelope and equal its `Domain`. The other types carry a `Record`, which only the link
+authenticates.
 """
 
 import enum
@@ -36,23 +37,29 @@ from consensus.encoding import (
 BlockHash = NewType("BlockHash", Digest)
 
 MESSAGE_BYTES_MAX = 1 << 20
-"""One message on IP, whatever its kind."""
+"""Maximum size of one message of any type."""
 BODY_BYTES_MAX = 512 << 10
-"""The items of one block on IP. Its justification comes on top: one certificate a skipped view, which
-may not be capped with the items, or a busy table could never leave a long outage behind."""
+"""Maximum total size of the system items and actions in one block.
+
+The justification (one certificate per skipped view) does not count. If it did, a busy table could
+not recover from a long outage.
+"""
 ACTION_BYTES_MAX = 64 << 10
-"""One signed action with all its operations."""
+"""Maximum size of one signed action, including all its operations."""
 HEADERS_PER_REQUEST_MAX = 128
 CERTIFIED_EVERY = 16
-"""Blocks of every so many heights are served with their finalization. Who was away then proves any
-block by at most 15 headers above it, and catches up with a fifth of a signature a block."""
+"""Block sync includes the finalization of each block whose height is a multiple of this.
+
+A node that catches up can then prove any block with at most 15 descendant headers, and verifies
+about one fifth of a signature per block.
+"""
 TREES_MAX = 5 + 1_024
-"""Trees of a state: five, and the seats of each session slot."""
+"""Maximum number of Merkle trees in a state: five fixed trees and one seat tree per session."""
 LEAVES_PER_CHUNK_MAX = 1_024
 STEPS_PER_ANCHOR_MAX = 16
 CERTIFICATE_BYTES_MAX = 64 * 128 + 256
-VOTES_REMEMBERED = 1_024
-"""What votes say, of 60 bytes at most, that this process encodes and decodes once: 250 views."""
+VOTE_CACHE_SIZE = 1_024
+"""Size of the caches for vote payloads (at most 60 bytes each). It covers about 250 views."""
 
 Signature = Annotated[bytes, msgspec.Meta(min_length=64, max_length=64)]
 Bitmap = Annotated[bytes, msgspec.Meta(min_length=1, max_length=16)]
@@ -62,7 +69,7 @@ CertificateBytes = Annotated[bytes, msgspec.Meta(max_length=CERTIFICATE_BYTES_MA
 
 
 class VoteKind(enum.IntEnum):
-    """The three statements of a validator about a view (PROTOCOL 7)."""
+    """The three kinds of vote that a validator can cast in a view (PROTOCOL 7)."""
 
     NOTARIZE = 1
     NULLIFY = 2
@@ -70,21 +77,21 @@ class VoteKind(enum.IntEnum):
 
 
 NO_DIGEST = Digest(bytes(32))
-"""What a nullify vote is about: no block."""
+"""The digest in a nullify vote, which refers to no block."""
 
 
 class BlockFlag(enum.IntEnum):
-    """What a header says of its place in the epoch (PROTOCOL 13)."""
+    """The role of a block in its epoch (PROTOCOL 13)."""
 
     PLAIN = 0
     SEAL = 1
-    """The last block of its epoch: its state has the next voters."""
+    """The last block of its epoch. Its state lists the next validators."""
     TAIL = 2
-    """An empty block behind the seal, there only to get the seal finalized."""
+    """An empty block after the seal. Its only purpose is to get the seal finalized."""
 
 
 class VotePayload(Record, frozen=True):
-    """What a vote signs; the signer is the envelope's kid."""
+    """The signed content of a vote. The envelope's key id identifies the signer."""
 
     kind: Annotated[int, msgspec.Meta(ge=1, le=3)]
     epoch: Uint
@@ -93,7 +100,7 @@ class VotePayload(Record, frozen=True):
 
 
 class Certificate(Record, frozen=True):
-    """A quorum's votes for one statement; signatures in index order of the bitmap."""
+    """The votes of a quorum for one statement, with signatures in validator index order."""
 
     kind: Annotated[int, msgspec.Meta(ge=1, le=3)]
     epoch: Uint
@@ -104,7 +111,7 @@ class Certificate(Record, frozen=True):
 
 
 class Header(Record, frozen=True):
-    """A block's header. State and receipts roots are those after this block: no proof block."""
+    """A block header. The state root and receipts root are those after executing this block."""
 
     version: Annotated[int, msgspec.Meta(ge=1, le=1)]
     chain_id: Bytes32
@@ -122,10 +129,11 @@ class Header(Record, frozen=True):
 
 
 class Body(Record, frozen=True):
-    """A block's body: its justification (PROTOCOL 7 R1), system items, signed actions in order.
+    """A block body: justification (PROTOCOL 7 R1), system items and signed actions.
 
-    `parent_cert` is empty when the parent is genesis. `skips` holds one nullification for each view
-    between the parent's and the block's, lowest first. Items are encoded records, kept as received.
+    `parent_cert` is empty if the parent is the first block of the epoch. `skips` holds one
+    nullification for each view between the parent's view and this block's, lowest first. Items are
+    encoded records, stored as received.
     """
 
     parent_cert: CertificateBytes
@@ -135,7 +143,7 @@ class Body(Record, frozen=True):
 
 
 class Proposal(Record, frozen=True):
-    """A leader's block with its notarize vote, which is the signature of the proposal."""
+    """A leader's block. The leader's notarize vote serves as the proposal's signature."""
 
     header: Annotated[bytes, msgspec.Meta(max_length=1024)]
     body: BodyBytes
@@ -143,20 +151,24 @@ class Proposal(Record, frozen=True):
 
 
 DRAFT_BYTES_MAX = 4 << 10
-"""Of its body: a larger block takes longer on its way than a disk does."""
+"""Maximum body size of a `Draft`. A larger block takes longer to send than a disk sync takes."""
 
 
 class Draft(Record, frozen=True):
-    """A leader's block ahead of its vote: nothing but the link says whose it is."""
+    """An unsigned early proposal, sent while the leader is still storing its vote.
+
+    Only the link authenticates the sender.
+    """
 
     header: Annotated[bytes, msgspec.Meta(max_length=1024)]
     body: Annotated[bytes, msgspec.Meta(max_length=DRAFT_BYTES_MAX)]
 
 
 class Status(Record, frozen=True):
-    """Where a peer stands (PROTOCOL 8), and its clock for the table clock.
+    """A peer's current view, finalized block and wall-clock time (PROTOCOL 8).
 
-    `ask` = 1 wants a Status back. `echo_ms` returns the asker's `wall_ms`, 0 in an unasked Status.
+    `ask` is 1 to request a `Status` in response. A response echoes the request's `wall_ms` in
+    `echo_ms`; otherwise `echo_ms` is 0.
     """
 
     ask: Annotated[int, msgspec.Meta(ge=0, le=1)]
@@ -170,14 +182,14 @@ class Status(Record, frozen=True):
 
 
 class GetCert(Record, frozen=True):
-    """Ask for what settles a view: a finalization at or above it, or its own certificates."""
+    """Request for the certificates of `view`, or for a finalization at or above it."""
 
     epoch: Uint
     view: Uint
 
 
 class GetBlocks(Record, frozen=True):
-    """Ask for up to `count` blocks ending at `hash`, newest first; headers only when asked so."""
+    """Request for up to `count` blocks (or only their headers), from `hash` backwards."""
 
     hash: Bytes32
     count: Annotated[int, msgspec.Meta(ge=1, le=HEADERS_PER_REQUEST_MAX)]
@@ -185,9 +197,10 @@ class GetBlocks(Record, frozen=True):
 
 
 class Blocks(Record, frozen=True):
-    """The answer to `GetBlocks`: (header, body) newest first; bodies empty in headers only.
+    """Response to `GetBlocks`: (header, body) pairs, newest first.
 
-    `certificates` show some of the blocks final, so that who fetched them can show it to others.
+    The bodies are empty if only headers were requested. `certificates` holds the finalizations of
+    some of the blocks, so that the requester can prove them final to other nodes.
     """
 
     hash: Bytes32
@@ -200,7 +213,7 @@ class Blocks(Record, frozen=True):
 
 
 class GetReveal(Record, frozen=True):
-    """Ask a holder for its shares of a roll; `paths` = 1 wants Merkle paths with them."""
+    """Request for a holder's shares of a roll. `paths` is 1 to request Merkle paths too."""
 
     epoch: Uint
     roll: Uint
@@ -208,9 +221,10 @@ class GetReveal(Record, frozen=True):
 
 
 class GetState(Record, frozen=True):
-    """Ask for leaves of the state behind the block `hash`, from leaf `first` of one tree on.
+    """Request for leaves of the state after block `hash`, starting at leaf `first`.
 
-    Trees: 0 chain, 1 members, 2 accounts, 3 sessions, 4 beacon, 5 + s the seats of session slot s.
+    `tree` is 0 for the chain leaf, 1 for members, 2 for accounts, 3 for sessions, 4 for the beacon,
+    and 5 + s for the seats of session slot s.
     """
 
     hash: Bytes32
@@ -219,11 +233,12 @@ class GetState(Record, frozen=True):
 
 
 class StateChunk(Record, frozen=True):
-    """The answer: `count` leaves are in the tree, these ones begin at `first`, each with its path.
+    """Response to `GetState`: consecutive leaves from `first` on, with their Merkle paths.
 
-    `roots` are what the state root is the hash of: the digest of the chain leaf, then the roots of
-    members, accounts, sessions and beacon. So a chunk is checked with a header and nothing else;
-    the root of seats stands in the leaf of their session.
+    `count` is the number of leaves in the tree. `roots` are the inputs of the state root: the
+    digest of the chain leaf, then the roots of members, accounts, sessions and beacon. A block
+    header is therefore enough to verify a chunk. The root of a seat tree is stored in the leaf of
+    its session.
     """
 
     hash: Bytes32
@@ -239,16 +254,17 @@ class StateChunk(Record, frozen=True):
 
 
 class GetAnchor(Record, frozen=True):
-    """Ask to be led on from an epoch whose voters are known, and to a state to fetch."""
+    """Request for the epoch changes since `epoch`, and for a block to state-sync from."""
 
     epoch: Uint
 
 
 class Anchor(Record, frozen=True):
-    """The answer: how epochs from `epoch` on ended, and a final block whose state is served.
+    """Response to `GetAnchor`: epoch change proofs, and a final block whose state is served.
 
-    `hash` names that block; zeros when there are more steps to ask for, or no state. `final` proves
-    it, empty when it is the seal of the last step.
+    `hash` identifies that block. It is all zeros if more epoch changes must be requested first, or
+    if the sender serves no state. `final` proves that the block is final. It is empty if the block
+    is the seal of the last epoch change in `steps`.
     """
 
     epoch: Uint
@@ -258,21 +274,21 @@ class Anchor(Record, frozen=True):
 
 
 class SystemItems(Record, frozen=True):
-    """System items that wait for a block (deal certificates, evidence): each proves itself."""
+    """Gossip of deal certificates and evidence that are waiting to be included in a block."""
 
     items: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=16)]
 
 
 class Have(Record, frozen=True):
-    """Ids of pending actions that the sender holds."""
+    """Announcement of the ids of the pending actions that the sender holds."""
 
     actions: Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=256)]
 
 
 class DealMessage(Record, frozen=True):
-    """A dealing for one holder: the dealer's signed header and a sealed box of its shares.
+    """One holder's part of a dealing: the dealer's signed header and the encrypted shares.
 
-    The box is opened with the header's hash as associated data, so it needs no other signature.
+    The header's hash is the associated data of `box`, so the shares need no separate signature.
     """
 
     deal: Annotated[bytes, msgspec.Meta(max_length=256)]
@@ -281,18 +297,18 @@ class DealMessage(Record, frozen=True):
 
 
 REVEAL_BYTES_MAX = 16 << 10
-"""A signed reveal; of 128 shares it has some 4.5 KiB."""
+"""Maximum size of a signed reveal. A reveal with 128 shares has about 4.5 KiB."""
 
 
 class RevealPaths(Record, frozen=True):
-    """A signed reveal with the Merkle path of each share, lowest S_r entry first."""
+    """A signed reveal with the Merkle path of each share, in the order of the shares."""
 
     reveal: Annotated[bytes, msgspec.Meta(max_length=REVEAL_BYTES_MAX)]
     paths: Annotated[tuple[tuple[Bytes32, ...], ...], msgspec.Meta(max_length=128)]
 
 
 class FrameType(enum.IntEnum):
-    """The first byte of every frame. Numbers below 16 carry envelopes of the equal `Domain`."""
+    """The first byte of every frame. Types below 16 carry an envelope of the equal `Domain`."""
 
     VOTE = 1
     ACTION = 2
@@ -339,9 +355,9 @@ Message: TypeAlias = (
     | GetAnchor
     | Anchor
 )
-"""What stands behind a number, decoded but not verified. Envelopes: VOTE, ACTION, ACK, REVEAL."""
+"""A decoded but unverified frame body. VOTE, ACTION, ACK and REVEAL bodies are envelopes."""
 
-RECORDS: dict[FrameType, type[Record]] = {
+RECORD_TYPES: dict[FrameType, type[Record]] = {
     FrameType.DEAL: DealMessage,
     FrameType.PROPOSAL: Proposal,
     FrameType.CERTIFICATE: Certificate,
@@ -359,42 +375,46 @@ RECORDS: dict[FrameType, type[Record]] = {
     FrameType.ANCHOR: Anchor,
     FrameType.DRAFT: Draft,
 }
-_NUMBERS = {int(number): number for number in FrameType}
-ENVELOPES = frozenset({FrameType.VOTE, FrameType.ACTION, FrameType.ACK, FrameType.REVEAL})
+_FRAME_TYPES = {int(frame_type): frame_type for frame_type in FrameType}
+ENVELOPE_TYPES = frozenset({FrameType.VOTE, FrameType.ACTION, FrameType.ACK, FrameType.REVEAL})
 
 
 def parse_frame(frame: bytes) -> tuple[FrameType, Message]:
-    """Decode one table message; raises `DecodeError` for anything but its one encoding."""
+    """Decode a frame received on a table link.
+
+    Raises:
+        DecodeError: The frame is too large, has an unexpected type, or is not canonically encoded.
+    """
     if not 1 < len(frame) <= MESSAGE_BYTES_MAX:
         raise DecodeError(f"a message of {len(frame)} bytes; the limit is {MESSAGE_BYTES_MAX}")
-    number = _NUMBERS.get(frame[0])
-    if number is None:
-        raise DecodeError(f"message number {frame[0]} is not known")
-    if number in ENVELOPES:
-        return number, parse_envelope(frame[1:])
-    record = RECORDS.get(number)
+    frame_type = _FRAME_TYPES.get(frame[0])
+    if frame_type is None:
+        raise DecodeError(f"unknown frame type {frame[0]}")
+    if frame_type in ENVELOPE_TYPES:
+        return frame_type, parse_envelope(frame[1:])
+    record = RECORD_TYPES.get(frame_type)
     if record is None:
-        raise DecodeError(f"message {number.name} does not belong on a table link")
-    return number, decode_as(frame[1:], record)  # type: ignore[return-value]
+        raise DecodeError(f"frame type {frame_type.name} is not allowed on a table link")
+    return frame_type, decode_as(frame[1:], record)  # type: ignore[return-value]
 
 
-def frame(number: FrameType, body: "Record | bytes") -> bytes:
-    """Return the bytes that go on a link; an envelope or a record already encoded passes as is."""
-    return bytes((number,)) + (body if isinstance(body, bytes) else encode(body))
+def frame(frame_type: FrameType, body: "Record | bytes") -> bytes:
+    """Return the frame for `body`. A body that is already encoded is used unchanged."""
+    return bytes((frame_type,)) + (body if isinstance(body, bytes) else encode(body))
 
 
 def block_hash(header: bytes) -> BlockHash:
-    """Return the hash that names a block: over its header's bytes as received."""
+    """Return the hash that identifies a block, computed over its encoded header."""
     return BlockHash(digest("block", header))
 
 
 def body_hash(body: Body) -> Digest:
-    """Return the Merkle root over `body_leaves`."""
+    """Return the Merkle root of a block body. The leaves come from `body_leaves`."""
     return merkle_root(body_leaves(body))
 
 
 def body_leaves(body: Body) -> list[bytes]:
-    """Return the justification, each system item and each action, tagged."""
+    """Return the tagged Merkle leaves of a body: justification, system items, then actions."""
     skips = encode_array([*map(encode_bytes, body.skips)])
     return [
         b"j" + encode_array((encode_bytes(body.parent_cert), skips)),
@@ -403,30 +423,34 @@ def body_leaves(body: Body) -> list[bytes]:
     ]
 
 
-KINDS = {int(kind): kind for kind in VoteKind}
-"""The kinds of votes by their number: a dictionary finds a member faster than an Enum does."""
+VOTE_KINDS = {int(kind): kind for kind in VoteKind}
+"""Vote kinds by wire value. This lookup runs for every vote and is faster than `VoteKind(n)`."""
 _VOTE_HEAD = b"\x84"
-"""An array of four."""
+"""CBOR header of an array of four items."""
 _CERTIFICATE_HEAD = b"\x86"
-"""An array of six."""
+"""CBOR header of an array of six items."""
 _DIGEST_HEAD, _SIGNATURE_HEAD = bstr_head(32), bstr_head(SIGNATURE_BYTES)
 
 
-@functools.lru_cache(VOTES_REMEMBERED)
-def vote_payload(kind: VoteKind, epoch: int, view: int, about: bytes) -> bytes:
-    """Return the bytes that a vote signs, a `VotePayload`; certificates rebuild them."""
+@functools.lru_cache(VOTE_CACHE_SIZE)
+def vote_payload(kind: VoteKind, epoch: int, view: int, block_digest: bytes) -> bytes:
+    """Return the encoded `VotePayload` that a validator signs for this vote."""
     kind_epoch_view = encode_uint(kind) + encode_uint(epoch) + encode_uint(view)
-    return _VOTE_HEAD + kind_epoch_view + _DIGEST_HEAD + about
+    return _VOTE_HEAD + kind_epoch_view + _DIGEST_HEAD + block_digest
 
 
-@functools.lru_cache(VOTES_REMEMBERED)
+@functools.lru_cache(VOTE_CACHE_SIZE)
 def parse_vote(payload: bytes) -> VotePayload:
-    """Return what a vote says; raises `DecodeError`. All who hear of it have the same bytes."""
+    """Decode a vote payload. Results are cached, because many votes have the same payload.
+
+    Raises:
+        DecodeError: The payload is not a canonical `VotePayload`.
+    """
     return decode_as(payload, VotePayload)
 
 
 def certificate_bytes(payload: bytes, signers: bytes, signatures: Sequence[bytes]) -> bytes:
-    """Return the encoding of a `Certificate` of what a vote says: the same fields, then by whom."""
+    """Return an encoded `Certificate` from a vote payload, signer bitmap and signatures."""
     statement = payload[len(_VOTE_HEAD) :]
     signed = _SIGNATURE_HEAD.join((array_head(len(signatures)), *signatures))
     return b"".join((_CERTIFICATE_HEAD, statement, bstr_head(len(signers)), signers, signed))

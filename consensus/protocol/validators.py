@@ -1,4 +1,4 @@
-"""Who votes, how many are enough, and who leads a view (PROTOCOL 5)."""
+"""Validator sets, quorum sizes and leader rotation (PROTOCOL 5)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -13,18 +13,21 @@ VALIDATORS_MAX = 128
 
 
 def faults_tolerated(n: int) -> int:
-    """Return f, the Byzantine validators that `n` stand: floor((n - 1) / 3)."""
+    """Return f = floor((n - 1) / 3), the number of Byzantine validators tolerated among `n`."""
     return (n - 1) // 3
 
 
 def quorum(n: int) -> int:
-    """Return q = n - f, never 2f + 1: two quorums share an honest validator for every n."""
+    """Return the quorum size q = n - f.
+
+    Unlike 2f + 1, this guarantees for every n that two quorums share an honest validator.
+    """
     return n - faults_tolerated(n)
 
 
 @dataclass(frozen=True, slots=True)
 class Validators:
-    """The voters of one epoch, ordered by consensus key."""
+    """The validator set of one epoch, sorted by consensus key."""
 
     keys: tuple[PublicKey, ...]
     leader_seed: Digest
@@ -33,13 +36,13 @@ class Validators:
     n: int = field(init=False)
     """The number of validators."""
     f: int = field(init=False)
-    """The Byzantine validators they stand."""
+    """The number of Byzantine validators that the set tolerates."""
     q: int = field(init=False)
-    """The votes that make a certificate."""
+    """The number of votes that form a certificate."""
     _order: tuple[ValidatorIndex, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        """Derive key ids and the leader permutation; the keys are already admitted."""
+        """Derive the key ids and the leader order. The keys must already be validated."""
         assert 1 <= len(self.keys) <= VALIDATORS_MAX, f"{len(self.keys)} validators"
         assert list(self.keys) == sorted(self.keys), "validators are ordered by key"
         kids = tuple(key_id(key) for key in self.keys)
@@ -54,20 +57,20 @@ class Validators:
         object.__setattr__(self, "_order", tuple(order))
 
     def leader(self, view: int) -> ValidatorIndex:
-        """Return the leader of `view`: known to all without clock or history."""
+        """Return the leader of `view`. The result depends only on the keys and the leader seed."""
         return self._order[view % self.n]
 
 
 def bitmap(members: Sequence[int], n: int) -> bytes:
-    """Return the set of indices as ceil(n/8) bytes, index 0 in the lowest bit of the first."""
+    """Encode validator indices as ceil(n/8) bytes. Index 0 is the lowest bit of byte 0."""
     bits = 0
     for member in members:
         bits |= 1 << member
     return bits.to_bytes((n + 7) // 8, "little")
 
 
-def members_of(bits: bytes, n: int) -> tuple[ValidatorIndex, ...] | None:
-    """Return the indices of a bitmap in order, or None when it is not one over `n`."""
+def parse_bitmap(bits: bytes, n: int) -> tuple[ValidatorIndex, ...] | None:
+    """Decode a bitmap into sorted indices, or return None if it is invalid for size `n`."""
     number = int.from_bytes(bits, "little")
     if len(bits) != (n + 7) // 8 or number >> n:
         return None

@@ -1,8 +1,8 @@
-"""Fetching a certified block with all its unknown ancestors, and serving them (PROTOCOL 10).
+"""Block sync: fetch a certified block and its missing ancestors (PROTOCOL 10).
 
-Headers come backwards by hash from the certified block until one builds on a block that is known
-here; bodies then come forward. Whatever a peer sends is held against hashes that a certificate
-proves, so any one honest peer is enough, and a lying or silent one costs a time-out.
+Headers are fetched backwards by hash from the certified block, until one extends a known block.
+Bodies are then fetched forwards. Every response is verified against hashes that a certificate
+proves, so one honest peer is enough. A Byzantine or unresponsive peer costs one timeout.
 """
 
 from collections import deque
@@ -24,102 +24,111 @@ from consensus.simplex.chain import Block, Chain, parse_block
 from consensus.simplex.peers import Peers
 
 HASHES_MAX = 100_000
-"""Hashes of unfetched blocks held in one fetch, about 10 MB. Of a longer absence the newest are
-forgotten: their turn comes when the older ones are applied."""
+"""Maximum number of hashes of missing blocks that one fetch holds (about 10 MB).
+
+If more blocks are missing, the newest hashes are dropped and fetched again later.
+"""
 OPEN_HASHES_MAX = 48
-"""The same for blocks that are certified but not final: an honest chain has only a few."""
+"""Maximum length of a fetched chain that is notarized but not final. Honest ones are short."""
 BODIES_PER_REQUEST = 16
-BODIES_FIRST = 4
-"""Most often one block is missing, so the first request asks for bodies at once."""
+BODIES_IN_FIRST_REQUEST = 4
+"""The first request asks for this many full blocks, because usually only one block is missing."""
 BLOCKS_BYTES_MAX = 768 << 10
-"""The bodies in one answer: under the message limit with room for its headers."""
-FETCH_DELTAS = 4
-SILENCES_MAX = 6
-"""A peer has this many Δ̂ to answer; the time doubles with each silence in a row, up to 2**6."""
+"""Maximum size of the blocks in one response. It leaves room below the message size limit."""
+FETCH_TIMEOUT_DELTAS = 4
+"""Time that a peer has to respond to a block request, in multiples of the delay estimate Δ̂."""
+TIMEOUT_DOUBLINGS_MAX = 6
+"""The request timeout doubles after each consecutive timeout, at most this many times."""
 
 
 class Fetch:
-    """One fetch. `final`: the target is finalized, so its ancestors may be applied as they come."""
+    """The state of one fetch.
+
+    If `final` is True, the target is finalized, so its ancestors can be applied as they arrive.
+    """
 
     def __init__(self, target: BlockHash, *, final: bool, height: int) -> None:
-        """Begin at the certified block `target`, with `height` final here."""
+        """Start at the certified block `target`. `height` is the local finalized height."""
         self.target = target
         self.final = final
         self.height = height
         self._hashes: deque[BlockHash] = deque(maxlen=HASHES_MAX)  # newest first
-        self._wanted = target  # the next header
+        self._next_hash = target  # hash of the next header to fetch
         self.is_connected = False
-        self.is_beside = False  # a certified chain that does not hold the final block
+        self.is_fork = False  # the fetched chain does not contain the finalized block
         self._blocks: dict[BlockHash, Block] = {}
 
-    def ask(self) -> GetBlocks:
-        """Return the next request."""
+    def next_request(self) -> GetBlocks:
+        """Return the next request: for headers until the chain connects, then for bodies."""
         if not self.is_connected:
             if not self._hashes:
-                return GetBlocks(self._wanted, BODIES_FIRST, 0)
-            return GetBlocks(self._wanted, HEADERS_PER_REQUEST_MAX, 1)
-        for back in range(min(BODIES_PER_REQUEST, len(self._hashes)), 0, -1):
-            if self._hashes[-back] not in self._blocks:
-                return GetBlocks(self._hashes[-back], back, 0)
-        raise AssertionError("every body of the window is here and none was taken")
+                return GetBlocks(self._next_hash, BODIES_IN_FIRST_REQUEST, 0)
+            return GetBlocks(self._next_hash, HEADERS_PER_REQUEST_MAX, 1)
+        for distance in range(min(BODIES_PER_REQUEST, len(self._hashes)), 0, -1):
+            if self._hashes[-distance] not in self._blocks:
+                return GetBlocks(self._hashes[-distance], distance, 0)
+        raise AssertionError("all requested bodies have arrived, but none was consumed")
 
-    def take(self, answer: Blocks, knows: Callable[[bytes], bool]) -> tuple[int, str]:
-        """Take an answer; return how many of its blocks were wanted, and what is wrong with it.
+    def on_response(self, response: Blocks, is_known: Callable[[bytes], bool]) -> tuple[int, str]:
+        """Process a response to this or an earlier request. Unrequested blocks are ignored.
 
-        An answer to an older request counts as well; one that nobody asked for counts nothing.
+        Returns:
+            The number of blocks accepted, and an error message or "".
         """
-        taken = 0
-        if answer.blocks and block_hash(answer.blocks[0][0]) != answer.hash:
-            return 0, "block that is not the one asked for"
-        for header_bytes, body_bytes in answer.blocks:
-            found = block_hash(header_bytes)
+        accepted = 0
+        if response.blocks and block_hash(response.blocks[0][0]) != response.hash:
+            return 0, "block does not match the requested hash"
+        for header_bytes, body_bytes in response.blocks:
+            header_hash = block_hash(header_bytes)
             if self.is_connected:
-                fault = self._take_body(found, header_bytes, body_bytes)
+                fault = self._accept_body(header_hash, header_bytes, body_bytes)
             else:
-                fault = self._take_header(found, header_bytes, body_bytes, knows)
+                fault = self._accept_header(header_hash, header_bytes, body_bytes, is_known)
             if fault:
-                return taken, fault
-            taken += fault is not None
-        return taken, ""
+                return accepted, fault
+            accepted += fault is not None
+        return accepted, ""
 
-    def _take_header(
+    def _accept_header(
         self,
-        found: BlockHash,
+        header_hash: BlockHash,
         header_bytes: bytes,
         body_bytes: bytes,
-        knows: Callable[[bytes], bool],
+        is_known: Callable[[bytes], bool],
     ) -> str | None:
-        """Return a fault, "" when taken, None when this block is not wanted."""
-        if found != self._wanted:
+        """Return "" if the header was accepted, None if it is not needed, or an error message."""
+        if header_hash != self._next_hash:
             return None
         try:
             header = decode_as(header_bytes, Header)
             if body_bytes and len(self._blocks) < BODIES_PER_REQUEST:
-                self._blocks[found] = parse_block(header_bytes, body_bytes)
+                self._blocks[header_hash] = parse_block(header_bytes, body_bytes)
         except DecodeError:
-            return "block that does not parse"
-        self._hashes.append(found)
-        self._wanted = BlockHash(Digest(header.parent_hash))
-        self.is_connected = knows(header.parent_hash)
-        self.is_beside = not self.is_connected and header.height <= self.height
+            return "malformed block"
+        self._hashes.append(header_hash)
+        self._next_hash = BlockHash(Digest(header.parent_hash))
+        self.is_connected = is_known(header.parent_hash)
+        self.is_fork = not self.is_connected and header.height <= self.height
         return ""
 
-    def _take_body(self, found: BlockHash, header_bytes: bytes, body_bytes: bytes) -> str | None:
-        for back in range(1, min(BODIES_PER_REQUEST, len(self._hashes)) + 1):
-            if self._hashes[-back] == found:
+    def _accept_body(
+        self, header_hash: BlockHash, header_bytes: bytes, body_bytes: bytes
+    ) -> str | None:
+        for distance in range(1, min(BODIES_PER_REQUEST, len(self._hashes)) + 1):
+            if self._hashes[-distance] == header_hash:
                 break
         else:
             return None
-        if found in self._blocks or not body_bytes:
+        if header_hash in self._blocks or not body_bytes:
             return None
         try:
-            self._blocks[found] = parse_block(header_bytes, body_bytes)
+            self._blocks[header_hash] = parse_block(header_bytes, body_bytes)
         except DecodeError:
-            return "block whose body is not its header's"
+            return "block body does not match its header"
         return ""
 
     def next_block(self) -> Block | None:
-        """Return the oldest block if its body has come, and forget it."""
+        """Remove and return the oldest block, or return None if its body has not arrived."""
         if not self.is_connected or not self._hashes:
             return None
         block = self._blocks.pop(self._hashes[-1], None)
@@ -129,57 +138,60 @@ class Fetch:
 
     @property
     def is_done(self) -> bool:
-        """Whether every block was handed out."""
+        """True if `next_block` has returned every block of the fetch."""
         return self.is_connected and not self._hashes
 
     @property
     def is_dead_end(self) -> bool:
-        """Whether a target that is not final leads nowhere: beside the final block or too deep.
+        """True if a non-final target is on a fork or too far ahead, and should be abandoned.
 
-        An honest chain leaves `OPEN_HASHES_MAX` blocks open at most; and a view that was given up
-        may have a notarized block that nobody built on.
+        An honest chain has at most `OPEN_HASHES_MAX` non-final blocks. A nullified view can have a
+        notarized block that no later block extends.
         """
-        return not self.final and (self.is_beside or len(self._hashes) > OPEN_HASHES_MAX)
+        return not self.final and (self.is_fork or len(self._hashes) > OPEN_HASHES_MAX)
 
 
-def serve(chain: Chain, ask: GetBlocks) -> Blocks | None:
-    """Return the answer to a request, or None when the first block is not here."""
+def serve_blocks(chain: Chain, request: GetBlocks) -> Blocks | None:
+    """Return the response to a block request, or None if this node lacks the first block."""
     blocks: list[tuple[bytes, bytes]] = []
     certificates: list[Certificate] = []
-    wanted, size = ask.hash, 0
-    while len(blocks) < ask.count and (found := chain.bytes_of(wanted)) is not None:
-        header, body, certificate = found
-        size += len(header) + (0 if ask.headers_only else len(body))
+    next_hash, size = request.hash, 0
+    while len(blocks) < request.count and (stored := chain.bytes_of(next_hash)) is not None:
+        header, body, certificate = stored
+        size += len(header) + (0 if request.headers_only else len(body))
         if blocks and size > BLOCKS_BYTES_MAX:
             break
-        blocks.append((header, b"" if ask.headers_only else body))
+        blocks.append((header, b"" if request.headers_only else body))
         parsed = decode_as(header, Header)
-        wanted = parsed.parent_hash
-        has_room = not ask.headers_only and size <= BLOCKS_BYTES_MAX
+        next_hash = parsed.parent_hash
+        has_room = not request.headers_only and size <= BLOCKS_BYTES_MAX
         if certificate and has_room and parsed.height % CERTIFIED_EVERY == 0:
             certificates.append(decode_as(certificate, Certificate))
-    return Blocks(ask.hash, tuple(blocks), tuple(certificates)) if blocks else None
+    return Blocks(request.hash, tuple(blocks), tuple(certificates)) if blocks else None
 
 
 class Fetcher:
-    """Drives one fetch at a time over the peers, going on past the lying and the silent ones."""
+    """Runs one fetch at a time, and switches peer after a timeout or an invalid response."""
 
     def __init__(self, chain: Chain, peers: Peers) -> None:
-        """Want nothing yet."""
+        """Start without a fetch."""
         self._chain = chain
         self._peers = peers
         self._fetch: Fetch | None = None
         self._peer = ValidatorIndex(0)
-        self._asked = 0
-        self._silences = 0
-        self._barren: dict[BlockHash, None] = {}  # not sought again on this final block
+        self._requested_count = 0
+        self._timeouts = 0
+        # abandoned targets; cleared when the finalized block changes
+        self._dead_ends: dict[BlockHash, None] = {}
         self.deadline_ms: int | None = None
-        self.conflict = False  # two final chains: more than f validators lie
+        # two conflicting chains are final, so more than f validators are Byzantine
+        self.conflict = False
 
-    def seek(self, target: BlockHash | None, *, final: bool, leader: ValidatorIndex) -> None:
-        """Fetch `target` next, from its proposer first; None when nothing is missing.
+    def set_target(self, target: BlockHash | None, *, final: bool, leader: ValidatorIndex) -> None:
+        """Set the block to fetch, or cancel fetching if `target` is None.
 
-        A fetch of a final block is finished before another begins: it stays final.
+        The first request goes to `leader`. A running fetch of a finalized block is completed before
+        another fetch starts.
         """
         fetch = self._fetch
         if target is None or (final and fetch is not None and not fetch.final):
@@ -191,54 +203,59 @@ class Fetcher:
         if target is not None and (final or not self.is_dead_end(target)):
             self._fetch = Fetch(target, final=final, height=self._chain.final.height)
             self._peer = leader if leader != self._peers.me else self._peers.after(leader)
-            self._silences = 0
+            self._timeouts = 0
             self.deadline_ms = 0
 
-    def moved(self) -> None:
-        """The final block moved: begin anew where the headers do not reach down to it yet."""
-        self._barren.clear()
+    def on_finalized(self) -> None:
+        """Handle a new finalized block: restart the fetch if its headers do not connect yet."""
+        self._dead_ends.clear()
         if self._fetch is not None and not self._fetch.is_connected:
             self._fetch = self.deadline_ms = None
 
-    def ask(self, now_ms: int, delta_ms: int) -> tuple[ValidatorIndex, GetBlocks] | None:
-        """Return whom to ask for what, when that is due."""
+    def next_request(self, now_ms: int, delta_ms: int) -> tuple[ValidatorIndex, GetBlocks] | None:
+        """Return the next request and the peer to send it to, or None if no request is due."""
         if self._fetch is None or self.deadline_ms is None or now_ms < self.deadline_ms:
             return None
         if self.deadline_ms:
-            self._silences += 1
+            self._timeouts += 1
             self._peer = self._peers.after(self._peer)
-        request = self._fetch.ask()
-        self._asked = request.count
-        self.deadline_ms = now_ms + (FETCH_DELTAS * delta_ms << min(self._silences, SILENCES_MAX))
+        request = self._fetch.next_request()
+        self._requested_count = request.count
+        self.deadline_ms = now_ms + (
+            FETCH_TIMEOUT_DELTAS * delta_ms << min(self._timeouts, TIMEOUT_DOUBLINGS_MAX)
+        )
         return self._peer, request
 
-    def take(self, sender: ValidatorIndex, answer: Blocks, fault: str = "") -> str:
-        """Take an answer in which no `fault` was found; return what is wrong with it, or nothing."""
+    def on_response(self, sender: ValidatorIndex, response: Blocks, fault: str = "") -> str:
+        """Process a block response and return an error message or "".
+
+        If the caller already found a `fault` in the response, no block is accepted.
+        """
         fetch = self._fetch
         if fetch is None:
             return fault
-        taken = 0
+        accepted = 0
         if not fault:
-            taken, fault = fetch.take(answer, self._knows)
-        if taken:
-            self._silences = 0
+            accepted, fault = fetch.on_response(response, self._can_extend)
+        if accepted:
+            self._timeouts = 0
             self.deadline_ms = 0
-        short = taken < self._asked and 2 * _size(answer) < BLOCKS_BYTES_MAX
-        if sender == self._peer and (fault or (taken and short)):
+        is_incomplete = accepted < self._requested_count and 2 * _size(response) < BLOCKS_BYTES_MAX
+        if sender == self._peer and (fault or (accepted and is_incomplete)):
             self._peer = self._peers.after(self._peer)
             self.deadline_ms = 0
-        self.conflict = fetch.final and fetch.is_beside
+        self.conflict = fetch.final and fetch.is_fork
         if fetch.is_dead_end:
-            self._barren[fetch.target] = None
+            self._dead_ends[fetch.target] = None
             self._fetch = self.deadline_ms = None
         return fault
 
     def is_dead_end(self, target: BlockHash) -> bool:
-        """Say whether a fetch of `target` that is not final came to nothing on this final block."""
-        return target in self._barren
+        """Return True if the fetch of `target` was abandoned since the last finalized block."""
+        return target in self._dead_ends
 
     def next_block(self) -> tuple[Block, bool] | None:
-        """Return the next block in order of height, and whether it is known to be final."""
+        """Return the next fetched block in height order, and whether it is known to be final."""
         fetch = self._fetch
         while fetch is not None and (block := fetch.next_block()) is not None:
             if block.header.height > self._chain.final.height:
@@ -247,13 +264,13 @@ class Fetcher:
             self._fetch = self.deadline_ms = None
         return None
 
-    def _knows(self, wanted: bytes) -> bool:
-        """Say whether a fetched block can be built on `wanted`: executed, or applied before it."""
+    def _can_extend(self, parent_hash: bytes) -> bool:
+        """Return True if a fetched block can extend the local block with hash `parent_hash`."""
         if self._fetch is None or not self._fetch.final:
-            return self._chain.tip_of(wanted) is not None
-        _, root = self._chain.trace(BlockHash(Digest(wanted)), executed=False)
+            return self._chain.tip_of(parent_hash) is not None
+        _, root = self._chain.trace(BlockHash(Digest(parent_hash)), executed=False)
         return root == self._chain.final.hash
 
 
-def _size(answer: Blocks) -> int:
-    return sum(len(header) + len(body) for header, body in answer.blocks)
+def _size(response: Blocks) -> int:
+    return sum(len(header) + len(body) for header, body in response.blocks)

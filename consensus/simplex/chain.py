@@ -1,7 +1,8 @@
-"""The chain as one node holds it: blocks by hash, what is executed, what is final (PROTOCOL 7, 10).
+"""The local block tree: stored, executed and finalized blocks (PROTOCOL 7, 10).
 
-Votes and views are unknown here. Blocks above the final one form a small tree of which only
-executed blocks have a state in the application; final blocks stay for a while to serve peers.
+This module does not handle votes. Blocks above the finalized block form a small tree, and the
+application holds a state for each executed one. Recently finalized blocks stay in memory so that
+peers can fetch them.
 """
 
 from collections import deque
@@ -16,16 +17,19 @@ from consensus.protocol.messages import BlockFlag, BlockHash, Body, Header, bloc
 
 FINAL_BLOCKS_MAX = 256
 FINAL_BYTES_MAX = 16 << 20
-"""Final blocks kept in memory for peers that are a little behind; older ones come from the store."""
+"""Limits of the in-memory cache of finalized blocks. Older blocks are served from the store."""
 OPEN_BLOCKS_MAX = 64
-"""Blocks above the final one kept in memory; those voted for are in the store as well."""
+"""Maximum number of non-final blocks in memory. Blocks that this node voted for are also stored."""
 
 LoadBlock: TypeAlias = Callable[[bytes], tuple[bytes, bytes, bytes] | None]
-"""Finds header, body and own finalization of a stored block; the last is empty without one."""
+"""Loads the header, body and finalization of a stored block by hash.
+
+The finalization is empty if the block has none of its own.
+"""
 
 
 class BuiltBlock(msgspec.Struct, frozen=True, gc=False):
-    """What a leader's application put into a block, executed on the parent's state."""
+    """The contents that the application chose for a new block, and the resulting roots."""
 
     system: tuple[bytes, ...]
     actions: tuple[bytes, ...]
@@ -35,42 +39,45 @@ class BuiltBlock(msgspec.Struct, frozen=True, gc=False):
 
 
 class Application(Protocol):
-    """The replicated state, by block hash: deterministic, synchronous, pure."""
+    """The deterministic state machine that consensus replicates. States are keyed by block hash."""
 
     def build(self, parent: BlockHash, height: int, time_ms: int, view: int) -> BuiltBlock:
-        """Choose and execute the next block's content on the parent's state: a draft for `view`."""
+        """Choose the contents of a block for `view`, and execute them on the parent's state."""
         ...
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the draft of the last `build` as this block's state."""
+        """Keep the state from the last `build` call as the state of `block`."""
         ...
 
     def execute(self, block: BlockHash, header: Header, body: Body) -> str | None:
-        """Execute on the parent's state and keep the result; the text says why it is invalid."""
+        """Execute a block on its parent's state.
+
+        Return an error message, or None if it is valid.
+        """
         ...
 
     def early_ms(self, block: BlockHash) -> int:
-        """Return how long an executed block has to wait for a vote, by this node's clock alone."""
+        """Return how long this node must wait, by its own clock, before voting for `block`."""
         ...
 
     def finalize(self, block: BlockHash) -> None:
-        """Make this block's state the base; states that do not extend it are dropped."""
+        """Make the state of `block` the base state, and drop states that do not extend it."""
         ...
 
     def has_work(self, tip: BlockHash) -> bool:
-        """Say whether something valid waits that the chain ending at `tip` does not hold."""
+        """Return True if valid pending input is not yet included in the chain ending at `tip`."""
         ...
 
 
-class EpochOfChain(Protocol):
-    """Where a block belongs."""
+class ChainEpoch(Protocol):
+    """The chain id and epoch that a new block belongs to."""
 
     chain_id: bytes
     epoch: int
 
 
 class Tip(msgspec.Struct, frozen=True, gc=False):
-    """A place on the chain."""
+    """The height, view, hash and timestamp of one block."""
 
     height: int
     view: int
@@ -79,14 +86,15 @@ class Tip(msgspec.Struct, frozen=True, gc=False):
 
 
 def genesis(chain_id: bytes) -> Tip:
-    """Return the implicit first block: height 0, view 0, final by definition."""
+    """Return the implicit genesis block: height 0, view 0, final by definition."""
     return Tip(0, 0, BlockHash(digest("genesis", chain_id)), 0)
 
 
 class Block:
-    """A block as received, with its parsed halves, and whether the journal has it.
+    """A block in both encoded and parsed form.
 
-    `certificate` is its own finalization once it is final, empty if a descendant's made it so.
+    `logged` is True once the block is in the journal. `certificate` is the block's own
+    finalization. It is empty if the block is not final or became final through a descendant.
     """
 
     __slots__ = (
@@ -103,7 +111,7 @@ class Block:
     def __init__(
         self, hash_: BlockHash, header: Header, body: Body, header_bytes: bytes, body_bytes: bytes
     ) -> None:
-        """Join the halves; the caller has checked that the header names the body."""
+        """Create the block. The caller must have checked the body against the header's hash."""
         self.hash = hash_
         self.parent = BlockHash(Digest(header.parent_hash))
         self.header = header
@@ -113,8 +121,8 @@ class Block:
         self.logged = False
         self.certificate = b""
 
-    def log(self) -> BlockLogged:
-        """Return the journal's form, which the caller makes durable."""
+    def to_record(self) -> BlockLogged:
+        """Mark the block as logged and return its journal record, which the caller must persist."""
         self.logged = True
         return BlockLogged(
             hash=self.hash,
@@ -126,24 +134,32 @@ class Block:
 
 
 def parse_block(header_bytes: bytes, body_bytes: bytes) -> Block:
-    """Parse a block and check that the header names the body; raises `DecodeError`."""
+    """Parse a block and check the body against the header's body hash.
+
+    Raises:
+        DecodeError: The header or body is malformed, or they do not match.
+    """
     header = decode_as(header_bytes, Header)
     return join_block(block_hash(header_bytes), header, header_bytes, body_bytes)
 
 
 def join_block(hash_: BlockHash, header: Header, header_bytes: bytes, body_bytes: bytes) -> Block:
-    """Parse the body of a header that was parsed and hashed; raises `DecodeError`."""
+    """Parse and check the body of a block whose header is already parsed and hashed.
+
+    Raises:
+        DecodeError: The body is malformed or does not match the header.
+    """
     body = decode_as(body_bytes, Body)
     if body_hash(body) != header.body_hash:
-        raise DecodeError("the header names another body")
+        raise DecodeError("the body does not match the header's body hash")
     return Block(hash_, header, body, header_bytes, body_bytes)
 
 
 class Chain:
-    """Blocks and their execution above one final block, which only ever moves forward."""
+    """The finalized block and the tree of blocks above it. Finalization is never undone."""
 
     def __init__(self, app: Application, base: Tip, load_block: LoadBlock) -> None:
-        """Begin at `base`, whose state `app` has."""
+        """Start at the finalized block `base`, whose state `app` must hold."""
         self._app = app
         self._load_block = load_block
         self.final = base
@@ -154,40 +170,46 @@ class Chain:
         self._recent_order: deque[Block] = deque()
         self._recent_bytes = 0
 
-    def tip_of(self, wanted: bytes) -> Tip | None:
-        """Return where an executed block stands that is final or above it."""
-        return self._executed.get(wanted)
+    def tip_of(self, hash_: bytes) -> Tip | None:
+        """Return the position of the finalized block or an executed descendant, or None."""
+        return self._executed.get(hash_)
 
-    def get(self, wanted: bytes) -> Block | None:
-        """Return a block above the final one, from memory or from the journal."""
-        block = self._open.get(wanted)
-        if block is None and (found := self._load_block(wanted)) is not None:
-            block = parse_block(*found[:2])
+    def get(self, hash_: bytes) -> Block | None:
+        """Return a non-final block from memory or from the journal, or None if it is missing."""
+        block = self._open.get(hash_)
+        if block is None and (stored := self._load_block(hash_)) is not None:
+            block = parse_block(*stored[:2])
             block.logged = True
             self.add(block)
         return block
 
-    def bytes_of(self, wanted: bytes) -> tuple[bytes, bytes, bytes] | None:
-        """Return header, body and own finalization of any block that is still held here."""
-        block = self._open.get(wanted) or self._recent.get(wanted)
+    def bytes_of(self, hash_: bytes) -> tuple[bytes, bytes, bytes] | None:
+        """Return the encoded header, body and finalization of a block, or None if it is missing."""
+        block = self._open.get(hash_) or self._recent.get(hash_)
         if block is None:
-            return self._load_block(wanted)
+            return self._load_block(hash_)
         return block.header_bytes, block.body_bytes, block.certificate
 
     def add(self, block: Block) -> None:
-        """Hold a block above the final one; the lowest goes when there are too many."""
+        """Add a non-final block. If there are too many, evict the one with the lowest view."""
         if block.hash in self._open or block.header.view <= self.final.view:
             return
         self._open[block.hash] = block
         if len(self._open) > OPEN_BLOCKS_MAX:
-            del self._open[min(self._open.values(), key=lambda known: known.header.view).hash]
+            del self._open[
+                min(self._open.values(), key=lambda candidate: candidate.header.view).hash
+            ]
 
     def trace(self, target: BlockHash, *, executed: bool) -> tuple[list[Block], BlockHash]:
-        """Return the blocks held up to `target`, oldest first, and what the oldest builds on.
+        """Follow parent links from `target` as far as the blocks are available.
 
-        They begin above the newest executed ancestor if `executed`, else above the final block. What
-        they build on is that one when nothing is missing, else a block to fetch. A path whose oldest
-        block stands no higher than the final one conflicts.
+        The walk stops at the finalized block, or at the newest executed ancestor if `executed` is
+        True. If the oldest block of the path is not above the finalized height, the path is on a
+        fork.
+
+        Returns:
+            The blocks, oldest first, and the hash at which the walk stopped. If that hash is not
+            one of the stopping points, it is the next block to fetch.
         """
         path: list[Block] = []
         root = target
@@ -203,40 +225,40 @@ class Chain:
         return path, root
 
     def execute(self, block: Block) -> str:
-        """Execute a block whose parent is executed; return why it is invalid, or nothing."""
+        """Execute a block whose parent is executed. Return an error message, or "" if valid."""
         if block.hash in self._executed:
             return ""
         header = block.header
         parent = self._executed[block.parent]
         if header.height != parent.height + 1 or header.parent_view != parent.view:
             return "height or parent view is wrong"
-        if why := self._app.execute(block.hash, header, block.body):
-            return why
-        self._remember(block)
+        if problem := self._app.execute(block.hash, header, block.body):
+            return problem
+        self._mark_executed(block)
         return ""
 
     def early_ms(self, block: Block) -> int:
-        """Return how long an executed block has to wait for this node's vote."""
+        """Return how long this node must wait before it votes for an executed block, in ms."""
         return self._app.early_ms(block.hash)
 
     def build(
         self,
         parent: Tip,
-        place: "EpochOfChain",
+        context: "ChainEpoch",
         *,
         view: int,
         time_ms: int,
         proposer: int,
         justification: tuple[bytes, tuple[bytes, ...]],
     ) -> Block:
-        """Make a block of what the application drafts on `parent`, executed, and hold it."""
+        """Build, execute and store a new block on `parent`, with contents from the application."""
         height = parent.height + 1
         built = self._app.build(parent.hash, height, time_ms, view)
         body = Body(*justification, built.system, built.actions)
         header = Header(
             version=1,
-            chain_id=place.chain_id,
-            epoch=place.epoch,
+            chain_id=context.chain_id,
+            epoch=context.epoch,
             view=view,
             height=height,
             time_ms=time_ms,
@@ -251,38 +273,38 @@ class Chain:
         header_bytes = encode(header)
         block = Block(block_hash(header_bytes), header, body, header_bytes, encode(body))
         self._app.adopt(block.hash)
-        self._remember(block)
+        self._mark_executed(block)
         self.add(block)
         return block
 
     def finalize(self, block: Block) -> None:
-        """Move the final block forward to an executed child of it."""
+        """Finalize `block`, which must be an executed child of the finalized block."""
         assert block.parent == self.final.hash, f"height {block.header.height} skips a block"
         self.final = self._executed[block.hash]
         self._app.finalize(block.hash)
         self._open = {
-            known.hash: known
-            for known in self._open.values()
-            if known.header.view > self.final.view
+            candidate.hash: candidate
+            for candidate in self._open.values()
+            if candidate.header.view > self.final.view
         }
-        self._forget_states()
-        self._serve(block)
+        self._prune_forks()
+        self._cache_finalized(block)
 
-    def _remember(self, block: Block) -> None:
+    def _mark_executed(self, block: Block) -> None:
         header = block.header
         self._executed[block.hash] = Tip(header.height, header.view, block.hash, header.time_ms)
         self._parents[block.hash] = block.parent
 
-    def _forget_states(self) -> None:
-        """Keep executed blocks that extend the final one; the application does the same."""
+    def _prune_forks(self) -> None:
+        """Drop executed blocks that do not extend the finalized block, as the application does."""
         parents, self._parents = self._parents, {}
         executed, self._executed = self._executed, {self.final.hash: self.final}
-        for known, parent in parents.items():  # a parent was executed before its children
+        for child, parent in parents.items():  # insertion order puts parents before their children
             if parent in self._executed:
-                self._executed[known] = executed[known]
-                self._parents[known] = parent
+                self._executed[child] = executed[child]
+                self._parents[child] = parent
 
-    def _serve(self, block: Block) -> None:
+    def _cache_finalized(self, block: Block) -> None:
         self._recent[block.hash] = block
         self._recent_order.append(block)
         self._recent_bytes += len(block.body_bytes)

@@ -1,7 +1,7 @@
-"""Telling others what they may have missed, and asking for what is missing here (PROTOCOL 8).
+"""Retransmission, certificate relay and catch-up requests (PROTOCOL 8).
 
-Nothing here makes a statement: what goes out are stored votes, byte for byte, held certificates,
-blocks, and Status, which says where a node stands and marks what follows it as a repetition.
+This module never signs anything. It sends stored votes, certificates and blocks unchanged, and it
+exchanges `Status` messages so that peers can detect that a node is behind.
 """
 
 from collections.abc import Sequence
@@ -19,46 +19,53 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.timing import Timing, earliest
 from consensus.protocol.validators import ValidatorIndex
-from consensus.simplex.block_sync import Fetcher, serve
+from consensus.simplex.block_sync import Fetcher, serve_blocks
 from consensus.simplex.chain import Chain
 from consensus.simplex.peers import Peer, Peers
 from consensus.simplex.views import Views
 from consensus.simplex.votes import VoteVerifier
 
 RETRY_DELTAS = 4
-"""The first repetition of what may have been lost, and how long a peer has for an answer, in Δ̂."""
+"""First retransmission interval and certificate request timeout, in multiples of Δ̂."""
 RETRY_STEPS_MAX = 5
-"""Repetitions grow by 8/5 up to about 10 times the first interval."""
-RETRIES_ALONE_MAX = 8
-"""A node that gave a view up, and has no work of its own, repeats itself so often, then sleeps: a
-faulty leader may have shown its proposal to nobody else, so no certificate will ever come."""
-FINALIZE_VOTES_REPEATED = 16
-REMINDERS_MAX = 16
-"""Votes of a peer that it is shown again when it asks on a new link, the newest first."""
+"""The retransmission interval grows by 8/5 this many times, to about 10 times the first."""
+IDLE_RETRIES_MAX = 8
+"""Number of retransmissions after which a node without pending work becomes idle.
+
+A Byzantine leader may have sent its proposal to this node only, so the view might never get a
+certificate.
+"""
+FINALIZE_VOTES_RETRANSMITTED = 16
+"""Number of this node's most recent finalize votes that a retransmission includes."""
+ECHOED_VOTES_MAX = 16
+"""Number of a peer's own votes, newest first, that are sent back to it on a new link."""
 RELAYS_FIRST = 2
-"""Nodes that look after one peer after Δ̂/2; if both are faulty, the others do after 2 Δ̂."""
+"""Number of nodes that relay certificates to a lagging peer after Δ̂/2.
+
+All other nodes do so after 2 Δ̂, in case these are faulty.
+"""
 STATUS_IDLE_MS = 60_000
-"""An idle node tells one neighbour where it stands this often: no vote, no block."""
+"""Interval at which an idle node sends a `Status` to one peer. It sends no votes or blocks."""
 
 
 class Dissemination:
-    """The sends of one engine that are no votes of the moment."""
+    """Sends all of an engine's messages other than the first transmission of its votes."""
 
     def __init__(
         self,
-        electorate: VoteVerifier,
+        verifier: VoteVerifier,
         me: ValidatorIndex,
         chain: Chain,
-        rounds: Views,
-        parties: int,
+        views: Views,
+        peer_count: int,
     ) -> None:
-        """Begin with nothing to say; of the `parties` the validators come first."""
-        self._electorate = electorate
-        self._validators = electorate.validators
+        """Start with nothing to send. Validators have the lowest of the `peer_count` indices."""
+        self._verifier = verifier
+        self._validators = verifier.validators
         self._me = me
         self._chain = chain
-        self._rounds = rounds
-        self.peers = Peers(parties, me)
+        self._views = views
+        self.peers = Peers(peer_count, me)
         self.timing = Timing(self._validators, me)
         self.fetcher = Fetcher(chain, self.peers)
         self.sends: list[Send[ValidatorIndex]] = []
@@ -66,249 +73,260 @@ class Dissemination:
         self._retry_ms = 0
         self._relay_ms: int | None = None
         self._relay_all_ms: int | None = None
-        self._relay_mark = self._relay_all_mark = (0, 0)
-        self._old_mark = (0, 0)  # where everybody had time to be
+        self._relay_progress = self._relay_all_progress = (0, 0)
+        self._expected_progress = (0, 0)  # the progress that every peer has had time to reach
         self._status_ms = 0
-        self._ask_ms = 0
+        self._request_ms = 0
 
     @property
     def retries_exhausted(self) -> bool:
-        """Whether everything was repeated often enough for a node without work."""
-        return self._retries >= RETRIES_ALONE_MAX
+        """True if a node without pending work should stop retransmitting."""
+        return self._retries >= IDLE_RETRIES_MAX
 
-    # What happens to the engine.
+    # Engine events.
 
     def start(self, now: Now) -> None:
-        """Tell everybody where this node stands; stored votes go out again at once."""
+        """Send a `Status` to all peers, and retransmit any votes restored from the journal."""
         self._status_ms = now.mono_ms + STATUS_IDLE_MS
-        self._old_mark = self._mark()
+        self._expected_progress = self._progress()
         if not self.peers.others:
             return
-        if self._rounds.has_own_votes():
-            self._repeat(now)
+        if self._views.has_own_votes():
+            self._retransmit(now)
         else:
-            self._ask_status(None, now)
+            self._request_status(None, now)
 
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
-        """Greet a peer whose link came up: it may have lost what it knew."""
-        known = self.peers[peer]
-        known.view = known.final_view = 0
-        known.silent = False
-        known.reminded = False
-        known.help_ms = 0
-        self._ask_status(peer, now)
+        """Handle a new link: reset the peer's tracked progress and request its `Status`."""
+        peer_state = self.peers[peer]
+        peer_state.view = peer_state.final_view = 0
+        peer_state.is_unresponsive = False
+        peer_state.votes_echoed = False
+        peer_state.next_catch_up_ms = 0
+        self._request_status(peer, now)
 
-    def _remind(self, peer: ValidatorIndex) -> None:
-        """Show a peer its own votes: one that forgot them, or whose key others use, must know.
+    def _echo_votes(self, peer: ValidatorIndex) -> None:
+        """Send a peer its own recent votes, so it can detect lost votes or a duplicated key.
 
-        It comes before the first Status on a link, after which the peer may vote.
+        These precede the first `Status` response on a link, after which the peer may vote.
         """
-        if self.peers[peer].reminded:
+        if self.peers[peer].votes_echoed:
             return
-        self.peers[peer].reminded = True
-        for vote in self._rounds.votes_of(peer, REMINDERS_MAX):
+        self.peers[peer].votes_echoed = True
+        for vote in self._views.votes_of(peer, ECHOED_VOTES_MAX):
             self.sends.append(Send(peer, frame(FrameType.VOTE, vote)))
 
-    def entered(self, now: Now) -> None:
-        """A view began."""
-        self._retries = self._ask_ms = 0
-        self.relay_soon(now)
+    def on_view_entered(self, now: Now) -> None:
+        """Reset retransmission for a new view, and schedule a certificate relay."""
+        self._retries = self._request_ms = 0
+        self.schedule_relay(now)
 
-    def relay_soon(self, now: Now) -> None:
-        """Pass certificates on in a moment, to those not seen to have them by then.
+    def schedule_relay(self, now: Now) -> None:
+        """Schedule a relay of certificates to the peers that will still lack them by then.
 
-        Two nodes look after each peer; all others only when that did not help, in turn.
+        Two nodes serve each peer first. The other nodes follow at staggered times, and only if the
+        peer is still behind.
         """
         n, timing = self._validators.n, self.timing
         if self._relay_ms is None:
             self._relay_ms = now.mono_ms + timing.delta_ms // 2 + 1
-            self._relay_mark = self._mark()
+            self._relay_progress = self._progress()
         if self._relay_all_ms is None:
-            turn = (self._me + self._rounds.view) % n
+            turn = (self._me + self._views.view) % n
             self._relay_all_ms = now.mono_ms + timing.delta_ms * (2 * n + turn) // n
-            self._relay_all_mark = self._mark()
+            self._relay_all_progress = self._progress()
 
-    def _mark(self) -> tuple[int, int]:
-        """Return the view and the final view that held certificates lead to."""
-        final = self._rounds.better or self._rounds.finalization
-        return self._rounds.view, final.view if final is not None else 0
+    def _progress(self) -> tuple[int, int]:
+        """Return the current view and the highest finalized view known from certificates."""
+        final = self._views.pending_finalization or self._views.finalization
+        return self._views.view, final.view if final is not None else 0
 
-    def woke(self, now: Now, deltas: int) -> None:
-        """Timers run from now on: repeat what is not answered after so many Δ̂."""
+    def on_timers_started(self, now: Now, deltas: int) -> None:
+        """Schedule the first retransmission `deltas` times Δ̂ after the view timers start."""
         if self._retries == 0 or self.retries_exhausted:
             self._retries = 0
             self._retry_ms = now.mono_ms + deltas * self.timing.delta_ms
 
-    # What comes in.
+    # Incoming messages.
 
-    def on_status(self, sender: ValidatorIndex, status: Status, now: Now, *, awake: bool) -> None:
-        """Measure, answer, and help a peer that is behind, whether this node is awake or not."""
-        if status.epoch != self._electorate.epoch:
+    def on_status(self, sender: ValidatorIndex, status: Status, now: Now, *, active: bool) -> None:
+        """Handle a `Status`: update timing, respond if requested, and help a lagging peer."""
+        if status.epoch != self._verifier.epoch:
             return
         peer = self.peers[sender]
-        is_answer = (
+        is_response = (
             status.echo_ms > 0
             and sender < self._validators.n
-            and self.timing.answered(sender, status.echo_ms, status.wall_ms, now)
+            and self.timing.on_response(sender, status.echo_ms, status.wall_ms, now)
         )
-        if is_answer:
-            peer.answered_view = status.view
+        if is_response:
+            peer.reported_view = status.view
         if status.ask:
-            self._remind(sender)
-            answer = self._status(now, ask=0, echo_ms=status.wall_ms)
-            self._send(sender, FrameType.STATUS, answer)
-        has_lost = status.final_view < peer.final_view  # it began anew: what it was sent is gone
-        peer.view, peer.final_view, peer.stated = status.view, status.final_view, True
-        if now.mono_ms < peer.help_ms and not has_lost:
+            self._echo_votes(sender)
+            response = self._status(now, ask=0, echo_ms=status.wall_ms)
+            self._send(sender, FrameType.STATUS, response)
+        has_regressed = status.final_view < peer.final_view  # the peer restarted and lost data
+        peer.view, peer.final_view, peer.sent_status = status.view, status.final_view, True
+        if now.mono_ms < peer.next_catch_up_ms and not has_regressed:
             return
-        view, final_view = self._old_mark
-        is_late = peer.view < view or peer.final_view < final_view
-        helped = is_late and self._help(sender)
-        if status.ask and not awake and status.view == self._rounds.view:
-            helped |= self._repeat_votes(sender)
+        view, final_view = self._expected_progress
+        is_behind = peer.view < view or peer.final_view < final_view
+        helped = is_behind and self._send_catch_up(sender)
+        if status.ask and not active and status.view == self._views.view:
+            helped |= self._retransmit_votes(sender)
         if helped:
-            peer.help_ms = now.mono_ms + self.timing.delta_ms
+            peer.next_catch_up_ms = now.mono_ms + self.timing.delta_ms
 
-    def on_get_cert(self, sender: ValidatorIndex, ask: GetCert) -> None:
-        """Answer with what settles the view, if it is settled here."""
-        if ask.epoch != self._electorate.epoch:
+    def on_get_cert(self, sender: ValidatorIndex, request: GetCert) -> None:
+        """Respond with a finalization at or above the view, or with the view's certificates."""
+        if request.epoch != self._verifier.epoch:
             return
-        final = self._rounds.better or self._rounds.finalization
-        held = [final] if final is not None and final.view >= ask.view else []
-        if not held and (known := self._rounds.get(ask.view)) is not None:
-            held = known.certificates()
-        for one in held:
-            self._send(sender, FrameType.CERTIFICATE, one.data)
+        final = self._views.pending_finalization or self._views.finalization
+        certificates = [final] if final is not None and final.view >= request.view else []
+        if not certificates and (view_state := self._views.get(request.view)) is not None:
+            certificates = view_state.certificates()
+        for certificate in certificates:
+            self._send(sender, FrameType.CERTIFICATE, certificate.data)
 
-    def on_get_blocks(self, sender: ValidatorIndex, ask: GetBlocks) -> None:
-        """Answer with blocks, if the first one is here."""
-        if (answer := serve(self._chain, ask)) is not None:
-            self._send(sender, FrameType.BLOCKS, answer)
+    def on_get_blocks(self, sender: ValidatorIndex, request: GetBlocks) -> None:
+        """Respond to a block request, if this node has the first requested block."""
+        if (response := serve_blocks(self._chain, request)) is not None:
+            self._send(sender, FrameType.BLOCKS, response)
 
-    def on_blocks(self, sender: ValidatorIndex, answer: Blocks) -> str:
-        """Take fetched blocks; return what is wrong with them, or nothing.
+    def on_blocks(self, sender: ValidatorIndex, response: Blocks) -> str:
+        """Process a block response and return an error message or "".
 
-        With a false certificate among them nothing is taken.
+        If any certificate in the response is invalid, no block is accepted.
         """
-        note = self._rounds.note_certificate
-        is_true = all(note(one, is_past=True) for one in answer.certificates)
-        fault = "" if is_true else "blocks with a certificate that does not verify"
-        return self.fetcher.take(sender, answer, fault)
+        add_certificate = self._views.add_certificate
+        is_valid = all(
+            add_certificate(certificate, is_past=True) for certificate in response.certificates
+        )
+        fault = "" if is_valid else "block response contains an invalid certificate"
+        return self.fetcher.on_response(sender, response, fault)
 
-    # What is due.
+    # Timer-driven messages.
 
-    def speak(
+    def send_due(
         self,
         now: Now,
         *,
-        awake: bool,
+        active: bool,
         missing: tuple[BlockHash, bool] | None,
         unsettled: int | None,
     ) -> None:
-        """Send what is due.
+        """Queue all relays, retransmissions and requests that are due.
 
-        `missing` has to be fetched, and whether it is final; `unsettled` is a view to ask about.
+        Args:
+            now: The current time.
+            active: True if the engine's view timers are running.
+            missing: The hash of a block to fetch and whether it is final, or None.
+            unsettled: A view whose certificate must be requested, or None.
         """
-        now_ms, view = now.mono_ms, self._rounds.view
+        now_ms, view = now.mono_ms, self._views.view
         if not self.peers.others:
             return
         if self._relay_ms is not None or self._relay_all_ms is not None:
-            self._end_relaying()
+            self._cancel_relay_if_caught_up()
         if self._relay_ms is not None and now_ms >= self._relay_ms:
             self._relay_ms = None
             turn, n = self._me - view, self._validators.n
-            first = [one for one in self.peers.others if (turn - one[0]) % n < RELAYS_FIRST]
-            self._relay(first, self._relay_mark, now)
+            first = [entry for entry in self.peers.others if (turn - entry[0]) % n < RELAYS_FIRST]
+            self._relay(first, self._relay_progress, now)
         if self._relay_all_ms is not None and now_ms >= self._relay_all_ms:
             self._relay_all_ms = None
-            self._old_mark = self._relay_all_mark
-            self._relay(self.peers.others, self._old_mark, now)
-        if awake and now_ms >= self._retry_ms:
-            self._repeat(now)
+            self._expected_progress = self._relay_all_progress
+            self._relay(self.peers.others, self._expected_progress, now)
+        if active and now_ms >= self._retry_ms:
+            self._retransmit(now)
         if missing is not None or self.fetcher.deadline_ms is not None:
             target, final = missing or (None, False)
-            self.fetcher.seek(target, final=final, leader=self._validators.leader(view - 1))
-            request = self.fetcher.ask(now_ms, self.timing.delta_ms)
+            self.fetcher.set_target(target, final=final, leader=self._validators.leader(view - 1))
+            request = self.fetcher.next_request(now_ms, self.timing.delta_ms)
             if request is not None:
                 self._send(request[0], FrameType.GET_BLOCKS, request[1])
-        if unsettled is not None and now_ms >= self._ask_ms:
-            self._ask_certificate(unsettled, now)
+        if unsettled is not None and now_ms >= self._request_ms:
+            self._request_certificate(unsettled, now)
         if now_ms >= self._status_ms:
-            self._ask_status(self.peers.next_turn(), now)
+            self._request_status(self.peers.next_round_robin(), now)
 
-    def deadline_ms(self, *, awake: bool, asks: bool) -> int | None:
-        """Return when `speak` has something to say; `asks` for the certificate of a view."""
+    def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
+        """Return the monotonic time of the next `send_due` work, or None if there are no peers."""
         if not self.peers.others:
             return None
         return earliest(
             self._status_ms,
-            self._retry_ms if awake else None,
-            self._ask_ms if asks else None,
+            self._retry_ms if active else None,
+            self._request_ms if needs_certificate else None,
             self._relay_ms,
             self._relay_all_ms,
             self.fetcher.deadline_ms,
         )
 
     def _relay(
-        self, peers: Sequence[tuple[ValidatorIndex, Peer]], mark: tuple[int, int], now: Now
+        self, peers: Sequence[tuple[ValidatorIndex, Peer]], progress: tuple[int, int], now: Now
     ) -> None:
-        """Help those who did not reach a mark; what came after it has its own time."""
-        view, final_view = mark
-        for peer, known in peers:
-            if known.view < view or known.final_view < final_view:
-                self._help(peer)
-        if mark != self._mark():
-            self.relay_soon(now)
+        """Send certificates to peers that are behind `progress`. Newer progress is rescheduled."""
+        view, final_view = progress
+        for peer, peer_state in peers:
+            if peer_state.view < view or peer_state.final_view < final_view:
+                self._send_catch_up(peer)
+        if progress != self._progress():
+            self.schedule_relay(now)
 
-    def _end_relaying(self) -> None:
-        """Look after nobody, and so wake for nothing, once all are seen to be where this node is."""
-        newest = view, final_view = self._mark()
+    def _cancel_relay_if_caught_up(self) -> None:
+        """Cancel the relay timers if every peer has already caught up with this node."""
+        newest = view, final_view = self._progress()
         for _, peer in self.peers.others:
             if peer.view < view or peer.final_view < final_view:
                 return
         self._relay_ms = self._relay_all_ms = None
-        self._old_mark = newest
+        self._expected_progress = newest
 
-    def _help(self, to: ValidatorIndex) -> bool:
-        """Send the certificates that bring a peer to where this node is, if it is behind."""
-        peer, final = self.peers[to], self._rounds.better or self._rounds.finalization
+    def _send_catch_up(self, to: ValidatorIndex) -> bool:
+        """Send a lagging peer the certificates that it needs. Return True if any were sent."""
+        peer, final = self.peers[to], self._views.pending_finalization or self._views.finalization
         helped = False
         if final is not None and peer.final_view < final.view:
             self._send(to, FrameType.CERTIFICATE, final.data)
             helped = True
-        entry = self._rounds.entry()
-        if entry is not None and entry is not final and peer.view < self._rounds.view:
+        entry = self._views.entry_certificate()
+        if entry is not None and entry is not final and peer.view < self._views.view:
             self._send(to, FrameType.CERTIFICATE, entry.data)
             helped = True
         return helped
 
-    def _ask_certificate(self, view: int, now: Now) -> None:
-        """Ask for what settles a view: whoever led the next one first, then anybody."""
+    def _request_certificate(self, view: int, now: Now) -> None:
+        """Request a view's certificate, first from the next view's leader, then round-robin."""
         first = self._validators.leader(view + 1)
-        peer = first if self._ask_ms == 0 and first != self._me else self.peers.next_turn()
-        self._ask_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms
-        self._send(peer, FrameType.GET_CERT, GetCert(self._electorate.epoch, view))
+        peer = (
+            first if self._request_ms == 0 and first != self._me else self.peers.next_round_robin()
+        )
+        self._request_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms
+        self._send(peer, FrameType.GET_CERT, GetCert(self._verifier.epoch, view))
 
-    def _repeat(self, now: Now) -> None:
-        """Say again what others may have missed; whoever is ahead of the Status in front helps."""
-        self._ask_status(None, now)
+    def _retransmit(self, now: Now) -> None:
+        """Retransmit certificates and votes, preceded by a `Status` so that peers can help too."""
+        self._request_status(None, now)
         for peer, _ in self.peers.others:
-            self._help(peer)
-        self._repeat_votes(None)
+            self._send_catch_up(peer)
+        self._retransmit_votes(None)
         steps = min(self._retries, RETRY_STEPS_MAX)
         self._retries += 1
         self._retry_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms * 8**steps // 5**steps
 
-    def _repeat_votes(self, to: ValidatorIndex | None) -> bool:
-        """Send own votes that a certificate may still need, and an own proposal to who lacks it."""
-        votes = [known.finalize for known in self._rounds.open][-FINALIZE_VOTES_REPEATED:]
-        known = self._rounds.get(self._rounds.view)
-        if known is not None:
-            votes += [known.notarize, known.nullify]
-            if known.proposal_frame:
-                voted = known.voters_for_proposal()
+    def _retransmit_votes(self, to: ValidatorIndex | None) -> bool:
+        """Retransmit this node's pending votes, and its proposal to peers that have not voted."""
+        votes = [view_state.finalize for view_state in self._views.open][
+            -FINALIZE_VOTES_RETRANSMITTED:
+        ]
+        view_state = self._views.get(self._views.view)
+        if view_state is not None:
+            votes += [view_state.notarize, view_state.nullify]
+            if view_state.proposal_frame:
+                voted = view_state.proposal_signers()
                 self.sends += [
-                    Send(peer, known.proposal_frame)
+                    Send(peer, view_state.proposal_frame)
                     for peer, _ in self.peers.others
                     if to in (None, peer) and not voted >> peer & 1
                 ]
@@ -316,8 +334,8 @@ class Dissemination:
         self.sends += [Send(to, data) for data in frames]
         return bool(frames)
 
-    def _ask_status(self, peer: ValidatorIndex | None, now: Now) -> None:
-        self.timing.asked(now)
+    def _request_status(self, peer: ValidatorIndex | None, now: Now) -> None:
+        self.timing.on_request_sent(now)
         self._status_ms = now.mono_ms + STATUS_IDLE_MS
         self._send(peer, FrameType.STATUS, self._status(now, ask=1, echo_ms=0))
 
@@ -325,8 +343,8 @@ class Dissemination:
         final = self._chain.final
         return Status(
             ask,
-            self._electorate.epoch,
-            self._rounds.view,
+            self._verifier.epoch,
+            self._views.view,
             final.height,
             final.view,
             final.hash,
@@ -334,5 +352,5 @@ class Dissemination:
             echo_ms,
         )
 
-    def _send(self, to: ValidatorIndex | None, number: FrameType, body: Record | bytes) -> None:
-        self.sends.append(Send(to, frame(number, body)))
+    def _send(self, to: ValidatorIndex | None, frame_type: FrameType, body: Record | bytes) -> None:
+        self.sends.append(Send(to, frame(frame_type, body)))

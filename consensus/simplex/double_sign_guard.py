@@ -1,8 +1,9 @@
-"""Whether a node may vote: its key may have signed what it does not know of (PROTOCOL 9.2).
+"""Double-sign protection for a node that may have lost its vote records (PROTOCOL 9.2).
 
-A disk may be an older one than the node believes, and another device may have the same key. Nothing
-here shows that, so a node that starts listens before it votes: others show it its own votes, then tell
-where they are. That costs nothing, for with fewer than q - 1 of them no vote is of use.
+A data directory can be an old copy, and another device can hold the same key. A node cannot detect
+either case locally. So a starting node waits before it votes: its peers first send back its own
+recent votes, and then report their current views. The wait costs nothing, because a vote is useless
+until q - 1 other validators are reachable.
 """
 
 from collections.abc import Sequence
@@ -13,124 +14,139 @@ from consensus.protocol.effects import FloorLogged
 from consensus.protocol.messages import VoteKind
 from consensus.protocol.validators import Validators
 
-WATCHED_VIEWS = 16
-"""So long a node that had to ask looks whether another device votes with its key, before it does."""
+ABSTAIN_VIEWS = 16
+"""Number of views for which a node with an unknown signing floor abstains, to detect another device
+that votes with its key.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class SigningFloor:
-    """How far a node's keys may have signed votes that its journal has forgotten.
+    """The highest epoch and view in which a node may have cast votes that its journal lacks.
 
-    Whoever keeps the journal makes it; only `DoubleSignGuard` looks inside.
+    The storage layer creates this value, and only `DoubleSignGuard` interprets it.
     """
 
     epoch: int = 0
     view: int | None = 0
-    """The last view of the epoch with such a vote, None if nobody knows how far."""
+    """The last view of the epoch that may have such a vote, or None if that view is unknown."""
 
 
-NOTHING_FORGOTTEN = SigningFloor()
+NO_SIGNING_FLOOR = SigningFloor()
 
 
 class DoubleSignGuard:
-    """What is known of the votes that were signed with a node's key in one epoch."""
+    """Decides in which views of one epoch this node can vote without risk of equivocation."""
 
     def __init__(
         self,
         validators: Validators,
         epoch: int,
         *,
-        votes: bool,
-        forgotten: SigningFloor = NOTHING_FORGOTTEN,
+        is_validator: bool,
+        initial_floor: SigningFloor = NO_SIGNING_FLOOR,
         logged: Sequence[FloorLogged] = (),
     ) -> None:
-        """Begin above what may be `forgotten`, and above what the journal says of earlier starts."""
+        """Start from the higher of `initial_floor` and the floors stored in the journal."""
         self._validators = validators
         self._epoch = epoch
-        self._votes = votes
-        self._forgotten = forgotten
-        known = max((one.view for one in logged if one.epoch == epoch), default=0)
-        above = self._above(forgotten) if votes else 0
-        self.floor = above if not known else max(known, above or 0)
-        """The view up to which this node casts no vote, None while it has to find that out."""
-        is_news = above is not None and above > known
-        self.fresh = (FloorLogged(epoch=epoch, view=above),) if is_news and above else ()
-        """What the next start has to know, and the journal does not."""
-        self.is_listening = True
-        """Whether this node has not heard yet where as many are as it needs to vote."""
-        self.muted = ""
-        """Why this node casts no vote any more: somebody else signs with its key."""
-        self._past_view = INT_MAX  # in no later view has it cast a vote that it does not know
+        self._is_validator = is_validator
+        self._initial_floor = initial_floor
+        logged_view = max((record.view for record in logged if record.epoch == epoch), default=0)
+        lost_view = self._floor_view(initial_floor) if is_validator else 0
+        self.floor = lost_view if not logged_view else max(logged_view, lost_view or 0)
+        """This node must not vote in any view up to this one. None while the view is unknown."""
+        is_new = lost_view is not None and lost_view > logged_view
+        self.new_records = (
+            (FloorLogged(epoch=epoch, view=lost_view),) if is_new and lost_view else ()
+        )
+        """Floor records that the caller must add to the journal for the next start."""
+        self.is_waiting_for_peers = True
+        """True until enough peers have reported their views for this node to vote safely."""
+        self.disabled_reason = ""
+        """The reason why this node stopped voting (its key is in use elsewhere), or ""."""
+        # any lost vote of this node is in this view or an earlier one
+        self._last_lost_view = INT_MAX
 
-    def _above(self, forgotten: SigningFloor) -> int | None:
-        """Return the view of this epoch up to which votes may be forgotten."""
-        if forgotten.view is None:
+    def _floor_view(self, floor: SigningFloor) -> int | None:
+        """Return the last view of this epoch that may have lost votes, or None if unknown."""
+        if floor.view is None:
             return None
-        if self._epoch < forgotten.epoch:
+        if self._epoch < floor.epoch:
             return INT_MAX
-        return forgotten.view if self._epoch == forgotten.epoch else 0
+        return floor.view if self._epoch == floor.epoch else 0
 
     def floor_for_next_epoch(self) -> SigningFloor:
-        """Return what the next epoch has to know: what this one found out is doubtful no more."""
-        if self._forgotten.view is None and self.floor:
+        """Return the signing floor for the next epoch, including a floor determined in this one."""
+        if self._initial_floor.view is None and self.floor:
             return SigningFloor(self._epoch, self.floor)
-        return self._forgotten
+        return self._initial_floor
 
     @property
     def may_have_signed(self) -> bool:
-        """Whether what others say of their place may let this node vote."""
-        return self.floor is None or self.is_listening
+        """True while this node needs `Status` responses from its peers before it can vote."""
+        return self.floor is None or self.is_waiting_for_peers
 
     @property
-    def remembers(self) -> bool:
-        """Whether nothing hints at anything that was signed with this key and is not in the journal."""
-        return self.floor == 0 and not self.is_listening and not self.muted
+    def journal_is_complete(self) -> bool:
+        """True if there is no sign that this key signed anything that the journal lacks."""
+        return self.floor == 0 and not self.is_waiting_for_peers and not self.disabled_reason
 
     def may_vote(self, view: int) -> bool:
-        """Say whether this node votes in a view, as far as its memory and its key allow."""
+        """Return True if this node can vote in `view` without risk of equivocation."""
         floor = self.floor
-        may = self._votes and not self.muted and not self.is_listening
-        return may and floor is not None and view > floor
+        is_enabled = (
+            self._is_validator and not self.disabled_reason and not self.is_waiting_for_peers
+        )
+        return is_enabled and floor is not None and view > floor
 
-    def review(
-        self, forgotten: Sequence[tuple[VoteKind, int]], answered: Sequence[int], view: int
+    def update(
+        self, unknown_votes: Sequence[tuple[VoteKind, int]], peer_views: Sequence[int], view: int
     ) -> bool:
-        """Find out whether and where this node may vote; say whether it may do more than before.
+        """Update the signing floor from the peers' responses.
 
-        `forgotten` are votes of this key that the journal lacks, `answered` the views in which others
-        were when they answered, `view` is proven here.
+        Why the floor is safe: let u be the last view in which this node voted. Then q validators
+        entered u through certificates of view u - 1. At least n - 2f - 1 of them are honest, are
+        not this node, and are still in u - 1 or later. Any 2f + 1 responding peers include one of
+        them. So if M is a locally certified view that none of these peers exceeds, then M >= u - 1
+        and M + 2 > u. For the same reason, a vote two views above all reported views is new rather
+        than lost, which indicates another device. Only responses to this node's requests count,
+        because other messages may have been sent before the last vote arrived.
 
-        Some u is the last view in which this node voted. Then q entered u by certificates of u - 1, and
-        all honest ones of these but itself, n - 2f - 1, still are in u - 1 or above. Of 2f + 1 others
-        that answer where they are, one is among them; so the highest view M that is proven here and
-        that all of these have at most, is u - 1 or above, and M + 2 is above u. For the same reason a
-        vote two views above all that they have said is not forgotten but new, so it waits for such.
-        Only answers count: whatever else a peer says may have left it before that last vote came.
+        Args:
+            unknown_votes: The kind and view of votes by this key that the journal lacks.
+            peer_views: The view that each responding peer reported.
+            view: This node's current view.
+
+        Returns:
+            True if a restriction on voting was lifted.
         """
         f, floor = self._validators.f, self.floor
-        if not self._votes:
+        if not self._is_validator:
             return False
-        if self.is_listening and f and floor is not None:
-            # An old disk, or another device has the key: watching tells which.
-            self.floor = None if any(seen > floor for _, seen in forgotten) else floor
-        if self._past_view == INT_MAX and len(answered) > 2 * f:
-            self._past_view = max(answered) + 1
-        self._look_for_others(forgotten)
-        heard = sum(at <= view for at in answered)
-        if self.is_listening:
-            self.is_listening = heard < self._validators.q - 1
-            return not self.is_listening
-        # Where every certificate takes all voters, nobody goes on meanwhile.
-        if self.floor is not None or not f or heard <= 2 * f:
+        if self.is_waiting_for_peers and f and floor is not None:
+            # Either the data is an old copy or another device has the key. Abstaining shows which.
+            self.floor = None if any(vote_view > floor for _, vote_view in unknown_votes) else floor
+        if self._last_lost_view == INT_MAX and len(peer_views) > 2 * f:
+            self._last_lost_view = max(peer_views) + 1
+        self._detect_duplicate_key(unknown_votes)
+        responders = sum(peer_view <= view for peer_view in peer_views)
+        if self.is_waiting_for_peers:
+            self.is_waiting_for_peers = responders < self._validators.q - 1
+            return not self.is_waiting_for_peers
+        # With f = 0 every certificate needs this node, so the table cannot advance while it
+        # abstains.
+        if self.floor is not None or not f or responders <= 2 * f:
             return False
-        self.floor = max((view + 1, *(seen for _, seen in forgotten))) + WATCHED_VIEWS
+        self.floor = max((view + 1, *(vote_view for _, vote_view in unknown_votes))) + ABSTAIN_VIEWS
         return True
 
-    def _look_for_others(self, forgotten: Sequence[tuple[VoteKind, int]]) -> None:
-        past = self._past_view if self.floor is None else min(self._past_view, self.floor)
-        for kind, view in forgotten:
-            if view > past and not self.muted:
-                self.muted = (
-                    f"a {kind.name} vote in view {view} is signed with this node's key and not by "
-                    "this node: another device uses the key, or this folder is an old copy"
+    def _detect_duplicate_key(self, unknown_votes: Sequence[tuple[VoteKind, int]]) -> None:
+        past = self._last_lost_view if self.floor is None else min(self._last_lost_view, self.floor)
+        for kind, view in unknown_votes:
+            if view > past and not self.disabled_reason:
+                self.disabled_reason = (
+                    f"a {kind.name} vote in view {view} is signed with this node's key, "
+                    "but this node did not cast it: another device uses the key, or this "
+                    "data directory is an old copy"
                 )

@@ -1,15 +1,15 @@
-"""One validator of one epoch: Simplex-style agreement as a pure machine (PROTOCOL 7 to 10).
+"""The Simplex BFT state machine of one node in one epoch (PROTOCOL 7 to 10).
 
-Inputs only take note; `advance` applies the rules and returns the effects of everything noted since,
-so a batch of messages costs one commit. All records come first in one `Persist`, then what may be
-sent. Nothing here reads a clock, draws a random number or touches a socket, and no remote input
-raises.
+Input methods only record their input. `advance` then applies the protocol rules and returns the
+resulting effects, so a batch of messages costs one disk commit. The effects start with a single
+`Persist`, followed by the messages that depend on it. The engine reads no clock, draws no random
+numbers and performs no I/O. No remote input can make it raise an exception.
 
-`advance` applies the rules R1 to R8 until none of them fires. A rule looks only at what is held, so
-the order in which messages came in does not matter. Each firing casts a vote, makes a block, enters
-a view or moves the final block, and each of these happens once, so the loop ends.
+`advance` applies rules R1 to R8 until none fires. A rule depends only on the recorded state, so the
+arrival order of messages does not matter. Each firing casts a vote, builds a block, enters a view
+or finalizes a block. Each of these can happen only once, so the loop terminates.
 
-An epoch is one engine: the next begins as a new instance on the last one's final block, as view 0.
+Each epoch has its own engine, which treats the last block of the previous epoch as view 0.
 """
 
 from consensus.crypto.signing import Envelope, Signer, Verify, build_envelope
@@ -53,7 +53,7 @@ from consensus.protocol.timing import backed_off, earliest
 from consensus.protocol.validators import ValidatorIndex, Validators
 from consensus.simplex.chain import Application, Block, BuiltBlock, Chain, LoadBlock, Tip, genesis
 from consensus.simplex.dissemination import RETRY_DELTAS, Dissemination
-from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, DoubleSignGuard, SigningFloor
+from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, DoubleSignGuard, SigningFloor
 from consensus.simplex.peers import Peer
 from consensus.simplex.progress import EngineProgress, engine_progress
 from consensus.simplex.recovery import resume
@@ -62,21 +62,29 @@ from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY, QuorumCertifica
 
 __all__ = ["Application", "BuiltBlock", "Engine", "Tip", "genesis"]
 
-LEAD_DELTAS, ADVANCE_DELTAS = 3, 5
-"""Timers for a proposal and for a notarization, in Δ̂: entry skew, proposal and votes take one each
-(PROTOCOL 7.2 L2)."""
-OPEN_TIP_DELTAS = 8
-"""An open tip without other work waits this long for its votes before an empty block extends it."""
-RETRY_OPEN_TIP_DELTAS = 2
-"""With only the tip open, finalize votes are repeated sooner: nothing else is under way."""
-CLOCK_LEAD_MS_MAX = 3_000
-"""How far a block's time may be ahead of the table clock before it has to wait."""
+PROPOSAL_TIMEOUT_DELTAS, NOTARIZATION_TIMEOUT_DELTAS = 3, 5
+"""Timeouts for a proposal and for a notarization, in multiples of the delay estimate Δ̂.
 
-_VOTE = FrameType.VOTE  # most messages are votes, and a member of an Enum is found slowly
+View entry skew, the proposal and the votes take one Δ̂ each (PROTOCOL 7.2 L2).
+"""
+OPEN_TIP_DELTAS = 8
+"""Time for which a notarized tip waits for finalize votes before an empty block extends it, in
+multiples of Δ̂. It applies only if there is no other work.
+"""
+RETRY_OPEN_TIP_DELTAS = 2
+"""Shorter retransmission interval, in Δ̂, used when only finalize votes are outstanding."""
+CLOCK_LEAD_MS_MAX = 3_000
+"""A node delays its vote while the block's timestamp is more than this ahead of the table clock."""
+
+_VOTE = FrameType.VOTE  # most messages are votes, and Enum attribute access is slow
 
 
 class Engine:
-    """The rules R0 to R9 for one validator; see the module's text for the contract."""
+    """Applies the Simplex rules R0 to R9 for one validator or follower in one epoch.
+
+    Call the input methods, then `advance`, and perform the returned effects in order. Call
+    `advance` again at `deadline_ms`.
+    """
 
     def __init__(
         self,
@@ -91,292 +99,318 @@ class Engine:
         base: Tip | None = None,
         recovered: Recovered = NOTHING_RECOVERED,
         load_block: LoadBlock = lambda _hash: None,
-        parties: int = 0,
-        forgotten: SigningFloor = NOTHING_FORGOTTEN,
+        peer_count: int = 0,
+        signing_floor: SigningFloor = NO_SIGNING_FLOOR,
     ) -> None:
-        """Resume from the journal; `base` is the newest final block that `app` has executed.
+        """Create the engine and restore its state from the journal.
 
-        Of the `parties` linked here the validators come first. A node without a `signer` has a
-        number `me` behind them and only follows: it verifies, fetches, serves and helps.
-
-        `forgotten` says how far it may have signed what the journal lacks (PROTOCOL 9.2).
+        Args:
+            chain_id: The id of the table.
+            epoch: The epoch number.
+            validators: The validator set of the epoch.
+            me: This node's peer index. Followers have indices after the validators.
+            signer: This node's consensus key, or None for a follower. A follower verifies, fetches
+                and serves blocks, but does not vote.
+            verify: The signature verification function.
+            app: The replicated application.
+            base: The newest finalized block that `app` has executed. The default is genesis.
+            recovered: The journal contents.
+            load_block: Loads a stored block by hash.
+            peer_count: The number of validators and followers, including this node.
+            signing_floor: How far this node may have signed votes that the journal lacks
+                (PROTOCOL 9.2).
         """
         self.me = me
         self._validators = validators
         self._signer = signer
-        self.own_key = DoubleSignGuard(
+        self.sign_guard = DoubleSignGuard(
             validators,
             epoch,
-            votes=signer is not None,
-            forgotten=forgotten,
+            is_validator=signer is not None,
+            initial_floor=signing_floor,
             logged=recovered.floors,
         )
         self._app = app
-        self._electorate = VoteVerifier(validators, chain_id, epoch, verify)
+        self._vote_verifier = VoteVerifier(validators, chain_id, epoch, verify)
         self._chain = Chain(app, base or genesis(chain_id), load_block)
-        self._rounds = Views(self._electorate, me, self._chain.final)
-        self._outside = Dissemination(
-            self._electorate, me, self._chain, self._rounds, max(parties, validators.n)
+        self._views = Views(self._vote_verifier, me, self._chain.final)
+        self._dissemination = Dissemination(
+            self._vote_verifier, me, self._chain, self._views, max(peer_count, validators.n)
         )
-        self.timing = self._outside.timing
+        self.timing = self._dissemination.timing
         self.deadline_ms: int | None = None
-        self._now, self._work, self._news = Now(0, 0), False, True
-        # When time alone may let a rule fire, and the delay by which that was worked out.
+        self._now, self._has_work, self._has_new_input = Now(0, 0), False, True
+        # When a timer can next make a rule fire, and the delay estimate used to compute that time.
         self._rules_ms: int | None = None
         self._rules_delta_ms = 0
-        # Of the current view, in monotonic ms.
+        # Timers of the current view, in monotonic milliseconds.
         self._entered_ms = 0
-        self._armed_ms: int | None = None  # when its timers start; None: asleep
-        self._early_ms: int | None = None  # until then its proposal is ahead of the table clock
+        self._timers_start_ms: int | None = None  # when the view timers start; None while idle
+        # the vote for a proposal with a future timestamp waits until then
+        self._early_ms: int | None = None
         self._proposed_ms: int | None = None
-        self._unsettled: int | None = None  # the view for whose certificate a leader asks
-        self._missing: tuple[BlockHash, bool] | None = None  # what to fetch, and if it is final
-        self._records: list[LogRecord] = [*self.own_key.fresh]
-        self._certificates: list[QuorumCertificate] = []  # durable with the next record
+        self._unsettled: int | None = None  # the view whose certificate this leader is requesting
+        # the block to fetch, and whether it is final
+        self._missing: tuple[BlockHash, bool] | None = None
+        self._records: list[LogRecord] = [*self.sign_guard.new_records]
+        self._certificates: list[QuorumCertificate] = []  # persisted together with the next record
         self._effects: list[Effect] = []
         self.sealed: QuorumCertificate | None = None
-        """What made the last block of this epoch final: nothing but answers comes from now on."""
-        self.halted = resume(self._chain, self._rounds, recovered, epoch=epoch, me=me)
+        """The certificate that finalized this epoch's seal. Once set, the engine only serves
+        requests.
+        """
+        self.halted = resume(self._chain, self._views, recovered, epoch=epoch, me=me)
         self.is_over = bool(self.halted)
-        """Whether no rule applies any more: the state diverged, or the epoch is sealed."""
-        self._rounds.known_from = self._chain.final.view
-        self._rounds.fresh.clear()
-        self._rounds.silent.clear()
+        """True if the engine has stopped, because the state diverged or the epoch is sealed."""
+        self._views.journal_start_view = self._chain.final.view
+        self._views.new_certificates.clear()
+        self._views.unresponsive_leaders.clear()
         self.tip = self._chain.final
 
-    # Inputs. Each takes note; `advance` follows.
+    # Inputs. Call `advance` after them.
 
     def start(self, now: Now) -> None:
-        """Begin, or resume after a restart: tell everybody where this node stands."""
+        """Start or resume the engine, and send this node's `Status` to all peers."""
         self._now = now
         self._entered_ms = now.mono_ms
-        self._outside.start(now)
+        self._dissemination.start(now)
         if self.halted:
             self._effects.append(Halt(self.halted))
 
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
-        """Greet a peer whose link came up."""
+        """Handle a newly established link to `peer`."""
         self._now = now
-        self._outside.peer_up(peer, now)
+        self._dissemination.peer_up(peer, now)
 
     def receive(
-        self, sender: ValidatorIndex, number: FrameType, message: Message, now: Now
+        self, sender: ValidatorIndex, frame_type: FrameType, message: Message, now: Now
     ) -> None:
-        """Take one decoded message that came over the link of `sender`."""
+        """Record a decoded message that arrived on the link to `sender`."""
         self._now = now
-        outside = self._outside
-        peer = outside.peers[sender]
-        peer.silent = False
+        dissemination = self._dissemination
+        peer = dissemination.peers[sender]
+        peer.is_unresponsive = False
         match message:
-            case Envelope() if number is _VOTE:
+            case Envelope() if frame_type is _VOTE:
                 self._on_vote(sender, peer, message)
             case Proposal() | Draft():
-                block = self._rounds.note_proposal(sender, message)
+                block = self._views.add_proposal(sender, message)
                 if block is not None:
                     self._chain.add(block)
             case Certificate():
-                if not self._rounds.note_certificate(message):
-                    self._report(sender, "certificate that does not verify")
+                if not self._views.add_certificate(message):
+                    self._report(sender, "invalid certificate")
             case Status():
-                self._rounds.noted |= self.own_key.may_have_signed
-                outside.on_status(sender, message, now, awake=self.awake)
+                self._views.dirty |= self.sign_guard.may_have_signed
+                dissemination.on_status(sender, message, now, active=self.is_active)
             case GetCert():
-                outside.on_get_cert(sender, message)
+                dissemination.on_get_cert(sender, message)
             case GetBlocks():
-                outside.on_get_blocks(sender, message)
+                dissemination.on_get_blocks(sender, message)
             case Blocks():
-                if fault := outside.on_blocks(sender, message):
+                if fault := dissemination.on_blocks(sender, message):
                     self._report(sender, fault)
-                self._rounds.noted = True
+                self._views.dirty = True
             case _:
-                self._report(sender, f"message {number.name} is not for the engine")
+                self._report(
+                    sender, f"unexpected frame type {frame_type.name} for the consensus engine"
+                )
 
-    def advance(self, now: Now, *, news: bool = True) -> list[Effect]:
-        """Apply the rules to what was noted and to what is due; return effects, records first.
+    def advance(self, now: Now, *, new_input: bool = True) -> list[Effect]:
+        """Apply the protocol rules and due timers, and return the effects, `Persist` first.
 
-        Without `news` nothing came to the application since the last call that could be work.
+        Pass `new_input=False` if the application has received no input since the last call. That
+        skips the check for pending work.
         """
         self._now = now
-        self._news |= news
-        rounds, outside = self._rounds, self._outside
+        self._has_new_input |= new_input
+        views, dissemination = self._views, self._dissemination
         if not self.is_over:
             is_due = self.deadline_ms is None or now.mono_ms >= self.deadline_ms
-            stirs = rounds.noted
-            # Work that goes away without a block can wait.
-            if self._news and (stirs or is_due or not self._work):
-                worked, self._work = self._work, self._app.has_work(self.tip.hash)
-                self._news = False
-                stirs |= self._work is not worked
-            stirs = stirs or (is_due and self._may_fire_by_time())
-            if stirs:
+            must_run = views.dirty
+            # If work was already pending, its disappearance need not be detected at once.
+            if self._has_new_input and (must_run or is_due or not self._has_work):
+                had_work, self._has_work = self._has_work, self._app.has_work(self.tip.hash)
+                self._has_new_input = False
+                must_run |= self._has_work is not had_work
+            must_run = must_run or (is_due and self._may_fire_by_time())
+            if must_run:
                 self._apply_rules()
-            if stirs or is_due:
+            if must_run or is_due:
                 if not self.is_over:
-                    missing, asks = self._missing, self._unsettled
-                    awake = self._armed_ms is not None
-                    outside.speak(now, awake=awake, missing=missing, unsettled=asks)
+                    missing, unsettled = self._missing, self._unsettled
+                    active = self._timers_start_ms is not None
+                    dissemination.send_due(now, active=active, missing=missing, unsettled=unsettled)
                 self.deadline_ms = self._next_deadline()
-        if rounds.faults:
-            self._blame()
+        if views.faults:
+            self._report_faults()
         effects, self._effects = self._effects, []
-        if outside.sends:
-            effects += outside.sends
-            outside.sends = []
+        if dissemination.sends:
+            effects += dissemination.sends
+            dissemination.sends = []
         if self._records:
             effects.insert(0, self._persist())
         return effects
 
-    # What others may ask.
+    # Queries.
 
     @property
     def final(self) -> Tip:
-        """The newest final block."""
+        """The newest finalized block."""
         return self._chain.final
 
     @property
     def view(self) -> int:
         """The current view."""
-        return self._rounds.view
+        return self._views.view
 
     @property
-    def awake(self) -> bool:
-        """Whether timers run: there is work, or a notarized block is not final (PROTOCOL 8)."""
-        return self._armed_ms is not None
+    def is_active(self) -> bool:
+        """True if view timers run, because work is pending or a notarized block is not final."""
+        return self._timers_start_ms is not None
 
     @property
     def delta_ms(self) -> int:
-        """The estimate of one-way delay, execution included."""
+        """The estimated one-way delay Δ̂ in milliseconds, including processing time."""
         return self.timing.delta_ms
 
     @property
     def has_pending_work(self) -> bool:
-        """Whether `advance` has something to do before its deadline."""
-        rounds = self._rounds
-        return rounds.noted or bool(
-            self._effects or self._records or self._outside.sends or rounds.faults
+        """True if `advance` must be called before the next deadline."""
+        views = self._views
+        return views.dirty or bool(
+            self._effects or self._records or self._dissemination.sends or views.faults
         )
 
     @property
     def evidence(self) -> tuple[bytes, ...]:
-        """Proofs of equivocation, self-contained (`consensus.evidence`)."""
-        return self._rounds.evidence
+        """Encoded evidence of each equivocation that this engine has detected."""
+        return self._views.evidence
 
     @property
     def has_quorum_in_epoch(self) -> bool:
-        """Whether a quorum has said that it is in this epoch: it goes on without others."""
+        """True if a quorum has reported this epoch, so the epoch can progress without the rest."""
         n = self._validators.n
-        stated = sum(peer.stated for index, peer in self._outside.peers.others if index < n)
-        return stated >= self._validators.q
+        reporting = sum(
+            peer.sent_status for index, peer in self._dissemination.peers.others if index < n
+        )
+        return reporting >= self._validators.q
 
-    def standing(self) -> EngineProgress:
-        """Return what keeps this engine where it is, for who asks why nothing moves."""
+    def progress(self) -> EngineProgress:
+        """Return a read-only snapshot of views and votes, for diagnosing a stall."""
         return engine_progress(
-            self._rounds,
-            self._outside.peers,
+            self._views,
+            self._dissemination.peers,
             self._validators,
-            awake=self.awake,
+            active=self.is_active,
             fetching=self._missing[0] if self._missing is not None else b"",
-            voter=self.me if self.own_key.may_vote(self.view) else None,
+            own_index=self.me if self.sign_guard.may_vote(self.view) else None,
         )
 
-    def grow(self, parties: int) -> None:
-        """Take in parties that joined: they follow, their numbers come behind all others."""
-        self._outside.peers.grow(parties)
-        self._rounds.noted = True  # who was alone has somebody to speak to
+    def add_followers(self, peer_count: int) -> None:
+        """Add followers that joined during the epoch, so that there are `peer_count` indices."""
+        self._dissemination.peers.grow(peer_count)
+        # A node that had no peers must now schedule messages to the new one.
+        self._views.dirty = True
 
-    def distrust(self, validator: ValidatorIndex) -> None:
-        """Give the views of a convicted validator up at once, as those of who is caught here (R6)."""
-        self._rounds.distrust(validator)
+    def mark_faulty(self, validator: ValidatorIndex) -> None:
+        """Mark a convicted validator as faulty, so its views are nullified immediately (R6)."""
+        self._views.mark_faulty(validator)
 
     def bytes_of(self, block: bytes) -> tuple[bytes, bytes, bytes] | None:
-        """Return header, body and own finalization of a block that is held here."""
+        """Return the encoded header, body and finalization of a block, or None if it is missing."""
         return self._chain.bytes_of(block)
 
     def _on_vote(self, sender: ValidatorIndex, peer: Peer, envelope: Envelope) -> None:
-        noted = self._rounds.note_vote(sender, envelope)
-        if noted is None or noted[0] != sender:
+        vote_info = self._views.add_vote(sender, envelope)
+        if vote_info is None or vote_info[0] != sender:
             return
-        _, kind, view = noted
-        peer.voted(kind, view)
-        if self._proposed_ms is not None and kind is NOTARIZE and view == self._rounds.view:
-            # Its execution and its disk are part of how long a view takes.
+        _, kind, view = vote_info
+        peer.on_vote(kind, view)
+        if self._proposed_ms is not None and kind is NOTARIZE and view == self._views.view:
+            # This sample includes the peer's execution and disk time, which are part of a view's
+            # duration.
             self.timing.sample(sender, self._now.mono_ms - self._proposed_ms)
 
-    # The rules.
+    # Protocol rules.
 
     def _apply_rules(self) -> None:
-        """Apply the rules until none fires; each firing adds a vote, a block or a view."""
-        rounds, rounds.noted = self._rounds, True
+        """Apply the rules until none fires. Each firing adds a vote, a block or a view."""
+        views, views.dirty = self._views, True
         while not self.is_over:
-            if rounds.noted:  # an own vote seldom completes a quorum
-                self._take_certified()
+            # usually False after this node's own vote, which rarely completes a quorum
+            if views.dirty:
+                self._process_certificates()
                 if self._apply_fetched_block():
                     continue
                 self._advance_finalized()
                 if self.is_over:
                     break
                 self._enter_next_view()
-                rounds.noted = False
+                views.dirty = False
             if not (
                 self._recheck_signing_floor()
                 or self._try_notarize()
                 or self._try_finalize()
-                or self._proposed()
+                or self._try_propose()
                 or self._try_nullify()
-                or rounds.noted  # a proposal that still waits may have shown a certificate
+                or views.dirty  # checking a deferred proposal may have added a certificate
             ):
                 break
-        rounds.noted = False
+        views.dirty = False
 
     def _may_fire_by_time(self) -> bool:
-        """Say whether a rule may fire though nothing was noted; else only words are due."""
-        at_ms = self._rules_ms
+        """Return True if a timer can make a rule fire. Otherwise only retransmissions are due."""
+        due_ms = self._rules_ms
         return (
             self.deadline_ms is None
-            or (at_ms is not None and self._now.mono_ms >= at_ms)
+            or (due_ms is not None and self._now.mono_ms >= due_ms)
             or self._rules_delta_ms != self.timing.delta_ms
             or self._early_ms is not None
-            or self._outside.retries_exhausted
-            or self.own_key.may_have_signed
+            or self._dissemination.retries_exhausted
+            or self.sign_guard.may_have_signed
         )
 
     def _recheck_signing_floor(self) -> bool:
-        """Find out whether this node may vote, as long as something hints that it may not (9.2)."""
-        key, forgotten = self.own_key, self._rounds.forgotten
-        if key.remembers and not forgotten:
-            return False  # nearly always
-        self._rounds.forgotten = []
-        floor = key.floor
-        views = [peer.answered_view for _, peer in self._outside.peers.others]
-        answered = [view for view in views if view is not None]
-        may_more = key.review(forgotten, answered, self._rounds.view)
-        if key.floor is not None and key.floor != floor:
-            self._records.append(FloorLogged(epoch=self._electorate.epoch, view=key.floor))
-        return may_more
+        """Update the signing floor while votes may be missing from the journal (PROTOCOL 9.2)."""
+        guard, unknown_votes = self.sign_guard, self._views.unknown_own_votes
+        if guard.journal_is_complete and not unknown_votes:
+            return False  # the common case
+        self._views.unknown_own_votes = []
+        floor = guard.floor
+        reported = [peer.reported_view for _, peer in self._dissemination.peers.others]
+        peer_views = [view for view in reported if view is not None]
+        is_unblocked = guard.update(unknown_votes, peer_views, self._views.view)
+        if guard.floor is not None and guard.floor != floor:
+            self._records.append(FloorLogged(epoch=self._vote_verifier.epoch, view=guard.floor))
+        return is_unblocked
 
-    def _take_certified(self) -> None:
-        """Verify what has a quorum; take note of every certificate that is new (R4, R7, R8)."""
-        rounds = self._rounds
-        rounds.certify_quorums()
-        if not rounds.fresh:
+    def _process_certificates(self) -> None:
+        """Certify the statements that have a quorum, and process new certificates (R4, R7, R8)."""
+        views = self._views
+        views.certify_quorums()
+        if not views.new_certificates:
             return
-        self._certificates += rounds.fresh
-        rounds.fresh.clear()
-        for leader in rounds.silent:
-            self._outside.peers[leader].silent = True
-        rounds.silent.clear()
+        self._certificates += views.new_certificates
+        views.new_certificates.clear()
+        for leader in views.unresponsive_leaders:
+            self._dissemination.peers[leader].is_unresponsive = True
+        views.unresponsive_leaders.clear()
         self._update_tip()
 
     def _apply_fetched_block(self) -> bool:
-        """Take fetched blocks in order; those of a final chain are applied as they come."""
-        found = self._outside.fetcher.next_block()
-        if self._outside.fetcher.conflict:
-            self._halt("a certified block does not extend the final one: two chains are final")
-        if found is None:
+        """Process the next fetched block. Blocks of a finalized chain are applied immediately."""
+        fetched = self._dissemination.fetcher.next_block()
+        if self._dissemination.fetcher.conflict:
+            self._halt(
+                "a finalized block does not extend the local finalized block: two chains are final"
+            )
+        if fetched is None:
             return False
-        block, is_final = found
+        block, is_final = fetched
         if not is_final or block.header.flags != BlockFlag.PLAIN:
-            # A seal waits for the tails up to the one that made it final: they show it to others.
+            # A seal is applied only together with its tail blocks, which are needed to prove it
+            # final.
             self._chain.add(block)
             return True
         path, root = self._chain.trace(block.parent, executed=False)
@@ -385,57 +419,60 @@ class Engine:
         return True
 
     def _advance_finalized(self) -> None:
-        """R8: apply a finalized block and its ancestors, or fetch what is missing."""
+        """R8: apply a finalized block and its ancestors, or fetch the missing ones."""
         self._missing = None
-        better = self._rounds.better
-        if better is None:
+        finalization = self._views.pending_finalization
+        if finalization is None:
             return
-        path, root = self._chain.trace(BlockHash(better.digest), executed=False)
+        path, root = self._chain.trace(BlockHash(finalization.digest), executed=False)
         if root == self._chain.final.hash:
             self._apply(path)
             return
         if self._forks_from_final(path):
             self._halt(f"two chains are final at height {path[0].header.height}")
-        self._seek(root, final=True)
+        self._request_block(root, final=True)
 
     def _forks_from_final(self, path: list[Block]) -> bool:
-        """Say whether a path leads to the final block's height without holding that block."""
+        """Return True if `path` reaches the finalized height without the finalized block."""
         return bool(path) and path[0].header.height <= self._chain.final.height
 
-    def _seek(self, missing: BlockHash, *, final: bool) -> None:
-        if self._missing is None and (final or not self._outside.fetcher.is_dead_end(missing)):
+    def _request_block(self, missing: BlockHash, *, final: bool) -> None:
+        if self._missing is None and (
+            final or not self._dissemination.fetcher.is_dead_end(missing)
+        ):
             self._missing = missing, final
 
     def _apply(self, path: list[Block]) -> None:
-        for at, block in enumerate(path, 1):
-            if not self._executed(block):
+        for count, block in enumerate(path, 1):
+            if not self._execute_certified(block):
                 return
             self._commit(block)
             if block.header.flags == BlockFlag.SEAL:
-                self.sealed = self._rounds.finalization or self._rounds.better
+                self.sealed = self._views.finalization or self._views.pending_finalization
                 self.is_over = True
-                # A tail may be what made it final: whoever is shown the seal needs the tails too.
-                self._records += [tail.log() for tail in path[at:] if not tail.logged]
+                # If a tail block finalized the seal, the proof of the seal needs the tail blocks
+                # too.
+                self._records += [tail.to_record() for tail in path[count:] if not tail.logged]
                 return
 
-    def _executed(self, block: Block) -> bool:
-        """Execute a certified block; one that fails here means the states diverged (R5)."""
-        why = self._chain.execute(block)
-        if why:
+    def _execute_certified(self, block: Block) -> bool:
+        """Execute a certified block. If it fails, the local state has diverged, so halt (R5)."""
+        problem = self._chain.execute(block)
+        if problem:
             self._halt(
-                f"state diverged at height {block.header.height}: a quorum accepted a block that "
-                f"fails here ({why})"
+                f"state diverged at height {block.header.height}: a quorum accepted a "
+                f"block that is invalid on this node ({problem})"
             )
-        return not why
+        return not problem
 
     def _commit(self, block: Block) -> None:
-        """Make an executed block final, in height order, with its certificate if it has one."""
+        """Finalize the next executed block, and log it with its certificate if it has one."""
         header = block.header
         if not block.logged:
-            self._records.append(block.log())
-        known = self._rounds.get(header.view)
-        held = known.finalization if known is not None else None
-        certificate = block.certificate = held.data if held is not None else b""
+            self._records.append(block.to_record())
+        view_state = self._views.get(header.view)
+        finalization = view_state.finalization if view_state is not None else None
+        certificate = block.certificate = finalization.data if finalization is not None else b""
         self._records.append(
             FinalLogged(
                 height=header.height, view=header.view, hash=block.hash, certificate=certificate
@@ -443,84 +480,95 @@ class Engine:
         )
         self._effects.append(Committed(header.height, block.hash, header, block.body, certificate))
         self._chain.finalize(block)
-        self._rounds.finalized(self._chain.final, held)
-        self._outside.fetcher.moved()
-        self._outside.relay_soon(self._now)
+        self._views.on_finalized(self._chain.final, finalization)
+        self._dissemination.fetcher.on_finalized()
+        self._dissemination.schedule_relay(self._now)
         self._update_tip()
 
     def _update_tip(self) -> None:
-        """Find the highest executed notarized block, on which a leader would build."""
+        """Set `tip` to the highest executed notarized block, which a leader would extend."""
         tip = self._chain.final
-        for known in reversed(self._rounds.open):
-            assert known.notarization is not None, "an open round has a notarization"
-            found = self._chain.tip_of(known.notarization.digest)
-            if found is not None:
-                tip = found
+        for view_state in reversed(self._views.open):
+            assert view_state.notarization is not None, "an open view has a notarization"
+            executed_tip = self._chain.tip_of(view_state.notarization.digest)
+            if executed_tip is not None:
+                tip = executed_tip
                 break
         if tip is not self.tip:
             self.tip = tip
-            self._work = self._app.has_work(tip.hash)
+            self._has_work = self._app.has_work(tip.hash)
 
     def _enter_next_view(self) -> None:
-        """R4, R7, R8: any certificate of the current view or above ends it."""
-        rounds = self._rounds
-        if rounds.top_view < rounds.view:
+        """R4, R7, R8: enter the view after the highest view that has a certificate."""
+        views = self._views
+        if views.top_view < views.view:
             return
-        rounds.view = rounds.top_view + 1
+        views.view = views.top_view + 1
         self._entered_ms = self._now.mono_ms
-        self._armed_ms = self._proposed_ms = None
-        self._outside.entered(self._now)
+        self._timers_start_ms = self._proposed_ms = None
+        self._dissemination.on_view_entered(self._now)
 
     def _try_notarize(self) -> bool:
-        """R2, R3: verify the leader's proposal for the current view and notarize it."""
+        """R2, R3: validate the current view's proposal and vote to notarize it."""
         self._early_ms = None
-        view = self._rounds.view
-        known = self._rounds.get(view)
-        if known is None or known.proposal is None or known.fault or known.notarize is not None:
+        view = self._views.view
+        view_state = self._views.get(view)
+        if (
+            view_state is None
+            or view_state.proposal is None
+            or view_state.fault
+            or view_state.notarize is not None
+        ):
             return False
-        if not self.own_key.may_vote(view) or not self._leader_is_trusted:
+        if not self.sign_guard.may_vote(view) or not self._leader_is_trusted:
             return False
-        block = known.proposal
-        if not known.justified:
-            known.fault = self._check_proposal(block.header, block.body)
-            known.justified = not known.fault
-        if not known.fault:
-            verdict = self._verdict(block)
-            if verdict is None:
+        block = view_state.proposal
+        if not view_state.justified:
+            view_state.fault = self._check_proposal(block.header, block.body)
+            view_state.justified = not view_state.fault
+        if not view_state.fault:
+            result = self._validate_block(block)
+            if result is None:
                 return False
-            known.fault = verdict
-        if known.fault:
+            view_state.fault = result
+        if view_state.fault:
             leader = self._validators.leader(view)
-            self._report(leader, f"invalid proposal: {known.fault}")
+            self._report(leader, f"invalid proposal: {view_state.fault}")
             return True
         if not block.logged:
-            self._records.append(block.log())
-        self._vote(NOTARIZE, known, block.hash)
+            self._records.append(block.to_record())
+        self._vote(NOTARIZE, view_state, block.hash)
         return True
 
     @property
     def _leader_is_trusted(self) -> bool:
-        """Whether the leader of the current view is one that nobody can convict, as far as is known."""
-        rounds = self._rounds
-        return not rounds.distrusted or rounds.is_trusted(self._validators.leader(rounds.view))
+        """True unless the current view's leader is known to be faulty."""
+        views = self._views
+        return not views.faulty_mask or views.is_trusted(self._validators.leader(views.view))
 
     def _check_proposal(self, header: Header, body: Body) -> str:
-        """Return what no state is needed to see: another chain, leader or ancestry (R2)."""
-        if header.chain_id != self._electorate.chain_id or header.epoch != self._electorate.epoch:
-            return "another chain or epoch"
+        """R2: check a proposal without executing it.
+
+        Return an error message, or "" if it passes.
+        """
+        if (
+            header.chain_id != self._vote_verifier.chain_id
+            or header.epoch != self._vote_verifier.epoch
+        ):
+            return "wrong chain or epoch"
         if header.proposer != self._validators.leader(header.view):
             return "proposer is not the leader"
         size = sum(map(len, body.system + body.actions))
         if size > BODY_BYTES_MAX:
             return f"{size} bytes of items; the limit is {BODY_BYTES_MAX}"
-        return self._rounds.justification_fault(header, body)
+        return self._views.check_justification(header, body)
 
-    def _verdict(self, block: Block) -> str | None:
-        """Return "" for valid, a reason for invalid, None while it cannot be judged yet (R2).
+    def _validate_block(self, block: Block) -> str | None:
+        """R2: execute a proposal. Return "" if valid, an error message, or None to defer.
 
-        A missing parent is certified, so rule R5 has it fetched. What comes too early by the table
-        clock, or by what the application has seen, has to wait and is no fault; the timers of the view
-        decide.
+        A proposal is deferred if its parent is missing; the parent is certified, so R5 fetches it.
+        It is also deferred if it is too early by the table clock or for the application. A deferred
+        proposal is not a fault, and the view timers keep running.
         """
         parent = self._chain.tip_of(block.parent)
         if parent is None:
@@ -532,8 +580,8 @@ class Engine:
         if early_ms > 0:
             self._early_ms = self._now.mono_ms + early_ms
             return None
-        if why := self._chain.execute(block):
-            return why
+        if problem := self._chain.execute(block):
+            return problem
         early_ms = self._chain.early_ms(block)
         if early_ms > 0:
             self._early_ms = self._now.mono_ms + early_ms
@@ -541,234 +589,255 @@ class Engine:
         return ""
 
     def _try_finalize(self) -> bool:
-        """R5: finalize a notarized, stored, executed block of a view that was not nullified."""
+        """R5: vote to finalize an executed, notarized block, unless this node nullified it."""
         executed = False
-        for known in self._rounds.open:
-            held = known.notarization
-            assert held is not None, "an open round has a notarization"
-            if self._chain.tip_of(held.digest) is None:
-                path, root = self._chain.trace(BlockHash(held.digest), executed=True)
+        for view_state in self._views.open:
+            notarization = view_state.notarization
+            assert notarization is not None, "an open view has a notarization"
+            if self._chain.tip_of(notarization.digest) is None:
+                path, root = self._chain.trace(BlockHash(notarization.digest), executed=True)
                 if self._chain.tip_of(root) is None:
                     if not self._forks_from_final(path):
-                        self._seek(root, final=False)
-                    elif self._rounds.finalization is not None:
-                        # What a quorum finalized itself, all that is notarized above builds on (G4).
+                        self._request_block(root, final=False)
+                    elif self._views.finalization is not None:
+                        # Every later notarized block must extend a directly finalized block (G4).
                         self._halt(f"two chains are certified at height {path[0].header.height}")
-                    # Else the final block is so by a descendant, and this one's view was given up.
+                    # Otherwise the finalized block has no certificate of its own, and this view was
+                    # nullified.
                     continue
-                if not all(self._executed(block) for block in path):
+                if not all(self._execute_certified(block) for block in path):
                     return False
                 self._update_tip()
-                executed = True  # a proposal may have waited for its parent
-            voted = known.nullify is not None or known.finalize is not None
-            if voted or not self.own_key.may_vote(known.view):
+                executed = True  # a deferred proposal may have been waiting for this parent
+            voted = view_state.nullify is not None or view_state.finalize is not None
+            if voted or not self.sign_guard.may_vote(view_state.view):
                 continue
-            block = self._chain.get(held.digest)
-            assert block is not None, "an executed block above the final one is held"
+            block = self._chain.get(notarization.digest)
+            assert block is not None, "an executed non-final block is in memory or in the journal"
             if not block.logged:
-                self._records.append(block.log())
-            self._vote(FINALIZE, known, held.digest)
+                self._records.append(block.to_record())
+            self._vote(FINALIZE, view_state, notarization.digest)
             return True
         return executed
 
-    def _proposed(self) -> bool:
-        """R1: the leader builds on the highest parent that it can prove."""
-        self._rearm()
+    def _try_propose(self) -> bool:
+        """R1: as leader, propose a block on the highest parent that this node can justify."""
+        self._update_timers()
         self._unsettled = None
-        view = self._rounds.view
-        known = self._rounds.get(view)
+        view = self._views.view
+        view_state = self._views.get(view)
         if (
-            self._armed_ms is None
-            or self._now.mono_ms < self._armed_ms
+            self._timers_start_ms is None
+            or self._now.mono_ms < self._timers_start_ms
             or self._validators.leader(view) != self.me
             or not self._leader_is_trusted
-            or not self.own_key.may_vote(view)
-            or not (self._work or self._rounds.open)
-            or (known is not None and (known.nullify is not None or known.notarize is not None))
+            or not self.sign_guard.may_vote(view)
+            or not (self._has_work or self._views.open)
+            or (
+                view_state is not None
+                and (view_state.nullify is not None or view_state.notarize is not None)
+            )
         ):
             return False
-        held, parent_view = self._rounds.settled()
-        if held is None and parent_view > 0:
+        parent_certificate, parent_view = self._views.find_parent()
+        if parent_certificate is None and parent_view > 0:
             self._unsettled = parent_view
             return False
         parent = self._chain.final if parent_view == self._chain.final.view else None
-        if parent is None and held is not None:
-            parent = self._chain.tip_of(held.digest)
+        if parent is None and parent_certificate is not None:
+            parent = self._chain.tip_of(parent_certificate.digest)
         if parent is None:
             return False
-        block = self._build(parent, held)
-        known = self._rounds.at(view)
-        known.proposal, known.justified = block, True
-        self._records.append(block.log())
+        block = self._build(parent, parent_certificate)
+        view_state = self._views.get_or_create(view)
+        view_state.proposal, view_state.justified = block, True
+        self._records.append(block.to_record())
         self._proposed_ms = self._now.mono_ms
-        self._vote(NOTARIZE, known, block.hash)
+        self._vote(NOTARIZE, view_state, block.hash)
         return True
 
-    def _build(self, parent: Tip, held: QuorumCertificate | None) -> Block:
+    def _build(self, parent: Tip, parent_certificate: QuorumCertificate | None) -> Block:
         skips = []
-        for view in range(parent.view + 1, self._rounds.view):
-            skipped = self._rounds.at(view).nullification
+        for view in range(parent.view + 1, self._views.view):
+            skipped = self._views.get_or_create(view).nullification
             assert skipped is not None, f"view {view} is not settled"
             skips.append(skipped.data)
-        parent_cert = held.data if held is not None else b""
+        parent_cert = parent_certificate.data if parent_certificate is not None else b""
         block = self._chain.build(
             parent,
-            self._electorate,
-            view=self._rounds.view,
+            self._vote_verifier,
+            view=self._views.view,
             time_ms=max(self.timing.table_clock(self._now), parent.time_ms + 1),
             proposer=self.me,
             justification=(parent_cert, tuple(skips)),
         )
-        # The proposer reads its own block as everybody else will.
+        # Apply the same check to the new block that every other validator will apply.
         assert not self._check_proposal(block.header, block.body), "own proposal is not justified"
         return block
 
     def _try_nullify(self) -> bool:
-        """R6: promise never to finalize the current view, unless that was already done."""
-        view = self._rounds.view
-        known = self._rounds.get(view)
+        """R6: vote to nullify the current view after a timeout, a fault or enough nullify votes."""
+        view = self._views.view
+        view_state = self._views.get(view)
         self._rules_ms = None
-        if not self.own_key.may_vote(view) or (
-            known is not None and (known.nullify is not None or known.finalize is not None)
+        if not self.sign_guard.may_vote(view) or (
+            view_state is not None
+            and (view_state.nullify is not None or view_state.finalize is not None)
         ):
             return False
-        invalid = known is not None and bool(known.fault)
-        self._rules_ms = timeout_ms = self._timeout_ms(known)
-        late = timeout_ms is not None and self._now.mono_ms >= timeout_ms
-        if not (invalid or late or self._rounds.given_up()):
+        invalid = view_state is not None and bool(view_state.fault)
+        self._rules_ms = timeout_ms = self._timeout_ms(view_state)
+        timed_out = timeout_ms is not None and self._now.mono_ms >= timeout_ms
+        if not (invalid or timed_out or self._views.must_nullify()):
             return False
-        self._vote(NULLIFY, known or self._rounds.at(view), NO_DIGEST)
+        self._vote(NULLIFY, view_state or self._views.get_or_create(view), NO_DIGEST)
         return True
 
     # Timers.
 
-    def _rearm(self) -> None:
-        """Wake when there is work, later when only the tip is open, else sleep (PROTOCOL 8)."""
-        if self._work or self._is_view_open():
-            armed_ms, deltas = self._now.mono_ms, RETRY_DELTAS
-        elif self._rounds.open:
-            armed_ms = self._entered_ms + OPEN_TIP_DELTAS * self.timing.delta_ms
+    def _update_timers(self) -> None:
+        """Start the view timers if work is pending, delay them for an open tip, or stop them."""
+        if self._has_work or self._is_view_open():
+            start_ms, deltas = self._now.mono_ms, RETRY_DELTAS
+        elif self._views.open:
+            start_ms = self._entered_ms + OPEN_TIP_DELTAS * self.timing.delta_ms
             deltas = RETRY_OPEN_TIP_DELTAS
-            if self._rounds.is_tip_stuck() and self._can_extend_tip():
-                armed_ms = self._now.mono_ms
+            if self._views.is_tip_stuck() and self._can_extend_tip():
+                start_ms = self._now.mono_ms
         else:
-            self._armed_ms = None
+            self._timers_start_ms = None
             return
-        if self._armed_ms is None:
-            self._armed_ms = armed_ms
-            self._outside.woke(self._now, deltas)
-        elif armed_ms < self._armed_ms:
-            self._armed_ms = armed_ms
+        if self._timers_start_ms is None:
+            self._timers_start_ms = start_ms
+            self._dissemination.on_timers_started(self._now, deltas)
+        elif start_ms < self._timers_start_ms:
+            self._timers_start_ms = start_ms
 
     def _can_extend_tip(self) -> bool:
-        """Say whether this node leads and holds the open tip: other timers would cost the leader's turn."""
-        leads = self._validators.leader(self.view) == self.me
-        return leads and self.tip.view == self._rounds.open[-1].view
+        """Return True if this node is the leader and has executed the notarized tip.
+
+        Only such a node may start its timers early. Early timers elsewhere would nullify the
+        leader's view.
+        """
+        is_leader = self._validators.leader(self.view) == self.me
+        return is_leader and self.tip.view == self._views.open[-1].view
 
     def _is_view_open(self) -> bool:
-        """Say whether others are in the current view, and may yet hear this node."""
-        view = self._rounds.view
-        known = self._rounds.get(view)
-        if known is None or not (known.proposal is not None or self._rounds.pulled()):
+        """Return True if the current view is in progress and this node should keep sending."""
+        view = self._views.view
+        view_state = self._views.get(view)
+        if view_state is None or not (
+            view_state.proposal is not None or self._views.has_f_plus_one_nullifies()
+        ):
             return False
-        may_vote = known.nullify is None and self.own_key.may_vote(view)
-        return may_vote or not self._outside.retries_exhausted
+        may_vote = view_state.nullify is None and self.sign_guard.may_vote(view)
+        return may_vote or not self._dissemination.retries_exhausted
 
-    def _timeout_ms(self, known: ViewState | None) -> int | None:
-        """Return when the current view is given up: no leader's word, or no notarization."""
-        if self._armed_ms is None or not self._leader_is_trusted:
-            return self._armed_ms
-        deltas = ADVANCE_DELTAS
-        if known is None or known.proposal is None:
-            leader = self._validators.leader(self._rounds.view)
-            if leader != self.me and self._outside.peers[leader].silent:
-                return self._armed_ms
-            deltas = LEAD_DELTAS
-        # Views since the final one that were left without a block, or too late for one: a node that
-        # is always too early makes finality impossible, though others go on without it.
-        barren = self._rounds.view - 1 - self._chain.final.view
-        for tip in self._rounds.open:
-            barren -= tip.nullify is None
-        return self._armed_ms + backed_off(deltas * self.timing.delta_ms, max(barren, 0))
+    def _timeout_ms(self, view_state: ViewState | None) -> int | None:
+        """Return the time at which to nullify the current view, or None while idle."""
+        if self._timers_start_ms is None or not self._leader_is_trusted:
+            return self._timers_start_ms
+        deltas = NOTARIZATION_TIMEOUT_DELTAS
+        if view_state is None or view_state.proposal is None:
+            leader = self._validators.leader(self._views.view)
+            if leader != self.me and self._dissemination.peers[leader].is_unresponsive:
+                return self._timers_start_ms
+            deltas = PROPOSAL_TIMEOUT_DELTAS
+        # Back off for each view since the finalized block that had no notarization or that this
+        # node nullified. A node that always times out too early can prevent finalization.
+        failed_views = self._views.view - 1 - self._chain.final.view
+        for open_view in self._views.open:
+            failed_views -= open_view.nullify is None
+        return self._timers_start_ms + backed_off(
+            deltas * self.timing.delta_ms, max(failed_views, 0)
+        )
 
     def _next_deadline(self) -> int | None:
         if self.is_over:
             return None
-        now_ms, armed_ms = self._now.mono_ms, self._armed_ms
-        if armed_ms is not None and armed_ms > now_ms:
-            self._rules_ms = armed_ms
+        now_ms, start_ms = self._now.mono_ms, self._timers_start_ms
+        if start_ms is not None and start_ms > now_ms:
+            self._rules_ms = start_ms
         self._rules_delta_ms = self.timing.delta_ms
-        asks = self._unsettled is not None
-        spoken_ms = self._outside.deadline_ms(awake=armed_ms is not None, asks=asks)
-        first = earliest(self._rules_ms, self._early_ms, spoken_ms)
+        needs_certificate = self._unsettled is not None
+        send_ms = self._dissemination.deadline_ms(
+            active=start_ms is not None, needs_certificate=needs_certificate
+        )
+        first = earliest(self._rules_ms, self._early_ms, send_ms)
         assert first is None or first > now_ms, f"a deadline of {now_ms - (first or 0)} ms ago"
         return first
 
     # Voting and sending.
 
-    def _vote(self, kind: VoteKind, known: ViewState, about: Digest) -> None:
-        """Sign a vote that was never signed before; with a proposal it goes out as its signature."""
-        view = known.view
-        assert known.own(kind) is None, f"I1: second {kind.name} vote in view {view}"
-        assert kind is NOTARIZE or (known.nullify is None and known.finalize is None), "I2"
+    def _vote(self, kind: VoteKind, view_state: ViewState, block_digest: Digest) -> None:
+        """Sign, log and broadcast a new vote. A leader's notarize vote is sent in its proposal."""
+        view = view_state.view
+        assert view_state.own_vote(kind) is None, f"I1: second {kind.name} vote in view {view}"
+        assert kind is NOTARIZE or (view_state.nullify is None and view_state.finalize is None), (
+            "I2"
+        )
         assert kind is not FINALIZE or (
-            known.notarization is not None and known.notarization.digest == about
+            view_state.notarization is not None and view_state.notarization.digest == block_digest
         ), "I3: a finalize vote needs the notarization"
-        assert self.own_key.may_vote(view), f"vote in view {view}, which may be a second one"
-        assert self._chain.final.view < view <= self._rounds.view, f"I5: vote in view {view}"
-        payload = self._electorate.payload(kind, view, about)
+        assert self.sign_guard.may_vote(view), f"a vote in view {view} could be an equivocation"
+        assert self._chain.final.view < view <= self._views.view, f"I5: vote in view {view}"
+        payload = self._vote_verifier.payload(kind, view, block_digest)
         kid = self._validators.kids[self.me]
-        assert self._signer is not None, "who follows does not vote"
-        signature = self._signer.sign(self._electorate.signed(self.me, payload))
+        assert self._signer is not None, "a follower does not vote"
+        signature = self._signer.sign(self._vote_verifier.signed_bytes(self.me, payload))
         vote_envelope = Envelope(kid, payload, signature)
         envelope = build_envelope(kid, payload, signature)
-        vote = OwnVote(about, frame(FrameType.VOTE, envelope))
-        known.cast(kind, vote)
-        epoch = self._electorate.epoch
+        vote = OwnVote(block_digest, frame(FrameType.VOTE, envelope))
+        view_state.record_own_vote(kind, vote)
+        epoch = self._vote_verifier.epoch
         self._records.append(
-            VoteLogged(kind=kind, epoch=epoch, view=view, digest=about, envelope=envelope)
+            VoteLogged(kind=kind, epoch=epoch, view=view, digest=block_digest, envelope=envelope)
         )
         data = vote.frame
         if kind is NOTARIZE and self._validators.leader(view) == self.me:
-            block = known.proposal
+            block = view_state.proposal
             assert block is not None, "a leader votes for its own block"
             proposal = Proposal(block.header_bytes, block.body_bytes, envelope)
-            data = known.proposal_frame = frame(FrameType.PROPOSAL, proposal)
-        if self._outside.peers.others:
+            data = view_state.proposal_frame = frame(FrameType.PROPOSAL, proposal)
+        if self._dissemination.peers.others:
             self._effects.append(Send(None, data))
-        self._rounds.count_own(kind, view, about, vote_envelope)
+        self._views.count_own(kind, view, block_digest, vote_envelope)
 
-    def _blame(self) -> None:
-        """Report what peers did wrong, and show those who seem to be two what they signed."""
-        for peer, fault in self._rounds.faults:
+    def _report_faults(self) -> None:
+        """Report peer faults, and send conflicting votes back to their signers."""
+        for peer, fault in self._views.faults:
             self._report(peer, fault)
-        self._rounds.faults.clear()
-        for signer, vote in self._rounds.accused:
-            # Whoever did not cast both has a twin, and stops when it learns of it.
-            self._outside.sends.append(Send(signer, frame(FrameType.VOTE, vote)))
-        self._rounds.accused.clear()
+        self._views.faults.clear()
+        for signer, vote in self._views.conflicting_votes:
+            # If two devices share the key, the one that did not cast this vote detects the other
+            # and stops voting.
+            self._dissemination.sends.append(Send(signer, frame(FrameType.VOTE, vote)))
+        self._views.conflicting_votes.clear()
 
     def _report(self, peer: ValidatorIndex, fault: str) -> None:
         self._effects.append(PeerFault(peer, fault))
 
-    def _halt(self, why: str) -> None:
+    def _halt(self, problem: str) -> None:
         if not self.halted:
-            self.halted, self.is_over = why, True
-            self._effects.append(Halt(why))
+            self.halted, self.is_over = problem, True
+            self._effects.append(Halt(problem))
 
     def _persist(self) -> Persist:
-        """Return this step's records; certificates ride along, for losing one loses no promise."""
-        epoch, final_view = self._electorate.epoch, self._chain.final.view
+        """Return a `Persist` effect with the pending records and deferred certificates.
+
+        A certificate never causes a write by itself, because losing one in a crash is safe.
+        """
+        epoch, final_view = self._vote_verifier.epoch, self._chain.final.view
         certificates = [
             CertificateLogged(
-                kind=held.kind,
+                kind=certificate.kind,
                 epoch=epoch,
-                view=held.view,
-                digest=held.digest,
-                certificate=held.data,
+                view=certificate.view,
+                digest=certificate.digest,
+                certificate=certificate.data,
             )
-            for held in self._certificates
-            if held.view > final_view
+            for certificate in self._certificates
+            if certificate.view > final_view
         ]
         self._certificates = []
         records, self._records = self._records, []

@@ -1,7 +1,7 @@
-"""What a node knows of where its peers stand, and what it owes each of them (PROTOCOL 8).
+"""Tracks the consensus progress of each peer (PROTOCOL 8).
 
-Only what came over a peer's own link counts, so nothing here is verified, and a lie costs its teller
-a certificate that it might have missed.
+Only messages from a peer's own link update its entry, and they are not verified. A peer that
+misreports its progress harms only itself, because it may then miss certificates.
 """
 
 from consensus.protocol.messages import VoteKind
@@ -11,31 +11,31 @@ _FINALIZE = VoteKind.FINALIZE
 
 
 class Peer:
-    """One peer, as its own messages show it."""
+    """The progress of one peer, inferred from the messages that it sent."""
 
     __slots__ = (
-        "answered_view",
         "final_view",
-        "help_ms",
-        "reminded",
-        "silent",
-        "stated",
+        "is_unresponsive",
+        "next_catch_up_ms",
+        "reported_view",
+        "sent_status",
         "view",
+        "votes_echoed",
     )
 
     def __init__(self) -> None:
-        """Know nothing."""
+        """Start with no known progress."""
         self.view = 0
         self.final_view = 0
-        self.reminded = True  # was shown its own votes since its link came up
-        self.stated = False  # told where it stands since this node started
-        # Where it was by its newest answer since then: it was asked, so it said this afterwards.
-        self.answered_view: int | None = None
-        self.silent = False  # missed its last turn, not heard since
-        self.help_ms = 0  # when it may be helped again
+        self.votes_echoed = True  # its own votes were sent back to it on the current link
+        self.sent_status = False  # it has sent a Status since this node started
+        # The view in its newest response to a Status request that this node sent since starting.
+        self.reported_view: int | None = None
+        self.is_unresponsive = False  # it missed its last turn as leader and has sent nothing since
+        self.next_catch_up_ms = 0  # earliest time at which to send it catch-up certificates again
 
-    def voted(self, kind: VoteKind, view: int) -> None:
-        """It sent its vote: it is in that view, or has seen its notarization."""
+    def on_vote(self, kind: VoteKind, view: int) -> None:
+        """Infer progress from the peer's vote. A finalize vote implies that it left the view."""
         if kind is _FINALIZE:
             self.final_view = max(self.final_view, view)
             view += 1
@@ -43,29 +43,29 @@ class Peer:
 
 
 class Peers(list[Peer]):
-    """All parties: the validators by their index, then those who only follow."""
+    """The state of all peers by index: validators first, then followers."""
 
-    def __init__(self, parties: int, me: ValidatorIndex) -> None:
-        """Know nothing of anybody."""
+    def __init__(self, peer_count: int, me: ValidatorIndex) -> None:
+        """Create `peer_count` entries, including one for this node."""
         self.me = me
         self._turn = me
         self.others: tuple[tuple[ValidatorIndex, Peer], ...] = ()
-        """Every peer with its index, in order."""
-        self.grow(parties)
+        """The index and state of every peer other than this node, in index order."""
+        self.grow(peer_count)
 
-    def grow(self, parties: int) -> None:
-        """Take in parties that joined behind the known ones."""
-        self.extend([Peer() for _ in range(parties - len(self))])
+    def grow(self, peer_count: int) -> None:
+        """Append entries for new followers until there are `peer_count` entries."""
+        self.extend([Peer() for _ in range(peer_count - len(self))])
         self.others = tuple(
             (ValidatorIndex(index), peer) for index, peer in enumerate(self) if index != self.me
         )
 
-    def next_turn(self) -> ValidatorIndex:
-        """Return the peers one after the other, for ever; there must be one."""
+    def next_round_robin(self) -> ValidatorIndex:
+        """Return the next peer in round-robin order. There must be at least one other peer."""
         self._turn = self.after(self._turn)
         return self._turn
 
     def after(self, index: int) -> ValidatorIndex:
-        """Return the peer that follows an index, around the table."""
+        """Return the peer after `index`, wrapping around and skipping this node."""
         following = (index + 1) % len(self)
         return ValidatorIndex(following if following != self.me else (following + 1) % len(self))

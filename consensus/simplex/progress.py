@@ -1,7 +1,7 @@
-"""Where an engine stands, for who asks why nothing moves: read-only, and of use to nobody else.
+"""Read-only snapshots of the consensus engine, used to diagnose stalls.
 
-Indices are those of the epoch's validators. What is seen of others came over their own links or in
-certificates, so it is what this node could act on, not what is true.
+Indices refer to the validators of the epoch. A snapshot shows only the messages that this node has
+received, which can differ from the true state of its peers.
 """
 
 from dataclasses import dataclass
@@ -10,97 +10,105 @@ from consensus.protocol.messages import VoteKind
 from consensus.protocol.validators import ValidatorIndex, Validators
 from consensus.simplex.peers import Peers
 from consensus.simplex.views import Views, ViewState
-from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY, members
+from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY, mask_indices
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ViewProgress:
-    """What is seen of one view: its leader, whether its block came, who voted how.
+    """The leader, proposal and votes that this node has seen for one view.
 
-    It is `given_up` if this node or more than f have nullified it, and no notarization is here.
+    `is_nullified` is True if the view has no notarization, and this node or more than f validators
+    voted to nullify it.
     """
 
     view: int
     leader: ValidatorIndex
     proposed: bool
-    given_up: bool
+    is_nullified: bool
     notarize: tuple[ValidatorIndex, ...]
     nullify: tuple[ValidatorIndex, ...]
     finalize: tuple[ValidatorIndex, ...]
 
-    def silent(self, n: int) -> tuple[ValidatorIndex, ...]:
-        """Return the validators of whom no vote that could end this view is here.
+    def missing_validators(self, n: int) -> tuple[ValidatorIndex, ...]:
+        """Return the validators from which a vote is still needed to end this view.
 
-        Whoever is awake gives a view up in its turn (R6), so an earlier vote is no sign of life then.
+        Once a view is being nullified, every running validator also nullifies it (R6). Only nullify
+        votes count from then on.
         """
-        heard = self.nullify if self.given_up else (*self.notarize, *self.nullify, *self.finalize)
-        return tuple(ValidatorIndex(i) for i in range(n) if i not in heard)
+        voted = (
+            self.nullify if self.is_nullified else (*self.notarize, *self.nullify, *self.finalize)
+        )
+        return tuple(ValidatorIndex(i) for i in range(n) if i not in voted)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EngineProgress:
-    """What keeps an engine where it is.
+    """A snapshot of the engine's views, votes and pending fetch.
 
-    `open` are the notarized views above the final one, lowest first. `fetching` names a block that
-    is certified and not here. `behind` were last seen below the final view. `voter` is this node, if
-    it may vote in the current view.
+    Attributes:
+        open: The notarized views above the finalized one, lowest first.
+        fetching: The hash of a certified block that this node lacks, or empty.
+        behind: The validators that were last seen below the finalized view.
+        own_index: This node's validator index, or None if it may not vote in the current view.
     """
 
     view: int
     q: int
-    awake: bool
+    active: bool
     current: ViewProgress
     open: tuple[ViewProgress, ...]
     fetching: bytes
     behind: tuple[ValidatorIndex, ...]
-    voter: ValidatorIndex | None
+    own_index: ValidatorIndex | None
 
 
 def engine_progress(
-    rounds: Views,
+    views: Views,
     peers: Peers,
     validators: Validators,
     *,
-    awake: bool,
+    active: bool,
     fetching: bytes,
-    voter: ValidatorIndex | None,
+    own_index: ValidatorIndex | None,
 ) -> EngineProgress:
-    """Return where the parts of an engine stand."""
+    """Build an `EngineProgress` snapshot from the components of an engine."""
     return EngineProgress(
-        view=rounds.view,
+        view=views.view,
         q=validators.q,
-        awake=awake,
-        current=_view(validators, rounds.view, rounds.get(rounds.view)),
-        open=tuple(_view(validators, known.view, known) for known in rounds.open),
+        active=active,
+        current=_view_progress(validators, views.view, views.get(views.view)),
+        open=tuple(
+            _view_progress(validators, view_state.view, view_state) for view_state in views.open
+        ),
         fetching=fetching,
-        voter=voter,
+        own_index=own_index,
         behind=tuple(
             index
             for index, peer in peers.others
-            if index < validators.n and peer.final_view < rounds.final.view
+            if index < validators.n and peer.final_view < views.final.view
         ),
     )
 
 
-def _view(validators: Validators, view: int, known: ViewState | None) -> ViewProgress:
-    nullify = _voters(known, NULLIFY)
+def _view_progress(validators: Validators, view: int, view_state: ViewState | None) -> ViewProgress:
+    nullify = _signers(view_state, NULLIFY)
     return ViewProgress(
         view=view,
         leader=validators.leader(view),
-        proposed=known is not None and known.proposal is not None,
-        given_up=known is not None
-        and known.notarization is None
-        and (known.nullify is not None or len(nullify) > validators.f),
-        notarize=_voters(known, NOTARIZE),
+        proposed=view_state is not None and view_state.proposal is not None,
+        is_nullified=view_state is not None
+        and view_state.notarization is None
+        and (view_state.nullify is not None or len(nullify) > validators.f),
+        notarize=_signers(view_state, NOTARIZE),
         nullify=nullify,
-        finalize=_voters(known, FINALIZE),
+        finalize=_signers(view_state, FINALIZE),
     )
 
 
-def _voters(known: ViewState | None, kind: VoteKind) -> tuple[ValidatorIndex, ...]:
+def _signers(view_state: ViewState | None, kind: VoteKind) -> tuple[ValidatorIndex, ...]:
     mask = 0
-    if known is not None:
-        for statement in known.tally.statements.values():
+    if view_state is not None:
+        for statement in view_state.tally.statements.values():
             if statement.kind is kind:
-                mask |= statement.voters
-    return tuple(members(mask))
+                mask |= statement.signers
+    return tuple(mask_indices(mask))

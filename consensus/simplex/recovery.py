@@ -1,7 +1,7 @@
-"""Resuming from the journal: never a fresh signature, never a forgotten one (PROTOCOL 9.1).
+"""Crash recovery: restore the engine's state from the journal (PROTOCOL 9.1).
 
-Final blocks are executed again, in order. Certificates above the final block were verified before
-they were stored. Own votes are counted again, and their stored bytes are what goes out.
+Finalized blocks are executed again in order. Stored certificates are not verified again. This
+node's stored votes are counted again and retransmitted byte for byte; they are never signed again.
 """
 
 from consensus.crypto.signing import parse_envelope
@@ -16,40 +16,45 @@ from consensus.simplex.votes import FINALIZE, QuorumCertificate
 
 def resume(
     chain: Chain,
-    rounds: Views,
+    views: Views,
     recovered: Recovered,
     *,
     epoch: int,
     me: ValidatorIndex,
 ) -> str:
-    """Fill `chain` and `rounds` from the journal; return why the node has to halt, or nothing."""
+    """Restore `chain` and `views` from the journal. Return a reason to halt, or ""."""
     logged = {record.hash: record for record in recovered.blocks}
     for final in sorted(recovered.finals, key=lambda record: record.height):
         if final.height == chain.final.height + 1:
             block = _parse(logged[final.hash])
             block.certificate = final.certificate
             chain.add(block)
-            if why := chain.execute(block):
-                return f"the journal's block at height {final.height} fails here ({why})"
+            if problem := chain.execute(block):
+                return (
+                    f"the journal's block at height {final.height} is invalid on this node "
+                    f"({problem})"
+                )
             chain.finalize(block)
-            rounds.finalized(chain.final, None)
-        # The block that the epoch begins on is view 0 here and needs no certificate.
-        at = (final.view, final.hash)
-        if at == (chain.final.view, chain.final.hash) and final.certificate:
-            about = Digest(final.hash)
-            own = QuorumCertificate(FINALIZE, final.view, about, final.certificate)
-            rounds.finalized(chain.final, own)
-    _restore_open(chain, rounds, logged, epoch)
+            views.on_finalized(chain.final, None)
+        # The block at which the epoch starts counts as view 0 and needs no certificate.
+        position = (final.view, final.hash)
+        if position == (chain.final.view, chain.final.hash) and final.certificate:
+            block_digest = Digest(final.hash)
+            finalization = QuorumCertificate(FINALIZE, final.view, block_digest, final.certificate)
+            views.on_finalized(chain.final, finalization)
+    _restore_open(chain, views, logged, epoch)
     for vote in recovered.votes:
         if vote.epoch == epoch and vote.view > chain.final.view:
-            _restore_vote(chain, rounds, vote, me)
-    for held in recovered.certificates:
-        if held.epoch == epoch and held.view > chain.final.view:
-            about = Digest(held.digest)
-            rounds.restore(
-                QuorumCertificate(VoteKind(held.kind), held.view, about, held.certificate)
+            _restore_vote(chain, views, vote, me)
+    for stored in recovered.certificates:
+        if stored.epoch == epoch and stored.view > chain.final.view:
+            block_digest = Digest(stored.digest)
+            views.restore(
+                QuorumCertificate(
+                    VoteKind(stored.kind), stored.view, block_digest, stored.certificate
+                )
             )
-    rounds.view = max(rounds.view, chain.final.view + 1, rounds.top_view + 1)
+    views.view = max(views.view, chain.final.view + 1, views.top_view + 1)
     return ""
 
 
@@ -59,10 +64,8 @@ def _parse(record: BlockLogged) -> Block:
     return block
 
 
-def _restore_open(
-    chain: Chain, rounds: Views, logged: dict[bytes, BlockLogged], epoch: int
-) -> None:
-    """Hold blocks above the final one, those of own votes in their views' slots."""
+def _restore_open(chain: Chain, views: Views, logged: dict[bytes, BlockLogged], epoch: int) -> None:
+    """Add the stored non-final blocks of this epoch to the chain."""
     for record in sorted(logged.values(), key=lambda block: block.view):
         if record.view > chain.final.view:
             block = _parse(record)
@@ -70,22 +73,22 @@ def _restore_open(
                 chain.add(block)
 
 
-def _restore_vote(chain: Chain, rounds: Views, record: VoteLogged, me: ValidatorIndex) -> None:
-    known = rounds.at(record.view)
+def _restore_vote(chain: Chain, views: Views, record: VoteLogged, me: ValidatorIndex) -> None:
+    view_state = views.get_or_create(record.view)
     kind = VoteKind(record.kind)
-    own = OwnVote(Digest(record.digest), frame(FrameType.VOTE, record.envelope))
+    vote = OwnVote(Digest(record.digest), frame(FrameType.VOTE, record.envelope))
     match kind:
         case VoteKind.NOTARIZE:
-            known.notarize = own
+            view_state.notarize = vote
             block = chain.get(record.digest)
             assert block is not None, f"the journal lacks the block voted for in view {record.view}"
-            known.proposal = block
+            view_state.proposal = block
             if block.header.proposer == me:
                 proposal = Proposal(block.header_bytes, block.body_bytes, record.envelope)
-                known.proposal_frame = frame(FrameType.PROPOSAL, proposal)
+                view_state.proposal_frame = frame(FrameType.PROPOSAL, proposal)
         case VoteKind.NULLIFY:
-            known.nullify = own
+            view_state.nullify = vote
         case VoteKind.FINALIZE:
-            known.finalize = own
-    rounds.count_own(kind, record.view, own.digest, parse_envelope(record.envelope))
-    rounds.view = max(rounds.view, record.view)
+            view_state.finalize = vote
+    views.count_own(kind, record.view, vote.digest, parse_envelope(record.envelope))
+    views.view = max(views.view, record.view)

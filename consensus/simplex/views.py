@@ -1,8 +1,9 @@
-"""What a node knows of each view: votes, certificates, proposals, proofs of fault (PROTOCOL 7).
+"""Per-view storage of proposals, votes, certificates and evidence (PROTOCOL 7).
 
-Nothing here decides anything. A vote that completes a quorum makes its statement *ripe*; `certify_quorums`
-verifies and certifies. Whatever is held was built or verified here, so the rules in `engine` look
-only at what is held and the order in which messages came does not matter.
+This module makes no protocol decisions. A statement that reaches a quorum of votes is queued, and
+`certify_quorums` then verifies the signatures and builds the certificate. Every stored certificate
+was built or verified locally. The rules in `engine` read only this state, so the arrival order of
+messages does not matter.
 """
 
 from operator import attrgetter
@@ -13,8 +14,8 @@ from consensus.crypto.signing import Domain, Envelope, build_envelope, parse_env
 from consensus.encoding import DecodeError, Digest, decode_as, encode
 from consensus.evidence import OffenceKind, build_evidence, offence_of
 from consensus.protocol.messages import (
-    KINDS,
     NO_DIGEST,
+    VOTE_KINDS,
     BlockHash,
     Body,
     Certificate,
@@ -35,31 +36,31 @@ from consensus.simplex.votes import (
     Statement,
     Tally,
     VoteVerifier,
-    members,
+    mask_indices,
 )
 
 VIEWS_KEPT = 16
-"""Views below the final one whose votes are kept, so that a late second vote is still noticed."""
+"""Number of views below the finalized one whose votes are kept to detect late equivocation."""
 VOTE_VIEWS_MAX = 128
-"""Votes are stored for this many views up to the current one; older ones come as certificates."""
+"""Votes are accepted for this many views up to the current one. Older views need a certificate."""
 
 
 class OwnVote(msgspec.Struct, frozen=True, gc=False):
-    """A vote of this node: what it is about and the stored bytes that go out, never others."""
+    """A vote cast by this node: the block digest and the exact frame to retransmit."""
 
     digest: Digest
     frame: bytes
 
 
 class ViewState(msgspec.Struct, eq=False):
-    """What is known of one view."""
+    """The proposal, votes and certificates of one view."""
 
     view: int
     tally: Tally
     proposal: Block | None = None
-    proposal_frame: bytes = b""  # own proposals only
+    proposal_frame: bytes = b""  # set only for this node's own proposal
     justified: bool = False
-    fault: str = ""  # why the proposal is invalid for ever
+    fault: str = ""  # why the proposal is permanently invalid
     notarize: OwnVote | None = None
     nullify: OwnVote | None = None
     finalize: OwnVote | None = None
@@ -67,14 +68,14 @@ class ViewState(msgspec.Struct, eq=False):
     nullification: QuorumCertificate | None = None
     finalization: QuorumCertificate | None = None
 
-    def own(self, kind: VoteKind) -> OwnVote | None:
-        """Return the vote of this kind that this node cast."""
+    def own_vote(self, kind: VoteKind) -> OwnVote | None:
+        """Return this node's vote of the given kind, or None if it has cast none."""
         if kind is NOTARIZE:
             return self.notarize
         return self.finalize if kind is FINALIZE else self.nullify
 
-    def cast(self, kind: VoteKind, vote: OwnVote) -> None:
-        """Take note of a vote of this node."""
+    def record_own_vote(self, kind: VoteKind, vote: OwnVote) -> None:
+        """Record a vote cast by this node."""
         if kind is NOTARIZE:
             self.notarize = vote
         elif kind is FINALIZE:
@@ -83,431 +84,469 @@ class ViewState(msgspec.Struct, eq=False):
             self.nullify = vote
 
     def certificates(self) -> list[QuorumCertificate]:
-        """Return what settles this view, the strongest first."""
-        held = (self.finalization, self.notarization, self.nullification)
-        return [one for one in held if one is not None]
+        """Return this view's finalization, notarization and nullification, if present."""
+        certificates = (self.finalization, self.notarization, self.nullification)
+        return [certificate for certificate in certificates if certificate is not None]
 
-    def voters_for_proposal(self) -> int:
-        """Return the mask of those who notarized the proposal."""
-        about = self.proposal.hash if self.proposal is not None else b""
+    def proposal_signers(self) -> int:
+        """Return the bit mask of the validators that voted to notarize the proposal."""
+        block_digest = self.proposal.hash if self.proposal is not None else b""
         return sum(
-            statement.voters
+            statement.signers
             for statement in self.tally.statements.values()
-            if statement.kind is NOTARIZE and statement.digest == about
+            if statement.kind is NOTARIZE and statement.digest == block_digest
         )
 
 
 class Views:
-    """The views around and above the final one."""
+    """The state of all views above the finalized one, and of a few below it."""
 
-    def __init__(self, electorate: VoteVerifier, me: ValidatorIndex, final: Tip) -> None:
-        """Begin above `final`."""
-        self._electorate = electorate
-        self._validators = electorate.validators
+    def __init__(self, verifier: VoteVerifier, me: ValidatorIndex, final: Tip) -> None:
+        """Start in the view after the finalized block `final`."""
+        self._verifier = verifier
+        self._validators = verifier.validators
         self._me = me
-        self._rounds: dict[int, ViewState] = {}
-        self.get = self._rounds.get
-        """Returns what is known of a view, if anything is."""
-        self._statements: dict[bytes, Statement] = {}  # by payload
-        self._ripe: list[Statement] = []
+        self._states: dict[int, ViewState] = {}
+        self.get = self._states.get
+        """Returns the state of a view, or None if nothing is recorded for it."""
+        self._statements: dict[bytes, Statement] = {}  # keyed by vote payload
+        self._with_quorum: list[Statement] = []
         self._proved: dict[tuple[ValidatorIndex, OffenceKind], None] = {}
         self.evidence: tuple[bytes, ...] = ()
-        """The proofs of fault, one for each offender and kind of offence."""
+        """Encoded evidence, at most one item for each offender and kind of offence."""
         self.view = final.view + 1
         self.final = final
-        self.finalization: QuorumCertificate | None = None  # of the final block itself
-        self.better: QuorumCertificate | None = None  # the best one above it
+        # the certificate of the finalized block itself
+        self.finalization: QuorumCertificate | None = None
+        # the highest finalization above it
+        self.pending_finalization: QuorumCertificate | None = None
         self.top_view = final.view  # the highest view with a certificate
-        self.open: list[ViewState] = []  # notarized and above the final one, lowest first
-        self.noted = True  # something came that a rule may look at
-        self.fresh: list[QuorumCertificate] = []  # held since the engine last took them
-        self.silent: list[ValidatorIndex] = []  # leaders whose turn passed without a word
+        self.open: list[ViewState] = []  # notarized views above the finalized one, lowest first
+        self.dirty = True  # the state changed, so the rules must run again
+        self.new_certificates: list[QuorumCertificate] = []  # not yet processed by the engine
+        # leaders that did not vote to nullify their own nullified view
+        self.unresponsive_leaders: list[ValidatorIndex] = []
         self.faults: list[tuple[ValidatorIndex, str]] = []
-        self.accused: list[tuple[ValidatorIndex, bytes]] = []  # votes to be shown to their signer
-        self.known_from = final.view  # own votes of higher views that are held here are all known
-        self.forgotten: list[tuple[VoteKind, int]] = []  # signed by the own key, not by this node
-        self.distrusted = 0  # mask of those of whom there is a proof of fault
+        self.conflicting_votes: list[
+            tuple[ValidatorIndex, bytes]
+        ] = []  # to be sent back to their signers
+        # the journal has all of this node's votes in tracked views above this one
+        self.journal_start_view = final.view
+        # signed with this node's key, but not in the journal
+        self.unknown_own_votes: list[tuple[VoteKind, int]] = []
+        self.faulty_mask = 0  # bit mask of the validators against which evidence exists
 
-    def at(self, view: int) -> ViewState:
-        """Return what is known of a view, to be added to."""
-        known = self._rounds.get(view)
-        if known is None:
-            known = self._rounds[view] = ViewState(view, Tally(self._electorate, view))
-        return known
+    def get_or_create(self, view: int) -> ViewState:
+        """Return the state of `view`, creating it if necessary."""
+        view_state = self._states.get(view)
+        if view_state is None:
+            view_state = self._states[view] = ViewState(view, Tally(self._verifier, view))
+        return view_state
 
-    def distrust(self, validator: ValidatorIndex) -> None:
-        """Give a validator no turn from now on: there is a proof against it."""
-        self.noted |= not self.distrusted >> validator & 1
-        self.distrusted |= 1 << validator
+    def mark_faulty(self, validator: ValidatorIndex) -> None:
+        """Mark a validator as faulty, so that its views as leader are nullified immediately."""
+        self.dirty |= not self.faulty_mask >> validator & 1
+        self.faulty_mask |= 1 << validator
 
     def is_trusted(self, validator: ValidatorIndex) -> bool:
-        """Say whether a validator may lead: there is no proof against it, or against everybody."""
-        if not self.distrusted >> validator & 1:
+        """Return True if a validator may lead: it is not marked faulty, or all validators are."""
+        if not self.faulty_mask >> validator & 1:
             return True
-        return self.distrusted == (1 << self._validators.n) - 1
+        return self.faulty_mask == (1 << self._validators.n) - 1
 
     def has_own_votes(self) -> bool:
-        """Say whether this node voted above the final block."""
+        """Return True if this node has voted in a view above the finalized one."""
         return any(
-            known.view > self.final.view and (known.notarize or known.nullify or known.finalize)
-            for known in self._rounds.values()
+            view_state.view > self.final.view
+            and (view_state.notarize or view_state.nullify or view_state.finalize)
+            for view_state in self._states.values()
         )
 
-    def entry(self) -> QuorumCertificate | None:
-        """Return the certificate that lets anybody enter the current view."""
-        known = self._rounds.get(self.view - 1)
-        held = known.certificates() if known is not None else []
-        return held[0] if held else self.finalization
+    def entry_certificate(self) -> QuorumCertificate | None:
+        """Return the certificate that justifies entering the current view, if there is one."""
+        view_state = self._states.get(self.view - 1)
+        certificates = view_state.certificates() if view_state is not None else []
+        return certificates[0] if certificates else self.finalization
 
     def votes_of(self, signer: ValidatorIndex, count: int) -> list[bytes]:
-        """Return up to `count` votes of a validator, newest views first.
+        """Return up to `count` signed votes of a validator, newest view first.
 
-        Those in final views do no harm any more, but show a node that another one has its key.
+        Votes in finalized views are included, because they can reveal that a key is used on two
+        devices.
         """
         votes: list[bytes] = []
-        for view in sorted(self._rounds, reverse=True):
-            for statement in self._rounds[view].tally.statements.values():
+        for view in sorted(self._states, reverse=True):
+            for statement in self._states[view].tally.statements.values():
                 signature = statement.signatures.get(signer)
                 if signature is not None and len(votes) < count:
                     kid = self._validators.kids[signer]
                     votes.append(build_envelope(kid, statement.payload, signature))
         return votes
 
-    def settled(self) -> tuple[QuorumCertificate | None, int]:
-        """Return the certified block that a leader of the current view has to build on (R1).
+    def find_parent(self) -> tuple[QuorumCertificate | None, int]:
+        """Find the parent that the leader of the current view must extend (R1).
 
-        That is (its certificate, its view), the certificate missing where it stands for the final
-        block without need of one. With a view that nothing settles, it is (None, that view).
+        Returns:
+            The parent's certificate and view. The certificate is None for the block at which the
+            epoch starts (view 0). If a certificate is missing, the result is None and the view that
+            lacks it.
         """
         for view in range(self.view - 1, self.final.view, -1):
-            known = self._rounds.get(view)
-            if known is None:
+            view_state = self._states.get(view)
+            if view_state is None:
                 return None, view
-            held = known.finalization or known.notarization
-            if held is not None:
-                return held, view
-            if known.nullification is None:
+            certificate = view_state.finalization or view_state.notarization
+            if certificate is not None:
+                return certificate, view
+            if view_state.nullification is None:
                 return None, view
         return self.finalization, self.final.view
 
     # Votes.
 
-    def note_vote(
+    def add_vote(
         self, sender: ValidatorIndex, envelope: Envelope
     ) -> tuple[ValidatorIndex, VoteKind, int] | None:
-        """Count a vote; return (signer, kind, view) of any that could be a validator's."""
+        """Count a vote. Return (signer, kind, view), or None if it is invalid in this epoch."""
         payload = envelope.payload
         statement = self._statements.get(payload)
         if statement is not None:
-            kind, view, about = statement.kind, statement.view, statement.digest
+            kind, view, block_digest = statement.kind, statement.view, statement.digest
         else:
             try:
                 vote = parse_vote(payload)
             except DecodeError:
-                self.faults.append((sender, "vote of no known form"))
+                self.faults.append((sender, "malformed vote"))
                 return None
-            if vote.epoch != self._electorate.epoch:
+            if vote.epoch != self._verifier.epoch:
                 return None
             if (vote.kind == NULLIFY) != (vote.digest == NO_DIGEST):
-                self.faults.append((sender, "vote that names a block where there is none"))
+                self.faults.append((sender, "vote digest does not match the vote kind"))
                 return None
-            kind, view, about = KINDS[vote.kind], vote.view, Digest(vote.digest)
+            kind, view, block_digest = VOTE_KINDS[vote.kind], vote.view, Digest(vote.digest)
         signer = self._validators.index_of_kid.get(envelope.kid)
         if signer is None:
-            self.faults.append((sender, "vote of a stranger"))
+            self.faults.append((sender, "vote signer is not a validator"))
             return None
         if signer == self._me:
-            is_held = view > self.final.view or view in self._rounds
-            if view > self.known_from and is_held and not self._is_own(kind, view, about):
-                self._note_forgotten(kind, view, payload, envelope.signature)
+            is_stored = view > self.final.view or view in self._states
+            if (
+                view > self.journal_start_view
+                and is_stored
+                and not self._is_own(kind, view, block_digest)
+            ):
+                self._record_unknown_own_vote(kind, view, payload, envelope.signature)
             return signer, kind, view
-        top = max(self.view, self.top_view)  # a draft may have shown the way to its leader's vote
+        # an early proposal can carry the certificate that leads to this vote's view
+        top = max(self.view, self.top_view)
         if self.final.view - VIEWS_KEPT < view <= top + 1 and view > top - VOTE_VIEWS_MAX:
-            self._count(kind, view, about, envelope, signer, sender=sender)
+            self._count(kind, view, block_digest, envelope, signer, sender=sender)
         return signer, kind, view
 
-    def _is_own(self, kind: VoteKind, view: int, about: bytes) -> bool:
-        """Say whether this node has cast this vote."""
-        known = self._rounds.get(view)
-        if known is None:
+    def _is_own(self, kind: VoteKind, view: int, block_digest: bytes) -> bool:
+        """Return True if this node has a record of casting this vote."""
+        view_state = self._states.get(view)
+        if view_state is None:
             return False
-        own = known.own(kind)
-        return own is not None and own.digest == about
+        own_vote = view_state.own_vote(kind)
+        return own_vote is not None and own_vote.digest == block_digest
 
-    def _note_forgotten(
+    def _record_unknown_own_vote(
         self, kind: VoteKind, view: int, payload: bytes, signature: bytes | None = None
     ) -> None:
-        """Note a vote of the own key that is not in the journal; a lone one is verified first."""
-        if signature is None or self._electorate.check(self._me, payload, signature):
-            self.forgotten.append((kind, view))
-            self.noted = True
+        """Record a vote by this node's key that the journal lacks. Verify any `signature`."""
+        if signature is None or self._verifier.check(self._me, payload, signature):
+            self.unknown_own_votes.append((kind, view))
+            self.dirty = True
 
     def _count(
         self,
         kind: VoteKind,
         view: int,
-        about: Digest,
+        block_digest: Digest,
         envelope: Envelope,
         signer: ValidatorIndex,
         *,
         sender: ValidatorIndex | None,
     ) -> None:
-        """Count a vote; a relayed one is verified first, `sender` None says that it was."""
-        known = self._rounds.get(view)
+        """Count a vote. A relayed vote is verified first; `sender=None` means already verified."""
+        view_state = self._states.get(view)
         payload, signature = envelope.payload, envelope.signature
         relayed = sender is not None and sender != signer
         if relayed:
-            if known is not None and not known.tally.room_for(kind, payload, signer):
+            if view_state is not None and not view_state.tally.would_count(kind, payload, signer):
                 return
-            if not self._electorate.check(signer, payload, signature):
+            if not self._verifier.check(signer, payload, signature):
                 assert sender is not None
-                self.faults.append((sender, "vote that does not verify"))
+                self.faults.append((sender, "invalid vote signature"))
                 return
-        known = known or self.at(view)
+        view_state = view_state or self.get_or_create(view)
         verified = relayed or sender is None
-        statement = known.tally.add(kind, about, payload, signer, signature, verified=verified)
+        statement = view_state.tally.add(
+            kind, block_digest, payload, signer, signature, verified=verified
+        )
         if statement is None:
             return
         self._statements[payload] = statement
-        for other, _ in known.tally.opposed(statement, 1 << signer):
-            if statement.voters >> signer & 1:  # it may turn out not to be the signer's
-                self._accuse(known.tally, statement, other, signer)
+        for other, _ in view_state.tally.equivocations(statement, 1 << signer):
+            if statement.signers >> signer & 1:  # False once the signature has been found invalid
+                self._record_equivocation(view_state.tally, statement, other, signer)
         if view <= self.final.view:
             return
-        count = statement.voters.bit_count()
+        count = statement.signers.bit_count()
         if count >= self._validators.q:
-            if _slot(known, kind) is None:
-                self._ripe.append(statement)
-                self.noted = True
+            if _certificate_of(view_state, kind) is None:
+                self._with_quorum.append(statement)
+                self.dirty = True
         elif kind is NULLIFY and view == self.view:
-            self.noted |= count > self._validators.f or signer == self._validators.leader(self.view)
+            self.dirty |= count > self._validators.f or signer == self._validators.leader(self.view)
         elif kind is NULLIFY:
-            self.noted |= known.notarization is not None and self.is_tip_stuck()
+            self.dirty |= view_state.notarization is not None and self.is_tip_stuck()
 
-    def count_own(self, kind: VoteKind, view: int, about: Digest, envelope: Envelope) -> None:
-        """Count a vote of this node."""
-        self._count(kind, view, about, envelope, self._me, sender=None)
+    def count_own(
+        self, kind: VoteKind, view: int, block_digest: Digest, envelope: Envelope
+    ) -> None:
+        """Count a vote cast by this node."""
+        self._count(kind, view, block_digest, envelope, self._me, sender=None)
 
     def certify_quorums(self) -> bool:
-        """Verify and certify what has a quorum; say whether anything was."""
-        if not self._ripe:
+        """Verify and certify the statements that have a quorum. Return True if any succeeded."""
+        if not self._with_quorum:
             return False
-        ripe, self._ripe = self._ripe, []
-        before = len(self.fresh)
-        for statement in ripe:
-            known = self._rounds.get(statement.view)
-            if known is None or statement.view <= self.final.view:
+        statements, self._with_quorum = self._with_quorum, []
+        previous_count = len(self.new_certificates)
+        for statement in statements:
+            view_state = self._states.get(statement.view)
+            if view_state is None or statement.view <= self.final.view:
                 continue
-            if _slot(known, statement.kind) is None and self._confirm(
-                known.tally, statement, self._validators.q
+            if _certificate_of(view_state, statement.kind) is None and self._confirm(
+                view_state.tally, statement, self._validators.q
             ):
-                self._hold(known, known.tally.certify(statement))
-        return len(self.fresh) > before
+                self._store_certificate(view_state, view_state.tally.certify(statement))
+        return len(self.new_certificates) > previous_count
 
-    def _confirm(self, tally: Tally, statement: Statement, wanted: int) -> bool:
-        for liar in tally.confirm(statement, wanted):
-            self._note_liar(statement, liar)
-        return statement.verified.bit_count() >= wanted
+    def _confirm(self, tally: Tally, statement: Statement, required: int) -> bool:
+        for signer in tally.verify_votes(statement, required):
+            self._report_invalid_vote(statement, signer)
+        return statement.verified.bit_count() >= required
 
-    def _note_liar(self, statement: Statement, signer: ValidatorIndex) -> None:
-        """A vote is not its signer's; forget what nobody else said."""
-        self.faults.append((signer, "vote that does not verify"))
-        if not statement.voters:
+    def _report_invalid_vote(self, statement: Statement, signer: ValidatorIndex) -> None:
+        """Report an invalid vote signature, and drop the statement if it has no other votes."""
+        self.faults.append((signer, "invalid vote signature"))
+        if not statement.signers:
             self._statements.pop(statement.payload, None)
 
-    def given_up(self) -> bool:
-        """Say whether others' nullify votes for the current view bind an honest node (R6)."""
-        known = self._rounds.get(self.view)
-        statement = known.tally.nullify if known is not None else None
-        if known is None or statement is None:
+    def must_nullify(self) -> bool:
+        """Return True if the leader or f + 1 validators nullified the current view (R6)."""
+        view_state = self._states.get(self.view)
+        statement = view_state.tally.nullify if view_state is not None else None
+        if view_state is None or statement is None:
             return False
         leader, f = self._validators.leader(self.view), self._validators.f
-        if statement.voters >> leader & 1:
-            if known.tally.verify_one(statement, leader):
+        if statement.signers >> leader & 1:
+            if view_state.tally.verify_one(statement, leader):
                 return True
-            self._note_liar(statement, leader)
-        return statement.count > f and self._confirm(known.tally, statement, f + 1)
+            self._report_invalid_vote(statement, leader)
+        return statement.count > f and self._confirm(view_state.tally, statement, f + 1)
 
-    def pulled(self) -> bool:
-        """Say whether more than f validators gave the current view up: somebody honest did."""
-        known = self._rounds.get(self.view)
-        statement = known.tally.nullify if known is not None else None
+    def has_f_plus_one_nullifies(self) -> bool:
+        """Return True if more than f nullify votes, not yet verified, are in the current view."""
+        view_state = self._states.get(self.view)
+        statement = view_state.tally.nullify if view_state is not None else None
         return statement is not None and statement.count > self._validators.f
 
     def is_tip_stuck(self) -> bool:
-        """Say whether so many nullified the open tip that honest votes cannot finalize it (I2)."""
+        """Return True if the notarized tip has too many nullify votes to be finalized (I2)."""
         statement = self.open[-1].tally.nullify if self.open else None
         return statement is not None and statement.count > self._validators.n - self._validators.q
 
     # Certificates.
 
-    def note_certificate(
+    def add_certificate(
         self, certificate: Certificate, data: bytes = b"", *, is_past: bool = False
     ) -> bool:
-        """Hold a certificate if it is valid and new; False only when it is a lie.
+        """Store a certificate if it is valid and new. Return False only if it is invalid.
 
-        An own vote in it that is not known here is a sign of another device, unless it `is_past`.
-
-        One that contradicts what is known of its view proves faults of its signers, also where the
-        view is settled.
+        If the certificate contains a vote by this node's key that the journal lacks, another device
+        may have the key. That check is skipped if `is_past` is True. A certificate that conflicts
+        with recorded votes yields evidence against their signers, even for a view that is already
+        settled.
         """
-        kind, view = KINDS[certificate.kind], certificate.view
-        if certificate.epoch != self._electorate.epoch:
+        kind, view = VOTE_KINDS[certificate.kind], certificate.view
+        if certificate.epoch != self._verifier.epoch:
             return True
         if view == self.final.view and self.finalization is None:
-            return self._note_final(certificate, data)
-        known = self._rounds.get(view)
-        held = _slot(known, kind) if known is not None else None
-        is_settled = view <= self.final.view or held is not None
-        if is_settled and (known is None or not known.tally.rivals(kind, certificate.digest)):
+            return self._add_late_finalization(certificate, data)
+        view_state = self._states.get(view)
+        existing = _certificate_of(view_state, kind) if view_state is not None else None
+        is_settled = view <= self.final.view or existing is not None
+        if is_settled and (
+            view_state is None or not view_state.tally.conflicting(kind, certificate.digest)
+        ):
             return True
         if (kind is NULLIFY) != (certificate.digest == NO_DIGEST):
             return False
-        payload = self._electorate.payload(kind, view, certificate.digest)
-        tally = known.tally if known is not None else Tally(self._electorate, view)
+        payload = self._verifier.payload(kind, view, certificate.digest)
+        tally = view_state.tally if view_state is not None else Tally(self._verifier, view)
         statement = tally.accept(certificate, payload)
         if statement is None:
             return False
-        if known is None:
-            known = self._rounds[view] = ViewState(view, tally)
+        if view_state is None:
+            view_state = self._states[view] = ViewState(view, tally)
         self._statements[payload] = statement
-        self._accuse_all(tally, statement)
+        self._collect_evidence(tally, statement)
         if not is_settled:
             signers = int.from_bytes(certificate.signers, "little")
             has_signed = signers >> self._me & 1 and not is_past
             if has_signed and not self._is_own(kind, view, certificate.digest):
-                self._note_forgotten(kind, view, payload)
-            about = Digest(certificate.digest)
-            self._hold(known, QuorumCertificate(kind, view, about, data or encode(certificate)))
+                self._record_unknown_own_vote(kind, view, payload)
+            block_digest = Digest(certificate.digest)
+            self._store_certificate(
+                view_state, QuorumCertificate(kind, view, block_digest, data or encode(certificate))
+            )
         return True
 
-    def _note_final(self, certificate: Certificate, data: bytes) -> bool:
-        """Take the finalization of the final block where it became final by a descendant's."""
-        wanted = (FINALIZE, self.final.hash)
-        if self.finalization is not None or (certificate.kind, certificate.digest) != wanted:
+    def _add_late_finalization(self, certificate: Certificate, data: bytes) -> bool:
+        """Store the finalization of a block that had become final through a descendant."""
+        expected = (FINALIZE, self.final.hash)
+        if self.finalization is not None or (certificate.kind, certificate.digest) != expected:
             return True
-        payload = self._electorate.payload(FINALIZE, self.final.view, self.final.hash)
-        known = self._rounds.get(self.final.view)
-        tally = known.tally if known is not None else Tally(self._electorate, self.final.view)
+        payload = self._verifier.payload(FINALIZE, self.final.view, self.final.hash)
+        view_state = self._states.get(self.final.view)
+        tally = (
+            view_state.tally if view_state is not None else Tally(self._verifier, self.final.view)
+        )
         statement = tally.accept(certificate, payload)
         if statement is None:
             return False
-        self._accuse_all(tally, statement)
+        self._collect_evidence(tally, statement)
         self.finalization = QuorumCertificate(
             FINALIZE, self.final.view, self.final.hash, data or encode(certificate)
         )
-        self.noted = True
+        self.dirty = True
         return True
 
-    def restore(self, held: QuorumCertificate) -> None:
-        """Hold a certificate from the journal: it was verified before it went there."""
-        self._hold(self.at(held.view), held)
+    def restore(self, certificate: QuorumCertificate) -> None:
+        """Store a certificate from the journal. It was verified before it was written."""
+        self._store_certificate(self.get_or_create(certificate.view), certificate)
 
-    def _hold(self, known: ViewState, held: QuorumCertificate) -> None:
-        if held.kind is NOTARIZE:
-            known.notarization = held
-            self.open.append(known)
+    def _store_certificate(self, view_state: ViewState, certificate: QuorumCertificate) -> None:
+        if certificate.kind is NOTARIZE:
+            view_state.notarization = certificate
+            self.open.append(view_state)
             self.open.sort(key=attrgetter("view"))
-        elif held.kind is FINALIZE:
-            known.finalization = held
-            if self.better is None or self.better.view < held.view:
-                self.better = held
+        elif certificate.kind is FINALIZE:
+            view_state.finalization = certificate
+            if (
+                self.pending_finalization is None
+                or self.pending_finalization.view < certificate.view
+            ):
+                self.pending_finalization = certificate
         else:
-            known.nullification = held
-            leader = self._validators.leader(held.view)
-            statement = known.tally.nullify
-            if statement is not None and not statement.voters >> leader & 1:
-                self.silent.append(leader)
-        self.top_view = max(self.top_view, held.view)
-        self.fresh.append(held)
-        self.noted = True
+            view_state.nullification = certificate
+            leader = self._validators.leader(certificate.view)
+            statement = view_state.tally.nullify
+            if statement is not None and not statement.signers >> leader & 1:
+                self.unresponsive_leaders.append(leader)
+        self.top_view = max(self.top_view, certificate.view)
+        self.new_certificates.append(certificate)
+        self.dirty = True
 
-    def finalized(self, final: Tip, held: QuorumCertificate | None) -> None:
-        """Move the final block forward; `held` is its own certificate, if it has one."""
-        before, self.final = self.final, final
-        self.finalization = held
+    def on_finalized(self, final: Tip, certificate: QuorumCertificate | None) -> None:
+        """Advance the finalized block and prune old views. `certificate` is its finalization."""
+        previous, self.final = self.final, final
+        self.finalization = certificate
         self.top_view = max(self.top_view, final.view)
-        if self.better is not None and self.better.view <= final.view:
-            self.better = None
-        self.open = [known for known in self.open if known.view > final.view]
-        for view in range(before.view, final.view + 1):
-            if (known := self._rounds.get(view)) is not None:
-                known.proposal, known.proposal_frame = None, b""
-            if (known := self._rounds.pop(view - VIEWS_KEPT, None)) is not None:
-                for payload in known.tally.statements:
+        if self.pending_finalization is not None and self.pending_finalization.view <= final.view:
+            self.pending_finalization = None
+        self.open = [view_state for view_state in self.open if view_state.view > final.view]
+        for view in range(previous.view, final.view + 1):
+            if (view_state := self._states.get(view)) is not None:
+                view_state.proposal, view_state.proposal_frame = None, b""
+            if (view_state := self._states.pop(view - VIEWS_KEPT, None)) is not None:
+                for payload in view_state.tally.statements:
                     self._statements.pop(payload, None)
 
     # Proposals.
 
-    def note_proposal(self, sender: ValidatorIndex, proposal: Proposal | Draft) -> Block | None:
-        """Put a leader's block into its view's slot; return it if it went there (R9).
+    def add_proposal(self, sender: ValidatorIndex, proposal: Proposal | Draft) -> Block | None:
+        """Store a leader's block as the proposal of its view, and return it if stored (R9).
 
-        The first one is kept, though the leader's vote for a second still counts, as evidence. Only
-        a certificate for another block lets that one take the slot. A draft counts from its leader alone.
+        The first proposal of a view is kept. The leader's vote for a second one is still counted,
+        as evidence. Only a certificate for another block can replace the proposal. An early
+        proposal (`Draft`) is accepted only directly from the leader.
         """
         try:
             header = decode_as(proposal.header, Header)
             vote = parse_envelope(proposal.vote) if isinstance(proposal, Proposal) else None
-            if header.epoch != self._electorate.epoch:
+            if header.epoch != self._verifier.epoch:
                 return None
-            view, named = header.view, block_hash(proposal.header)
-            known = self._rounds.get(view)
+            view, proposal_hash = header.view, block_hash(proposal.header)
+            view_state = self._states.get(view)
             leader = self._validators.leader(view)
             if view <= self.final.view or leader == self._me:
                 return None
-            if not (self._is_by_leader(view, named, vote) if vote else sender == leader):
-                self.faults.append((sender, "proposal without its leader's vote"))
+            if not (self._is_by_leader(view, proposal_hash, vote) if vote else sender == leader):
+                self.faults.append((sender, "proposal lacks its leader's vote"))
                 return None
-            is_held = known and known.proposal and known.proposal.hash == named
-            if is_held or (view <= self.view and not self._wants(view, known, named)):
+            is_stored = (
+                view_state and view_state.proposal and view_state.proposal.hash == proposal_hash
+            )
+            if is_stored or (
+                view <= self.view and not self._accepts_proposal(view, view_state, proposal_hash)
+            ):
                 if vote:
-                    self._count(NOTARIZE, view, named, vote, leader, sender=None)
+                    self._count(NOTARIZE, view, proposal_hash, vote, leader, sender=None)
                 return None
-            block = join_block(named, header, proposal.header, proposal.body)
+            block = join_block(proposal_hash, header, proposal.header, proposal.body)
         except DecodeError:
-            self.faults.append((sender, "proposal that does not parse"))
+            self.faults.append((sender, "malformed proposal"))
             return None
-        if view > max(self.view, self.top_view + 1) and not self._enters(block):
-            self.faults.append((leader, f"proposal that does not prove entry to view {view}"))
+        if view > max(self.view, self.top_view + 1) and not self._justifies_entry(block):
+            self.faults.append((leader, f"proposal lacks a certificate for entering view {view}"))
             return None
         if vote:
-            self._count(NOTARIZE, view, named, vote, leader, sender=None)
-        known = self.at(view)
-        if not self._wants(view, known, named):
+            self._count(NOTARIZE, view, proposal_hash, vote, leader, sender=None)
+        view_state = self.get_or_create(view)
+        if not self._accepts_proposal(view, view_state, proposal_hash):
             return None
-        known.proposal, known.justified, known.fault = block, False, ""
-        self.noted = True
+        view_state.proposal, view_state.justified, view_state.fault = block, False, ""
+        self.dirty = True
         return block
 
-    def _wants(self, view: int, known: ViewState | None, named: BlockHash) -> bool:
-        """Say whether a block may take its view's slot."""
-        certified = None if known is None else known.notarization or known.finalization
+    def _accepts_proposal(
+        self, view: int, view_state: ViewState | None, proposal_hash: BlockHash
+    ) -> bool:
+        """Return True if the block with `proposal_hash` may become the proposal of `view`."""
+        certified = (
+            None if view_state is None else view_state.notarization or view_state.finalization
+        )
         if certified is not None:
-            return certified.digest == named
-        return view >= self.view and (known is None or known.proposal is None)
+            return certified.digest == proposal_hash
+        return view >= self.view and (view_state is None or view_state.proposal is None)
 
-    def _is_by_leader(self, view: int, named: BlockHash, envelope: Envelope) -> bool:
+    def _is_by_leader(self, view: int, proposal_hash: BlockHash, envelope: Envelope) -> bool:
         leader = self._validators.leader(view)
-        payload = self._electorate.payload(NOTARIZE, view, named)
+        payload = self._verifier.payload(NOTARIZE, view, proposal_hash)
         if envelope.payload != payload or envelope.kid != self._validators.kids[leader]:
             return False
-        known = self._statements.get(payload)
-        if known is not None and known.verified >> leader & 1:
+        statement = self._statements.get(payload)
+        if statement is not None and statement.verified >> leader & 1:
             return True
-        return self._electorate.check(leader, payload, envelope.signature)
+        return self._verifier.check(leader, payload, envelope.signature)
 
-    def _enters(self, block: Block) -> bool:
-        """Hold the certificate in a block that lets anybody enter the block's view."""
+    def _justifies_entry(self, block: Block) -> bool:
+        """Verify and store the certificate in `block` that justifies entering its view."""
         body, view = block.body, block.header.view - 1
         if body.skips:
             return self._proves(body.skips[-1], (NULLIFY,), view, NO_DIGEST)
         kinds = (NOTARIZE, FINALIZE)
         return self._proves(body.parent_cert, kinds, view, block.header.parent_hash)
 
-    def justification_fault(self, header: Header, body: Body) -> str:
-        """Return why a block does not prove its ancestry by itself (R2), or nothing.
+    def check_justification(self, header: Header, body: Body) -> str:
+        """R2: verify the certificates in a block. Return an error message, or "" if valid.
 
-        What it proves is held from now on, so the reader of a block can build on the same parent.
+        New certificates are stored, so this node can later extend the same parent.
         """
         final, parent_view = self.final, header.parent_view
         if not final.view <= parent_view < header.view:
@@ -528,70 +567,74 @@ class Views:
                 return f"no valid nullification of view {view}"
         return ""
 
-    def _proves(self, data: bytes, kinds: tuple[VoteKind, ...], view: int, about: bytes) -> bool:
-        """Say whether the bytes are a certificate of one of these statements; hold a new one."""
-        known = self._rounds.get(view)
-        if known is not None:
+    def _proves(
+        self, data: bytes, kinds: tuple[VoteKind, ...], view: int, block_digest: bytes
+    ) -> bool:
+        """Return True if `data` is a valid certificate for this view and block. Store it if new."""
+        view_state = self._states.get(view)
+        if view_state is not None:
             for kind in kinds:
-                held = _slot(known, kind)
-                if held is not None and held.data == data:
-                    return held.digest == about
+                existing = _certificate_of(view_state, kind)
+                if existing is not None and existing.data == data:
+                    return existing.digest == block_digest
         if self.finalization is not None and self.finalization.data == data:
-            return view == self.final.view and about == self.final.hash and FINALIZE in kinds
+            return view == self.final.view and block_digest == self.final.hash and FINALIZE in kinds
         try:
             certificate = decode_as(data, Certificate)
         except DecodeError:
             return False
         if (
             certificate.kind not in kinds
-            or certificate.epoch != self._electorate.epoch
+            or certificate.epoch != self._verifier.epoch
             or certificate.view != view
-            or certificate.digest != about
+            or certificate.digest != block_digest
         ):
             return False
-        kind = KINDS[certificate.kind]
-        if view > self.final.view and (known is None or _slot(known, kind) is None):
-            return self.note_certificate(certificate, data)
-        payload = self._electorate.payload(kind, view, about)
-        tally = known.tally if known is not None else Tally(self._electorate, view)
+        kind = VOTE_KINDS[certificate.kind]
+        if view > self.final.view and (
+            view_state is None or _certificate_of(view_state, kind) is None
+        ):
+            return self.add_certificate(certificate, data)
+        payload = self._verifier.payload(kind, view, block_digest)
+        tally = view_state.tally if view_state is not None else Tally(self._verifier, view)
         statement = tally.accept(certificate, payload)
         if statement is None:
             return False
-        self._accuse_all(tally, statement)
+        self._collect_evidence(tally, statement)
         return True
 
     # Faults.
 
-    def _accuse_all(self, tally: Tally, statement: Statement) -> None:
-        """Look at everybody whose vote a certificate has shown beside what it said itself."""
-        for other, both in tally.opposed(statement, statement.voters):
-            for signer in members(both):
-                self._accuse(tally, statement, other, signer)
+    def _collect_evidence(self, tally: Tally, statement: Statement) -> None:
+        """Build evidence against each signer of `statement` that also cast a conflicting vote."""
+        for other, equivocators in tally.equivocations(statement, statement.signers):
+            for signer in mask_indices(equivocators):
+                self._record_equivocation(tally, statement, other, signer)
 
-    def _accuse(
+    def _record_equivocation(
         self, tally: Tally, statement: Statement, other: Statement, signer: ValidatorIndex
     ) -> None:
-        """Keep the proof that a signer made two statements that exclude each other."""
-        halves = []
+        """Verify two conflicting votes by `signer` and store them as evidence."""
+        envelopes = []
         for half in (statement, other):
             if not tally.verify_one(half, signer):
-                self._note_liar(half, signer)
+                self._report_invalid_vote(half, signer)
                 return
             kid = self._validators.kids[signer]
-            halves.append(build_envelope(kid, half.payload, half.signatures[signer]))
+            envelopes.append(build_envelope(kid, half.payload, half.signatures[signer]))
         votes = [parse_vote(half.payload) for half in (statement, other)]
         kind = offence_of(*votes)
-        assert kind is not None, "votes that are opposed exclude each other"
+        assert kind is not None, "conflicting votes prove an offence"
         if (signer, kind) not in self._proved:
             self._proved[signer, kind] = None
-            self.evidence = (*self.evidence, build_evidence(Domain.VOTE, *halves))
+            self.evidence = (*self.evidence, build_evidence(Domain.VOTE, *envelopes))
             if signer != self._me:
-                self.accused += [(signer, half) for half in halves]
-        self.distrust(signer)
+                self.conflicting_votes += [(signer, half) for half in envelopes]
+        self.mark_faulty(signer)
         self.faults.append((signer, f"{kind.name} in view {statement.view}"))
 
 
-def _slot(known: ViewState, kind: VoteKind) -> QuorumCertificate | None:
+def _certificate_of(view_state: ViewState, kind: VoteKind) -> QuorumCertificate | None:
     if kind is NOTARIZE:
-        return known.notarization
-    return known.finalization if kind is FINALIZE else known.nullification
+        return view_state.notarization
+    return view_state.finalization if kind is FINALIZE else view_state.nullification

@@ -1,16 +1,16 @@
-"""Votes of one view, counted per statement, verified late and once (PROTOCOL 7 R0).
+"""Vote counting for one view, with lazy signature verification (PROTOCOL 7 R0).
 
-Sets of validators are bit masks: index i is bit 1 << i. A vote that came over its signer's own link
-may wait unverified until a quorum needs it; any other is verified before it is counted, so nobody
-can fill an honest signer's place with a bad signature.
+Sets of validators are bit masks in which validator i is `1 << i`. A vote that arrives on its
+signer's own link stays unverified until a quorum needs it. A relayed vote is verified before it is
+counted, so an attacker cannot displace an honest vote with an invalid signature.
 """
 
 import msgspec
 
-from consensus.crypto.signing import Domain, Verify, bstr_head, signed_head
+from consensus.crypto.signing import Domain, Verify, bstr_head, signing_prefix
 from consensus.encoding import Digest
 from consensus.protocol.messages import (
-    KINDS,
+    VOTE_KINDS,
     Certificate,
     VoteKind,
     certificate_bytes,
@@ -23,33 +23,35 @@ VOTE = Domain.VOTE
 
 
 class VoteVerifier:
-    """What every vote of one epoch has in common: who signs, on which chain, checked how."""
+    """Builds vote payloads and verifies vote signatures for one epoch of one chain."""
 
-    __slots__ = ("_heads", "_verify", "chain_id", "epoch", "validators")
+    __slots__ = ("_prefixes", "_verify", "chain_id", "epoch", "validators")
 
     def __init__(self, validators: Validators, chain_id: bytes, epoch: int, verify: Verify) -> None:
-        """Know the voters of one epoch."""
+        """Precompute the signing prefix of each validator."""
         self.validators = validators
         self.chain_id = chain_id
         self.epoch = epoch
         self._verify = verify
-        self._heads = tuple(signed_head(kid, VOTE, chain_id) for kid in validators.kids)
+        self._prefixes = tuple(signing_prefix(kid, VOTE, chain_id) for kid in validators.kids)
 
-    def payload(self, kind: VoteKind, view: int, about: bytes) -> bytes:
-        """Return what a vote of this epoch signs."""
-        return vote_payload(kind, self.epoch, view, about)
+    def payload(self, kind: VoteKind, view: int, block_digest: bytes) -> bytes:
+        """Return the encoded payload of a vote in this epoch."""
+        return vote_payload(kind, self.epoch, view, block_digest)
 
-    def signed(self, signer: int, payload: bytes) -> bytes:
-        """Return what a validator's signature of a vote covers."""
-        return self._heads[signer] + bstr_head(len(payload)) + payload
+    def signed_bytes(self, signer: int, payload: bytes) -> bytes:
+        """Return the bytes that validator `signer` signs for a vote with this payload."""
+        return self._prefixes[signer] + bstr_head(len(payload)) + payload
 
     def check(self, signer: int, payload: bytes, signature: bytes) -> bool:
-        """Say whether a validator signed a vote."""
-        return self._verify(self.validators.keys[signer], self.signed(signer, payload), signature)
+        """Return True if `signature` is validator `signer`'s signature on the vote payload."""
+        return self._verify(
+            self.validators.keys[signer], self.signed_bytes(signer, payload), signature
+        )
 
 
 class QuorumCertificate(msgspec.Struct, frozen=True, eq=False, gc=False):
-    """A certificate that was built or verified here, with the bytes that go out and are stored."""
+    """A certificate that this node built or verified, with its encoding in `data`."""
 
     kind: VoteKind
     view: int
@@ -58,140 +60,151 @@ class QuorumCertificate(msgspec.Struct, frozen=True, eq=False, gc=False):
 
 
 class Statement(msgspec.Struct, eq=False, gc=False):
-    """One thing that validators may say about a view, and who said it."""
+    """All votes with one payload (kind, view and block), and their signatures."""
 
     kind: VoteKind
     view: int
     digest: Digest
     payload: bytes
-    voters: int = 0
+    signers: int = 0
     verified: int = 0
     signatures: dict[int, bytes] = msgspec.field(default_factory=dict)
 
     @property
     def count(self) -> int:
-        """How many said it, verified or not."""
-        return self.voters.bit_count()
+        """The number of votes for this statement, including unverified ones."""
+        return self.signers.bit_count()
 
 
 class Tally:
-    """The statements of one view; a signer has at most two of a kind, the second proves a fault."""
+    """The votes of one view, grouped by statement.
 
-    __slots__ = ("_electorate", "_once", "_twice", "nullify", "statements", "view")
+    At most two votes of each kind are counted per validator. The second proves equivocation.
+    """
 
-    def __init__(self, electorate: VoteVerifier, view: int) -> None:
-        """Start empty."""
-        self._electorate = electorate
+    __slots__ = ("_verifier", "_voted", "_voted_twice", "nullify", "statements", "view")
+
+    def __init__(self, verifier: VoteVerifier, view: int) -> None:
+        """Start with no votes."""
+        self._verifier = verifier
         self.view = view
-        self.statements: dict[bytes, Statement] = {}  # by payload
-        self.nullify: Statement | None = None  # the one of these that names no block
-        self._once = [0, 0, 0, 0]  # by kind: who said something
-        self._twice = [0, 0, 0, 0]
+        self.statements: dict[bytes, Statement] = {}  # keyed by vote payload
+        # the nullify statement, which is also in `statements`
+        self.nullify: Statement | None = None
+        # for each vote kind, the mask of validators with at least one (or two) votes
+        self._voted = [0, 0, 0, 0]
+        self._voted_twice = [0, 0, 0, 0]
 
     def add(
         self,
         kind: VoteKind,
-        about: bytes,
+        block_digest: bytes,
         payload: bytes,
         signer: int,
         signature: bytes,
         *,
         verified: bool,
     ) -> Statement | None:
-        """Count a vote; None when it adds nothing: known, or a third statement of its signer."""
+        """Count a vote. Return None for a duplicate, or for a signer's third vote of one kind."""
         bit = 1 << signer
         statement = self.statements.get(payload)
-        if statement is not None and statement.voters & bit:
+        if statement is not None and statement.signers & bit:
             return None
-        if self._once[kind] & bit:
-            if self._twice[kind] & bit:
+        if self._voted[kind] & bit:
+            if self._voted_twice[kind] & bit:
                 return None
-            self._twice[kind] |= bit
-        self._once[kind] |= bit
+            self._voted_twice[kind] |= bit
+        self._voted[kind] |= bit
         if statement is None:
-            statement = self._say(kind, about, payload)
-        statement.voters |= bit
+            statement = self._new_statement(kind, block_digest, payload)
+        statement.signers |= bit
         statement.signatures[signer] = signature
         if verified:
             statement.verified |= bit
         return statement
 
-    def _say(self, kind: VoteKind, about: bytes, payload: bytes) -> Statement:
-        statement = self.statements[payload] = Statement(kind, self.view, Digest(about), payload)
+    def _new_statement(self, kind: VoteKind, block_digest: bytes, payload: bytes) -> Statement:
+        statement = self.statements[payload] = Statement(
+            kind, self.view, Digest(block_digest), payload
+        )
         if kind is NULLIFY:
             self.nullify = statement
         return statement
 
-    def room_for(self, kind: VoteKind, payload: bytes, signer: int) -> bool:
-        """Say whether `add` would count this vote."""
+    def would_count(self, kind: VoteKind, payload: bytes, signer: int) -> bool:
+        """Return True if `add` would count this vote."""
         bit = 1 << signer
         statement = self.statements.get(payload)
-        if statement is not None and statement.voters & bit:
+        if statement is not None and statement.signers & bit:
             return False
-        return not self._twice[kind] & bit
+        return not self._voted_twice[kind] & bit
 
-    def opposed(self, statement: Statement, signers: int) -> list[tuple[Statement, int]]:
-        """Return the statements that no honest signer of this one makes, and who made both."""
+    def equivocations(self, statement: Statement, signers: int) -> list[tuple[Statement, int]]:
+        """Return each conflicting statement that some of `signers` voted for, with their mask."""
         kind = statement.kind
-        doubtful = self._twice[kind]
+        suspects = self._voted_twice[kind]
         if kind is not NOTARIZE:
-            doubtful |= self._once[NULLIFY if kind is FINALIZE else FINALIZE]
-        if not doubtful & signers:
+            suspects |= self._voted[NULLIFY if kind is FINALIZE else FINALIZE]
+        if not suspects & signers:
             return []
         return [
-            (other, both)
-            for other in self.rivals(kind, statement.digest)
-            if (both := other.voters & signers)
+            (other, equivocators)
+            for other in self.conflicting(kind, statement.digest)
+            if (equivocators := other.signers & signers)
         ]
 
-    def rivals(self, kind: VoteKind, about: bytes) -> list[Statement]:
-        """Return the statements that no honest signer makes beside one of this kind."""
+    def conflicting(self, kind: VoteKind, block_digest: bytes) -> list[Statement]:
+        """Return the recorded statements that conflict with a vote of this kind and digest."""
         return [
             other
             for other in self.statements.values()
-            if (other.digest != about if other.kind is kind else NOTARIZE not in (other.kind, kind))
+            if (
+                other.digest != block_digest
+                if other.kind is kind
+                else NOTARIZE not in (other.kind, kind)
+            )
         ]
 
-    def confirm(self, statement: Statement, wanted: int) -> list[ValidatorIndex]:
-        """Verify votes until `wanted` of them are; return the liars, whose votes are dropped."""
-        liars = []
-        waiting = statement.voters & ~statement.verified
-        while waiting and statement.verified.bit_count() < wanted:
-            bit = waiting & -waiting
-            waiting ^= bit
+    def verify_votes(self, statement: Statement, required: int) -> list[ValidatorIndex]:
+        """Verify votes until `required` are valid. Drop invalid votes and return their signers."""
+        invalid_signers = []
+        unverified = statement.signers & ~statement.verified
+        while unverified and statement.verified.bit_count() < required:
+            bit = unverified & -unverified
+            unverified ^= bit
             if not self.verify_one(statement, signer := bit.bit_length() - 1):
-                liars.append(ValidatorIndex(signer))
-        return liars
+                invalid_signers.append(ValidatorIndex(signer))
+        return invalid_signers
 
     def verify_one(self, statement: Statement, signer: int) -> bool:
-        """Say whether a counted vote is its signer's; drop it if not, and what nobody else said."""
+        """Verify one counted vote. If its signature is invalid, drop the vote and return False."""
         bit = 1 << signer
         if statement.verified & bit:
             return True
-        if self._electorate.check(signer, statement.payload, statement.signatures[signer]):
+        if self._verifier.check(signer, statement.payload, statement.signatures[signer]):
             statement.verified |= bit
             return True
-        statement.voters ^= bit
+        statement.signers ^= bit
         del statement.signatures[signer]
-        if self._twice[statement.kind] & bit:
-            self._twice[statement.kind] ^= bit
+        if self._voted_twice[statement.kind] & bit:
+            self._voted_twice[statement.kind] ^= bit
         else:
-            self._once[statement.kind] ^= bit
-        if not statement.voters:
+            self._voted[statement.kind] ^= bit
+        if not statement.signers:
             self.statements.pop(statement.payload, None)
             if statement is self.nullify:
                 self.nullify = None
         return False
 
     def certify(self, statement: Statement) -> QuorumCertificate:
-        """Return the certificate of a statement that a quorum of verified votes supports."""
-        validators = self._electorate.validators
+        """Build the certificate of a statement that has a quorum of verified votes."""
+        validators = self._verifier.validators
         signatures = []
         chosen = 0
-        left = statement.verified
+        remaining = statement.verified
         for _ in range(validators.q):
-            bit = left & -left
-            left ^= bit
+            bit = remaining & -remaining
+            remaining ^= bit
             chosen |= bit
             signatures.append(statement.signatures[bit.bit_length() - 1])
         assert chosen.bit_count() == validators.q, "too few votes for a certificate"
@@ -200,12 +213,12 @@ class Tally:
         return QuorumCertificate(statement.kind, self.view, statement.digest, data)
 
     def accept(self, certificate: Certificate, payload: bytes) -> Statement | None:
-        """Count the votes of a certificate of this view if it is valid, else None.
+        """Verify a certificate for this view and count its votes. Return None if it is invalid.
 
-        Only signatures that were not seen before are verified. The bitmap must be one over the
-        validators, and name as many as there are signatures, a quorum at least.
+        Signatures that were verified before are skipped. The bitmap must fit the validator set,
+        contain at least a quorum, and match the number of signatures.
         """
-        n, q = self._electorate.validators.n, self._electorate.validators.q
+        n, q = self._verifier.validators.n, self._verifier.validators.q
         mask = int.from_bytes(certificate.signers, "little")
         signatures = certificate.signatures
         if (
@@ -214,43 +227,43 @@ class Tally:
             or not q <= mask.bit_count() == len(signatures)
         ):
             return None
-        known = self.statements.get(payload)
-        verified = known.verified if known is not None else 0
-        signers = members(mask)
+        existing = self.statements.get(payload)
+        verified = existing.verified if existing is not None else 0
+        signers = mask_indices(mask)
         for signer, signature in zip(signers, signatures, strict=True):
             if (
-                known is not None
+                existing is not None
                 and verified >> signer & 1
-                and (known.signatures[signer] == signature)
+                and (existing.signatures[signer] == signature)
             ):
                 continue
-            if not self._electorate.check(signer, payload, signature):
+            if not self._verifier.check(signer, payload, signature):
                 return None
         return self._merge(certificate, payload, mask, signers)
 
     def _merge(
         self, certificate: Certificate, payload: bytes, mask: int, signers: list[ValidatorIndex]
     ) -> Statement:
-        kind = KINDS[certificate.kind]
+        kind = VOTE_KINDS[certificate.kind]
         statement = self.statements.get(payload)
         if statement is None:
-            statement = self._say(kind, certificate.digest, payload)
-        fresh = mask & ~statement.voters
-        self._twice[kind] |= fresh & self._once[kind]
-        self._once[kind] |= fresh
+            statement = self._new_statement(kind, certificate.digest, payload)
+        new_signers = mask & ~statement.signers
+        self._voted_twice[kind] |= new_signers & self._voted[kind]
+        self._voted[kind] |= new_signers
         for signer, signature in zip(signers, certificate.signatures, strict=True):
             if not statement.verified >> signer & 1:
                 statement.signatures[signer] = signature
-        statement.voters |= mask
+        statement.signers |= mask
         statement.verified |= mask
         return statement
 
 
-def members(mask: int) -> list[ValidatorIndex]:
-    """Return the indices of a mask, in order."""
-    found = []
+def mask_indices(mask: int) -> list[ValidatorIndex]:
+    """Return the validator indices in a bit mask, in ascending order."""
+    indices = []
     while mask:
         bit = mask & -mask
         mask ^= bit
-        found.append(ValidatorIndex(bit.bit_length() - 1))
-    return found
+        indices.append(ValidatorIndex(bit.bit_length() - 1))
+    return indices

@@ -1,9 +1,9 @@
-"""A batch of secrets, shared so that only t holders together know one (PROTOCOL 11.1, 11.2).
+"""Dealings: batches of secrets shared among the validators (PROTOCOL 11.1, 11.2).
 
-A dealing is made from 32 bytes of entropy, and these from the dealer's own secret of the epoch, so
-whoever has the key deals the same again, whatever else it has lost. Its header commits to every share
-of every holder by one root: a tree over the secrets of trees over the holders. Each holder gets its
-own shares, with their paths, in a box of its own.
+A dealing is derived from 32 bytes of entropy, and the entropy from the dealer's secret key for the
+epoch. A dealer that lost its data therefore recreates the same dealing. The deal header commits to
+all shares with one Merkle root: an outer tree over the secrets, each of which is an inner tree over
+the holders' shares. Each holder receives its shares and their Merkle paths in an encrypted box.
 """
 
 from collections.abc import Sequence
@@ -25,8 +25,8 @@ from consensus.crypto.merkle import (
     MerkleTree,
     Row,
     merkle_root,
-    roots_above,
-    sides,
+    roots_from_proofs,
+    sibling_sides,
     verify_proof,
 )
 from consensus.crypto.shamir import ELEMENT_BYTES, PRIME, evaluate
@@ -40,30 +40,33 @@ from consensus.encoding import (
     Uint,
     decode_as,
     digest,
-    domain,
+    domain_prefix,
     encode,
 )
 from consensus.protocol.messages import DealMessage
 from consensus.protocol.validators import VALIDATORS_MAX
 
 BATCH = 64
-"""Secrets in one dealing: few, so that a stolen key opens few (dealings die young); enough that the
-signatures of a dealing are nothing per roll."""
+"""Number of secrets in one dealing.
+
+It is small enough that a stolen key exposes few rolls, and large enough that the signatures of a
+dealing cost little per roll.
+"""
 ENTROPY_BYTES = 32
-OUTER_PATH = BATCH.bit_length() - 1
-"""Siblings between one secret's root and the root of the dealing."""
+OUTER_PATH_LENGTH = BATCH.bit_length() - 1
+"""Length of the Merkle path from the root of one secret to the root of the dealing."""
 _COEFFICIENT_BYTES = 64
-"""Twice a field element, so that the reduction favours none by more than 2**-256."""
+"""Twice the size of a field element, so the bias of the modular reduction is below 2**-256."""
 _PRIME = PRIME.to_bytes(ELEMENT_BYTES, "big")
-_LEAF = domain("deal/leaf")
+_LEAF = domain_prefix("deal/leaf")
 _BOX_NONCE = bytes(12)
-"""Every box has a key of its own, which seals one text for ever."""
+"""A constant nonce is safe, because each box key only ever encrypts one plaintext."""
 
 Holder = Annotated[int, msgspec.Meta(ge=0, lt=VALIDATORS_MAX)]
 
 
 class DealHeader(Record, frozen=True):
-    """What a dealer signs: one for each (epoch, dealer, batch)."""
+    """The commitment that a dealer signs. There is one for each (epoch, dealer, batch)."""
 
     epoch: Uint
     dealer: Holder
@@ -73,7 +76,7 @@ class DealHeader(Record, frozen=True):
 
 
 class AckPayload(Record, frozen=True):
-    """What a holder signs once its shares of a dealing are durable."""
+    """The acknowledgement that a holder signs after it has stored its shares of a dealing."""
 
     epoch: Uint
     dealer: Holder
@@ -81,8 +84,8 @@ class AckPayload(Record, frozen=True):
     header: Bytes32
 
 
-class _BoxText(Record, frozen=True):
-    """What a box holds: the roots of the secrets, the holder's shares, their paths, end to end."""
+class _BoxPlaintext(Record, frozen=True):
+    """The plaintext of a box: the secrets' roots, the holder's shares and their paths."""
 
     roots: Annotated[bytes, msgspec.Meta(min_length=2048, max_length=2048)]
     shares: Annotated[bytes, msgspec.Meta(min_length=2048, max_length=2048)]
@@ -90,48 +93,49 @@ class _BoxText(Record, frozen=True):
 
 
 def header_hash(header: bytes) -> Digest:
-    """Return what names a dealing: over its encoded header."""
+    """Return the hash that identifies a dealing, computed over its encoded header."""
     return digest("deal", header)
 
 
-@lru_cache(VALIDATORS_MAX)  # it is asked for with every ack
+@lru_cache(VALIDATORS_MAX)  # called for every acknowledgement
 def ack_payload(header: DealHeader) -> bytes:
-    """Return the bytes that every ack of this dealing signs."""
+    """Return the encoded `AckPayload` that holders sign for this dealing."""
     return encode(
         AckPayload(header.epoch, header.dealer, header.batch, header_hash(encode(header)))
     )
 
 
-def is_element(share: bytes) -> bool:
-    """Say whether `share` is the one encoding of a field element."""
+def is_field_element(share: bytes) -> bool:
+    """Return True if `share` is the canonical encoding of a field element."""
     return len(share) == ELEMENT_BYTES and share < _PRIME
 
 
 @dataclass(frozen=True, slots=True)
 class LeafScheme:
-    """How shares of one dealing become leaves: bound to chain, epoch, dealer, batch and place.
+    """Hashes the shares of one dealing into Merkle leaves.
 
-    Nobody can pass off another's commitment as an own one, nor one place as another.
+    A leaf commits to the chain, epoch, dealer, batch, secret index and holder. A dealer therefore
+    cannot copy another dealer's commitment or move a share to another position.
     """
 
     prefix: bytes
 
     @classmethod
     def of(cls, chain_id: bytes, epoch: int, dealer: int, batch: int) -> "LeafScheme":
-        """Return the scheme of one dealing."""
+        """Return the leaf scheme of one dealing."""
         numbers = epoch.to_bytes(8, "big") + bytes((dealer,)) + batch.to_bytes(8, "big")
         return cls(chain_id + numbers)
 
     def leaf(self, index: int, holder: int, share: bytes) -> Digest:
-        """Return the leaf of one share."""
+        """Return the leaf for `holder`'s share of secret `index`."""
         return digest("deal/leaf", self.prefix + bytes((index, holder)) + share)
 
     def root(self, index: int, shares: Sequence[bytes]) -> Digest:
-        """Return the root over all holders' shares of one secret."""
+        """Return the Merkle root over all holders' shares of secret `index`."""
         return merkle_root([self.leaf(index, j, share) for j, share in enumerate(shares)])
 
     def leaves(self, holder: int, shares: Row) -> list[bytes]:
-        """Return the leaves of one holder's shares of all secrets."""
+        """Return the leaves for one holder's shares of all secrets in the batch."""
         head = _LEAF + self.prefix
         return [
             sha256(b"%b%c%c%b" % (head, index, holder, share)).digest()
@@ -141,98 +145,105 @@ class LeafScheme:
 
 @dataclass(frozen=True)
 class HeldShares:
-    """One holder's part of a dealing: for each secret its root, the share and the paths."""
+    """One holder's shares of a dealing, with the root and Merkle path of each secret."""
 
     header: DealHeader
     holder: int
     roots: tuple[Digest, ...]
     shares: tuple[bytes, ...]
     siblings: tuple[Row, ...]
-    """What stands beside the way from the shares to their roots: a row for each level."""
+    """Sibling hashes from each share to the root of its secret, one row per tree level."""
 
     @cached_property
     def _tree(self) -> MerkleTree:
         return MerkleTree(self.roots)
 
-    def show(self, index: int) -> bytes:
-        """Return share `index`, which everybody may know from now on."""
+    def reveal_share(self, index: int) -> bytes:
+        """Return the share of secret `index`. The caller is about to make it public."""
         return self.shares[index]
 
     def inner_path(self, index: int) -> tuple[Digest, ...]:
-        """Return the siblings from share `index` to its secret's root."""
+        """Return the Merkle path from the share of secret `index` to the root of that secret."""
         return tuple(Digest(row[index]) for row in self.siblings)
 
     def outer_path(self, index: int) -> tuple[Digest, ...]:
-        """Return the siblings from secret `index`'s root to the root of the dealing."""
+        """Return the Merkle path from the root of secret `index` to the root of the dealing."""
         return self._tree.proof(index)
 
     def path(self, index: int) -> tuple[Digest, ...]:
-        """Return what proves share `index`: its secret's root, the path to it, the path from it."""
+        """Return the full proof of share `index`: secret root, inner path, then outer path."""
         return (self.roots[index], *self.inner_path(index), *self.outer_path(index))
 
-    def text(self) -> bytes:
-        """Return what a box holds of this, for `open_text`."""
+    def plaintext(self) -> bytes:
+        """Return the shares encoded as box plaintext. `verify_plaintext` reverses this."""
         paths = b"".join(chain.from_iterable(zip(*self.siblings, strict=True)))
-        return encode(_BoxText(b"".join(self.roots), b"".join(self.shares), paths))
+        return encode(_BoxPlaintext(b"".join(self.roots), b"".join(self.shares), paths))
 
 
-def open_text(
-    chain_id: bytes, header: DealHeader, holder: int, n: int, text: bytes
+def verify_plaintext(
+    chain_id: bytes, header: DealHeader, holder: int, n: int, plaintext: bytes
 ) -> HeldShares | str:
-    """Check a holder's part against the dealing's root, or say what is wrong with it."""
-    held = read_text(header, holder, n, text)
+    """Parse a holder's box plaintext and verify it against the root in `header`.
+
+    Returns:
+        The holder's shares, or an error message.
+    """
+    held = parse_plaintext(header, holder, n, plaintext)
     if isinstance(held, str):
         return held
     if merkle_root(held.roots) != header.root:
-        return "dealt roots are not those of the header"
+        return "dealt secret roots do not match the header"
     for k, share in enumerate(held.shares):
-        if not is_element(share):
-            return f"dealt share {k} is no field element"
+        if not is_field_element(share):
+            return f"dealt share {k} is not a field element"
     leaves = LeafScheme.of(chain_id, header.epoch, header.dealer, header.batch).leaves(
         holder, held.shares
     )
-    for k, root in enumerate(roots_above(n, holder, leaves, held.siblings)):
+    for k, root in enumerate(roots_from_proofs(n, holder, leaves, held.siblings)):
         if root != held.roots[k]:
             return f"dealt share {k} is not in the dealing"
     return held
 
 
-def read_text(header: DealHeader, holder: int, n: int, text: bytes) -> HeldShares | str:
-    """Return a holder's part as its text says, whatever was dealt, or how the text is malformed."""
+def parse_plaintext(header: DealHeader, holder: int, n: int, plaintext: bytes) -> HeldShares | str:
+    """Parse a holder's box plaintext without verifying it, or return an error message."""
     try:
-        box = decode_as(text, _BoxText)
+        box = decode_as(plaintext, _BoxPlaintext)
     except DecodeError as error:
         return f"dealt shares are malformed: {error}"
     depth = path_length(n, holder)
     if len(box.paths) != BATCH * depth * DIGEST_BYTES:
         return f"{len(box.paths)} bytes of paths for {BATCH} shares of depth {depth}"
-    digests = split(box.paths)
+    digests = split_digests(box.paths)
     siblings = tuple(digests[level::depth] for level in range(depth))
-    return HeldShares(header, holder, split(box.roots), split(box.shares), siblings)
+    return HeldShares(header, holder, split_digests(box.roots), split_digests(box.shares), siblings)
 
 
-def blind_text(text: bytes) -> bytes:
-    """Return the text of a box with zeros for its shares: all of it that is no secret."""
-    box = decode_as(text, _BoxText)
-    return encode(_BoxText(box.roots, bytes(len(box.shares)), box.paths))
+def redact_plaintext(plaintext: bytes) -> bytes:
+    """Return box plaintext with the shares replaced by zeros, so it holds no secrets."""
+    box = decode_as(plaintext, _BoxPlaintext)
+    return encode(_BoxPlaintext(box.roots, bytes(len(box.shares)), box.paths))
 
 
-def split(data: bytes) -> tuple[Digest, ...]:
-    """Return 32-byte pieces."""
+def split_digests(data: bytes) -> tuple[Digest, ...]:
+    """Split `data` into 32-byte chunks."""
     return tuple(Digest(data[i : i + DIGEST_BYTES]) for i in range(0, len(data), DIGEST_BYTES))
 
 
 def path_length(n: int, index: int) -> int:
-    """Return how many siblings the path of leaf `index` of `n` has."""
-    return len(sides(n, index))
+    """Return the length of the Merkle path of leaf `index` in a tree of `n` leaves."""
+    return len(sibling_sides(n, index))
 
 
-def is_dealt(  # noqa: PLR0917  (a place in a dealing and what is said of it)
+def is_dealt(  # noqa: PLR0917  # a position in a dealing and its proof
     deal_root: bytes, n: int, index: int, holder: int, leaf: bytes, path: Sequence[bytes]
 ) -> bool:
-    """Say whether `leaf` is holder's of secret `index`, by a path as `HeldShares.path` gives it."""
+    """Return True if `path` proves that `leaf` is `holder`'s leaf of secret `index`.
+
+    `path` has the form that `HeldShares.path` returns.
+    """
     inner = path_length(n, holder)
-    if len(path) != 1 + inner + OUTER_PATH:
+    if len(path) != 1 + inner + OUTER_PATH_LENGTH:
         return False
     root, outer = path[0], path[1 + inner :]
     return verify_proof(root, n, holder, leaf, path[1 : 1 + inner]) and verify_proof(
@@ -240,7 +251,7 @@ def is_dealt(  # noqa: PLR0917  (a place in a dealing and what is said of it)
     )
 
 
-def derive_entropy(  # noqa: PLR0917  (the place of a dealing, then who holds it)
+def derive_entropy(  # noqa: PLR0917  # identifies a dealing and its holders
     secret: bytes,
     chain_id: bytes,
     epoch: int,
@@ -249,34 +260,35 @@ def derive_entropy(  # noqa: PLR0917  (the place of a dealing, then who holds it
     t: int,
     box_keys: Sequence[bytes],
 ) -> bytes:
-    """Return the one entropy of a batch (RFC 5869): nobody without the secret can tell it from chance.
+    """Derive the entropy of one dealing from the dealer's secret key (HKDF, RFC 5869).
 
-    Whatever shapes the dealing is in it, so two that differ in anything have no polynomial in common.
+    Every parameter of the dealing is an input, so two dealings that differ in any parameter have
+    independent polynomials.
 
     Args:
-        secret: The dealer's X25519 secret of the epoch.
-        chain_id: The table.
-        epoch: Its epoch.
-        dealer: The dealer's index.
-        batch: Which of its batches.
-        t: Shares that open a secret.
-        box_keys: The holders' X25519 keys, by index.
+        secret: The dealer's X25519 secret key for the epoch.
+        chain_id: The id of the table.
+        epoch: The epoch number.
+        dealer: The dealer's validator index.
+        batch: The dealer's batch number.
+        t: The number of shares needed to reconstruct a secret.
+        box_keys: The holders' X25519 public keys, by validator index.
     """
-    place = LeafScheme.of(chain_id, epoch, dealer, batch).prefix
-    info = PROTOCOL_NAME + b"/deal/entropy\0" + place + bytes((t,)) + b"".join(box_keys)
+    dealing_id = LeafScheme.of(chain_id, epoch, dealer, batch).prefix
+    info = PROTOCOL_NAME + b"/deal/entropy\0" + dealing_id + bytes((t,)) + b"".join(box_keys)
     return HKDF(SHA256(), ENTROPY_BYTES, None, info).derive(secret)
 
 
 class Dealing:
-    """The dealer's side: every share of every holder, made from entropy."""
+    """The dealer's view of a dealing: all shares of all holders, derived from entropy."""
 
     def __init__(self, chain_id: bytes, epoch: int, dealer: int, batch: int, *, t: int, n: int,
                  entropy: bytes) -> None:  # fmt: skip
-        """Make the dealing of these 32 bytes; the same bytes make the same dealing."""
+        """Derive the dealing deterministically from 32 bytes of `entropy`."""
         assert len(entropy) == ENTROPY_BYTES, f"{len(entropy)} bytes of entropy"
         self.batch = batch
-        self._place = epoch, dealer, batch
-        self._scheme = LeafScheme.of(chain_id, *self._place)
+        self._identity = epoch, dealer, batch
+        self._scheme = LeafScheme.of(chain_id, *self._identity)
         seed = entropy + self._scheme.prefix
         stream = _expand(b"coefficients", seed, BATCH * t * _COEFFICIENT_BYTES)
         coefficients = [
@@ -293,44 +305,49 @@ class Dealing:
         )
 
     def commit(self, shares: Sequence[Row]) -> None:
-        """Commit to these shares, by holder and then by secret."""
+        """Build the Merkle trees and the header for `shares`, indexed by holder, then secret."""
         self.shares = shares
         self.leaves = [self._scheme.leaves(j, row) for j, row in enumerate(shares)]
-        self._forest = MerkleBatch(self.leaves)
-        self._roots = tuple(self._forest.roots())
-        self.header = DealHeader(*self._place, BATCH, merkle_root(self._roots))
+        self._trees = MerkleBatch(self.leaves)
+        self._roots = tuple(self._trees.roots())
+        self.header = DealHeader(*self._identity, BATCH, merkle_root(self._roots))
 
-    def part(self, holder: int) -> HeldShares:
-        """Return what is dealt to `holder`."""
-        siblings = tuple(self._forest.proofs(holder))
+    def shares_for(self, holder: int) -> HeldShares:
+        """Return the shares and proofs of `holder`."""
+        siblings = tuple(self._trees.proofs(holder))
         return HeldShares(self.header, holder, self._roots, tuple(self.shares[holder]), siblings)
 
-    def seal(self, holder: int, box_key: bytes, envelope: bytes) -> DealMessage | None:
-        """Return the message for `holder`, or None when its key agrees on nothing.
+    def encrypt_for(self, holder: int, box_key: bytes, envelope: bytes) -> DealMessage | None:
+        """Return the encrypted message for `holder`, or None if its key has small order.
 
         Args:
-            holder: Whose shares.
-            box_key: Its X25519 public key of this epoch.
-            envelope: The signed header.
+            holder: The recipient's validator index.
+            box_key: The recipient's X25519 public key for this epoch.
+            envelope: The signed deal header.
         """
         ephemeral = self._ephemeral.public_key().public_bytes_raw()
         key = _box_key(self._ephemeral, box_key, ephemeral, box_key)
         if key is None:
             return None
-        name = header_hash(encode(self.header))
-        box = ChaCha20Poly1305(key).encrypt(_BOX_NONCE, self.part(holder).text(), name)
+        deal_hash = header_hash(encode(self.header))
+        box = ChaCha20Poly1305(key).encrypt(
+            _BOX_NONCE, self.shares_for(holder).plaintext(), deal_hash
+        )
         return DealMessage(envelope, ephemeral, box)
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return what proves the shares of the holders `published`: see `read_grid`."""
+        """Return the grid that publishes the shares of the `published` holders.
+
+        `read_grid` describes the format.
+        """
         return b"".join(
             b"".join(self.shares[j] if j in published else leaves)
             for j, leaves in enumerate(self.leaves)
         )
 
 
-def open_box(message: DealMessage, name: Digest, secret: bytes) -> bytes | None:
-    """Return the text of a box sealed for the X25519 `secret`, or None when it does not open."""
+def decrypt_box(message: DealMessage, deal_hash: Digest, secret: bytes) -> bytes | None:
+    """Decrypt a box with the X25519 key `secret`. Return None if decryption fails."""
     private = X25519PrivateKey.from_private_bytes(secret)
     key = _box_key(
         private, message.ephemeral, message.ephemeral, private.public_key().public_bytes_raw()
@@ -338,7 +355,7 @@ def open_box(message: DealMessage, name: Digest, secret: bytes) -> bytes | None:
     if key is None:
         return None
     try:
-        return ChaCha20Poly1305(key).decrypt(_BOX_NONCE, message.box, name)
+        return ChaCha20Poly1305(key).decrypt(_BOX_NONCE, message.box, deal_hash)
     except InvalidTag:
         return None
 
@@ -346,29 +363,35 @@ def open_box(message: DealMessage, name: Digest, secret: bytes) -> bytes | None:
 def read_grid(
     chain_id: bytes, header: DealHeader, n: int, published: Sequence[int], grid: bytes
 ) -> bytes | str:
-    """Check published shares: return the roots of all secrets, end to end, or say what is wrong.
+    """Verify a grid of published shares against the root in `header`.
 
-    A grid has 64 cells of 32 bytes for each holder in order: the share itself of a holder that is
-    published, else its leaf. All trees are rebuilt from it, which takes fewer bytes than paths.
+    A grid has 64 cells of 32 bytes for each holder, in holder order. A cell holds the share itself
+    if the holder is in `published`, and otherwise the share's leaf. Rebuilding all trees from a
+    grid takes fewer bytes than sending Merkle paths.
+
+    Returns:
+        The concatenated roots of all secrets, or an error message.
     """
     if len(grid) != n * BATCH * DIGEST_BYTES:
         return f"{len(grid)} bytes of published shares for {n} holders"
     size = BATCH * DIGEST_BYTES
-    columns: list[Row] = [split(grid[at : at + size]) for at in range(0, len(grid), size)]
+    columns: list[Row] = [
+        split_digests(grid[offset : offset + size]) for offset in range(0, len(grid), size)
+    ]
     scheme = LeafScheme.of(chain_id, header.epoch, header.dealer, header.batch)
     for j in published:
-        if not all(is_element(share) for share in columns[j]):
-            return f"a published share of holder {j} is no field element"
+        if not all(is_field_element(share) for share in columns[j]):
+            return f"a published share of holder {j} is not a field element"
     for j in published:
         columns[j] = scheme.leaves(j, columns[j])
     roots = MerkleBatch(columns).roots()
     if merkle_root(roots) != header.root:
-        return "published shares are not those of the dealing"
+        return "published shares do not match the dealing"
     return b"".join(roots)
 
 
 def _expand(purpose: bytes, seed: bytes, size: int) -> bytes:
-    """Return `size` bytes that only who knows the entropy can tell from chance (FIPS 202)."""
+    """Expand `seed` into `size` pseudorandom bytes with SHAKE256 (FIPS 202)."""
     return shake_256(PROTOCOL_NAME + b"/deal/" + purpose + b"\0" + seed).digest(size)
 
 
@@ -376,8 +399,8 @@ def _box_key(
     secret: X25519PrivateKey, peer: bytes, ephemeral: bytes, recipient: bytes
 ) -> bytes | None:
     try:
-        agreed = secret.exchange(X25519PublicKey.from_public_bytes(peer))
+        shared_secret = secret.exchange(X25519PublicKey.from_public_bytes(peer))
     except ValueError:
-        return None  # a point of small order
+        return None  # the peer's key has small order
     info = PROTOCOL_NAME + b"/deal/box\0" + ephemeral + recipient
-    return HKDF(SHA256(), 32, None, info).derive(agreed)
+    return HKDF(SHA256(), 32, None, info).derive(shared_secret)

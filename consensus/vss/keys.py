@@ -1,6 +1,6 @@
-"""The private half of the dice: what only who has an epoch's X25519 secret can do (PROTOCOL 11.2).
+"""Operations that need a validator's X25519 secret key for the epoch (PROTOCOL 11.2).
 
-Dealings are made and boxes are opened here alone, so that nothing else of a node holds the secret.
+Only this module creates dealings and decrypts shares, so no other component holds the key.
 """
 
 from collections.abc import Sequence
@@ -14,45 +14,45 @@ from consensus.vss.dealing import (
     DealHeader,
     Dealing,
     HeldShares,
+    decrypt_box,
     derive_entropy,
     header_hash,
-    open_box,
-    open_text,
+    verify_plaintext,
 )
 
-NO_BOX = "dealt shares are in no box of this node"
+DECRYPTION_FAILED = "dealt shares cannot be decrypted with this node's key"
 
 
 class OwnDealing(Protocol):
-    """What a dealer shows of its dealing; see `Dealing`."""
+    """The interface through which a dealer uses its own `Dealing`."""
 
     @property
     def header(self) -> DealHeader:
-        """What the dealer signs."""
+        """The deal header that the dealer signs."""
         ...
 
-    def part(self, holder: int) -> HeldShares:
-        """Return what is dealt to `holder`."""
+    def shares_for(self, holder: int) -> HeldShares:
+        """Return the shares and proofs of `holder`."""
         ...
 
-    def seal(self, holder: int, box_key: bytes, envelope: bytes) -> DealMessage | None:
-        """Return the message for `holder`, or None when its key agrees on nothing."""
+    def encrypt_for(self, holder: int, box_key: bytes, envelope: bytes) -> DealMessage | None:
+        """Return the encrypted message for `holder`, or None if its key has small order."""
         ...
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return what proves the shares of the holders `published`."""
+        """Return the grid that publishes the shares of the `published` holders."""
         ...
 
 
 class DiceKey(Protocol):
-    """A voter's key for the dice of an epoch; like a `Signer` it never leaves its node."""
+    """A validator's secret-sharing key for one epoch. It never leaves its node."""
 
     @property
     def public_key(self) -> bytes:
-        """The 32-byte public key, for which others seal boxes."""
+        """The 32-byte X25519 public key to which dealers encrypt this validator's shares."""
         ...
 
-    def deal(  # noqa: PLR0917  (the place of a dealing, then who holds it)
+    def deal(  # noqa: PLR0917  # identifies a dealing and its holders
         self,
         chain_id: bytes,
         epoch: int,
@@ -61,35 +61,35 @@ class DiceKey(Protocol):
         t: int,
         box_keys: Sequence[bytes],
     ) -> OwnDealing:
-        """Return the one dealing of this key as this batch; see `derive_entropy` for the arguments."""
+        """Derive this key's dealing for a batch. `derive_entropy` describes the arguments."""
         ...
 
-    def open(
+    def decrypt_shares(
         self, message: DealMessage, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Return the holder's checked part of a dealing from its box, or say what is wrong."""
+        """Decrypt and verify the holder's shares in `message`, or return an error message."""
         ...
 
     def restore(
-        self, text: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
+        self, plaintext: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Return the same from what `HeldShares.text` had put into the journal."""
+        """Verify shares that were loaded from the journal, or return an error message."""
         ...
 
 
 class BoxKey:
-    """An X25519 private key from its 32 bytes (RFC 7748)."""
+    """A `DiceKey` backed by an X25519 private key (RFC 7748)."""
 
     __slots__ = ("_secret", "public_key")
 
     def __init__(self, secret: bytes) -> None:
-        """Work out the public key; exactly 32 bytes."""
+        """Derive the public key from `secret`, which must be exactly 32 bytes."""
         self._secret = secret
         self.public_key = (
             X25519PrivateKey.from_private_bytes(secret).public_key().public_bytes_raw()
         )
 
-    def deal(  # noqa: PLR0917  (the place of a dealing, then who holds it)
+    def deal(  # noqa: PLR0917  # identifies a dealing and its holders
         self,
         chain_id: bytes,
         epoch: int,
@@ -98,19 +98,23 @@ class BoxKey:
         t: int,
         box_keys: Sequence[bytes],
     ) -> OwnDealing:
-        """Return the one dealing of this key as this batch."""
+        """Derive this key's dealing for a batch."""
         entropy = derive_entropy(self._secret, chain_id, epoch, dealer, batch, t, box_keys)
         return Dealing(chain_id, epoch, dealer, batch, t=t, n=len(box_keys), entropy=entropy)
 
-    def open(
+    def decrypt_shares(
         self, message: DealMessage, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Return the holder's checked part of a dealing from its box, or say what is wrong."""
-        text = open_box(message, header_hash(encode(header)), self._secret)
-        return NO_BOX if text is None else open_text(chain_id, header, holder, n, text)
+        """Decrypt and verify the holder's shares in `message`, or return an error message."""
+        plaintext = decrypt_box(message, header_hash(encode(header)), self._secret)
+        return (
+            DECRYPTION_FAILED
+            if plaintext is None
+            else verify_plaintext(chain_id, header, holder, n, plaintext)
+        )
 
     def restore(
-        self, text: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
+        self, plaintext: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Return the same from what the journal holds."""
-        return open_text(chain_id, header, holder, n, text)
+        """Verify shares that were loaded from the journal, or return an error message."""
+        return verify_plaintext(chain_id, header, holder, n, plaintext)

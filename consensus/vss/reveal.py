@@ -10,16 +10,18 @@ from consensus.encoding import Bytes32, Digest, Record, Uint, digest, encode
 from consensus.protocol.validators import VALIDATORS_MAX
 from consensus.vss.dealing import (
     BATCH,
-    OUTER_PATH,
+    OUTER_PATH_LENGTH,
     Holder,
 )
 
-PATH_DIGESTS_MAX = 1 + 7 + OUTER_PATH
-"""A secret's root, the path to it from one of 128 leaves, and the path from it."""
+PATH_DIGESTS_MAX = 1 + 7 + OUTER_PATH_LENGTH
+"""Maximum length of a share's proof: the secret's root, an inner path for 128 holders, and the
+outer path.
+"""
 
 
-class SecretName(Record, frozen=True):
-    """One secret of a roll with the root of the dealing that it is in."""
+class SecretId(Record, frozen=True):
+    """Identifies one secret of a roll by its position and the root of its dealing."""
 
     dealer: Holder
     batch: Uint
@@ -28,9 +30,10 @@ class SecretName(Record, frozen=True):
 
 
 class RevealPayload(Record, frozen=True):
-    """What a holder signs: its share of each secret of a roll, empty where it holds none.
+    """The signed content of a reveal: a holder's share of each secret of a roll.
 
-    `secrets` names what the shares are of, so that a false one can be proven by what was signed.
+    A share is empty if the holder does not have it. `secrets` is the hash of the list of secrets,
+    so the signed reveal alone is enough to prove a false share.
     """
 
     epoch: Uint
@@ -43,6 +46,6 @@ class RevealPayload(Record, frozen=True):
     ]
 
 
-def name_secrets(secrets: Sequence[SecretName]) -> Digest:
-    """Return what names the secrets of a roll in a reveal."""
+def secrets_digest(secrets: Sequence[SecretId]) -> Digest:
+    """Return the hash that identifies the secrets of a roll in a reveal."""
     return digest("reveal", encode(tuple(secrets)))

@@ -1,1 +1,1 @@
-"""Byzantine node behaviours."""
+"""Byzantine node behaviors."""

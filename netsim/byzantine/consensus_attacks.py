@@ -1,7 +1,8 @@
-"""Validators that break the protocol, each in one way, with their own keys only (PROTOCOL 7).
+"""Byzantine validators that each attack the consensus protocol in one way (PROTOCOL 7).
 
-An adversary is an honest node in chains: it hears everything, and what it would send goes through a
-strategy, which may drop, replace, redirect and add. A strategy never gets another's key.
+An adversary wraps an honest node. The node receives every frame, and its outgoing frames pass
+through a strategy, which can drop, replace, redirect or add frames. A strategy can sign only with
+the adversary's own keys.
 """
 
 import random
@@ -34,124 +35,128 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from netsim.cluster.counter_app import root_of
-from netsim.cluster.counter_cluster import CHAIN_ID, AdversarySeat
+from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext
 from node.replica.effects import PeerId
 
 
-class Tactic(Protocol):
-    """One way to break the protocol."""
+class Strategy(Protocol):
+    """One kind of Byzantine behavior, defined by hooks on a node's incoming and outgoing frames."""
 
-    def hear(self, me: "Adversary", sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Say something because of a frame that came in."""
+    def on_receive(
+        self, adversary: "Adversary", sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Return the additional frames to send in response to a received frame."""
         ...
 
-    def speak(self, me: "Adversary", send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Say something in place of what an honest node would send."""
+    def on_send(self, adversary: "Adversary", send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Return the frames to send instead of one that the honest node wants to send."""
         ...
 
 
 class Adversary:
-    """A Byzantine host: drives an honest node and twists what it says."""
+    """A Byzantine node that runs an honest node and filters its traffic through a strategy."""
 
     def __init__(
-        self, seat: AdversarySeat, strategy: Tactic, rng: random.Random | None = None
+        self, context: AdversaryContext, strategy: Strategy, rng: random.Random | None = None
     ) -> None:
-        """Take the seat, with a stream of chance of its own if it is given one."""
-        self.seat = seat
-        self.index = seat.index
-        name = f"adversary {seat.index} {seat.network.rng.random()}" if rng is None else ""
-        self.rng = rng or random.Random(name)
+        """Wrap the honest node in `context`. By default, `rng` is seeded from the network's."""
+        self.context = context
+        self.index = context.index
+        seed = f"adversary {context.index} {context.network.rng.random()}" if rng is None else ""
+        self.rng = rng or random.Random(seed)
         self._strategy = strategy
 
     @property
     def view(self) -> int:
-        """The view of the honest node inside."""
-        return self.seat.node.engine.view
+        """The current view of the wrapped honest node."""
+        return self.context.node.engine.view
 
     @property
     def others(self) -> list[PeerId]:
-        """Everybody else."""
-        n = self.seat.validators.n
+        """The peer ids of all other validators."""
+        n = self.context.validators.n
         return [PeerId(i) for i in range(n) if i != self.index]
 
     @property
     def deadline_ms(self) -> int | None:
-        """When `handle_deadline` is due."""
-        return self.seat.node.deadline_ms
+        """The monotonic time at which `handle_deadline` must be called, or None."""
+        return self.context.node.deadline_ms
 
     def start(self, now: Now) -> list[object]:
-        """Begin or resume."""
-        return self._twist(self.seat.node.start(now))
+        """Start the wrapped node."""
+        return self._apply_strategy(self.context.node.start(now))
 
     def peer_up(self, peer: PeerId, now: Now) -> list[object]:
-        """Greet a peer."""
-        return self._twist(self.seat.node.peer_up(peer, now))
+        """Notify the wrapped node of a new link to `peer`."""
+        return self._apply_strategy(self.context.node.peer_up(peer, now))
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
-        """Take frames, in order."""
-        heard: list[object] = []
+        """Pass a batch of frames to the strategy, then to the wrapped node."""
+        extra_sends: list[object] = []
         for sender, data in batch:
-            with suppress(DecodeError):  # a cheat knows no other version either
-                heard += self._strategy.hear(self, sender, data)
-        return [*self._twist(self.seat.node.receive(batch, now)), *heard]
+            with suppress(DecodeError):  # a strategy cannot decode frames of other versions
+                extra_sends += self._strategy.on_receive(self, sender, data)
+        return [*self._apply_strategy(self.context.node.receive(batch, now)), *extra_sends]
 
     def entropy(self, data: bytes, now: Now) -> list[object]:
-        """Pass it on."""
-        return self._twist(self.seat.node.entropy(data, now))
+        """Pass random bytes to the wrapped node."""
+        return self._apply_strategy(self.context.node.entropy(data, now))
 
     def handle_deadline(self, now: Now) -> list[object]:
-        """Do what is due."""
-        return self._twist(self.seat.node.handle_deadline(now))
+        """Fire the expired timers of the wrapped node."""
+        return self._apply_strategy(self.context.node.handle_deadline(now))
 
-    def _twist(self, effects: Sequence[object]) -> list[object]:
-        said: list[object] = []
+    def _apply_strategy(self, effects: Sequence[object]) -> list[object]:
+        filtered: list[object] = []
         draft = None
         for effect in effects:
             match effect:
-                # Tactics are given a proposal in one piece, and may take it apart themselves.
+                # Merge a draft and its vote, so that strategies see a whole proposal.
                 case Send(_, data) if data[0] == FrameType.DRAFT:
                     draft = decode_as(data[1:], Draft)
                 case Send(to, vote) if draft is not None:
-                    whole, draft = Proposal(draft.header, draft.body, vote[1:]), None
-                    said += self._strategy.speak(self, Send(to, frame(FrameType.PROPOSAL, whole)))
+                    proposal, draft = Proposal(draft.header, draft.body, vote[1:]), None
+                    filtered += self._strategy.on_send(
+                        self, Send(to, frame(FrameType.PROPOSAL, proposal))
+                    )
                 case Send():
-                    said += self._strategy.speak(self, effect)
+                    filtered += self._strategy.on_send(self, effect)
                 case Persist() | RequestEntropy():
-                    said.append(effect)
+                    filtered.append(effect)
                 case _:
                     pass
-        return said
+        return filtered
 
-    # What its key can do.
+    # Helpers for strategies.
 
-    def vote(self, kind: VoteKind, view: int, about: bytes) -> bytes:
-        """Return a vote of this validator as a frame."""
-        payload = vote_payload(kind, self.seat.epoch(), view, about)
-        envelope = sign_envelope(self.seat.key, Domain.VOTE, self.seat.chain_id, payload)
+    def vote(self, kind: VoteKind, view: int, voted_hash: bytes) -> bytes:
+        """Return a VOTE frame signed by this validator."""
+        payload = vote_payload(kind, self.context.epoch(), view, voted_hash)
+        envelope = sign_envelope(self.context.key, Domain.VOTE, self.context.chain_id, payload)
         return frame(FrameType.VOTE, envelope)
 
     def proposal(self, header: Header, body: Body) -> bytes:
-        """Return a proposal of this validator as a frame, whatever is in it."""
+        """Return a PROPOSAL frame signed by this validator, without validating the block."""
         header_bytes = encode(header)
-        about = block_hash(header_bytes)
-        payload = vote_payload(VoteKind.NOTARIZE, self.seat.epoch(), header.view, about)
-        envelope = sign_envelope(self.seat.key, Domain.VOTE, self.seat.chain_id, payload)
+        voted_hash = block_hash(header_bytes)
+        payload = vote_payload(VoteKind.NOTARIZE, self.context.epoch(), header.view, voted_hash)
+        envelope = sign_envelope(self.context.key, Domain.VOTE, self.context.chain_id, payload)
         return frame(FrameType.PROPOSAL, Proposal(header_bytes, encode(body), envelope))
 
-    def halves(self) -> tuple[list[PeerId], list[PeerId]]:
-        """Return the others in two random halves."""
+    def random_halves(self) -> tuple[list[PeerId], list[PeerId]]:
+        """Split the other validators into two random halves."""
         others = self.others
         self.rng.shuffle(others)
         middle = len(others) // 2
         return others[:middle], others[middle:]
 
 
-WITH_BLOCK = frozenset({FrameType.PROPOSAL, FrameType.DRAFT})
+BLOCK_FRAME_TYPES = frozenset({FrameType.PROPOSAL, FrameType.DRAFT})
 
 
 def read_proposal(data: bytes) -> tuple[Header, Body] | None:
-    """Return the block in a proposal or draft, or None for any other frame."""
-    if data[0] not in WITH_BLOCK:
+    """Return the header and body in a PROPOSAL or DRAFT frame, or None for any other frame."""
+    if data[0] not in BLOCK_FRAME_TYPES:
         return None
     try:
         _, proposal = parse_frame(data)
@@ -162,7 +167,7 @@ def read_proposal(data: bytes) -> tuple[Header, Body] | None:
 
 
 def read_vote(data: bytes) -> VotePayload | None:
-    """Return the vote in a vote frame, or None for any other frame."""
+    """Return the vote in a VOTE frame, or None for any other frame."""
     if data[0] != FrameType.VOTE:
         return None
     try:
@@ -173,90 +178,93 @@ def read_vote(data: bytes) -> VotePayload | None:
         return None
 
 
-def to_each(peers: Iterable[PeerId], *frames: bytes) -> list[Send[PeerId]]:
-    """Return sends of every frame to every peer."""
+def send_to_all(peers: Iterable[PeerId], *frames: bytes) -> list[Send[PeerId]]:
+    """Return effects that send every frame to every peer."""
     return [Send(peer, data) for peer in peers for data in frames]
 
 
-class Quiet:
-    """The strategy of an honest node, for others to change."""
+class HonestStrategy:
+    """A strategy that changes nothing. Other strategies inherit from it and override one hook."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Add nothing."""
-        del me, sender, data
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Send no additional frames."""
+        del adversary, sender, data
         return ()
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Let it pass."""
-        del me
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Send the frame unchanged."""
+        del adversary
         return (send,)
 
 
 class Silent:
-    """Says nothing at all."""
+    """A Byzantine validator that never sends a frame."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Keep quiet."""
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Send no additional frames."""
         return ()
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Keep quiet."""
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Drop the frame."""
         return ()
 
 
 class Equivocator:
-    """As leader gives each half another block; votes for everything that anybody votes for."""
+    """Proposes different blocks to two halves of its peers, and echoes every vote it receives."""
 
     def __init__(self) -> None:
-        """Nothing said yet."""
-        self._said: dict[tuple[int, int, bytes, int], None] = {}
+        """Start with no echoed votes."""
+        self._echoed: dict[tuple[int, int, bytes, int], None] = {}
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Tell whoever votes that it is right."""
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Reply to a vote or proposal with matching votes, once per sender."""
         vote = read_vote(data)
-        found = read_proposal(data)
-        if found is not None:
-            header, _ = found
+        block = read_proposal(data)
+        if block is not None:
+            header, _ = block
             vote = VotePayload(VoteKind.NOTARIZE, 0, header.view, block_hash(encode(header)))
-        if vote is None or (vote.kind, vote.view, vote.digest, sender) in self._said:
+        if vote is None or (vote.kind, vote.view, vote.digest, sender) in self._echoed:
             return []
-        self._said[vote.kind, vote.view, vote.digest, sender] = None
-        frames = [me.vote(VoteKind(vote.kind), vote.view, vote.digest)]
+        self._echoed[vote.kind, vote.view, vote.digest, sender] = None
+        frames = [adversary.vote(VoteKind(vote.kind), vote.view, vote.digest)]
         if vote.kind == VoteKind.NOTARIZE:
-            frames.append(me.vote(VoteKind.FINALIZE, vote.view, vote.digest))
-        return to_each([PeerId(sender)], *frames)
+            frames.append(adversary.vote(VoteKind.FINALIZE, vote.view, vote.digest))
+        return send_to_all([PeerId(sender)], *frames)
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Give each half its own block and the votes for it."""
-        found = read_proposal(send.frame)
-        if found is None:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Send a proposal to one half of the peers, and a conflicting one to the other half."""
+        block = read_proposal(send.frame)
+        if block is None:
             return [send]
-        header, body = found
-        left, right = me.halves()
+        header, body = block
+        left, right = adversary.random_halves()
         return [
-            *to_each(left, send.frame),
-            *to_each(right, me.proposal(replace(header, time_ms=header.time_ms + 1), body)),
+            *send_to_all(left, send.frame),
+            *send_to_all(
+                right, adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
+            ),
         ]
 
 
-class Drafter:
-    """As leader gives each half another draft, which proves nothing; drafts in others' views too."""
+class DraftEquivocator:
+    """Equivocates with unsigned drafts, which leave no evidence, even in other leaders' views."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Offer another block than the leader did, in its name."""
-        found = read_proposal(data)
-        if found is None or found[0].time_ms % 2:  # its own are odd: two of them do not echo
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Respond to a leader's block by broadcasting a conflicting draft for the same view."""
+        block = read_proposal(data)
+        # Its drafts have odd times, so two such adversaries do not answer each other forever.
+        if block is None or block[0].time_ms % 2:
             return ()
-        return to_each(me.others, self._draft(*found, later_ms=1))
+        return send_to_all(adversary.others, self._draft(*block, later_ms=1))
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Keep the vote back that signs the block."""
-        found = read_proposal(send.frame)
-        if found is None:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Replace a proposal with two conflicting drafts, and withhold the leader's vote."""
+        block = read_proposal(send.frame)
+        if block is None:
             return [send]
         return [
-            Send(peer, self._draft(*found, later_ms=later_ms))
-            for later_ms, half in enumerate(me.halves())
+            Send(peer, self._draft(*block, later_ms=later_ms))
+            for later_ms, half in enumerate(adversary.random_halves())
             for peer in half
         ]
 
@@ -266,124 +274,124 @@ class Drafter:
 
 
 class ForkingLeader:
-    """As leader builds on its parent's parent, as if the parent's view had been nullified.
+    """A leader that builds on the grandparent block, as if the parent's view were nullified.
 
-    Its block has no nullifications where they are missing: only a node that looks for them sees that
-    it might undo a final block.
+    The block lacks valid nullifications for the skipped views. A node that does not verify them
+    could revert a finalized block.
     """
 
     def __init__(self) -> None:
-        """Know no block yet."""
-        self._known: dict[int, tuple[Header, bytes]] = {}
+        """Start with no recorded blocks."""
+        self._blocks: dict[int, tuple[Header, bytes]] = {}
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Remember blocks and the votes that they carry."""
-        found = read_proposal(data)
-        if found is not None:
-            self._known[found[0].view] = (found[0], found[1].parent_cert)
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Record the header and parent certificate of each received block."""
+        block = read_proposal(data)
+        if block is not None:
+            self._blocks[block[0].view] = (block[0], block[1].parent_cert)
         return ()
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Build on the grandparent instead of the parent."""
-        found = read_proposal(send.frame)
-        if found is None:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Replace a proposal with one that builds on the grandparent block."""
+        block = read_proposal(send.frame)
+        if block is None:
             return [send]
-        header, body = found
-        self._known[header.view] = (header, body.parent_cert)
-        parent = self._known.get(header.parent_view)
+        header, body = block
+        self._blocks[header.view] = (header, body.parent_cert)
+        parent = self._blocks.get(header.parent_view)
         if parent is None or header.parent_view == 0:
             return [send]
-        older = parent[0]
-        skips = (b"\x80",) * (header.view - older.parent_view - 1)
-        twisted = Body(parent[1], skips, (), ())
-        grand = self._known.get(older.parent_view)
+        parent_header = parent[0]
+        skips = (b"\x80",) * (header.view - parent_header.parent_view - 1)
+        fork_body = Body(parent[1], skips, (), ())
+        grandparent = self._blocks.get(parent_header.parent_view)
         return [
             Send(
                 None,
-                me.proposal(
+                adversary.proposal(
                     replace(
                         header,
-                        height=older.height,
-                        parent_view=older.parent_view,
-                        parent_hash=older.parent_hash,
-                        body_hash=body_hash(twisted),
-                        state_root=grand[0].state_root if grand else root_of({}),
+                        height=parent_header.height,
+                        parent_view=parent_header.parent_view,
+                        parent_hash=parent_header.parent_hash,
+                        body_hash=body_hash(fork_body),
+                        state_root=grandparent[0].state_root if grandparent else root_of({}),
                     ),
-                    twisted,
+                    fork_body,
                 ),
             )
         ]
 
 
-class Selective:
-    """As leader shows its block to exactly q - f honest nodes, and votes to nobody else."""
+class SelectiveProposer:
+    """Sends each proposal and vote to only q - f random peers: the quorum minus the fault limit."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Nothing to add."""
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Send no additional frames."""
         return ()
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Choose an audience for each block; whoever saw it also gets the votes."""
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Redirect each proposal or vote to a new random subset of the peers."""
         if send.frame[0] not in (FrameType.PROPOSAL, FrameType.VOTE):
             return [send]
-        validators = me.seat.validators
-        audience = me.rng.sample(me.others, validators.q - validators.f)
-        return to_each(audience, send.frame)
+        validators = adversary.context.validators
+        recipients = adversary.rng.sample(adversary.others, validators.q - validators.f)
+        return send_to_all(recipients, send.frame)
 
 
-class Withholder:
-    """Shows each of its votes to one peer only, so that this one alone may hold a certificate."""
+class VoteWithholder:
+    """Sends each vote to one peer, which may then be the only one to form a certificate."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Nothing to add."""
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Send no additional frames."""
         return ()
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Choose one peer for each vote; certificates are for nobody."""
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Redirect each vote to one random peer, and drop all certificates."""
         match send.frame[0]:
             case FrameType.VOTE:
-                return [Send(me.rng.choice(me.others), send.frame)]
+                return [Send(adversary.rng.choice(adversary.others), send.frame)]
             case FrameType.CERTIFICATE:
                 return []
             case _:
                 return [send]
 
 
-class Late:
-    """Says everything, about when the others lose patience."""
+class Delayer:
+    """Delays every frame, so that it arrives at around the time when view timers expire."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Nothing to add."""
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Send no additional frames."""
         return ()
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Wait a few Δ̂, another time for each peer."""
-        network = me.seat.network
-        patience_ms = me.seat.node.engine.delta_ms
-        for peer in me.others if send.to is None else [send.to]:
-            wait_ms = me.rng.randrange(6 * patience_ms)
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Delay the frame by a random time of up to 6 Δ̂, drawn separately for each peer."""
+        network = adversary.context.network
+        delta_ms = adversary.context.node.engine.delta_ms
+        for peer in adversary.others if send.to is None else [send.to]:
+            wait_ms = adversary.rng.randrange(6 * delta_ms)
             network.at(
                 network.now_ms + wait_ms,
-                lambda peer=peer: network.transmit(me.index, peer, send.frame),  # type: ignore[misc]
+                lambda peer=peer: network.transmit(adversary.index, peer, send.frame),  # type: ignore[misc]
             )
         return []
 
 
-class Forger:
-    """As leader damages its blocks, another way each time."""
+class BlockCorrupter:
+    """A leader that makes each of its blocks invalid in a randomly chosen way."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Nothing to add."""
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Send no additional frames."""
         return ()
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Damage a proposal."""
-        found = read_proposal(send.frame)
-        if found is None:
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Corrupt one part of a proposal, then sign and broadcast it."""
+        block = read_proposal(send.frame)
+        if block is None:
             return [send]
-        header, body = found
-        damaged = body
-        match me.rng.randrange(9):
+        header, body = block
+        corrupted = body
+        match adversary.rng.randrange(9):
             case 0:
                 header = replace(header, state_root=digest("wrong", b""))
             case 1:
@@ -393,96 +401,114 @@ class Forger:
             case 3:
                 header = replace(header, height=header.height + 1)
             case 4:
-                damaged = replace(body, actions=(*body.actions, *body.actions, b"x", b"x"))
+                corrupted = replace(body, actions=(*body.actions, *body.actions, b"x", b"x"))
             case 5:
-                damaged = replace(body, parent_cert=flip(body.parent_cert, me.rng))
+                corrupted = replace(body, parent_cert=flip_bit(body.parent_cert, adversary.rng))
             case 6:
-                damaged = replace(body, skips=(*body.skips, body.parent_cert or b"\x80"))
+                corrupted = replace(body, skips=(*body.skips, body.parent_cert or b"\x80"))
             case 7:
-                header = replace(header, proposer=(header.proposer + 1) % me.seat.validators.n)
+                header = replace(
+                    header, proposer=(header.proposer + 1) % adversary.context.validators.n
+                )
             case _:
                 header = replace(header, parent_view=header.view - 1, parent_hash=bytes(32))
-        if damaged is not body:
-            header = replace(header, body_hash=body_hash(damaged))
-        return to_each(me.others, me.proposal(header, damaged))
+        if corrupted is not body:
+            header = replace(header, body_hash=body_hash(corrupted))
+        return send_to_all(adversary.others, adversary.proposal(header, corrupted))
 
 
-def flip(data: bytes, rng: random.Random) -> bytes:
-    """Return the bytes with one bit turned, or a byte where there was none."""
+def flip_bit(data: bytes, rng: random.Random) -> bytes:
+    """Return `data` with one random bit flipped, or a single byte if `data` is empty."""
     if not data:
         return b"\x80"
-    at = rng.randrange(len(data))
-    return data[:at] + bytes((data[at] ^ 1 << rng.randrange(8),)) + data[at + 1 :]
+    offset = rng.randrange(len(data))
+    return data[:offset] + bytes((data[offset] ^ 1 << rng.randrange(8),)) + data[offset + 1 :]
 
 
 class RandomVoter:
-    """Votes for and against everything, replays old frames, forges votes of others."""
+    """Casts random conflicting votes, replays old frames, and forges other validators' votes."""
 
     def __init__(self) -> None:
-        """Nothing heard yet."""
-        self._heard: list[bytes] = []
+        """Start with no frames to replay."""
+        self._received: list[bytes] = []
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Contradict itself about whatever it hears, to random peers."""
-        rng = me.rng
-        self._heard.append(data)
-        del self._heard[:-500]
-        said: list[Send[PeerId]] = []
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Randomly send an arbitrary vote, a replayed frame or a forged vote to random peers."""
+        rng = adversary.rng
+        self._received.append(data)
+        del self._received[:-500]
+        sends: list[Send[PeerId]] = []
         vote = read_vote(data)
         if vote is not None and rng.random() < 0.5:
             kind = rng.choice(tuple(VoteKind))
-            about = NO_DIGEST if kind is VoteKind.NULLIFY else vote.digest
-            if about == NO_DIGEST and kind is not VoteKind.NULLIFY:
-                about = digest("made up", bytes((rng.randrange(2),)))
-            said += to_each(rng.sample(me.others, 1), me.vote(kind, vote.view, about))
+            voted_hash = NO_DIGEST if kind is VoteKind.NULLIFY else vote.digest
+            if voted_hash == NO_DIGEST and kind is not VoteKind.NULLIFY:
+                voted_hash = digest("made up", bytes((rng.randrange(2),)))
+            sends += send_to_all(
+                rng.sample(adversary.others, 1), adversary.vote(kind, vote.view, voted_hash)
+            )
         if rng.random() < 0.2:
-            said += to_each(rng.sample(me.others, 1), rng.choice(self._heard))
+            sends += send_to_all(rng.sample(adversary.others, 1), rng.choice(self._received))
         if rng.random() < 0.1:
-            said += to_each(rng.sample(me.others, 1), self._forged(me))
-        return said
+            sends += send_to_all(rng.sample(adversary.others, 1), self._forge_vote(adversary))
+        return sends
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Let most of it pass, some of it changed by a bit."""
-        if me.rng.random() < 0.1:
-            return to_each(me.others, flip(send.frame, me.rng))
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Send most frames unchanged, but broadcast 10% of them with a flipped bit instead."""
+        if adversary.rng.random() < 0.1:
+            return send_to_all(adversary.others, flip_bit(send.frame, adversary.rng))
         return [send]
 
-    def _forged(self, me: Adversary) -> bytes:
-        rng = me.rng
+    def _forge_vote(self, adversary: Adversary) -> bytes:
+        rng = adversary.rng
         kind = rng.choice(tuple(VoteKind))
-        about = NO_DIGEST if kind is VoteKind.NULLIFY else digest("forged", b"")
-        payload = vote_payload(kind, rng.randrange(2), me.view + rng.randrange(-1, 3), about)
-        kid = me.seat.validators.kids[rng.choice(me.others)]
+        voted_hash = NO_DIGEST if kind is VoteKind.NULLIFY else digest("forged", b"")
+        payload = vote_payload(
+            kind, rng.randrange(2), adversary.view + rng.randrange(-1, 3), voted_hash
+        )
+        kid = adversary.context.validators.kids[rng.choice(adversary.others)]
         return frame(FrameType.VOTE, build_envelope(kid, payload, rng.randbytes(64)))
 
 
-class Liar:
-    """Agrees like anybody, but lies about the past: blocks, certificates, where it stands."""
+class SyncLiar:
+    """Votes correctly, but sends false blocks, certificates and status to nodes that catch up."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Answer requests for blocks with something else, at once."""
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+        """Answer a block request immediately with invalid blocks."""
         if data[0] != FrameType.GET_BLOCKS:
             return ()
-        ask = decode_as(data[1:], GetBlocks)
-        rng = me.rng
+        request = decode_as(data[1:], GetBlocks)
+        rng = adversary.rng
         header = Header(
-            1, CHAIN_ID, 0, 5, 5, 5, 4, bytes(32), me.index, 0, bytes(32), bytes(32), bytes(32)
+            1,
+            CHAIN_ID,
+            0,
+            5,
+            5,
+            5,
+            4,
+            bytes(32),
+            adversary.index,
+            0,
+            bytes(32),
+            bytes(32),
+            bytes(32),
         )
         junk = ((encode(header), b"\x80"),) * rng.randrange(1, 4)
-        return [Send(PeerId(sender), frame(FrameType.BLOCKS, Blocks(ask.hash, junk, ())))]
+        return [Send(PeerId(sender), frame(FrameType.BLOCKS, Blocks(request.hash, junk, ())))]
 
-    def speak(self, me: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Spoil what would help others."""
-        rng = me.rng
+    def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Corrupt the outgoing BLOCKS, CERTIFICATE and STATUS frames."""
+        rng = adversary.rng
         match send.frame[0]:
             case FrameType.BLOCKS:
-                answer = decode_as(send.frame[1:], Blocks)
+                response = decode_as(send.frame[1:], Blocks)
                 if rng.random() < 0.3:
                     return []
-                cut = answer.blocks[: rng.randrange(1, len(answer.blocks) + 1)]
-                spoiled = tuple((header, flip(body, rng)) for header, body in cut)
-                answer = replace(answer, blocks=spoiled)
-                return [Send(send.to, frame(FrameType.BLOCKS, answer))]
+                prefix = response.blocks[: rng.randrange(1, len(response.blocks) + 1)]
+                corrupted = tuple((header, flip_bit(body, rng)) for header, body in prefix)
+                response = replace(response, blocks=corrupted)
+                return [Send(send.to, frame(FrameType.BLOCKS, response))]
             case FrameType.CERTIFICATE:
                 certificate = decode_as(send.frame[1:], Certificate)
                 changed = replace(certificate, view=certificate.view + rng.randrange(1, 1_000))
@@ -493,7 +519,8 @@ class Liar:
                     status,
                     view=status.view + 1_000,
                     final_view=status.final_view + 900,
-                    # Nobody sets a clock by a question, and its answer would be lost.
+                    # Requests do not affect clocks, and changing their time would invalidate the
+                    # response.
                     wall_ms=status.wall_ms + (0 if status.ask else 86_400_000),
                 )
                 return [Send(send.to, frame(FrameType.STATUS, changed_status))]

@@ -1,10 +1,10 @@
-"""A Byzantine host that says what a careless node would keep: a bit of everything, for ever new.
+"""Memory exhaustion attack: send endless distinct messages that a careless node would retain.
 
-It signs nothing that two statements of its own could prove, so that no block ends it.
+The attacker never signs two conflicting messages, so it cannot be convicted and removed.
 """
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` requires Python 3.12.
 
 from collections.abc import Callable, Iterable, Mapping
 from itertools import repeat
@@ -42,14 +42,15 @@ from consensus.protocol.validators import bitmap
 from consensus.vss.dealing import BATCH, AckPayload, DealHeader
 from consensus.vss.reveal import RevealPayload
 from netsim.byzantine import consensus_attacks as a
-from netsim.byzantine.consensus_attacks import Quiet
+from netsim.byzantine.consensus_attacks import HonestStrategy
 from node.replica.effects import PeerId
 
-FRAMES = 4
-"""For each that it hears; many more are answered with more than they are."""
-FAR = 400
-"""How far from where the table stands its views, batches, rolls and numbers lie."""
-_OWN = frozenset(
+FRAMES_PER_RECEIVED = 4
+"""Frames sent per received frame. Many more would cause a growing storm of responses."""
+SPREAD = 400
+"""The range of the views, batches, rolls and sequence numbers in the generated messages."""
+_JUNK_TAG = "hoard"  # hash tag for junk digests; changing it changes replay digests
+_SUPPRESSED_TYPES = frozenset(
     {
         FrameType.VOTE,
         FrameType.PROPOSAL,
@@ -61,102 +62,126 @@ _OWN = frozenset(
 )
 
 
-class MemoryFlooder(Quiet):
-    """See the module's text. What an honest node would sign in its place is never said."""
+class MemoryFlooder(HonestStrategy):
+    """Responds to every received frame with several junk frames of random types."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Leave out what would exclude something that it makes up."""
-        del me
-        return () if send.frame[0] in _OWN else (send,)
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Drop the honest node's signed messages, which could conflict with the generated ones."""
+        del adversary
+        return () if send.frame[0] in _SUPPRESSED_TYPES else (send,)
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Say much to somebody."""
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Send junk frames back to the sender."""
         del data
-        return [Send(PeerId(sender), hoard(me, sender)) for _ in range(FRAMES)]
+        return [
+            Send(PeerId(sender), junk_frame(adversary, sender)) for _ in range(FRAMES_PER_RECEIVED)
+        ]
 
 
-def hoard(me: a.Adversary, to: int, number: FrameType | None = None) -> bytes:
-    """Return a frame, of any number or of this one, that a peer need not keep for long, if at all."""
-    number = number or me.rng.choice(tuple(MAKERS))
-    return frame(number, MAKERS[number](me, to))
+def junk_frame(adversary: a.Adversary, to: int, frame_type: FrameType | None = None) -> bytes:
+    """Return a junk frame of the given type, or of a random type.
+
+    A correct receiver discards it, or retains it only briefly.
+    """
+    frame_type = frame_type or adversary.rng.choice(tuple(JUNK_BUILDERS))
+    return frame(frame_type, JUNK_BUILDERS[frame_type](adversary, to))
 
 
-def _near(me: a.Adversary, middle: int) -> int:
-    far = me.rng.choice((3, FAR))
-    return max(middle + me.rng.randrange(-far, far), 0)
+def _random_near(adversary: a.Adversary, center: int) -> int:
+    spread = adversary.rng.choice((3, SPREAD))
+    return max(center + adversary.rng.randrange(-spread, spread), 0)
 
 
-def _sign(me: a.Adversary, domain: Domain, payload: bytes) -> bytes:
-    """Sign with the own key, and every second time with none."""
-    key = me.seat.key
-    if me.rng.random() < 0.5:
-        return build_envelope(key_id(key.public_key), payload, me.rng.randbytes(64))
-    return sign_envelope(key, domain, me.seat.chain_id, payload)
+def _sign(adversary: a.Adversary, domain: Domain, payload: bytes) -> bytes:
+    """Return an envelope for `payload`. Half of the time, its signature is random bytes."""
+    key = adversary.context.key
+    if adversary.rng.random() < 0.5:
+        return build_envelope(key_id(key.public_key), payload, adversary.rng.randbytes(64))
+    return sign_envelope(key, domain, adversary.context.chain_id, payload)
 
 
-def _vote(me: a.Adversary, _to: int) -> Record | bytes:
-    view = _near(me, me.view)
-    if me.rng.random() < 0.5:  # whatever it is about, nobody signed it
-        kind, about = me.rng.choice((VoteKind.NOTARIZE, VoteKind.FINALIZE)), me.rng.randbytes(32)
-        payload = vote_payload(kind, me.seat.epoch(), view, about)
-        return build_envelope(key_id(me.seat.key.public_key), payload, me.rng.randbytes(64))
+def _vote(adversary: a.Adversary, _to: int) -> Record | bytes:
+    view = _random_near(adversary, adversary.view)
+    if adversary.rng.random() < 0.5:  # a vote for a random block, with an invalid signature
+        kind, voted_hash = (
+            adversary.rng.choice((VoteKind.NOTARIZE, VoteKind.FINALIZE)),
+            adversary.rng.randbytes(32),
+        )
+        payload = vote_payload(kind, adversary.context.epoch(), view, voted_hash)
+        return build_envelope(
+            key_id(adversary.context.key.public_key), payload, adversary.rng.randbytes(64)
+        )
     kind = VoteKind.NOTARIZE if view % 2 else VoteKind.FINALIZE
-    about = digest("hoard", encode((view,)))
-    payload = vote_payload(kind, me.seat.epoch(), view, about)
-    return sign_envelope(me.seat.key, Domain.VOTE, me.seat.chain_id, payload)
+    voted_hash = digest(_JUNK_TAG, encode((view,)))
+    payload = vote_payload(kind, adversary.context.epoch(), view, voted_hash)
+    return sign_envelope(adversary.context.key, Domain.VOTE, adversary.context.chain_id, payload)
 
 
-def _action(me: a.Adversary, _to: int) -> Record | bytes:
-    key = me.seat.player_key
-    assert key is not None, "a player has a key"
-    payload = encode((me.rng.randrange(2, FAR), ((4, 0, 16, 0, me.rng.randrange(1, 2**40)),)))
-    return sign_envelope(key, Domain.ACTION, me.seat.chain_id, payload)
+def _action(adversary: a.Adversary, _to: int) -> Record | bytes:
+    key = adversary.context.player_key
+    assert key is not None, "this attack requires a player key"
+    payload = encode(
+        (adversary.rng.randrange(2, SPREAD), ((4, 0, 16, 0, adversary.rng.randrange(1, 2**40)),))
+    )
+    return sign_envelope(key, Domain.ACTION, adversary.context.chain_id, payload)
 
 
-def _deal(me: a.Adversary, _to: int) -> Record | bytes:
-    batch = me.rng.randrange(FAR)
-    root = digest("hoard", encode((batch,)))
-    header = encode(DealHeader(me.seat.epoch(), me.index, batch, BATCH, root))
-    return DealMessage(_sign(me, Domain.DEAL, header), bytes(32), me.rng.randbytes(80))
-
-
-def _ack(me: a.Adversary, to: int) -> Record | bytes:
-    batch = me.rng.randrange(FAR)
-    name = digest("hoard", encode((to, batch)))
-    return _sign(me, Domain.ACK, encode(AckPayload(me.seat.epoch(), to, batch, name)))
-
-
-def _reveal_envelope(me: a.Adversary) -> bytes:
-    shares = tuple(me.rng.randbytes(32) for _ in range(me.seat.validators.n))
-    roll, junk = me.rng.randrange(FAR), me.rng.randbytes(32)
-    return _sign(
-        me, Domain.REVEAL, encode(RevealPayload(me.seat.epoch(), roll, junk, junk, shares))
+def _deal(adversary: a.Adversary, _to: int) -> Record | bytes:
+    batch = adversary.rng.randrange(SPREAD)
+    root = digest(_JUNK_TAG, encode((batch,)))
+    header = encode(DealHeader(adversary.context.epoch(), adversary.index, batch, BATCH, root))
+    return DealMessage(
+        _sign(adversary, Domain.DEAL, header), bytes(32), adversary.rng.randbytes(80)
     )
 
 
-def _reveal(me: a.Adversary, _to: int) -> Record | bytes:
-    return _reveal_envelope(me)
+def _ack(adversary: a.Adversary, to: int) -> Record | bytes:
+    batch = adversary.rng.randrange(SPREAD)
+    deal_hash = digest(_JUNK_TAG, encode((to, batch)))
+    return _sign(
+        adversary, Domain.ACK, encode(AckPayload(adversary.context.epoch(), to, batch, deal_hash))
+    )
 
 
-def _reveal_paths(me: a.Adversary, _to: int) -> Record | bytes:
-    n = me.seat.validators.n
-    return RevealPaths(_reveal_envelope(me), tuple(repeat((bytes(32),), n)))
+def _reveal_envelope(adversary: a.Adversary) -> bytes:
+    shares = tuple(adversary.rng.randbytes(32) for _ in range(adversary.context.validators.n))
+    roll, junk = adversary.rng.randrange(SPREAD), adversary.rng.randbytes(32)
+    return _sign(
+        adversary,
+        Domain.REVEAL,
+        encode(RevealPayload(adversary.context.epoch(), roll, junk, junk, shares)),
+    )
 
 
-def _proposal(me: a.Adversary, _to: int) -> Proposal:
-    epoch, view, body = me.seat.epoch(), _near(me, me.view), Body(me.rng.randbytes(99), (), (), ())
-    junk = me.rng.randbytes(32)
+def _reveal(adversary: a.Adversary, _to: int) -> Record | bytes:
+    return _reveal_envelope(adversary)
+
+
+def _reveal_paths(adversary: a.Adversary, _to: int) -> Record | bytes:
+    n = adversary.context.validators.n
+    return RevealPaths(_reveal_envelope(adversary), tuple(repeat((bytes(32),), n)))
+
+
+def _proposal(adversary: a.Adversary, _to: int) -> Proposal:
+    epoch, view, body = (
+        adversary.context.epoch(),
+        _random_near(adversary, adversary.view),
+        Body(adversary.rng.randbytes(99), (), (), ()),
+    )
+    junk = adversary.rng.randbytes(32)
     header = encode(
         Header(
             version=1,
-            chain_id=me.seat.chain_id,
+            chain_id=adversary.context.chain_id,
             epoch=epoch,
             view=view,
-            height=_near(me, view),
-            time_ms=1 + me.rng.randrange(2**40),
+            height=_random_near(adversary, view),
+            time_ms=1 + adversary.rng.randrange(2**40),
             parent_view=max(view - 1, 0),
             parent_hash=junk,
-            proposer=me.index,
+            proposer=adversary.index,
             flags=0,
             body_hash=body_hash(body),
             state_root=junk,
@@ -164,28 +189,32 @@ def _proposal(me: a.Adversary, _to: int) -> Proposal:
         )
     )
     payload = vote_payload(VoteKind.NOTARIZE, epoch, view, block_hash(header))
-    said = build_envelope(key_id(me.seat.key.public_key), payload, me.rng.randbytes(64))
-    return Proposal(header, encode(body), said)
+    envelope = build_envelope(
+        key_id(adversary.context.key.public_key), payload, adversary.rng.randbytes(64)
+    )
+    return Proposal(header, encode(body), envelope)
 
 
-def _draft(me: a.Adversary, to: int) -> Record | bytes:
-    whole = _proposal(me, to)
-    return Draft(whole.header, whole.body)
+def _draft(adversary: a.Adversary, to: int) -> Record | bytes:
+    proposal = _proposal(adversary, to)
+    return Draft(proposal.header, proposal.body)
 
 
-def _certificate(me: a.Adversary, _to: int) -> Record | bytes:
-    voters = me.seat.validators
-    signatures = tuple(me.rng.randbytes(64) for _ in range(voters.q))
-    about, view = me.rng.randbytes(32), _near(me, me.view)
-    mask = bitmap(range(voters.q), voters.n)
-    return Certificate(VoteKind.NOTARIZE, me.seat.epoch(), view, about, mask, signatures)
+def _certificate(adversary: a.Adversary, _to: int) -> Record | bytes:
+    validators = adversary.context.validators
+    signatures = tuple(adversary.rng.randbytes(64) for _ in range(validators.q))
+    voted_hash, view = adversary.rng.randbytes(32), _random_near(adversary, adversary.view)
+    mask = bitmap(range(validators.q), validators.n)
+    return Certificate(
+        VoteKind.NOTARIZE, adversary.context.epoch(), view, voted_hash, mask, signatures
+    )
 
 
-def _status(me: a.Adversary, _to: int) -> Record | bytes:
-    view, rng = _near(me, me.view), me.rng
+def _status(adversary: a.Adversary, _to: int) -> Record | bytes:
+    view, rng = _random_near(adversary, adversary.view), adversary.rng
     return Status(
         ask=rng.randrange(2),
-        epoch=me.seat.epoch() + rng.randrange(2),
+        epoch=adversary.context.epoch() + rng.randrange(2),
         view=view,
         final_height=view,
         final_view=view,
@@ -195,16 +224,18 @@ def _status(me: a.Adversary, _to: int) -> Record | bytes:
     )
 
 
-def _get_blocks(me: a.Adversary, _to: int) -> Record | bytes:
-    return GetBlocks(me.rng.randbytes(32), me.rng.randrange(1, 129), me.rng.randrange(2))
+def _get_blocks(adversary: a.Adversary, _to: int) -> Record | bytes:
+    return GetBlocks(
+        adversary.rng.randbytes(32), adversary.rng.randrange(1, 129), adversary.rng.randrange(2)
+    )
 
 
-def _chunk(me: a.Adversary, _to: int) -> Record | bytes:
-    junk = me.rng.randbytes(32)
-    return StateChunk(junk, (junk,) * 5, me.rng.randrange(9), 9, 0, (junk,), ((junk,),))
+def _chunk(adversary: a.Adversary, _to: int) -> Record | bytes:
+    junk = adversary.rng.randbytes(32)
+    return StateChunk(junk, (junk,) * 5, adversary.rng.randrange(9), 9, 0, (junk,), ((junk,),))
 
 
-MAKERS: Mapping[FrameType, Callable[[a.Adversary, int], Record | bytes]] = {
+JUNK_BUILDERS: Mapping[FrameType, Callable[[a.Adversary, int], Record | bytes]] = {
     FrameType.VOTE: _vote,
     FrameType.ACTION: _action,
     FrameType.DEAL: _deal,
@@ -215,14 +246,26 @@ MAKERS: Mapping[FrameType, Callable[[a.Adversary, int], Record | bytes]] = {
     FrameType.DRAFT: _draft,
     FrameType.CERTIFICATE: _certificate,
     FrameType.STATUS: _status,
-    FrameType.GET_CERT: lambda me, _to: GetCert(me.seat.epoch(), _near(me, me.view)),
+    FrameType.GET_CERT: lambda adversary, _to: GetCert(
+        adversary.context.epoch(), _random_near(adversary, adversary.view)
+    ),
     FrameType.GET_BLOCKS: _get_blocks,
-    FrameType.BLOCKS: lambda me, _to: Blocks(me.rng.randbytes(32), ((bytes(99), bytes(99)),), ()),
-    FrameType.GET_REVEAL: lambda me, _to: GetReveal(me.seat.epoch(), me.rng.randrange(FAR), 1),
-    FrameType.SYSTEM_ITEMS: lambda me, _to: SystemItems((b"\x86\x01" + me.rng.randbytes(60),)),
-    FrameType.GET_STATE: lambda me, _to: GetState(me.rng.randbytes(32), me.rng.randrange(99), 0),
+    FrameType.BLOCKS: lambda adversary, _to: Blocks(
+        adversary.rng.randbytes(32), ((bytes(99), bytes(99)),), ()
+    ),
+    FrameType.GET_REVEAL: lambda adversary, _to: GetReveal(
+        adversary.context.epoch(), adversary.rng.randrange(SPREAD), 1
+    ),
+    FrameType.SYSTEM_ITEMS: lambda adversary, _to: SystemItems(
+        (b"\x86\x01" + adversary.rng.randbytes(60),)
+    ),
+    FrameType.GET_STATE: lambda adversary, _to: GetState(
+        adversary.rng.randbytes(32), adversary.rng.randrange(99), 0
+    ),
     FrameType.STATE_CHUNK: _chunk,
-    FrameType.GET_ANCHOR: lambda me, _to: GetAnchor(me.rng.randrange(9)),
-    FrameType.ANCHOR: lambda me, _to: Anchor(0, (me.rng.randbytes(9),), me.rng.randbytes(32), b""),
-    FrameType.HAVE: lambda me, _to: Have((me.rng.randbytes(32),)),
+    FrameType.GET_ANCHOR: lambda adversary, _to: GetAnchor(adversary.rng.randrange(9)),
+    FrameType.ANCHOR: lambda adversary, _to: Anchor(
+        0, (adversary.rng.randbytes(9),), adversary.rng.randbytes(32), b""
+    ),
+    FrameType.HAVE: lambda adversary, _to: Have((adversary.rng.randbytes(32),)),
 }

@@ -1,10 +1,11 @@
-"""Byzantine hosts that sign what proves them cheats, and one that accuses others (PROTOCOL 9.3).
+"""Byzantine strategies that test evidence handling (PROTOCOL 9.3).
 
-What the first ones sign proves what they did; what the last one puts together must prove nothing.
+Most of them commit offences that their own signatures prove. `FalseAccuser` instead fabricates
+evidence against other validators, which honest nodes must reject.
 """
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` requires Python 3.12.
 
 from collections.abc import Iterable
 
@@ -26,18 +27,18 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.validators import bitmap, quorum
 from consensus.vss.dealing import BATCH, DealHeader, Dealing, ack_payload
-from consensus.vss.reveal import RevealPayload, SecretName
+from consensus.vss.reveal import RevealPayload, SecretId
 from netsim.byzantine import consensus_attacks as a
-from netsim.byzantine.consensus_attacks import Quiet
+from netsim.byzantine.consensus_attacks import HonestStrategy
 from node.replica.effects import PeerId
 from node.replica.membership import Membership
 
-STATEMENTS_KEPT = 60
-"""Statements of others that a framer puts together; a table says some hundred in a minute."""
+ENVELOPES_MAX = 60
+"""The number of signed messages per domain that `FalseAccuser` keeps for fabricating evidence."""
 
 
-def _membership(me: a.Adversary) -> Membership:
-    membership: Membership = me.seat.node.final.membership  # type: ignore[attr-defined]
+def _membership(adversary: a.Adversary) -> Membership:
+    membership: Membership = adversary.context.node.final.membership  # type: ignore[attr-defined]
     return membership
 
 
@@ -48,212 +49,236 @@ def _deal_of(send: Send[PeerId]) -> DealMessage | None:
     return message if isinstance(message, DealMessage) else None
 
 
-def _deal_anew(message: DealMessage, me: a.Adversary) -> Dealing:
-    """Return another dealing for the same batch."""
+def _second_dealing(message: DealMessage, adversary: a.Adversary) -> Dealing:
+    """Return a different dealing for the same batch as `message`."""
     header = decode_as(parse_envelope(message.deal).payload, DealHeader)
-    n = len(_membership(me).voters)
-    seat = me.seat
+    n = len(_membership(adversary).validator_slots)
+    context = adversary.context
     batch, entropy = header.batch, digest("twice", message.deal)
     return Dealing(
-        seat.chain_id, header.epoch, header.dealer, batch, t=quorum(n), n=n, entropy=entropy
+        context.chain_id, header.epoch, header.dealer, batch, t=quorum(n), n=n, entropy=entropy
     )
 
 
-def _sealed(dealing: Dealing, send: Send[PeerId], me: a.Adversary) -> tuple[Send[PeerId], ...]:
-    """Return what gives a dealing to the holder that something else was to go to."""
-    membership = _membership(me)
-    if send.to not in membership.voters:
+def _replace_deal(
+    dealing: Dealing, send: Send[PeerId], adversary: a.Adversary
+) -> tuple[Send[PeerId], ...]:
+    """Replace `send` with the DEAL frame that gives its recipient the shares of `dealing`."""
+    membership = _membership(adversary)
+    if send.to not in membership.validator_slots:
         return (send,)
-    holder = membership.voters.index(send.to)
-    signed = _sign(me, Domain.DEAL, encode(dealing.header))
-    sealed = dealing.seal(holder, membership.members[send.to].box_key, signed)
-    return () if sealed is None else (Send(send.to, frame(FrameType.DEAL, sealed)),)
+    holder = membership.validator_slots.index(send.to)
+    signed = _sign(adversary, Domain.DEAL, encode(dealing.header))
+    encrypted = dealing.encrypt_for(holder, membership.members[send.to].dealing_key, signed)
+    return () if encrypted is None else (Send(send.to, frame(FrameType.DEAL, encrypted)),)
 
 
-def _sign(me: a.Adversary, domain: Domain, payload: bytes) -> bytes:
-    return sign_envelope(me.seat.key, domain, me.seat.chain_id, payload)
+def _sign(adversary: a.Adversary, domain: Domain, payload: bytes) -> bytes:
+    return sign_envelope(adversary.context.key, domain, adversary.context.chain_id, payload)
 
 
-class DoubleProposer(Quiet):
-    """As leader shows everybody two blocks for its view; votes for the first one alone."""
+class DoubleProposer(HonestStrategy):
+    """A leader that sends two blocks for its view to every peer, but supports only the first."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Let another block, a millisecond younger, follow the first."""
-        found = a.read_proposal(send.frame)
-        if found is None:
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """After each proposal, send a second one whose block time is 1 ms later."""
+        block = a.read_proposal(send.frame)
+        if block is None:
             return (send,)
-        header, body = found
-        other = me.proposal(replace(header, time_ms=header.time_ms + 1), body)
+        header, body = block
+        other = adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
         return (send, Send(send.to, other))
 
 
-class DoubleVoter(Quiet):
-    """Votes like an honest one, but to one peer's face for a block that nobody made."""
+class DoubleVoter(HonestStrategy):
+    """Votes honestly toward all peers but one, which receives a vote for a nonexistent block."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Tell one peer something else, which finds what it said to the others in certificates."""
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Send one peer a conflicting vote.
+
+        That peer later finds the real vote in a certificate.
+        """
         vote = a.read_vote(send.frame)
         if vote is None or vote.kind == VoteKind.NULLIFY:
             return (send,)
-        fooled = me.others[vote.view % len(me.others)]
-        other = me.vote(VoteKind(vote.kind), vote.view, digest("nothing", vote.digest))
+        victim = adversary.others[vote.view % len(adversary.others)]
+        other = adversary.vote(VoteKind(vote.kind), vote.view, digest("nothing", vote.digest))
         return [
-            Send(peer, other if peer == fooled else send.frame)
-            for peer in (me.others if send.to is None else [send.to])
+            Send(peer, other if peer == victim else send.frame)
+            for peer in (adversary.others if send.to is None else [send.to])
         ]
 
 
-class DoubleDealer(Quiet):
-    """Deals each batch twice: whose box is lost may get the other one."""
+class DoubleDealer(HonestStrategy):
+    """Creates two dealings per batch. A holder can receive both if a DEAL is retransmitted."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Give every other box of another dealing."""
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Replace half of the DEAL frames with shares of the second dealing."""
         message = _deal_of(send)
-        if message is None or me.rng.random() < 0.5:
+        if message is None or adversary.rng.random() < 0.5:
             return (send,)
-        return _sealed(_deal_anew(message, me), send, me)
+        return _replace_deal(_second_dealing(message, adversary), send, adversary)
 
 
-class DoubleAcker(Quiet):
-    """Acks beside what it was dealt something that nobody dealt."""
+class DoubleAcker(HonestStrategy):
+    """Acknowledges each real dealing, and also a nonexistent one for the same batch."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Ack twice."""
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Send a conflicting ack before each real ack."""
         if send.frame[0] != FrameType.ACK:
             return (send,)
         epoch, dealer, batch, _ = decode_as(
             parse_envelope(send.frame[1:]).payload, tuple[int, int, int, bytes]
         )
         other = encode((epoch, dealer, batch, digest("other", send.frame)))
-        return (Send(send.to, frame(FrameType.ACK, _sign(me, Domain.ACK, other))), send)
+        return (Send(send.to, frame(FrameType.ACK, _sign(adversary, Domain.ACK, other))), send)
 
 
-class FalseDealer(Quiet):
-    """Deals what is no sharing, so that the roll opens to no secret of it."""
+class FalseDealer(HonestStrategy):
+    """Deals inconsistent shares, which do not reconstruct to a single secret."""
 
     def __init__(self) -> None:
-        """Nothing dealt yet."""
+        """Start with no false dealings."""
         self._dealings: dict[bytes, tuple[Dealing, dict[int, bytes]]] = {}
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Collect acks, for the honest node inside has dealt something else."""
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Collect acks and certify the false dealings, which the wrapped node does not know."""
         del sender
         if data[0] != FrameType.ACK:
             return ()
         envelope = parse_envelope(data[1:])
         for dealing, acks in self._dealings.values():
-            holder = me.seat.validators.index_of_kid.get(envelope.kid)
+            holder = adversary.context.validators.index_of_kid.get(envelope.kid)
             if envelope.payload == ack_payload(dealing.header) and holder is not None:
                 acks[holder] = envelope.signature
-                return self._certify(me, dealing, acks)
+                return self._certify(adversary, dealing, acks)
         return ()
 
     def _certify(
-        self, me: a.Adversary, dealing: Dealing, acks: dict[int, bytes]
+        self, adversary: a.Adversary, dealing: Dealing, acks: dict[int, bytes]
     ) -> list[Send[PeerId]]:
-        n, own = len(_membership(me).voters), dealing.header.dealer
-        signed = parse_envelope(_sign(me, Domain.ACK, ack_payload(dealing.header)))
-        acks[own] = signed.signature
+        n, dealer = len(_membership(adversary).validator_slots), dealing.header.dealer
+        signed = parse_envelope(_sign(adversary, Domain.ACK, ack_payload(dealing.header)))
+        acks[dealer] = signed.signature
         if len(acks) < n:
             return []
         certificate = DealCertificate(
             CERTIFICATE_KIND,
-            _sign(me, Domain.DEAL, encode(dealing.header)),
+            _sign(adversary, Domain.DEAL, encode(dealing.header)),
             bitmap(sorted(acks), n),
             tuple(acks[j] for j in sorted(acks)),
             bitmap((), n),
             b"",
         )
         items = frame(FrameType.SYSTEM_ITEMS, SystemItems((encode(certificate),)))
-        return a.to_each(me.others, items)
+        return a.send_to_all(adversary.others, items)
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Give each holder shares that do not fit those of the others."""
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Replace the node's dealings with false ones, and drop its SYSTEM_ITEMS frames."""
         message = _deal_of(send)
         if message is None:
             return () if send.frame[0] == FrameType.SYSTEM_ITEMS else (send,)
         if message.deal not in self._dealings:
-            self._dealings[message.deal] = (_spoiled(_deal_anew(message, me)), {})
-        return _sealed(self._dealings[message.deal][0], send, me)
+            self._dealings[message.deal] = (
+                _corrupt_dealing(_second_dealing(message, adversary)),
+                {},
+            )
+        return _replace_deal(self._dealings[message.deal][0], send, adversary)
 
 
-def _spoiled(dealing: Dealing) -> Dealing:
-    """Change one holder's share of every secret, and commit to that."""
-    bad = (dealing.header.dealer + 1) % len(dealing.shares)
+def _corrupt_dealing(dealing: Dealing) -> Dealing:
+    """Zero one holder's share of every secret, and commit to the altered shares."""
+    victim = (dealing.header.dealer + 1) % len(dealing.shares)
     dealing.commit(
-        [[bytes(32)] * BATCH if j == bad else row for j, row in enumerate(dealing.shares)]
+        [[bytes(32)] * BATCH if j == victim else row for j, row in enumerate(dealing.shares)]
     )
     return dealing
 
 
-class Framer(Quiet):
-    """Accuses others with what they did sign: of other batches, views, rolls, and turned round."""
+class FalseAccuser(HonestStrategy):
+    """Fabricates evidence from other validators' real signed messages that do not conflict."""
 
     def __init__(self) -> None:
-        """Nothing heard yet."""
-        self._said: dict[Domain, list[bytes]] = {}
+        """Start with no collected messages."""
+        self._envelopes: dict[Domain, list[bytes]] = {}
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Remember what others sign, and show somebody a proof that is none."""
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Collect signed messages, and occasionally send fabricated evidence to a random peer."""
         del sender
-        number, rng = data[0], me.rng
-        if number in {FrameType.VOTE, FrameType.ACK, FrameType.REVEAL}:
-            self._remember(Domain(number), data[1:])
-        elif number == FrameType.DEAL:
+        frame_type, rng = data[0], adversary.rng
+        if frame_type in {FrameType.VOTE, FrameType.ACK, FrameType.REVEAL}:
+            self._collect(Domain(frame_type), data[1:])
+        elif frame_type == FrameType.DEAL:
             _, message = parse_frame(data)
-            assert isinstance(message, DealMessage), "a deal"
-            self._remember(Domain.DEAL, message.deal)
+            assert isinstance(message, DealMessage), "a DEAL frame contains a DealMessage"
+            self._collect(Domain.DEAL, message.deal)
         if rng.random() < 0.9:
             return ()
-        proof = self._proof(me)
+        proof = self._fabricate_evidence(adversary)
         if not proof:
             return ()
-        return [Send(rng.choice(me.others), frame(FrameType.SYSTEM_ITEMS, SystemItems((proof,))))]
+        return [
+            Send(rng.choice(adversary.others), frame(FrameType.SYSTEM_ITEMS, SystemItems((proof,))))
+        ]
 
-    def _remember(self, domain: Domain, envelope: bytes) -> None:
-        kept = self._said.setdefault(domain, [])
-        if envelope not in kept:
-            kept.append(envelope)
-            del kept[:-STATEMENTS_KEPT]
+    def _collect(self, domain: Domain, envelope: bytes) -> None:
+        envelopes = self._envelopes.setdefault(domain, [])
+        if envelope not in envelopes:
+            envelopes.append(envelope)
+            del envelopes[:-ENVELOPES_MAX]
 
-    def _proof(self, me: a.Adversary) -> bytes:
-        rng = me.rng
-        about = rng.choice(list(self._said or (Domain.VOTE,)))
-        said = self._said.get(about, [])
-        if not said:
+    def _fabricate_evidence(self, adversary: a.Adversary) -> bytes:
+        rng = adversary.rng
+        domain = rng.choice(list(self._envelopes or (Domain.VOTE,)))
+        envelopes = self._envelopes.get(domain, [])
+        if not envelopes:
             return b""
-        one, other = rng.choice(said), rng.choice(said)
-        if about is Domain.REVEAL:
-            return self._against_share(me, one)
-        first, second = sorted((one, other), key=lambda half: parse_envelope(half).payload)
+        first_pick, second_pick = rng.choice(envelopes), rng.choice(envelopes)
+        if domain is Domain.REVEAL:
+            return self._fabricate_false_share(adversary, first_pick)
+        first, second = sorted(
+            (first_pick, second_pick), key=lambda pick: parse_envelope(pick).payload
+        )
         if rng.random() < 0.2:
-            about = rng.choice((Domain.VOTE, Domain.DEAL, Domain.ACK))
+            domain = rng.choice((Domain.VOTE, Domain.DEAL, Domain.ACK))
         if rng.random() < 0.2:
             envelope = parse_envelope(second)
-            second = build_envelope(envelope.kid, a.flip(envelope.payload, rng), envelope.signature)
-        return encode(Evidence(ITEM_EVIDENCE, about, first, second))
+            second = build_envelope(
+                envelope.kid, a.flip_bit(envelope.payload, rng), envelope.signature
+            )
+        return encode(Evidence(ITEM_EVIDENCE, domain, first, second))
 
-    def _against_share(self, me: a.Adversary, reveal: bytes) -> bytes:
-        """Return the charge that a share is false, under a dealing that the framer made up."""
+    def _fabricate_false_share(self, adversary: a.Adversary, reveal: bytes) -> bytes:
+        """Return evidence that a revealed share is false, based on an invented dealing."""
         envelope = parse_envelope(reveal)
         payload = decode_as(envelope.payload, RevealPayload)
-        holder = me.seat.validators.index_of_kid.get(envelope.kid, 0)
-        n = me.seat.validators.n
+        holder = adversary.context.validators.index_of_kid.get(envelope.kid, 0)
+        n = adversary.context.validators.n
         dealing = Dealing(
-            me.seat.chain_id, payload.epoch, 0, 0, t=quorum(n), n=n, entropy=payload.close_hash
+            adversary.context.chain_id,
+            payload.epoch,
+            0,
+            0,
+            t=quorum(n),
+            n=n,
+            entropy=payload.close_hash,
         )
         root = dealing.header.root
-        names = [SecretName(0, 0, at % BATCH, root) for at in range(len(payload.shares))]
-        path = dealing.part(holder).path(0)
-        return build_false_share(reveal, names, 0, dealing.leaves[holder][0], path)
+        secret_ids = [SecretId(0, 0, index % BATCH, root) for index in range(len(payload.shares))]
+        path = dealing.shares_for(holder).path(0)
+        return build_false_share(reveal, secret_ids, 0, dealing.leaves[holder][0], path)
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Put a charge into every other block of its own."""
-        found = a.read_proposal(send.frame)
-        proof = self._proof(me) if found is not None else b""
-        if found is None or not proof or me.rng.random() < 0.5:
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Insert fabricated evidence into half of this validator's proposals."""
+        block = a.read_proposal(send.frame)
+        proof = self._fabricate_evidence(adversary) if block is not None else b""
+        if block is None or not proof or adversary.rng.random() < 0.5:
             return (send,)
-        header, body = found
+        header, body = block
         body = replace(body, system=(proof, *body.system))
         header = replace(header, body_hash=body_hash(body))
-        return a.to_each(me.others, me.proposal(header, body))
+        return a.send_to_all(adversary.others, adversary.proposal(header, body))

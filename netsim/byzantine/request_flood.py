@@ -1,11 +1,11 @@
-"""A Byzantine host that keeps others busy: for few words of its own as much of their work as there is.
+"""Amplification attack: a Byzantine node sends small requests that are expensive to answer.
 
-Without end it asks for old headers, and beside that says every kind of message, one after the other and
-now and then all mixed.
+The attacker continuously requests old block headers. It also cycles through phases for every other
+frame type, followed by a phase of randomly mixed types.
 """
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` requires Python 3.12.
 
 from collections.abc import Iterable
 
@@ -20,62 +20,72 @@ from consensus.protocol.messages import (
     frame,
 )
 from netsim.byzantine import consensus_attacks as a
-from netsim.byzantine.memory_flood import MAKERS, MemoryFlooder, hoard
+from netsim.byzantine.memory_flood import JUNK_BUILDERS, MemoryFlooder, junk_frame
 from node.replica.effects import PeerId
 
-EVERY_MS = 10
-FRAMES = 4
-"""Of the one and of the other, to each host in that time: 800 a second."""
+INTERVAL_MS = 10
+PAIRS_PER_INTERVAL = 4
+"""Pairs of frames sent to each host per interval, which makes 800 frames per second."""
 PHASE_MS = 100
-"""How long it says one kind before the next."""
-HUNGRY = (FrameType.GET_BLOCKS, FrameType.GET_CERT, FrameType.GET_ANCHOR, FrameType.STATUS)
-"""What makes others read, and answer with more than they heard."""
-KINDS = tuple(dict.fromkeys((*HUNGRY, *MAKERS)))
+"""The duration of each frame type's phase."""
+EXPENSIVE_TYPES = (FrameType.GET_BLOCKS, FrameType.GET_CERT, FrameType.GET_ANCHOR, FrameType.STATUS)
+"""Requests that cause storage reads, or whose responses are larger than the request."""
+FLOOD_TYPES = tuple(dict.fromkeys((*EXPENSIVE_TYPES, *JUNK_BUILDERS)))
 
 
 class RequestFlooder(MemoryFlooder):
-    """See the module's text. Like a hoarder it signs nothing that two statements could prove."""
+    """Floods all peers with requests. Like `MemoryFlooder`, it leaves no evidence."""
 
     def __init__(self) -> None:
-        """Ask nothing before the first word."""
-        self._asks = False
+        """Create the strategy. The flood starts with the node's first outgoing frame."""
+        self._is_flooding = False
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Begin to ask."""
-        if not self._asks:
-            self._asks = True
-            self._ask(me)
-        return super().speak(me, send)
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Start the flood if necessary, then filter the frame as `MemoryFlooder` does."""
+        if not self._is_flooding:
+            self._is_flooding = True
+            self._flood(adversary)
+        return super().on_send(adversary, send)
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Add nothing: it says enough."""
-        del me, sender, data
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Send no additional frames, because a timer drives the flood."""
+        del adversary, sender, data
         return ()
 
-    def _ask(self, me: a.Adversary) -> None:
-        network = me.seat.network
-        phase = network.now_ms // PHASE_MS % (len(KINDS) + 1)
-        for peer in me.others:
-            for _ in range(FRAMES):
-                other = KINDS[phase] if phase < len(KINDS) else me.rng.choice(KINDS)
-                for number in (FrameType.GET_BLOCKS, other):
-                    network.transmit(me.index, peer, demand(me, peer, number))
-        network.at(network.now_ms + EVERY_MS, lambda: self._ask(me))
+    def _flood(self, adversary: a.Adversary) -> None:
+        network = adversary.context.network
+        phase = network.now_ms // PHASE_MS % (len(FLOOD_TYPES) + 1)
+        for peer in adversary.others:
+            for _ in range(PAIRS_PER_INTERVAL):
+                phase_type = (
+                    FLOOD_TYPES[phase]
+                    if phase < len(FLOOD_TYPES)
+                    else adversary.rng.choice(FLOOD_TYPES)
+                )
+                for frame_type in (FrameType.GET_BLOCKS, phase_type):
+                    network.transmit(
+                        adversary.index, peer, expensive_frame(adversary, peer, frame_type)
+                    )
+        network.at(network.now_ms + INTERVAL_MS, lambda: self._flood(adversary))
 
 
-def demand(me: a.Adversary, to: PeerId, number: FrameType) -> bytes:
-    """Return a frame of this number that takes much to answer, or at least to refuse."""
-    final, epoch = me.seat.node.engine.final, me.seat.epoch()
-    match number:
+def expensive_frame(adversary: a.Adversary, to: PeerId, frame_type: FrameType) -> bytes:
+    """Return a frame of the given type that is expensive to answer or to reject."""
+    final, epoch = adversary.context.node.engine.final, adversary.context.epoch()
+    match frame_type:
         case FrameType.GET_BLOCKS:
-            ask = GetBlocks(final.hash, HEADERS_PER_REQUEST_MAX, me.rng.randrange(2))
-            return frame(number, ask)
+            request = GetBlocks(final.hash, HEADERS_PER_REQUEST_MAX, adversary.rng.randrange(2))
+            return frame(frame_type, request)
         case FrameType.GET_CERT:
-            return frame(number, GetCert(epoch, final.view))
+            return frame(frame_type, GetCert(epoch, final.view))
         case FrameType.GET_ANCHOR:
-            return frame(number, GetAnchor(0))
+            return frame(frame_type, GetAnchor(0))
         case FrameType.STATUS:
-            lost = Status(1, epoch, 0, 0, 0, bytes(32), 1 + me.rng.randrange(2**40), 0)
-            return frame(number, lost)
+            lagging_status = Status(
+                1, epoch, 0, 0, 0, bytes(32), 1 + adversary.rng.randrange(2**40), 0
+            )
+            return frame(frame_type, lagging_status)
         case _:
-            return hoard(me, to, number)
+            return junk_frame(adversary, to, frame_type)

@@ -1,7 +1,7 @@
-"""What a scenario's Byzantine hosts do at a craps table: strategies by their names."""
+"""Byzantine strategies for craps tables, and the registry of strategy names for scenarios."""
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` requires Python 3.12.
 
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -16,20 +16,20 @@ from consensus.protocol.effects import Now, Persist, RequestEntropy, Send
 from consensus.protocol.messages import FrameType, Status, body_hash, frame
 from consensus.simplex.engine import CLOCK_LEAD_MS_MAX
 from netsim.byzantine import consensus_attacks as a
-from netsim.byzantine.consensus_attacks import Quiet
+from netsim.byzantine.consensus_attacks import HonestStrategy
 from netsim.byzantine.memory_flood import MemoryFlooder
 from netsim.byzantine.provable_attacks import (
     DoubleAcker,
     DoubleDealer,
     DoubleProposer,
     DoubleVoter,
+    FalseAccuser,
     FalseDealer,
-    Framer,
 )
 from netsim.byzantine.request_flood import RequestFlooder
 from netsim.byzantine.twins import view_of
-from netsim.cluster.counter_cluster import AdversarySeat
-from netsim.model.host import Simulated
+from netsim.cluster.counter_cluster import AdversaryContext
+from netsim.model.host import SimulatedNode
 from node.game.operations import PlaceBet, Roll, Sit, TakeDown
 from node.game.players import Account
 from node.replica.effects import PeerId
@@ -37,303 +37,332 @@ from node.replica.mempool import ACTIONS_AHEAD_MAX, AnyOperation, sign_action
 from node.replica.replica import Replica
 
 FLOOD_FRAMES = 10
-"""Frames of a flooder for each that it hears; a thousand a second would only cost virtual time."""
+"""The size of a flooder's burst. A higher rate would only slow down the simulation."""
 HOUR_MS = 3_600_000
-SHOUTED = 400
-"""Refused bets of one action; 3,500 would fit and only cost the simulator time."""
-_RACK = 10_000
-"""Chips that a player begins with."""
+INVALID_BETS_PER_ACTION = 400
+"""Invalid bets per action. About 3,500 would fit, but would only slow down the simulation."""
+_INITIAL_STACK = 10_000
+"""A player's initial stack."""
 _PASS, _FIELD, _ANY_SEVEN, _ANY_CRAPS = 1, 16, 18, 19
 
 
-def _read(data: bytes) -> Any:  # noqa: ANN401  (whatever the bytes hold)
+def _decode(data: bytes) -> Any:  # noqa: ANN401  (decodes without a schema)
     return encoding.decode(data)
 
 
-class ShareWithholder(Quiet):
-    """Never shows a share of any roll and answers no question for one."""
+class ShareWithholder(HonestStrategy):
+    """Never reveals its shares of a roll, even on request."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Drop what would open a roll."""
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Drop all REVEAL and REVEAL_PATHS frames."""
         return () if send.frame[0] in {FrameType.REVEAL, FrameType.REVEAL_PATHS} else (send,)
 
 
-class FalseSharer(Quiet):
-    """Signs false shares: another element for each secret, or none where it has one."""
+class FalseSharer(HonestStrategy):
+    """Signs reveals in which about half of the shares are false."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Replace the shares of a reveal."""
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Replace random shares in a reveal, and sign it again."""
         if send.frame[0] != FrameType.REVEAL:
             return (send,)
-        *names, shares = _read(parse_envelope(send.frame[1:]).payload)
-        spoiled = [
-            share if not share or me.rng.random() < 0.5 else digest("false", share)
+        *fields, shares = _decode(parse_envelope(send.frame[1:]).payload)
+        false_shares = [
+            share if not share or adversary.rng.random() < 0.5 else digest("false", share)
             for share in shares
         ]
-        payload = encode((*names, spoiled))
-        seat = me.seat
-        said = sign_envelope(seat.key, Domain.REVEAL, seat.chain_id, payload)
-        return (Send(send.to, frame(FrameType.REVEAL, said)),)
+        payload = encode((*fields, false_shares))
+        context = adversary.context
+        envelope = sign_envelope(context.key, Domain.REVEAL, context.chain_id, payload)
+        return (Send(send.to, frame(FrameType.REVEAL, envelope)),)
 
 
-class TimeLiar(Quiet):
-    """Says another time of the day to everybody, and stamps its blocks with it."""
+class TimeLiar(HonestStrategy):
+    """Reports a false wall-clock time in its status responses and block headers."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Shift clocks in what it says."""
-        shift_ms = me.rng.choice((-HOUR_MS, -5_000, 2_900, 5_000, HOUR_MS))
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Shift the time in a STATUS response or proposal by a random amount."""
+        shift_ms = adversary.rng.choice((-HOUR_MS, -5_000, 2_900, 5_000, HOUR_MS))
         if send.frame[0] == FrameType.STATUS:
             status = decode_as(send.frame[1:], Status)
-            if status.ask:  # nobody sets a clock by a question, and its answer would be lost
+            # Requests do not affect clocks, and changing their time would invalidate the response.
+            if status.ask:
                 return (send,)
-            moved = replace(status, wall_ms=max(status.wall_ms + shift_ms, 0))
-            return (Send(send.to, frame(FrameType.STATUS, moved)),)
-        found = a.read_proposal(send.frame)
-        if found is None:
+            shifted = replace(status, wall_ms=max(status.wall_ms + shift_ms, 0))
+            return (Send(send.to, frame(FrameType.STATUS, shifted)),)
+        block = a.read_proposal(send.frame)
+        if block is None:
             return (send,)
-        header, body = found
-        moved_header = replace(header, time_ms=max(header.time_ms + shift_ms, 1))
-        return a.to_each(me.others, me.proposal(moved_header, body))
+        header, body = block
+        shifted_header = replace(header, time_ms=max(header.time_ms + shift_ms, 1))
+        return a.send_to_all(adversary.others, adversary.proposal(shifted_header, body))
 
 
-class Flooder(Quiet):
-    """Says ten things for each that it hears: junk, old frames, forged votes."""
+class Flooder(HonestStrategy):
+    """Sends bursts of random bytes, replayed frames and corrupted frames."""
 
     def __init__(self) -> None:
-        """Nothing heard yet."""
-        self._heard: list[bytes] = []
+        """Start with no frames to replay."""
+        self._received: list[bytes] = []
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Send much to somebody."""
-        rng = me.rng
-        self._heard.append(data)
-        del self._heard[:-100]
-        peer = rng.choice(me.others)
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """After 20% of the received frames, send a burst of junk to one random peer."""
+        rng = adversary.rng
+        self._received.append(data)
+        del self._received[:-100]
+        peer = rng.choice(adversary.others)
         for _ in range(FLOOD_FRAMES if rng.random() < 0.2 else 0):
             match rng.randrange(4):
                 case 0:
                     junk = rng.randbytes(rng.randrange(1, 200))
                 case 1:
-                    junk = rng.choice(self._heard)
+                    junk = rng.choice(self._received)
                 case 2:
                     junk = bytes((rng.choice(tuple(FrameType)),)) + rng.randbytes(40)
                 case _:
-                    junk = a.flip(rng.choice(self._heard), rng)
+                    junk = a.flip_bit(rng.choice(self._received), rng)
             yield Send(peer, junk)
 
 
-class Thief(Quiet):
-    """As leader pays itself: takes others' bets down, bets for them, invents and repeats actions."""
+class Thief(HonestStrategy):
+    """A leader that tampers with its blocks to steal chips, for example by forging actions."""
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Put something into its block that nobody signed, or change what the block led to."""
-        found = a.read_proposal(send.frame)
-        if found is None or me.rng.random() < 0.4:
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Tamper with the actions, system items or state root of 60% of the proposals."""
+        block = a.read_proposal(send.frame)
+        if block is None or adversary.rng.random() < 0.4:
             return (send,)
-        header, body = found
-        match me.rng.randrange(5):
+        header, body = block
+        match adversary.rng.randrange(5):
             case 0:
-                body = replace(body, actions=(*body.actions, self._forged(me)))
+                body = replace(body, actions=(*body.actions, self._forge_action(adversary)))
             case 1 if body.actions:
                 body = replace(body, actions=(*body.actions, body.actions[0]))
             case 2 if body.system:
                 body = replace(body, system=body.system[1:])
             case 3 if body.system:
-                spoiled = a.flip(body.system[-1], me.rng)
-                body = replace(body, system=(*body.system[:-1], spoiled))
+                corrupted = a.flip_bit(body.system[-1], adversary.rng)
+                body = replace(body, system=(*body.system[:-1], corrupted))
             case _:
                 header = replace(header, state_root=digest("richer", header.state_root))
         header = replace(header, body_hash=body_hash(body))
-        return a.to_each(me.others, me.proposal(header, body))
+        return a.send_to_all(adversary.others, adversary.proposal(header, body))
 
-    def _forged(self, me: a.Adversary) -> bytes:
-        victim = me.rng.choice(me.others)
+    def _forge_action(self, adversary: a.Adversary) -> bytes:
+        victim = adversary.rng.choice(adversary.others)
         operations = [encode(PlaceBet(0, 1, 0, 500)), encode(TakeDown(0, 9, 6))]
-        game = me.seat.node.final.game  # type: ignore[attr-defined]
-        payload = encode((game.accounts[victim].seq + 1, [_read(one) for one in operations]))
-        kid = me.seat.node.setup.members[victim].identity  # type: ignore[attr-defined]
-        return build_envelope(key_id(kid), payload, me.rng.randbytes(64))
-
-
-class DoubleBettor(Quiet):
-    """Bets one rack twice: two actions with one number, each for half of the table."""
-
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Now and then sit down and bet half of the rack on this and, elsewhere, on that."""
-        del sender
-        if data[0] not in a.WITH_BLOCK or me.rng.random() < 0.7:
-            return ()
-        seq = _account(me).seq + 1
-        left, right = (
-            _action(me, seq, [[2, 0], [4, 0, kind, 0, _RACK // 2]]) for kind in (_FIELD, _ANY_SEVEN)
+        game = adversary.context.node.final.game  # type: ignore[attr-defined]
+        payload = encode(
+            (game.accounts[victim].seq + 1, [_decode(operation) for operation in operations])
         )
-        ours, theirs = me.halves()
-        return [*a.to_each(ours, left), *a.to_each(theirs, right)]
+        identity = adversary.context.node.setup.members[victim].identity  # type: ignore[attr-defined]
+        return build_envelope(key_id(identity), payload, adversary.rng.randbytes(64))
 
 
-class Overspender(Quiet):
-    """Bets more than its rack holds, from a balance of long ago, under numbers near and far."""
+class DoubleBettor(HonestStrategy):
+    """Attempts a double spend: it sends two actions with one sequence number to different peers."""
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Now and then sit down and bet ten times the whole rack, a bit to everybody."""
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Occasionally send each half of the peers a different bet of half of the initial stack."""
         del sender
-        if data[0] not in a.WITH_BLOCK or me.rng.random() < 0.7:
+        if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
             return ()
-        seq = _account(me).seq
-        stakes = [[4, 0, kind, 0, _RACK // 2] for kind in (_FIELD, _PASS, _ANY_SEVEN, _ANY_CRAPS)]
+        seq = _account(adversary).seq + 1
+        left, right = (
+            _action_frame(adversary, seq, [[2, 0], [4, 0, kind, 0, _INITIAL_STACK // 2]])
+            for kind in (_FIELD, _ANY_SEVEN)
+        )
+        left_peers, right_peers = adversary.random_halves()
+        return [*a.send_to_all(left_peers, left), *a.send_to_all(right_peers, right)]
+
+
+class Overspender(HonestStrategy):
+    """Bets more chips than it has, using both its next sequence number and later ones."""
+
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Occasionally broadcast actions whose bets far exceed the initial stack."""
+        del sender
+        if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
+            return ()
+        seq = _account(adversary).seq
+        stakes = [
+            [4, 0, kind, 0, _INITIAL_STACK // 2] for kind in (_FIELD, _PASS, _ANY_SEVEN, _ANY_CRAPS)
+        ]
         bets = [[2, 0], *stakes, *stakes, [4, 0, _FIELD, 0, 2**53 - 1]]
-        numbers = seq + 1, seq + me.rng.randrange(2, 60)
-        return a.to_each(me.others, *(_action(me, number, bets) for number in numbers))
+        seqs = seq + 1, seq + adversary.rng.randrange(2, 60)
+        return a.send_to_all(
+            adversary.others, *(_action_frame(adversary, number, bets) for number in seqs)
+        )
 
 
-class InvalidBetSpammer(Quiet):
-    """Signs bets that are refused, as many as it can, so that blocks are full of them."""
+class InvalidBetSpammer(HonestStrategy):
+    """Tries to fill blocks with signed bets that will be refused."""
 
     def __init__(self) -> None:
-        """Nothing said yet."""
+        """Start with no signed actions."""
         self._seq = 0
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Have as many actions wait as a node keeps."""
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Keep as many actions pending as a mempool accepts from one player."""
         del sender, data
-        first = _account(me).seq + 1
-        self._seq, said = (
+        first = _account(adversary).seq + 1
+        self._seq, new_seqs = (
             max(self._seq, first),
             range(max(self._seq, first), first + ACTIONS_AHEAD_MAX),
         )
-        for seq in said:
+        for seq in new_seqs:
             self._seq = seq + 1
-            yield from _act(me, seq, [PlaceBet(0, _FIELD, 0, 2**53 - 1)] * SHOUTED)
+            yield from _submit_action(
+                adversary, seq, [PlaceBet(0, _FIELD, 0, 2**53 - 1)] * INVALID_BETS_PER_ACTION
+            )
 
 
-class ClockSetter(Quiet):
-    """Rolls before others can bet: leads with a clock that is as far ahead as a block may be."""
+class FastClockLeader(HonestStrategy):
+    """Tries to roll before others can bet, by running its clock as far ahead as peers tolerate."""
 
     def __init__(self) -> None:
-        """Nothing said yet."""
+        """Start with no signed actions."""
         self._seq = 0
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Sit, bet, and call the roll with every block."""
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Advance the table clock. After each received block, sit, bet and call the roll."""
         del sender
-        timing = me.seat.node.engine.timing
-        if "table_clock" not in vars(timing):  # each epoch has its own
-            honest = timing.table_clock
+        timing = adversary.context.node.engine.timing
+        if "table_clock" not in vars(timing):  # each epoch has a new `timing` object
+            true_clock = timing.table_clock
             ahead_ms = CLOCK_LEAD_MS_MAX - 50
-            timing.table_clock = lambda now: honest(now) + ahead_ms  # type: ignore[method-assign]
-        seq = _account(me).seq + 1
-        if data[0] not in a.WITH_BLOCK or seq <= self._seq:
+            timing.table_clock = lambda now: true_clock(now) + ahead_ms  # type: ignore[method-assign]
+        seq = _account(adversary).seq + 1
+        if data[0] not in a.BLOCK_FRAME_TYPES or seq <= self._seq:
             return ()
         self._seq = seq
-        return _act(me, seq, [Sit(0), PlaceBet(0, _PASS, 0, 10), Roll(0)])
+        return _submit_action(adversary, seq, [Sit(0), PlaceBet(0, _PASS, 0, 10), Roll(0)])
 
 
-def _act(me: a.Adversary, seq: int, operations: Sequence[AnyOperation]) -> Iterable[Send[PeerId]]:
-    """Sign an action as a player, for the own blocks as well, and return what tells the others."""
-    key, node = me.seat.player_key, me.seat.node
-    assert key is not None, "a player has a key"
-    assert isinstance(node, Replica), "players play craps here"
-    action = sign_action(key, me.seat.chain_id, me.index, seq, operations)
-    node._mempool.add(action)  # noqa: SLF001  (it is the cheat's own)
-    return a.to_each(me.others, frame(FrameType.ACTION, action.envelope))
+def _submit_action(
+    adversary: a.Adversary, seq: int, operations: Sequence[AnyOperation]
+) -> Iterable[Send[PeerId]]:
+    """Sign an action, add it to the adversary's own mempool, and return its broadcast."""
+    key, node = adversary.context.player_key, adversary.context.node
+    assert key is not None, "this attack requires a player key"
+    assert isinstance(node, Replica), "this attack requires a craps replica"
+    action = sign_action(key, adversary.context.chain_id, adversary.index, seq, operations)
+    node._mempool.add(action)  # noqa: SLF001  (the adversary's own node)
+    return a.send_to_all(adversary.others, frame(FrameType.ACTION, action.envelope))
 
 
-def _account(me: a.Adversary) -> Account:
-    """Return what the newest final state says of the cheat as a player."""
-    account: Account = me.seat.node.final.game.accounts[me.index]  # type: ignore[attr-defined]
+def _account(adversary: a.Adversary) -> Account:
+    """Return the adversary's player account in the newest finalized state."""
+    account: Account = adversary.context.node.final.game.accounts[adversary.index]  # type: ignore[attr-defined]
     return account
 
 
-def _action(me: a.Adversary, seq: int, operations: object) -> bytes:
-    """Return the frame of an action that the cheat signs as a player."""
-    key = me.seat.player_key
-    assert key is not None, "a player has a key"
-    said = sign_envelope(key, Domain.ACTION, me.seat.chain_id, encode((seq, operations)))
-    return frame(FrameType.ACTION, said)
+def _action_frame(adversary: a.Adversary, seq: int, operations: object) -> bytes:
+    """Return an ACTION frame with arbitrary operations, signed by the adversary's player key."""
+    key = adversary.context.player_key
+    assert key is not None, "this attack requires a player key"
+    envelope = sign_envelope(
+        key, Domain.ACTION, adversary.context.chain_id, encode((seq, operations))
+    )
+    return frame(FrameType.ACTION, envelope)
 
 
-_STRATEGIES: Mapping[str, Callable[[], a.Tactic]] = {
+_STRATEGIES: Mapping[str, Callable[[], a.Strategy]] = {
     "silent": a.Silent,
     "equivocator": a.Equivocator,
     "double-proposer": DoubleProposer,
     "double-voter": DoubleVoter,
-    "drafter": a.Drafter,
-    "schismatic": a.ForkingLeader,
-    "selective": a.Selective,
-    "forger": a.Forger,
-    "babbler": a.RandomVoter,
-    "liar": a.Liar,
-    "late": a.Late,
-    "vote-withholder": a.Withholder,
-    "withholder": ShareWithholder,
+    "draft-equivocator": a.DraftEquivocator,
+    "forking-leader": a.ForkingLeader,
+    "selective-proposer": a.SelectiveProposer,
+    "block-corrupter": a.BlockCorrupter,
+    "random-voter": a.RandomVoter,
+    "sync-liar": a.SyncLiar,
+    "delayer": a.Delayer,
+    "vote-withholder": a.VoteWithholder,
+    "share-withholder": ShareWithholder,
     "false-sharer": FalseSharer,
     "double-dealer": DoubleDealer,
     "double-acker": DoubleAcker,
     "false-dealer": FalseDealer,
-    "framer": Framer,
+    "false-accuser": FalseAccuser,
     "time-liar": TimeLiar,
     "flooder": Flooder,
-    "hoarder": MemoryFlooder,
-    "asker": RequestFlooder,
+    "memory-flooder": MemoryFlooder,
+    "request-flooder": RequestFlooder,
     "thief": Thief,
     "double-bettor": DoubleBettor,
-    "spendthrift": Overspender,
-    "shouter": InvalidBetSpammer,
-    "clock-setter": ClockSetter,
+    "overspender": Overspender,
+    "invalid-bet-spammer": InvalidBetSpammer,
+    "fast-clock-leader": FastClockLeader,
 }
 
 
 class Coalition:
-    """Several hosts that vote for everything that any of them hears, and show it to one another."""
+    """A colluding validator that equivocates together with the other coalition members."""
 
     def __init__(self, members: Sequence[int]) -> None:
-        """Know the others."""
+        """Create the strategy. `members` are the hosts of all colluding validators."""
         self._members = members
         self._equivocator = a.Equivocator()
         self._withholder = ShareWithholder()
 
-    def hear(self, me: a.Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Pass proposals to the others, and vote for whatever anybody votes for."""
-        if data[0] in a.WITH_BLOCK and sender not in self._members:
+    def on_receive(
+        self, adversary: a.Adversary, sender: int, data: bytes
+    ) -> Iterable[Send[PeerId]]:
+        """Forward honest proposals to the coalition, and echo every vote to its sender."""
+        if data[0] in a.BLOCK_FRAME_TYPES and sender not in self._members:
             for member in self._members:
-                if member != me.index:
+                if member != adversary.index:
                     yield Send(PeerId(member), data)
-        yield from self._equivocator.hear(me, sender, data)
+        yield from self._equivocator.on_receive(adversary, sender, data)
 
-    def speak(self, me: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Give each half another block, vote to nobody's face, and keep shares of the dice back.
+    def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
+        """Propose conflicting blocks, and withhold the node's own votes, certificates and shares.
 
-        All have the same halves, so that with one more than f of them both blocks may be certified.
+        All members split the honest nodes into the same halves, so f + 1 members can get both
+        blocks certified.
         """
-        found = a.read_proposal(send.frame)
-        if found is None:
-            told_apart = {FrameType.VOTE, FrameType.CERTIFICATE}
-            return () if send.frame[0] in told_apart else self._withholder.speak(me, send)
-        header, body = found
-        other = me.proposal(replace(header, time_ms=header.time_ms + 1), body)
-        honest = [peer for peer in me.others if peer not in self._members]
-        return [*a.to_each(honest[::2], send.frame), *a.to_each(honest[1::2], other)]
+        block = a.read_proposal(send.frame)
+        if block is None:
+            withheld_types = {FrameType.VOTE, FrameType.CERTIFICATE}
+            return (
+                () if send.frame[0] in withheld_types else self._withholder.on_send(adversary, send)
+            )
+        header, body = block
+        other = adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
+        honest = [peer for peer in adversary.others if peer not in self._members]
+        return [*a.send_to_all(honest[::2], send.frame), *a.send_to_all(honest[1::2], other)]
 
 
 class Twins:
-    """One key, two whole replicas that know nothing of each other, and in each view other friends.
+    """A Byzantine node made of two independent replicas that share one key.
 
-    What is about a view passes between a twin and its side of that view's split; everything else
-    between it and its side of the view in which it is. The second twin has no disk, so a restart
-    leaves it without any memory of what it signed.
+    In each view, the peers are randomly split between the two twins. A frame that refers to a view
+    passes only between a twin and its peers in that view. Other frames follow the split of the
+    twin's current view. The second twin has no disk, so it loses all its votes in a restart.
     """
 
-    def __init__(self, seat: AdversarySeat, rng: random.Random) -> None:
-        """Take the seat's replica as the first twin."""
-        assert isinstance(seat.node, Replica), "twins play craps here"
-        second = Replica(seat.node.setup)
-        self._twins = (seat.node, second)
-        self._others = [i for i in range(seat.validators.n) if i != seat.index]
+    def __init__(self, context: AdversaryContext, rng: random.Random) -> None:
+        """Use the replica in `context` as the first twin, and create the second."""
+        assert isinstance(context.node, Replica), "this attack requires a craps replica"
+        second = Replica(context.node.setup)
+        self._twins = (context.node, second)
+        self._others = [i for i in range(context.validators.n) if i != context.index]
         self._rng = rng
-        self._name = rng.random()
-        self._sides: dict[int, int] = {}  # view -> a bit for each peer
+        self._split_seed = rng.random()
+        self._sides: dict[int, int] = {}  # view -> bit mask with each peer's twin
 
-    def _is_friend(self, twin: int, peer: int, data: bytes) -> bool:
+    def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
         try:
             view = view_of(data)
         except DecodeError:
@@ -342,74 +371,81 @@ class Twins:
             view = self._twins[twin].engine.view
         side = self._sides.get(view)
         if side is None:
-            side = random.Random(f"{self._name} {view}").getrandbits(64)
+            side = random.Random(f"{self._split_seed} {view}").getrandbits(64)
             self._sides[view] = side
         return side >> peer & 1 == twin
 
     @property
     def deadline_ms(self) -> int | None:
-        """When either twin has something to do."""
-        due = [one.deadline_ms for one in self._twins if one.deadline_ms is not None]
-        return min(due, default=None)
+        """The earlier of the two twins' deadlines, or None."""
+        deadlines = [
+            replica.deadline_ms for replica in self._twins if replica.deadline_ms is not None
+        ]
+        return min(deadlines, default=None)
 
     def start(self, now: Now) -> list[object]:
-        """Start both."""
-        return self._both(now, lambda one: one.start(now))
+        """Start both twins."""
+        return self._run_both(now, lambda replica: replica.start(now))
 
     def peer_up(self, peer: PeerId, now: Now) -> list[object]:
-        """Let both greet the peer."""
-        return self._both(now, lambda one: one.peer_up(peer, now))
+        """Notify both twins of a new link to `peer`."""
+        return self._run_both(now, lambda replica: replica.peer_up(peer, now))
 
     def handle_deadline(self, now: Now) -> list[object]:
-        """Do what is due at either."""
-        return self._both(now, lambda one: one.handle_deadline(now))
+        """Fire the expired timers of both twins."""
+        return self._run_both(now, lambda replica: replica.handle_deadline(now))
 
     def entropy(self, data: bytes, now: Now) -> list[object]:
-        """Twins have their own."""
+        """Raise `NotImplementedError`, because the twins draw entropy from their own generator."""
         raise NotImplementedError
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[object]:
-        """Hand each twin what its friends say."""
-        said: list[object] = []
-        for twin, one in enumerate(self._twins):
-            heard = [(peer, data) for peer, data in batch if self._is_friend(twin, peer, data)]
-            if heard:
-                said += self._sent(twin, one.receive(heard, now), now)
-        return said
+        """Deliver each frame to the twin on the sender's side of the split."""
+        effects: list[object] = []
+        for twin, replica in enumerate(self._twins):
+            frames = [(peer, data) for peer, data in batch if self._is_connected(twin, peer, data)]
+            if frames:
+                effects += self._route_effects(twin, replica.receive(frames, now), now)
+        return effects
 
-    def _both(self, now: Now, what: Callable[[Replica], Sequence[object]]) -> list[object]:
+    def _run_both(self, now: Now, call: Callable[[Replica], Sequence[object]]) -> list[object]:
         return [
             effect
-            for twin, one in enumerate(self._twins)
-            for effect in self._sent(twin, what(one), now)
+            for twin, replica in enumerate(self._twins)
+            for effect in self._route_effects(twin, call(replica), now)
         ]
 
-    def _sent(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
-        said: list[object] = []
+    def _route_effects(self, twin: int, effects: Sequence[object], now: Now) -> list[object]:
+        routed: list[object] = []
         for effect in effects:
             match effect:
                 case Send(to, data):
                     peers = self._others if to is None else [to]
-                    friends = [peer for peer in peers if self._is_friend(twin, peer, data)]
-                    said += a.to_each(map(PeerId, friends), data)
+                    recipients = [peer for peer in peers if self._is_connected(twin, peer, data)]
+                    routed += a.send_to_all(map(PeerId, recipients), data)
                 case Persist() if twin == 0:
-                    said.append(effect)
+                    routed.append(effect)
                 case RequestEntropy(size):
-                    drawn = self._rng.randbytes(size)
-                    said += self._sent(twin, self._twins[twin].entropy(drawn, now), now)
+                    entropy = self._rng.randbytes(size)
+                    routed += self._route_effects(
+                        twin, self._twins[twin].entropy(entropy, now), now
+                    )
                 case _:
                     pass
-        return said
+        return routed
 
 
-def adversary_of(
+def adversary_factory(
     strategy: str, rng: random.Random, coalition: Sequence[int]
-) -> Callable[[AdversarySeat], Simulated]:
-    """Return what takes a seat with this strategy."""
+) -> Callable[[AdversaryContext], SimulatedNode]:
+    """Return a factory for Byzantine nodes with the strategy named `strategy`.
 
-    def make() -> a.Tactic:
+    `coalition` lists the colluding hosts, and is used only by the strategy "coalition".
+    """
+
+    def make_strategy() -> a.Strategy:
         return Coalition(coalition) if strategy == "coalition" else _STRATEGIES[strategy]()
 
     if strategy == "twins":
-        return lambda seat: Twins(seat, rng)
-    return lambda seat: a.Adversary(seat, make(), rng)
+        return lambda context: Twins(context, rng)
+    return lambda context: a.Adversary(context, make_strategy(), rng)

@@ -1,20 +1,16 @@
-"""Twins: one validator as two nodes with one key, under every partition of the first views.
+"""The Twins test: run one validator as two nodes with one key, under all possible partitions.
 
-After Bano et al., "Twins: BFT Systems Made Robust" (arXiv 2004.10617). A pair of twins is a Byzantine
-validator that says two different things without anybody having to think of them. In each of the first
-views the machines are split into two groups that do not hear each other's messages of that view; then
-everything heals. Safety is watched all along, and what is accepted afterwards has to become final.
+The method is from Bano et al., "Twins: BFT Systems Made Robust" (arXiv 2004.10617). Two honest
+nodes that share a key equivocate without any hand-written attack. In each of the first views, the
+machines are split into two groups that cannot exchange that view's messages. Then the network
+heals. Safety is checked throughout, and increments submitted after healing must become final.
 
-All splits of all machines are tried in every view, for every place that the twins may have in the
-order of leaders. Honest machines differ by when they lead and by nothing else, and the twins not at
-all, so exchanging the twins' names gives no new scenario.
+The test enumerates every split in every view, for every position of the twins in the leader order.
+The twins are interchangeable, so scenarios that differ only by swapping them are run once.
 """
 
-import argparse
 import itertools
 import random
-import sys
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
@@ -32,23 +28,24 @@ from consensus.protocol.messages import (
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.engine import Engine, genesis
 from netsim.cluster.counter_app import Counter, CounterNode
-from netsim.cluster.counter_cluster import CHAIN_ID, AdversarySeat, CounterCluster
+from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext, CounterCluster
 from netsim.model.host import Disk
 from node.replica.effects import PeerId
 
 HEAL_MS = 4_000
-"""By then the split views have passed, or will not before the splits end."""
+"""The time at which the network heals. By then, the partitioned views have ended or stalled."""
 VIEWS = 3
 
 Side = int
-"""Bit i says in which of the two groups machine i is."""
+"""A split of the machines into two groups. Bit i gives the group of machine i."""
 
 
 @dataclass(frozen=True, slots=True)
 class TwinsScenario:
-    """`twins` is a validator by its place among the leaders; `sides` has one split for each view.
+    """One Twins test case with `n` validators.
 
-    Machines are the validators in the order in which they lead from view 1 on, then the second twin.
+    Machines 0 to n - 1 are the validators in leader order from view 1, and machine n is the second
+    twin. `twins` is the machine that is duplicated. `sides` has one split for each view.
     """
 
     n: int
@@ -57,16 +54,16 @@ class TwinsScenario:
 
 
 def scenarios(n: int, views: int = VIEWS) -> Iterator[TwinsScenario]:
-    """Yield every scenario once, up to exchanging the twins."""
-    # Two groups without names: machine 0 is always in group 0.
+    """Yield all scenarios, omitting those that differ only by swapping the twins."""
+    # The two groups are interchangeable, so machine 0 is always in group 0.
     splits = range(0, 1 << (n + 1), 2)
     for twins in range(n):
         for sides in itertools.product(splits, repeat=views):
-            if sides <= tuple(_exchanged(side, twins, n) for side in sides):
+            if sides <= tuple(_swap_twins(side, twins, n) for side in sides):
                 yield TwinsScenario(n, twins, sides)
 
 
-def _exchanged(side: Side, twins: int, n: int) -> Side:
+def _swap_twins(side: Side, twins: int, n: int) -> Side:
     first, second = side >> twins & 1, side >> n & 1
     side &= ~(1 << twins | 1 << n)
     side |= second << twins | first << n
@@ -74,7 +71,7 @@ def _exchanged(side: Side, twins: int, n: int) -> Side:
 
 
 def sample(n: int, count: int, seed: int, views: int = VIEWS) -> Iterator[TwinsScenario]:
-    """Yield some scenarios, drawn with repetition."""
+    """Yield `count` random scenarios, drawn with replacement."""
     rng = random.Random(seed)
     for _ in range(count):
         sides = tuple(rng.randrange(1 << n) << 1 for _ in range(views))
@@ -82,104 +79,115 @@ def sample(n: int, count: int, seed: int, views: int = VIEWS) -> Iterator[TwinsS
 
 
 class TwinPair:
-    """The Byzantine host: two nodes of one key that know nothing of each other."""
+    """A Byzantine host that runs two independent counter nodes with the same key."""
 
-    def __init__(self, seat: AdversarySeat, second: CounterNode, split: "Split") -> None:
-        """Take the seat's node as the first twin."""
-        assert isinstance(seat.node, CounterNode), "twins share a counter"
-        self.nodes = (seat.node, second)
-        self._me = seat.index
-        self._n = seat.validators.n
-        self._split = split
+    def __init__(
+        self, context: AdversaryContext, second: CounterNode, partitions: "PartitionSchedule"
+    ) -> None:
+        """Use the node in `context` as the first twin, and `second` as the other."""
+        assert isinstance(context.node, CounterNode), "the Twins test requires counter nodes"
+        self.nodes = (context.node, second)
+        self._index = context.index
+        self._n = context.validators.n
+        self._partitions = partitions
 
     @property
     def deadline_ms(self) -> int | None:
-        """When either twin has something to do."""
-        due = [node.deadline_ms for node in self.nodes if node.deadline_ms is not None]
-        return min(due, default=None)
+        """The earlier of the two twins' deadlines, or None."""
+        deadlines = [node.deadline_ms for node in self.nodes if node.deadline_ms is not None]
+        return min(deadlines, default=None)
 
     def start(self, now: Now) -> list[Effect]:
-        """Start both."""
+        """Start both twins."""
         return [
-            e for twin, node in enumerate(self.nodes) for e in self._sent(twin, node.start(now))
+            effect
+            for twin, node in enumerate(self.nodes)
+            for effect in self._route_effects(twin, node.start(now))
         ]
 
     def peer_up(self, peer: PeerId, now: Now) -> list[Effect]:
-        """Let both greet the peer."""
+        """Notify both twins of a new link to `peer`."""
         return [
             effect
             for twin, node in enumerate(self.nodes)
-            for effect in self._sent(twin, node.peer_up(peer, now))
+            for effect in self._route_effects(twin, node.peer_up(peer, now))
         ]
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[Effect]:
-        """Hand each twin what its side of the split lets through."""
+        """Deliver to each twin the frames that the partition allows it to receive."""
         effects: list[Effect] = []
         for twin, node in enumerate(self.nodes):
-            heard = [
+            frames = [
                 (sender, data)
                 for sender, data in batch
-                if self._split.lets(self._split.machine(sender), self._machine(twin), data)
+                if self._partitions.allows(
+                    self._partitions.machine(sender), self._machine(twin), data
+                )
             ]
-            if heard:
-                effects += self._sent(twin, node.receive(heard, now))
+            if frames:
+                effects += self._route_effects(twin, node.receive(frames, now))
         return effects
 
     def entropy(self, data: bytes, now: Now) -> list[Effect]:
-        """Nothing here asks for entropy."""
+        """Raise `NotImplementedError`, because counter nodes never request entropy."""
         raise NotImplementedError
 
     def handle_deadline(self, now: Now) -> list[Effect]:
-        """Do what is due at either."""
+        """Fire the expired timers of both twins."""
         return [
             effect
             for twin, node in enumerate(self.nodes)
-            for effect in self._sent(twin, node.handle_deadline(now))
+            for effect in self._route_effects(twin, node.handle_deadline(now))
         ]
 
     def increment(self, name: bytes, twin: int, now: Now) -> list[Effect]:
-        """Give one twin an increment that the other does not know."""
+        """Give an increment to one twin only, so that the twins propose different blocks."""
         self.nodes[twin].app.add(name)
-        return self._sent(twin, self.nodes[twin].handle_deadline(now))
+        return self._route_effects(twin, self.nodes[twin].handle_deadline(now))
 
     def _machine(self, twin: int) -> int:
-        return self._split.machine(self._me) if twin == 0 else self._n
+        return self._partitions.machine(self._index) if twin == 0 else self._n
 
-    def _sent(self, twin: int, effects: Sequence[Effect]) -> list[Effect]:
-        """Name every receiver that the split lets a twin reach; twins keep nothing on disk."""
-        sent: list[Effect] = []
+    def _route_effects(self, twin: int, effects: Sequence[Effect]) -> list[Effect]:
+        """Address a twin's frames to the peers that it can reach, and drop its disk writes."""
+        routed: list[Effect] = []
         for effect in effects:
             match effect:
                 case Send(to, data):
                     peers = range(self._n) if to is None else (to,)
-                    sent += [
+                    routed += [
                         Send(ValidatorIndex(peer), data)
                         for peer in peers
-                        if peer != self._me
-                        and self._split.lets(self._machine(twin), self._split.machine(peer), data)
+                        if peer != self._index
+                        and self._partitions.allows(
+                            self._machine(twin), self._partitions.machine(peer), data
+                        )
                     ]
                 case Persist():
                     pass
                 case _:
-                    sent.append(effect)
-        return sent
+                    routed.append(effect)
+        return routed
 
 
-class Split:
-    """Who hears whom in which view; nothing without a view passes before everything heals."""
+class PartitionSchedule:
+    """The partition of the machines in each of the first views.
+
+    Until the network heals, frames that refer to no view are dropped, except for actions.
+    """
 
     def __init__(self, sides: Sequence[Side], machines: Sequence[int]) -> None:
-        """`machines` gives each validator its place among the leaders."""
+        """Create the schedule. `machines` maps each validator index to its machine number."""
         self._sides = sides
         self._machines = machines
         self.healed = False
 
     def machine(self, index: int) -> int:
-        """Return the machine of a validator."""
+        """Return the machine number of a validator index."""
         return self._machines[index]
 
-    def lets(self, sender: int, receiver: int, data: bytes) -> bool:
-        """Say whether a frame passes between two machines."""
+    def allows(self, sender: int, receiver: int, data: bytes) -> bool:
+        """Return True if the frame `data` may pass from machine `sender` to machine `receiver`."""
         if self.healed or data[0] == FrameType.ACTION:
             return True
         view = view_of(data)
@@ -192,7 +200,7 @@ class Split:
 
 
 def view_of(data: bytes) -> int | None:
-    """Return the view that a frame is about, None if it is about none."""
+    """Return the view of a vote, proposal or certificate frame, or None for other frames."""
     _, message = parse_frame(data)
     match message:
         case Envelope() if data[0] == FrameType.VOTE:
@@ -206,94 +214,67 @@ def view_of(data: bytes) -> int | None:
 
 
 def run_scenario(scenario: TwinsScenario) -> CounterCluster:
-    """Run one scenario; raises `InvariantViolationError` when a rule breaks or the table does not recover."""
+    """Run one scenario, and return the cluster in its final state.
+
+    Raises:
+        InvariantViolationError: Safety is violated, or the cluster does not recover after healing.
+    """
     n = scenario.n
     order = leaders(n)
     machines = [order.index(index) for index in range(n)]
-    split = Split(scenario.sides, machines)
+    partitions = PartitionSchedule(scenario.sides, machines)
     byzantine = order[scenario.twins]
     pairs: list[TwinPair] = []
 
-    def seat_twins(seat: AdversarySeat) -> TwinPair:
-        pairs.append(TwinPair(seat, _twin_of(seat), split))
+    def make_twins(context: AdversaryContext) -> TwinPair:
+        pairs.append(TwinPair(context, _make_second_twin(context), partitions))
         return pairs[-1]
 
-    table = CounterCluster(n, 1, adversaries={byzantine: seat_twins})
-    for node in (*table.nodes, *pairs[0].nodes):  # nobody would vote in the first views otherwise
-        node.engine.own_key.is_listening = False
-    network = table.network
-    network.drops = lambda sender, receiver, data: (
+    cluster = CounterCluster(n, 1, adversaries={byzantine: make_twins})
+    # Skip the startup check, which would otherwise prevent votes in the first views.
+    for node in (*cluster.nodes, *pairs[0].nodes):
+        node.engine.sign_guard.is_waiting_for_peers = False
+    network = cluster.network
+    network.should_drop = lambda sender, receiver, data: (
         byzantine not in (sender, receiver)
-        and not split.lets(machines[sender], machines[receiver], data)
+        and not partitions.allows(machines[sender], machines[receiver], data)
     )
     for twin, name in enumerate((b"first", b"second")):
         network.perform(byzantine, pairs[0].increment(name, twin, network.clock(byzantine)))
-    for index in table.honest:
-        table.increment(bytes((index,)), at=index)
+    for index in cluster.honest:
+        cluster.increment(bytes((index,)), at=index)
     network.run(HEAL_MS)
-    split.healed = True
+    partitions.healed = True
     network.heal()
     for a, b in itertools.permutations(range(n), 2):
         network.link_up(a, b)
-    table.increment(b"healed")
-    table.settle()
-    assert all(total >= len(table.honest) + 1 for total in table.totals()), table.totals()
-    return table
+    cluster.increment(b"healed")
+    cluster.settle()
+    assert all(total >= len(cluster.honest) + 1 for total in cluster.totals()), cluster.totals()
+    return cluster
 
 
 def leaders(n: int) -> list[int]:
-    """Return the validators of a simulated table in the order in which they lead from view 1 on."""
+    """Return the validator indices of an `n`-node cluster in leader order, starting at view 1."""
     validators = CounterCluster(n, 0).validators
     return [validators.leader(view) for view in range(1, n + 1)]
 
 
-def _twin_of(seat: AdversarySeat) -> CounterNode:
+def _make_second_twin(context: AdversaryContext) -> CounterNode:
     disk = Disk()
 
-    def engine(app: Counter) -> Engine:
+    def make_engine(app: Counter) -> Engine:
         return Engine(
             chain_id=CHAIN_ID,
             epoch=0,
-            validators=seat.validators,
-            me=ValidatorIndex(seat.index),
-            signer=seat.key,
-            verify=seat.verify,
+            validators=context.validators,
+            me=ValidatorIndex(context.index),
+            signer=context.key,
+            verify=context.verify,
             app=app,
             load_block=disk.block,
         )
 
-    return CounterNode(seat.validators.kids[seat.index], genesis(CHAIN_ID).hash, (), engine)
-
-
-def main(arguments: Sequence[str] | None = None) -> int:
-    """Run all scenarios of four machines, or a sample, and say how many there were."""
-    parser = argparse.ArgumentParser(prog="python -m netsim.byzantine.twins", description=__doc__)
-    parser.add_argument("--n", type=int, default=4, help="validators, 4 to 7")
-    parser.add_argument("--views", type=int, default=VIEWS, help="views that are split")
-    parser.add_argument("--sample", type=int, help="so many drawn at random instead of all")
-    parser.add_argument("--seed", type=int, default=0, help="of the sample")
-    words = parser.parse_args(arguments)
-    if not 4 <= words.n <= 7:
-        parser.error(f"--n {words.n}: twins are tried with 4 to 7 validators")
-    chosen = (
-        scenarios(words.n, words.views)
-        if words.sample is None
-        else sample(words.n, words.sample, words.seed, words.views)
+    return CounterNode(
+        context.validators.kids[context.index], genesis(CHAIN_ID).hash, (), make_engine
     )
-    began, count = time.perf_counter(), 0
-    for scenario in chosen:
-        try:
-            run_scenario(scenario)
-        except AssertionError as error:
-            sys.stdout.write(f"{scenario}: {error}\n")
-            return 1
-        count += 1
-        if count % 1_000 == 0:
-            sys.stdout.write(f"{count} scenarios hold\n")
-    seconds = time.perf_counter() - began
-    sys.stdout.write(f"{count} scenarios hold, in {seconds:.0f} s\n")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

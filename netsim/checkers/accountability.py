@@ -1,8 +1,8 @@
-"""Whom the table has to name: what cheats let an honest node prove ends as a conviction.
+"""Check that the chain convicts every offender whose offence an honest node can prove.
 
-PROTOCOL 9.3 is restated here and in `overheard`, and not asked of the code that it judges. What may
-be missed without a fault (a half that came too early, or was lost with the power) is not held
-against anybody.
+This module and `provable_offences` reimplement PROTOCOL 9.3 independently of the code under test.
+No conviction is required if a correct node could have missed the offence, for example because one
+of the conflicting messages arrived too early or was lost in a crash.
 """
 
 from collections.abc import Callable, Sequence
@@ -11,73 +11,92 @@ from dataclasses import dataclass
 from netsim.checkers.invariants import InvariantViolationError
 
 EPOCHS_PROVABLE = 2
-"""Epochs in which a proof can be checked: its own and the next one (PROTOCOL 9.3)."""
-ROUNDS_OF_LEADERS = 3
-"""Within which a finder's own block carries its proof; one may be lost to a view that nobody sees."""
+"""Evidence is verifiable in this many epochs: that of the offence and the next (PROTOCOL 9.3)."""
+LEADER_ROTATIONS_MAX = 3
+"""The number of leader rotations within which a witness must get its evidence into a block.
+
+This leaves room for a proposal that is lost in a failed view.
+"""
 OFFENCES = {
-    "votes": "two votes that exclude each other",
-    "dealings": "two dealings of one batch",
-    "shares": "a share that was not the one dealt",
+    "votes": "two conflicting votes",
+    "dealings": "two different dealings for one batch",
+    "shares": "a share that differs from the dealt one",
 }
-"""The kinds of charges, and what was heard."""
+"""The description of each kind of offence."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExpectedConviction:
-    """A conviction that the table owes: who could prove what of whom, since which height."""
+    """A required conviction: host `witness` has been able to prove an offence since `height`."""
 
-    finder: int
+    witness: int
     offender: int
     epoch: int
     height: int
-    of: str = "votes"
+    kind: str = "votes"
 
 
 class AccountabilityChecker:
-    """The convictions that are owed."""
+    """Collects the required convictions, and checks them against the chain."""
 
     def __init__(self) -> None:
-        """Nobody was caught yet."""
-        self._debts: dict[tuple[int, int, int], ExpectedConviction] = {}  # finder, offender, epoch
+        """Create a checker that requires no convictions yet."""
+        # keyed by (witness, offender, epoch)
+        self._expected: dict[tuple[int, int, int], ExpectedConviction] = {}
 
-    def owes(self, debt: ExpectedConviction) -> None:
-        """The finder outlived the moment in which it could prove it."""
-        self._debts.setdefault((debt.finder, debt.offender, debt.epoch), debt)
+    def require(self, expected: ExpectedConviction) -> None:
+        """Require a conviction, because its witness stayed up after it received the proof."""
+        self._expected.setdefault((expected.witness, expected.offender, expected.epoch), expected)
 
-    def settle(
+    def check(
         self,
         convicted: Sequence[int],
-        voters: Sequence[int],
+        validators: Sequence[int],
         epoch: int,
         *,
         since: int,
         height: int,
-        is_held: Callable[[ExpectedConviction], bool],
+        is_stored: Callable[[ExpectedConviction], bool],
     ) -> dict[int, list[str]]:
-        """Return who had to be convicted by this height and was, and of which kinds of offences.
+        """Check that every required conviction has happened or is still pending.
 
-        Everybody is healthy since height `since`. Until then the finder's disk has to hold the
-        proof, as `is_held` says.
+        A conviction is no longer required if its witness is not a validator anymore, or if the
+        evidence has expired.
 
-        A finder that votes no more, or that lost touch until no epoch was left to check its proof,
-        owes nothing. Raises `InvariantViolationError` if one of the others is not convicted.
+        Args:
+            convicted: The hosts that the chain has convicted.
+            validators: The hosts of the current validators.
+            epoch: The current epoch.
+            since: The height since which all nodes have been healthy.
+            height: The current finalized height.
+            is_stored: Returns True if the witness has the evidence on its disk.
+
+        Returns:
+            The kinds of offences of each offender whose required conviction has happened.
+
+        Raises:
+            InvariantViolationError: A conviction is overdue, or its witness has not stored the
+                evidence.
         """
-        paid: dict[int, list[str]] = {}
-        for debt in self._debts.values():
-            is_late = height >= max(debt.height, since) + ROUNDS_OF_LEADERS * len(voters)
-            is_provable = epoch < debt.epoch + EPOCHS_PROVABLE
-            heard = (
-                f"attribution: host {debt.finder} heard {OFFENCES[debt.of]} of host "
-                f"{debt.offender} by height {debt.height}; at {height}"
+        fulfilled: dict[int, list[str]] = {}
+        for expected in self._expected.values():
+            is_overdue = height >= max(expected.height, since) + LEADER_ROTATIONS_MAX * len(
+                validators
             )
-            if debt.offender in convicted:
-                kinds = paid.setdefault(debt.offender, [])
-                if debt.of not in kinds:
-                    kinds.append(debt.of)
-            elif not is_provable or debt.finder not in voters:
+            is_provable = epoch < expected.epoch + EPOCHS_PROVABLE
+            prefix = (
+                f"attribution: host {expected.witness} received {OFFENCES[expected.kind]} "
+                f"from host {expected.offender} by height {expected.height}, but at "
+                f"height {height}"
+            )
+            if expected.offender in convicted:
+                kinds = fulfilled.setdefault(expected.offender, [])
+                if expected.kind not in kinds:
+                    kinds.append(expected.kind)
+            elif not is_provable or expected.witness not in validators:
                 continue
-            elif not is_held(debt):
-                raise InvariantViolationError(f"{heard} its disk has no proof")
-            elif is_late:
-                raise InvariantViolationError(f"{heard} no block names it")
-        return paid
+            elif not is_stored(expected):
+                raise InvariantViolationError(f"{prefix} it has no evidence on its disk")
+            elif is_overdue:
+                raise InvariantViolationError(f"{prefix} no block has convicted the offender")
+        return fulfilled

@@ -1,9 +1,9 @@
-"""What bets take in over a whole sweep, held against the exact odds: nobody's cheating may pay.
+"""Compare the observed house edge of a sweep with the exact odds, to detect profitable cheating.
 
-A bet that rides from throw to throw is decided late or not at all before a run ends, and lost ones
-are not those that take longest. So what is counted is not how bets ended but, throw by throw, by how
-much a bet was worth more or less than before it: with fair dice that is nothing in the mean, whoever
-stops whenever. What it was worth is the exact analyser's (`node.game.odds`).
+Counting only decided bets would be biased: a run can end before a multi-roll bet is decided, and
+the time to a decision depends on the outcome. This module therefore sums the change in each bet's
+expected value at every roll. With fair dice, that sum has mean zero regardless of when a run stops.
+The expected values come from `node.game.odds`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -11,59 +11,64 @@ from dataclasses import dataclass
 from functools import cache
 from math import sqrt
 
-from netsim.checkers.craps_reference import FIELD, PASS, fate, next_point
-from netsim.checkers.dice_fairness import OUTCOMES, THROWS_MIN
+from netsim.checkers.craps_reference import FIELD, PASS, next_point, resolve_bet
+from netsim.checkers.dice_fairness import OUTCOMES, ROLLS_MIN
 from node.game.craps.board import POINT
 from node.game.craps.rules import CrapsRules, load_rules
-from node.game.odds import figures_of
-from node.game.rules import Bet, BetKey, Offer
+from node.game.odds import entry_statistics
+from node.game.rules import Bet, BetKey, CatalogEntry
 
 UNIT = 990
-"""Parts of a chip in which the worth of these bets is a whole number: 495 x 2."""
+"""Units per chip, chosen so that the tracked bets have integer expected values: 495 x 2."""
 SIGMAS_MAX = 5
-"""Of so many sums with fair dice, one in two million gets there."""
+"""The alarm threshold. With fair dice, about one in two million sums exceeds it."""
 BETS = {"pass line": PASS, "field": FIELD}
-"""The bets that are followed: one that rides, and one that is over with the next throw."""
-EVERYBODY, HONEST = "all", "honest"
-"""The sums of all tables, and of those at which nobody cheats."""
+"""The tracked bets: one multi-roll bet and one single-roll bet."""
+ALL_TABLES, HONEST = "all", "honest"
+"""The keys in `Sums` for all tables, and for the tables without Byzantine nodes."""
 _DICE = tuple((first, second) for first in range(1, 7) for second in range(1, 7))
 _STAKE = 10
 
 Sums = dict[str, dict[str, list[int]]]
-"""By strategy and then by bet: throws with chips on it, chips put on, gain in parts of a chip, and
-36 times its variance; beside the bets `throws`, how often each outcome fell."""
+"""Running sums by Byzantine strategy, then by bet name.
+
+A bet's sums are the rolls with a stake on it, the chips wagered, the gain in `UNIT`s, and 36 times
+the gain's variance. The additional key "rolls" holds the frequency of each dice outcome.
+"""
 
 
 @cache
-def _worth(kind: int) -> Mapping[int, int]:
-    """Return what a chip on a bet is worth by the point, 0 for none, in parts of a chip."""
+def _expected_values(kind: int) -> Mapping[int, int]:
+    """Return the expected gain per chip of a bet in `UNIT`s, by point (0 for the come-out)."""
     rules = load_rules(b"")
-    assert isinstance(rules, CrapsRules), "the usual table"
+    assert isinstance(rules, CrapsRules), "the default rules are craps"
     boards = {0: rules.opening_board()}
     for outcome in range(len(rules.outcome_weights)):
         board, _ = rules.advance(rules.opening_board(), outcome)
         boards.setdefault(board[POINT], board)
-    worth = {}
+    values = {}
     for point, board in boards.items():
-        offer = Offer("", "", "", board, ((BetKey(kind, 0), Bet(_STAKE, 0)),))
-        parts = -figures_of(rules, offer).edge * UNIT
-        assert parts.denominator == 1, f"{parts} is no whole number of parts"
-        worth[point] = parts.numerator
-    return worth
+        entry = CatalogEntry("", "", "", board, ((BetKey(kind, 0), Bet(_STAKE, 0)),))
+        units = -entry_statistics(rules, entry).edge * UNIT
+        assert units.denominator == 1, f"the expected value {units} is not an integer"
+        values[point] = units.numerator
+    return values
 
 
 @cache
 def gains(kind: int, point: int) -> Sequence[int]:
-    """Return by how much each outcome makes a chip on a bet worth more, in parts of a chip."""
-    worth = _worth(kind)
-    gained = []
+    """Return the change in a bet's expected value per chip for each outcome, in `UNIT`s."""
+    values = _expected_values(kind)
+    changes = []
     for dice in _DICE:
-        end = fate(kind, 0, 0, point, dice)
-        after = {"wins": UNIT * end.win // end.per, "loses": -UNIT}.get(end.what)
+        resolution = resolve_bet(kind, 0, 0, point, dice)
+        after = {"wins": UNIT * resolution.win // resolution.per, "loses": -UNIT}.get(
+            resolution.outcome
+        )
         if after is None:
-            after = worth[next_point(point, sum(dice))[0]]
-        gained.append(after - worth[point])
-    return tuple(gained)
+            after = values[next_point(point, sum(dice))[0]]
+        changes.append(after - values[point])
+    return tuple(changes)
 
 
 @cache
@@ -71,67 +76,71 @@ def _variance(kind: int, point: int) -> int:
     return sum(gain * gain for gain in gains(kind, point))
 
 
-def taking(name: str, point: int, dice: tuple[int, int], chips: int) -> list[int]:
-    """Return what one throw adds to the sums of a bet on which so many chips lie."""
+def roll_increments(name: str, point: int, dice: tuple[int, int], chips: int) -> list[int]:
+    """Return the amounts that one roll adds to the sums of a bet with a stake of `chips`."""
     kind, outcome = BETS[name], 6 * dice[0] + dice[1] - 7
-    fresh = kind == FIELD or not point
-    gained = chips * gains(kind, point)[outcome]
-    return [1, chips if fresh else 0, gained, chips * chips * _variance(kind, point)]
+    is_new_stake = kind == FIELD or not point
+    gain = chips * gains(kind, point)[outcome]
+    return [1, chips if is_new_stake else 0, gain, chips * chips * _variance(kind, point)]
 
 
-def combined(parts: Iterable[Mapping[str, Mapping[str, Sequence[int]]]]) -> Sums:
-    """Return the sums of all parts together."""
+def combine_sums(parts: Iterable[Mapping[str, Mapping[str, Sequence[int]]]]) -> Sums:
+    """Add up several sets of sums, element by element."""
     sums: Sums = {}
     for part in parts:
         for strategy, counts in part.items():
-            known = sums.setdefault(strategy, {})
-            for name, more in counts.items():
-                before = known.get(name, [0] * len(more))
-                known[name] = [a + b for a, b in zip(before, more, strict=True)]
+            totals = sums.setdefault(strategy, {})
+            for name, increments in counts.items():
+                before = totals.get(name, [0] * len(increments))
+                totals[name] = [a + b for a, b in zip(before, increments, strict=True)]
     return sums
 
 
 @dataclass(frozen=True, slots=True)
 class EdgeEstimate:
-    """What a bet came to: the edge by the odds and as found, per chip, and how far these differ."""
+    """The expected and observed gain per chip of a bet, and their difference in sigmas."""
 
-    throws: int
+    rolls: int
     chips: int
-    odds: float
-    found: float
+    expected: float
+    observed: float
     sigmas: float
 
     @property
-    def is_off(self) -> bool:
-        """Whether fair dice do not do this; few throws prove nothing."""
-        return self.throws >= THROWS_MIN and abs(self.sigmas) > SIGMAS_MAX
+    def is_implausible(self) -> bool:
+        """True if there are enough rolls, and the difference is implausible with fair dice."""
+        return self.rolls >= ROLLS_MIN and abs(self.sigmas) > SIGMAS_MAX
 
 
-def judge(name: str, sums: Sequence[int]) -> EdgeEstimate:
-    """Return what the sums of a bet say."""
-    throws, chips, gain, variance = sums
-    odds = _worth(BETS[name])[0] / UNIT
-    found = odds + gain / UNIT / chips if chips else odds
+def estimate_edge(name: str, sums: Sequence[int]) -> EdgeEstimate:
+    """Compute the expected and observed gain of the bet `name` from its sums."""
+    rolls, chips, gain, variance = sums
+    expected = _expected_values(BETS[name])[0] / UNIT
+    observed = expected + gain / UNIT / chips if chips else expected
     deviation = sqrt(variance / OUTCOMES)
-    return EdgeEstimate(throws, chips, odds, found, gain / deviation if deviation else 0.0)
+    return EdgeEstimate(rolls, chips, expected, observed, gain / deviation if deviation else 0.0)
 
 
-def alarm_of(sums: Mapping[str, Mapping[str, Sequence[int]]]) -> str:
-    """Return which bet takes in what it should not, empty while none is known to."""
+def validate_edges(sums: Mapping[str, Mapping[str, Sequence[int]]]) -> str:
+    """Return a violation message for the first bet with an implausible gain, otherwise ""."""
     for strategy, counts in sums.items():
         for name in BETS:
-            if name in counts and (one := judge(name, counts[name])).is_off:
+            if name in counts and (estimate := estimate_edge(name, counts[name])).is_implausible:
                 return (
-                    f"unfair: {name} of {strategy}: {one.chips:,} chips came to {one.found:+.2%} a chip "
-                    f"in {one.throws:,} throws, {one.sigmas:+.1f} sigma from the {one.odds:+.2%} "
-                    f"of the odds"
+                    f"unfair: {name} of {strategy}: {estimate.chips:,} chips returned "
+                    f"{estimate.observed:+.2%} per chip in {estimate.rolls:,} rolls, "
+                    f"{estimate.sigmas:+.1f} sigma from the expected "
+                    f"{estimate.expected:+.2%}"
                 )
     return ""
 
 
 def table_sums(
-    against: Sequence[str], throws: Sequence[int], bets: Mapping[str, Sequence[int]]
+    strategies: Sequence[str], outcome_counts: Sequence[int], bets: Mapping[str, Sequence[int]]
 ) -> Sums:
-    """Return what one table adds: to the sums of all, and of each strategy that it was against."""
-    counts = {"throws": list(throws), **{name: list(one) for name, one in bets.items()}}
-    return combined({name: counts} for name in (EVERYBODY, *(against or (HONEST,))))
+    """Return one table's sums, listed under `ALL_TABLES` and under each of its `strategies`.
+
+    A table without Byzantine strategies is listed under `HONEST` instead of a strategy.
+    """
+    counts = {"rolls": list(outcome_counts), **{name: list(sums) for name, sums in bets.items()}}
+    return combine_sums({name: counts} for name in (ALL_TABLES, *(strategies or (HONEST,))))

@@ -1,8 +1,8 @@
-"""What must hold at every step of every run, stated apart from the code that it judges (PROTOCOL 7.1).
+"""Check the consensus safety invariants at every step of a simulation (PROTOCOL 7.1).
 
-The names are those of the protocol's proof: I1 to I7 hold for each honest validator over all its
-lives, G1 to G8 over all of them together. Nobody asks an engine whether it is right: what is judged
-is what came out, every certificate with its signatures.
+The labels are those of the protocol's safety proof. I1 to I7 apply to each honest validator, across
+restarts. G1 to G8 apply to all honest nodes together. The checker is independent of the engine: it
+inspects only the nodes' effects, and verifies every signature of every certificate.
 """
 
 import functools
@@ -36,7 +36,7 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.protocol.messages import (
-    KINDS,
+    VOTE_KINDS,
     BlockFlag,
     Body,
     Certificate,
@@ -55,30 +55,30 @@ from node.replica.inbound import Parse
 
 
 def quorum_of(n: int) -> int:
-    """Return how many of `n` voters make a certificate (PROTOCOL 5)."""
+    """Return the quorum size for `n` validators (PROTOCOL 5)."""
     return n - (n - 1) // 3
 
 
 class InvariantViolationError(AssertionError):
-    """An invariant does not hold; the text names it."""
+    """An invariant was violated. The first word of the message names the invariant."""
 
 
 _ACTION, _CERTIFICATE, _DRAFT = map(int, (FrameType.ACTION, FrameType.CERTIFICATE, FrameType.DRAFT))
 _WITH_VOTE = frozenset(map(int, (FrameType.VOTE, FrameType.PROPOSAL)))
-# A member of an Enum is found slowly.
+# Enum attribute access is slow.
 _NOTARIZE, _NULLIFY, _FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
-_EXCLUDED = {_NULLIFY: _FINALIZE, _FINALIZE: _NULLIFY}
-"""What nobody says of a view beside it."""
+_CONFLICTING_KIND = {_NULLIFY: _FINALIZE, _FINALIZE: _NULLIFY}
+"""Maps a vote kind to the kind that a validator must not also cast in the same view."""
 EpochView: TypeAlias = tuple[int, int]
-"""An epoch and a view in it."""
-_Stated: TypeAlias = tuple[int, EpochView, bytes]
-"""What a certificate says: its kind, where, about which block."""
-VERIFIED_MAX = 64
-"""Votes whose signature is remembered as good: hosts make different certificates of the same ones."""
+"""An (epoch, view) pair."""
+_Statement: TypeAlias = tuple[int, EpochView, bytes]
+"""The statement that a certificate certifies: vote kind, (epoch, view) and block hash."""
+VOTE_CACHE_MAX = 64
+"""Size of the cache of verified votes. Hosts build different certificates from the same votes."""
 
 
 class Invariants:
-    """Watches the effects of honest hosts before they are performed."""
+    """Checks the effects of all honest hosts against the safety invariants."""
 
     def __init__(
         self,
@@ -90,146 +90,175 @@ class Invariants:
         byzantine: Sequence[int] = (),
         root_of: Callable[[Sequence[bytes]], bytes] | None = None,
     ) -> None:
-        """Know the keys, whom to leave unjudged, and the state's root after all final actions."""
-        self._electorates = {0: validators}
-        self._hosts = {0: tuple(range(validators.n))}  # of each epoch's validators
+        """Create the checker for a table at genesis.
+
+        Args:
+            validators: The validator set of epoch 0. Validator i runs on host i.
+            chain_id: The id of the table.
+            verify: The signature verification function.
+            parse: The frame parser.
+            byzantine: The hosts that are exempt from the checks.
+            root_of: If given, computes the expected state root from all finalized actions.
+        """
+        self._validator_sets = {0: validators}
+        self._hosts = {0: tuple(range(validators.n))}  # the validators' hosts, by epoch
         self._chain_id = chain_id
         self._verify, self._parse = verify, parse
-        self._is_signed = functools.lru_cache(VERIFIED_MAX)(self._check_vote)
+        self._is_signed = functools.lru_cache(VOTE_CACHE_MAX)(self._verify_vote)
         self.byzantine = tuple(byzantine)
-        self.foreign: dict[int, None] = {}
-        """Hosts that spoke another version: their messages may be found wrong, and nothing proven."""
+        self.version_skewed: dict[int, None] = {}
+        """Hosts that have simulated another version. Peer faults against them are allowed."""
         self.players: dict[bytes, int] = {}
-        """The host that signs actions with each key id."""
-        self._acted: dict[bytes, None] = {}  # actions that were stored or sent
-        self._unstored: dict[
+        """Maps the key id of each player's identity key to its host."""
+        self._seen_actions: dict[bytes, None] = {}  # actions that any host has stored or sent
+        self._unstored_action: dict[
             int, bytes
-        ] = {}  # by host: its action that a crash would make it forget
+        ] = {}  # by host: its own action that it has sent but not yet stored
         self._root_of = root_of
-        self._durable: dict[tuple[int, EpochView, int], bytes] = {}  # host, round, kind -> digest
-        self._sent: dict[tuple[int, EpochView, int], Envelope] = {}
-        self._certified: dict[tuple[EpochView, int], bytes] = {}  # round, kind -> digest
-        self._proved: dict[bytes, _Stated] = {}  # certificates verified here
-        self._own_certificates: dict[tuple[int, EpochView, int], bytes] = {}
-        self._blocks: dict[bytes, tuple[bytes, bytes]] = {}  # stored by somebody
-        self._chain: list[tuple[bytes, Header]] = []  # agreed blocks from height 1
-        self._follows: list[EpochView] = []  # behind which round the next block of each is
-        self._notarized = b""  # the last final block that was found notarized
+        # (host, (epoch, view), kind) -> block hash of the stored vote
+        self._stored_votes: dict[tuple[int, EpochView, int], bytes] = {}
+        self._sent_votes: dict[tuple[int, EpochView, int], Envelope] = {}
+        # ((epoch, view), kind) -> certified block hash
+        self._certified: dict[tuple[EpochView, int], bytes] = {}
+        self._verified_certificates: dict[bytes, _Statement] = {}  # cache of verified certificates
+        self._stored_certificates: dict[tuple[int, EpochView, int], bytes] = {}
+        self._blocks: dict[bytes, tuple[bytes, bytes]] = {}  # blocks that any host has stored
+        self._chain: list[tuple[bytes, Header]] = []  # the finalized chain, starting at height 1
+        # for each finalized block, the parent (epoch, view) that its child must have
+        self._child_parent_views: list[EpochView] = []
+        self._last_notarized = b""  # the last finalized block that passed the notarization check
         self._heights: dict[bytes, int] = {}
         self._actions: dict[bytes, int] = {}
-        self._shown: Counter[int] = Counter()  # committed height by host
-        self._stored: Counter[int] = Counter()  # durable final height by host
-        self._final_rounds: dict[int, EpochView] = {}
+        self._reported: Counter[int] = Counter()  # reported final height, by host
+        self._stored: Counter[int] = Counter()  # stored final height, by host
+        self._final_views: dict[int, EpochView] = {}
 
-    def begins(self, epoch: int, validators: Validators, hosts: Sequence[int]) -> None:
-        """A node enters an epoch with these voters at these hosts: all have to agree on them."""
-        known = self._electorates.setdefault(epoch, validators)
-        if known.keys != validators.keys or known.leader(1) != validators.leader(1):
-            raise InvariantViolationError(f"G4 two sets of voters in epoch {epoch}")
+    def enter_epoch(self, epoch: int, validators: Validators, hosts: Sequence[int]) -> None:
+        """Record that a node entered `epoch`, and check that all nodes agree on its validators."""
+        recorded = self._validator_sets.setdefault(epoch, validators)
+        if recorded.keys != validators.keys or recorded.leader(1) != validators.leader(1):
+            raise InvariantViolationError(
+                f"G4 nodes have different validator sets in epoch {epoch}"
+            )
         self._hosts.setdefault(epoch, tuple(hosts))
 
-    def voters(self, epoch: int) -> int:
-        """Return how many vote in an epoch that somebody has entered."""
-        return self._electorates[epoch].n
+    def validator_count(self, epoch: int) -> int:
+        """Return the number of validators in an epoch that a node has entered."""
+        return self._validator_sets[epoch].n
 
     def host_of(self, epoch: int, kid: bytes) -> int | None:
-        """Return whose key a voter's key id is in an epoch, None if it is nobody's."""
-        voters = self._electorates.get(epoch)
-        index = voters.index_of_kid.get(KeyId(kid)) if voters is not None else None
+        """Return the host of the validator with key id `kid` in `epoch`, or None."""
+        validators = self._validator_sets.get(epoch)
+        index = validators.index_of_kid.get(KeyId(kid)) if validators is not None else None
         return None if index is None else self._hosts[epoch][index]
 
     def keys_at(self, epoch: int) -> Sequence[tuple[int, PublicKey]]:
-        """Return the voters' hosts and keys by index, none of an epoch that nobody entered."""
-        voters = self._electorates.get(epoch)
-        if voters is None:
+        """Return each validator's (host, key) in index order, or nothing for an unknown epoch."""
+        validators = self._validator_sets.get(epoch)
+        if validators is None:
             return ()
-        return tuple(zip(self._hosts[epoch], voters.keys, strict=True))
+        return tuple(zip(self._hosts[epoch], validators.keys, strict=True))
 
     def leader_at(self, epoch: int, view: int) -> int:
-        """Return the host that leads a view of a known epoch."""
-        return self._hosts[epoch][self._electorates[epoch].leader(view)]
+        """Return the host of the leader of `view` in a known epoch."""
+        return self._hosts[epoch][self._validator_sets[epoch].leader(view)]
 
     def hash_at(self, height: int) -> bytes:
-        """Return the hash of an agreed block."""
+        """Return the hash of the finalized block at `height`."""
         return self._chain[height - 1][0]
 
     def height_of(self, hash_: bytes) -> int | None:
-        """Return the height of an agreed block, None for any other."""
+        """Return the height of a finalized block, or None for any other block."""
         return self._heights.get(hash_)
 
-    def shows(self, host: int, height: int) -> None:
-        """Take note that a host whose effects are not watched has shown everything up to here."""
-        self._shown[host] = height
+    def set_reported_height(self, host: int, height: int) -> None:
+        """Set the reported final height of a host whose effects are not being observed."""
+        self._reported[host] = height
 
     def stored_height(self, host: int) -> int:
-        """Return the final height that a host has stored."""
+        """Return the greatest final height that a host has stored."""
         return self._stored[host]
 
     @property
     def height(self) -> int:
-        """The greatest height that an honest host finalized."""
+        """The greatest height that any honest host has finalized."""
         return len(self._chain)
 
-    def lost_disk(self, host: int, records: Sequence[LogRecord]) -> None:
-        """A host has another disk with these records; what it signed and said stays signed."""
-        kept = {(one.epoch, one.view, one.kind) for one in records if isinstance(one, VoteLogged)}
-        for key in [key for key in self._durable if key[0] == host and key not in self._sent]:
-            if (*key[1], key[2]) not in kept:
-                del self._durable[key]
-        finals = (one.height for one in records if isinstance(one, FinalLogged))
-        self._stored[host] = max(finals, default=0)
-        self._final_rounds.pop(host, None)
+    def replace_disk(self, host: int, records: Sequence[LogRecord]) -> None:
+        """Record that a host's disk now holds only `records`.
 
-    def restarted(self, host: int, height: int, root: bytes) -> None:
-        """A host came back with this final height: exactly what it had stored."""
+        Votes that it has sent still count.
+        """
+        surviving_votes = {
+            (record.epoch, record.view, record.kind)
+            for record in records
+            if isinstance(record, VoteLogged)
+        }
+        for key in [
+            key for key in self._stored_votes if key[0] == host and key not in self._sent_votes
+        ]:
+            if (*key[1], key[2]) not in surviving_votes:
+                del self._stored_votes[key]
+        finals = (record.height for record in records if isinstance(record, FinalLogged))
+        self._stored[host] = max(finals, default=0)
+        self._final_views.pop(host, None)
+
+    def check_restart(self, host: int, height: int, root: bytes) -> None:
+        """Check that a restarted host resumes at its stored final height, with the right state."""
         if host in self.byzantine:
             return
         if height != self._stored[host]:
             raise InvariantViolationError(
-                f"G5 host {host} restarts at {height}, it stored {self._stored[host]}"
+                f"G5 host {host} restarted at height {height}, but had stored height "
+                f"{self._stored[host]}"
             )
         if height and root != self._chain[height - 1][1].state_root:
-            raise InvariantViolationError(f"G6 host {host} restarts with another state at {height}")
-        self._unstored.pop(host, None)
-        self._shown[host] = height
+            raise InvariantViolationError(
+                f"G6 host {host} restarted with a different state root at height {height}"
+            )
+        self._unstored_action.pop(host, None)
+        self._reported[host] = height
 
     def observe(self, host: int, effect: object) -> None:
-        """Check one effect; raises `InvariantViolationError`."""
+        """Check one effect of a host. Raises `InvariantViolationError` on a violation."""
         if host in self.byzantine:
             return
         if isinstance(effect, Send):
-            number = effect.frame[0]
-            if number == _CERTIFICATE:
-                self._valid("G1", host, "sends", effect.frame[1:])
-            elif number == _ACTION:
-                self._sent_action(host, effect.frame[1:])
-            elif number == _DRAFT:
-                self._sent_draft(host, decode_as(effect.frame[1:], Draft))
-            elif number in _WITH_VOTE:
+            frame_type = effect.frame[0]
+            if frame_type == _CERTIFICATE:
+                self._check_certificate("G1", host, "sent", effect.frame[1:])
+            elif frame_type == _ACTION:
+                self._check_sent_action(host, effect.frame[1:])
+            elif frame_type == _DRAFT:
+                self._check_sent_draft(host, decode_as(effect.frame[1:], Draft))
+            elif frame_type in _WITH_VOTE:
                 _, message = self._parse(effect.frame)
                 vote = parse_envelope(message.vote) if isinstance(message, Proposal) else message
-                assert isinstance(vote, Envelope), "a vote or a proposal with one"
-                self._sent_vote(host, vote)
+                assert isinstance(vote, Envelope), "a VOTE or PROPOSAL frame contains a vote"
+                self._check_sent_vote(host, vote)
             return
         if isinstance(effect, Persist):
-            self._persisted(host, effect.records)
+            self._check_records(host, effect.records)
             return
         match effect:
             case Committed():
-                self._committed(host, effect)
+                self._check_reported_block(host, effect)
             case Halt(reason):
                 raise InvariantViolationError(f"halt: host {host}: {reason}")
-            case PeerFault(peer, fault) if peer not in self.byzantine and peer not in self.foreign:
+            case PeerFault(peer, fault) if (
+                peer not in self.byzantine and peer not in self.version_skewed
+            ):
                 raise InvariantViolationError(
-                    f"blame: host {host} blames honest host {peer}: {fault}"
+                    f"blame: host {host} reported a peer fault of honest host {peer}: {fault}"
                 )
             case _:
                 pass
 
-    def accused(self, host: int, proofs: Sequence[bytes]) -> list[int]:
-        """Return whom the proofs of fault that an honest host holds name.
+    def check_evidence(self, host: int, proofs: Sequence[bytes]) -> list[int]:
+        """Verify the evidence that an honest host holds, and return the offenders' hosts.
 
-        Each is valid, and against no honest one: else `InvariantViolationError`.
+        Raises:
+            InvariantViolationError: A piece of evidence is invalid or accuses an honest host.
         """
         offenders: list[int] = []
         if host in self.byzantine:
@@ -237,222 +266,276 @@ class Invariants:
         for proof in proofs:
             epoch = epoch_of(proof)
             if isinstance(epoch, str):
-                raise InvariantViolationError(f"blame: host {host} holds {epoch}")
-            voters = self._electorates[epoch]
-            offence = verify_evidence(proof, voters, self._chain_id, epoch, self._verify)
+                raise InvariantViolationError(f"blame: host {host} holds invalid evidence: {epoch}")
+            validators = self._validator_sets[epoch]
+            offence = verify_evidence(proof, validators, self._chain_id, epoch, self._verify)
             if isinstance(offence, str):
-                raise InvariantViolationError(f"blame: host {host} holds {offence}")
+                raise InvariantViolationError(
+                    f"blame: host {host} holds invalid evidence: {offence}"
+                )
             offender = self._hosts[epoch][offence.offender]
             if offender not in self.byzantine:
                 raise InvariantViolationError(
-                    f"blame: host {host} proves {offence.kind.name} of an honest host"
+                    f"blame: host {host} holds evidence of {offence.kind.name} against an "
+                    "honest host"
                 )
             offenders.append(offender)
         return offenders
 
-    def convicted(self, host: int, whom: int) -> None:
-        """A block that is final at an honest host convicts another one."""
-        if host not in self.byzantine and whom not in self.byzantine:
-            raise InvariantViolationError(f"blame: the table convicts honest host {whom}")
+    def check_conviction(self, host: int, offender: int) -> None:
+        """Check that a conviction in an honest host's chain is not of an honest `offender`."""
+        if host not in self.byzantine and offender not in self.byzantine:
+            raise InvariantViolationError(f"blame: the chain convicted honest host {offender}")
 
-    def _persisted(self, host: int, records: Sequence[LogRecord]) -> None:
+    def _check_records(self, host: int, records: Sequence[LogRecord]) -> None:
         for record in records:
             if isinstance(record, VoteLogged):
-                self._vote(host, record, records)
+                self._check_stored_vote(host, record, records)
             elif isinstance(record, CertificateLogged):
-                self._valid("G1", host, "stores", record.certificate)
+                self._check_certificate("G1", host, "stored", record.certificate)
                 key = (host, (record.epoch, record.view), record.kind)
-                if self._own_certificates.setdefault(key, record.digest) != record.digest:
+                if self._stored_certificates.setdefault(key, record.digest) != record.digest:
                     raise InvariantViolationError(
-                        f"G1 host {host} stores two certificates of one view"
+                        f"G1 host {host} stored conflicting certificates for one view"
                     )
             elif isinstance(record, BlockLogged):
                 self._blocks[record.hash] = (record.header, record.body)
             elif isinstance(record, FinalLogged):
-                self._final(host, record, records)
+                self._check_stored_final(host, record, records)
             elif isinstance(record, ActionLogged):
-                self._acted[record.envelope] = None
-                if self._unstored.get(host) == record.envelope:
-                    del self._unstored[host]
+                self._seen_actions[record.envelope] = None
+                if self._unstored_action.get(host) == record.envelope:
+                    del self._unstored_action[host]
         if any(isinstance(record, VoteLogged) for record in records):
-            self._took_along(host)
+            self._check_stored_with_vote(host)
 
-    def _sent_action(self, host: int, envelope: bytes) -> None:
-        """Of its own actions a host may have sent one that it has not stored."""
-        if envelope not in self._acted:
-            self._acted[envelope] = None
+    def _check_sent_action(self, host: int, envelope: bytes) -> None:
+        """Check that a host has sent at most one of its own actions without storing it (I7)."""
+        if envelope not in self._seen_actions:
+            self._seen_actions[envelope] = None
             is_own = self.players.get(parse_envelope(envelope).kid) == host
-            if is_own and self._unstored.setdefault(host, envelope) != envelope:
+            if is_own and self._unstored_action.setdefault(host, envelope) != envelope:
                 raise InvariantViolationError(
                     f"I7 host {host} has sent two actions that it has not stored"
                 )
 
-    def _took_along(self, host: int) -> None:
-        """What a host had shown or done before it votes is on its disk with the vote."""
-        if host in self._unstored:
+    def _check_stored_with_vote(self, host: int) -> None:
+        """Check that a host has stored its last action and all reported blocks by its vote (I7)."""
+        if host in self._unstored_action:
+            raise InvariantViolationError(f"I7 host {host} voted without storing its last action")
+        if self._reported[host] > self._stored[host]:
             raise InvariantViolationError(
-                f"I7 host {host} votes and has not stored its last action"
-            )
-        if self._shown[host] > self._stored[host]:
-            raise InvariantViolationError(
-                f"I7 host {host} shows height {self._shown[host]} and has {self._stored[host]}"
+                f"I7 host {host} voted after reporting height {self._reported[host]}, but "
+                f"has stored only height {self._stored[host]}"
             )
 
-    def _vote(self, host: int, record: VoteLogged, beside: Sequence[LogRecord]) -> None:
-        """A host votes; other records become durable with its vote, or not at all."""
-        round_, kind = (record.epoch, record.view), KINDS[record.kind]
-        if self._durable.setdefault((host, round_, kind), record.digest) != record.digest:
-            raise InvariantViolationError(f"I1 host {host} votes {kind.name} twice in {round_}")
-        excluded = _EXCLUDED.get(kind)
-        if excluded is not None and (host, round_, excluded) in self._durable:
-            raise InvariantViolationError(f"I2 host {host} nullifies and finalizes {round_}")
+    def _check_stored_vote(self, host: int, record: VoteLogged, group: Sequence[LogRecord]) -> None:
+        """Check a stored vote. `group` holds all records that were written atomically with it."""
+        epoch_view, kind = (record.epoch, record.view), VOTE_KINDS[record.kind]
+        if self._stored_votes.setdefault((host, epoch_view, kind), record.digest) != record.digest:
+            raise InvariantViolationError(
+                f"I1 host {host} cast two different {kind.name} votes in (epoch, view) {epoch_view}"
+            )
+        conflicting = _CONFLICTING_KIND.get(kind)
+        if conflicting is not None and (host, epoch_view, conflicting) in self._stored_votes:
+            raise InvariantViolationError(
+                f"I2 host {host} voted both to nullify and to finalize (epoch, view) {epoch_view}"
+            )
         if kind is _FINALIZE:
-            held = self._own_certificates.get((host, round_, _NOTARIZE))
-            if held != record.digest and not (
-                # A certificate that a final block outdates in the same step is not stored any more.
-                any(isinstance(one, FinalLogged) and record.view <= one.view for one in beside)
-                and self._is_notarized(round_, record.digest)
+            notarized_hash = self._stored_certificates.get((host, epoch_view, _NOTARIZE))
+            if notarized_hash != record.digest and not (
+                # A notarization is not stored if a block finalized in the same write supersedes it.
+                any(isinstance(other, FinalLogged) and record.view <= other.view for other in group)
+                and self._is_notarized(epoch_view, record.digest)
             ):
                 raise InvariantViolationError(
-                    f"I3 host {host} finalizes {round_} without notarization"
+                    f"I3 host {host} voted to finalize (epoch, view) {epoch_view} without "
+                    "a notarization"
                 )
-        if round_ <= self._final_rounds.get(host, (0, 0)):
+        if epoch_view <= self._final_views.get(host, (0, 0)):
             raise InvariantViolationError(
-                f"I5 host {host} votes in {round_}, not above its final one"
+                f"I5 host {host} voted in (epoch, view) {epoch_view}, which is not above "
+                "its final view"
             )
 
-    def _sent_vote(self, host: int, envelope: Envelope) -> None:
+    def _check_sent_vote(self, host: int, envelope: Envelope) -> None:
         vote = parse_vote(envelope.payload)
-        signer = self._electorates[vote.epoch].index_of_kid[envelope.kid]
+        signer = self._validator_sets[vote.epoch].index_of_kid[envelope.kid]
         if self._hosts[vote.epoch][signer] != host:
             return
         key = (host, (vote.epoch, vote.view), vote.kind)
-        if self._durable.get(key) != vote.digest:
+        if self._stored_votes.get(key) != vote.digest:
             raise InvariantViolationError(
-                f"I6 host {host} sends a vote of view {vote.view} not durable"
+                f"I6 host {host} sent its vote for view {vote.view} before storing it"
             )
-        if self._sent.setdefault(key, envelope) != envelope:
+        if self._sent_votes.setdefault(key, envelope) != envelope:
             raise InvariantViolationError(
-                f"I6 host {host} sends other bytes for its vote of {vote.view}"
+                f"I6 host {host} resent its vote for view {vote.view} with different bytes"
             )
 
-    def _sent_draft(self, host: int, draft: Draft) -> None:
-        """The certificates in a draft tell votes too."""
+    def _check_sent_draft(self, host: int, draft: Draft) -> None:
+        """Check I6 for a draft, whose certificates may contain the sender's own votes."""
         body = decode_as(draft.body, Body)
         for data in filter(None, (body.parent_cert, *body.skips)):
-            one = decode_as(data, Certificate)
-            is_own = int.from_bytes(one.signers, "little") >> self._hosts[one.epoch].index(host) & 1
-            if is_own and self._durable.get((host, (one.epoch, one.view), one.kind)) != one.digest:
+            certificate = decode_as(data, Certificate)
+            is_own = (
+                int.from_bytes(certificate.signers, "little")
+                >> self._hosts[certificate.epoch].index(host)
+                & 1
+            )
+            if (
+                is_own
+                and self._stored_votes.get(
+                    (host, (certificate.epoch, certificate.view), certificate.kind)
+                )
+                != certificate.digest
+            ):
                 raise InvariantViolationError(
-                    f"I6 host {host} drafts with its vote of {one.view} not durable"
+                    f"I6 host {host} sent a draft that contains its vote for view "
+                    f"{certificate.view} before storing the vote"
                 )
 
-    def _valid(self, rule: str, host: int, does: str, data: bytes) -> _Stated:
-        """Check a certificate with all its signatures, and against all others ever seen."""
-        known = self._proved.get(data)
-        if known is not None:
-            return known
-        who = f"{rule} host {host} {does}"
+    def _check_certificate(self, rule: str, host: int, verb: str, data: bytes) -> _Statement:
+        """Verify a certificate, check it against all earlier ones, and return its statement.
+
+        `rule`, `host` and `verb` form the start of the violation message.
+        """
+        cached = self._verified_certificates.get(data)
+        if cached is not None:
+            return cached
+        prefix = f"{rule} host {host} {verb}"
         try:
             certificate = decode_as(data, Certificate)
         except DecodeError as error:
-            raise InvariantViolationError(f"{who} a certificate that does not parse") from error
-        kind, view = KINDS[certificate.kind], certificate.view
+            raise InvariantViolationError(f"{prefix} a malformed certificate") from error
+        kind, view = VOTE_KINDS[certificate.kind], certificate.view
         payload = vote_payload(kind, certificate.epoch, view, certificate.digest)
         mask = int.from_bytes(certificate.signers, "little")
-        voters, round_ = self._electorates[certificate.epoch], (certificate.epoch, view)
-        signers = [i for i in range(voters.n) if mask >> i & 1]
-        if len(signers) < quorum_of(voters.n) or len(signers) != len(certificate.signatures):
+        validators, epoch_view = self._validator_sets[certificate.epoch], (certificate.epoch, view)
+        signers = [i for i in range(validators.n) if mask >> i & 1]
+        if len(signers) < quorum_of(validators.n) or len(signers) != len(certificate.signatures):
             raise InvariantViolationError(
-                f"{who} a {kind.name} certificate of {len(signers)} signers"
+                f"{prefix} a {kind.name} certificate with {len(signers)} signers and "
+                f"{len(certificate.signatures)} signatures; the quorum is "
+                f"{quorum_of(validators.n)}"
             )
         for signer, signature in zip(signers, certificate.signatures, strict=True):
             if not self._is_signed(certificate.epoch, signer, payload, signature):
-                raise InvariantViolationError(f"{who} a certificate that {signer} did not sign")
-        stated = self._proved[data] = (kind, round_, certificate.digest)
-        if self._certified.setdefault((round_, kind), certificate.digest) != certificate.digest:
-            raise InvariantViolationError(f"G1 two {kind.name} certificates of {round_}")
-        if (round_, _NULLIFY) in self._certified and (
-            round_,
+                raise InvariantViolationError(
+                    f"{prefix} a certificate that validator {signer} did not sign"
+                )
+        statement = self._verified_certificates[data] = (kind, epoch_view, certificate.digest)
+        if self._certified.setdefault((epoch_view, kind), certificate.digest) != certificate.digest:
+            raise InvariantViolationError(
+                f"G1 two different {kind.name} certificates exist for (epoch, view) {epoch_view}"
+            )
+        if (epoch_view, _NULLIFY) in self._certified and (
+            epoch_view,
             _FINALIZE,
         ) in self._certified:
-            raise InvariantViolationError(f"G2 {round_} is nullified and final")
-        return stated
+            raise InvariantViolationError(
+                f"G2 (epoch, view) {epoch_view} is both nullified and finalized"
+            )
+        return statement
 
-    def _check_vote(self, epoch: int, signer: int, payload: bytes, signature: bytes) -> bool:
-        voters = self._electorates[epoch]
-        message = signed_bytes(voters.kids[signer], Domain.VOTE, self._chain_id, payload)
-        return self._verify(voters.keys[signer], message, signature)
+    def _verify_vote(self, epoch: int, signer: int, payload: bytes, signature: bytes) -> bool:
+        validators = self._validator_sets[epoch]
+        message = signed_bytes(validators.kids[signer], Domain.VOTE, self._chain_id, payload)
+        return self._verify(validators.keys[signer], message, signature)
 
-    def _final(self, host: int, record: FinalLogged, beside: Sequence[LogRecord]) -> None:
-        """A host stores its next final block; here the chains of all hosts meet."""
+    def _check_stored_final(
+        self, host: int, record: FinalLogged, group: Sequence[LogRecord]
+    ) -> None:
+        """Check a host's next stored final block against its own chain and those of the others."""
         height = record.height
         stored = self._stored[host]
         if height != stored + 1 and not (
-            # With its whole state beside it a final block may stand far above the last one.
+            # After a state sync, a final block that is stored with its snapshot may skip heights.
             height > stored
-            and any(isinstance(one, SnapshotLogged) and one.hash == record.hash for one in beside)
+            and any(
+                isinstance(other, SnapshotLogged) and other.hash == record.hash for other in group
+            )
         ):
-            raise InvariantViolationError(f"G5 host {host} stores height {height} after {stored}")
+            raise InvariantViolationError(
+                f"G5 host {host} stored height {height} directly after height {stored}"
+            )
         self._stored[host] = height
         if height > len(self._chain):
             self._extend(height, record.hash, record.view)
         elif self._chain[height - 1][0] != record.hash:
-            raise InvariantViolationError(f"G4 two final blocks at height {height}")
-        self._final_rounds[host] = self._follows[height - 1]
+            raise InvariantViolationError(f"G4 two different blocks are final at height {height}")
+        self._final_views[host] = self._child_parent_views[height - 1]
         if record.certificate:
-            self._proven(host, record.certificate, self._chain[height - 1][1], record.hash)
-
-    def _proven(self, host: int, data: bytes, header: Header, hash_: bytes) -> None:
-        """A final block is proved by its own certificate, and was notarized before."""
-        round_ = (header.epoch, header.view)
-        if self._valid("G3", host, "stores", data) != (_FINALIZE, round_, hash_):
-            raise InvariantViolationError(
-                f"G3 host {host} stores a final block with another's certificate"
+            self._check_finalization(
+                host, record.certificate, self._chain[height - 1][1], record.hash
             )
-        if hash_ != self._notarized:
-            if not self._is_notarized(round_, hash_):
-                raise InvariantViolationError(f"G3 {round_} is final and not notarized")
-            self._notarized = hash_
 
-    def _is_notarized(self, round_: EpochView, hash_: bytes) -> bool:
-        """Say whether a quorum may have voted for a block: honest votes stored, and all others."""
-        hosts = self._hosts[round_[0]]
-        notarizers = sum(self._durable.get((other, round_, _NOTARIZE)) == hash_ for other in hosts)
+    def _check_finalization(self, host: int, data: bytes, header: Header, hash_: bytes) -> None:
+        """Check that a stored finalization matches its block, and that the block is notarized."""
+        epoch_view = (header.epoch, header.view)
+        if self._check_certificate("G3", host, "stored", data) != (_FINALIZE, epoch_view, hash_):
+            raise InvariantViolationError(
+                f"G3 host {host} stored a final block with a certificate that does not finalize it"
+            )
+        if hash_ != self._last_notarized:
+            if not self._is_notarized(epoch_view, hash_):
+                raise InvariantViolationError(
+                    f"G3 the block of (epoch, view) {epoch_view} is final but not notarized"
+                )
+            self._last_notarized = hash_
+
+    def _is_notarized(self, epoch_view: EpochView, hash_: bytes) -> bool:
+        """Return True if a block's stored honest votes plus all Byzantine hosts reach a quorum."""
+        hosts = self._hosts[epoch_view[0]]
+        notarizers = sum(
+            self._stored_votes.get((other, epoch_view, _NOTARIZE)) == hash_ for other in hosts
+        )
         return notarizers + len(self.byzantine) >= quorum_of(len(hosts))
 
-    def _committed(self, host: int, block: Committed) -> None:
+    def _check_reported_block(self, host: int, block: Committed) -> None:
         height = block.height
-        if height != self._shown[host] + 1:
+        if height != self._reported[host] + 1:
             raise InvariantViolationError(
-                f"G5 host {host} shows height {height} after {self._shown[host]}"
+                f"G5 host {host} reported height {height} directly after height "
+                f"{self._reported[host]}"
             )
-        self._shown[host] = height
+        self._reported[host] = height
         if height > len(self._chain):
             self._extend(height, block.hash, block.header.view)
         if (block.hash, block.header) != self._chain[height - 1]:
             raise InvariantViolationError(
-                f"G4 host {host} shows another block at {height} than others"
+                f"G4 host {host} reported a different block at height {height} than other hosts"
             )
         if block.certificate:
-            self._promised(host, block)
+            self._check_reported_finalization(host, block)
 
-    def _promised(self, host: int, block: Committed) -> None:
-        """What is shown need not be on this host's disk: a quorum has its votes for it on theirs."""
-        round_ = block.header.epoch, block.header.view
-        if self._valid("G3", host, "shows", block.certificate) != (_FINALIZE, round_, block.hash):
+    def _check_reported_finalization(self, host: int, block: Committed) -> None:
+        """Check that a quorum has stored its finalize votes for a block that a host reports.
+
+        The reporting host itself does not have to have stored the block's finality yet.
+        """
+        epoch_view = block.header.epoch, block.header.view
+        if self._check_certificate("G3", host, "reported", block.certificate) != (
+            _FINALIZE,
+            epoch_view,
+            block.hash,
+        ):
             raise InvariantViolationError(
-                f"G3 host {host} shows a block with another's certificate"
+                f"G3 host {host} reported a block with a certificate that does not finalize it"
             )
-        hosts = self._hosts[round_[0]]
-        kept = sum(self._durable.get((one, round_, _FINALIZE)) == block.hash for one in hosts)
-        if kept + len(self.byzantine) < quorum_of(len(hosts)):
+        hosts = self._hosts[epoch_view[0]]
+        stored_votes = sum(
+            self._stored_votes.get((validator, epoch_view, _FINALIZE)) == block.hash
+            for validator in hosts
+        )
+        if stored_votes + len(self.byzantine) < quorum_of(len(hosts)):
             raise InvariantViolationError(
-                f"G5 host {host} shows height {block.height}, {kept} have stored it"
+                f"G5 host {host} reported height {block.height}, but only {stored_votes} "
+                "honest hosts have stored their finalize vote"
             )
 
     def _extend(self, height: int, hash_: bytes, view: int) -> None:
-        """A new agreed block: check it against the chain so far."""
+        """Check a newly finalized block against the chain so far, and append it."""
         header_bytes, body_bytes = self._blocks[hash_]
         header, body = decode_as(header_bytes, Header), decode_as(body_bytes, Body)
         if (block_hash(header_bytes), header.height, header.view) != (
@@ -460,28 +543,37 @@ class Invariants:
             height,
             view,
         ):
-            raise InvariantViolationError(f"G4 height {height} is not what is said of it")
+            raise InvariantViolationError(
+                f"G4 the header at height {height} does not match the reported hash, height "
+                "and view"
+            )
         if self._chain:
-            parent, above = self._chain[-1]
-            follows = header.epoch, header.parent_view
-            if header.parent_hash != parent or follows != self._follows[-1]:
-                raise InvariantViolationError(f"G4 height {height} does not extend the final chain")
-            if header.time_ms <= above.time_ms:
-                raise InvariantViolationError(f"G4 height {height} is not later than its parent")
+            parent, parent_header = self._chain[-1]
+            parent_view = header.epoch, header.parent_view
+            if header.parent_hash != parent or parent_view != self._child_parent_views[-1]:
+                raise InvariantViolationError(
+                    f"G4 the block at height {height} does not extend the final chain"
+                )
+            if header.time_ms <= parent_header.time_ms:
+                raise InvariantViolationError(
+                    f"G4 the block time at height {height} is not later than its parent's"
+                )
         for action in body.actions:
             if action in self._actions:
-                raise InvariantViolationError(f"G8 action {action.hex()} is final twice")
+                raise InvariantViolationError(f"G8 action {action.hex()} was finalized twice")
             self._actions[action] = height
         self._chain.append((hash_, header))
         is_seal = header.flags == BlockFlag.SEAL
-        self._follows.append((header.epoch + 1, 0) if is_seal else (header.epoch, header.view))
+        self._child_parent_views.append(
+            (header.epoch + 1, 0) if is_seal else (header.epoch, header.view)
+        )
         self._heights[hash_] = height
         if self._root_of is not None and self._root_of(self.actions) != header.state_root:
             raise InvariantViolationError(
-                f"G6 the state root at height {height} is not the model's"
+                f"G6 the state root at height {height} differs from the reference model's"
             )
 
     @property
     def actions(self) -> tuple[bytes, ...]:
-        """Every final action, in order."""
+        """All finalized actions, in chain order."""
         return tuple(self._actions)

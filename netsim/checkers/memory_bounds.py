@@ -1,11 +1,11 @@
-"""What a replica may hold of what others send it, looked at from outside while it runs.
+"""Check that the data structures of a running replica stay within their size limits.
 
-The caps are those of the protocol, for each view, peer, dealer, holder and roll, and written down
-here once more: whatever somebody sends, and for how many views or heights, nothing grows with it.
+The limits per view, peer, dealer, holder and roll are restated here from the protocol. They must
+hold regardless of what peers send, and of how many views or blocks have passed.
 """
 
 # ruff: noqa: SLF001
-# A bound is on what is inside.
+# The limits apply to private data structures.
 
 from collections import Counter
 from collections.abc import Iterable
@@ -16,129 +16,158 @@ from consensus.simplex.engine import Engine
 from node.replica.replica import Replica
 
 ACTIONS_MAX = 16
-"""Of one player, waiting in the mempool (PROTOCOL 11.8)."""
+"""Actions of one player in the mempool (PROTOCOL 11.8)."""
 OPEN_BLOCKS_MAX = 64
-"""Above the final block."""
-KINDS_OF_VOTE, KINDS_AT_DICE = 3, 3
-"""Kinds of offences that an engine, or the dice, prove: one proof for each and validator (9.3)."""
+"""Blocks above the newest finalized block."""
+ENGINE_OFFENCE_KINDS, BEACON_OFFENCE_KINDS = 3, 3
+"""The kinds of offences that the engine and the beacon can prove.
+
+Each stores at most one piece of evidence per kind and validator (PROTOCOL 9.3).
+"""
 VIEWS_BELOW = 16
-"""Views below the final one of which votes are kept (PROTOCOL 7 R0)."""
+"""Views below the final view for which votes are retained (PROTOCOL 7 R0)."""
 STATEMENTS_MAX = 2
-"""Of one kind by one signer in one view (PROTOCOL 7 R0)."""
+"""Votes of one kind by one signer in one view (PROTOCOL 7 R0)."""
 BATCHES_AHEAD = 2
-"""A dealer's batches that may come next (PROTOCOL 11.2)."""
+"""Upcoming batches of one dealer that a node accepts (PROTOCOL 11.2)."""
 EARLY_ROLLS, PENDING_ROLLS = 8, 64
-"""Rolls whose close is not final yet, and that wait for shares (PROTOCOL 11.3, 11.4)."""
-QUESTIONS_MAX = 256
-"""Of a node's own that are not answered yet."""
+"""Rolls whose closing block is not final yet, and rolls awaiting shares (PROTOCOL 11.3, 11.4)."""
+STATUS_REQUESTS_MAX = 256
+"""A node's own STATUS requests that await a response."""
 HASHES_MAX, OPEN_HASHES_MAX, BODIES_MAX = 100_000, 48, 16
-"""Of one fetch: blocks known by hash, those of a target that is not final, bodies (PROTOCOL 10)."""
+"""Per block fetch: hashes for a final target, hashes for any other, and bodies (PROTOCOL 10)."""
 STATES_SERVED = 2
-"""Newest states from which others may fetch (PROTOCOL 10)."""
-VERDICTS_MAX = 512
-"""On certificates and secrets, each sort."""
+"""Recent snapshots that a node serves for state sync (PROTOCOL 10)."""
+CACHED_CHECKS_MAX = 512
+"""Cached verification results, for deal certificates and for secrets separately."""
 
-Measured: TypeAlias = list[tuple[str, int, int]]
-"""What there is, how much of it, and how much there may be."""
+Measurements: TypeAlias = list[tuple[str, int, int]]
+"""A list of (description, actual size, maximum size)."""
 
 
-def exceeded_bounds(replica: Replica, parties: int) -> str:
-    """Return what has grown beyond its bound among so many hosts, empty if nothing has."""
-    for what, many, most in _counts(replica, parties):
-        if many > most:
-            return f"{many} {what}; {most} at most"
+def exceeded_bounds(replica: Replica, host_count: int) -> str:
+    """Describe the first size limit that `replica` exceeds, or return "" if there is none."""
+    for description, size, limit in _measure_replica(replica, host_count):
+        if size > limit:
+            return f"{description}: {size}, limit {limit}"
     return ""
 
 
-def _counts(replica: Replica, parties: int) -> Measured:
+def _measure_replica(replica: Replica, host_count: int) -> Measurements:
     mempool, epoch, engine = replica._mempool, replica._epoch, replica.engine
-    voters, members = replica.validators.n, len(replica.final.membership.members)
+    validator_count, members = replica.validators.n, len(replica.final.membership.members)
     open_views = engine.view - engine.final.view
-    waiting = [len(actions) for actions in mempool._waiting]
+    waiting = [len(actions) for actions in mempool._pending]
     return [
-        ("actions of one player wait", max(waiting, default=0), ACTIONS_MAX),
-        ("actions are remembered", len(mempool._known), sum(waiting)),
-        ("proofs are kept against members", len(epoch.evidence.held()), members),
-        ("peers were helped", len(replica._helped_ms), parties),
-        ("peers have used their allowance", len(replica.workload._paid_us), parties),
-        ("frames of a peer wait", max(map(len, replica.workload.waiting.values()), default=0), 256),
-        ("peers are linked", len(replica._transfer.peers), parties),
-        ("states are served", len(replica._transfer.server._served), STATES_SERVED),
-        ("states are kept", len(epoch.execution._states), 2 * open_views + 2),
-        *_agreement(engine, voters, open_views),
-        *(_dice(epoch.beacon, voters) if epoch.beacon is not None else ()),
+        ("pending actions of one player", max(waiting, default=0), ACTIONS_MAX),
+        ("actions in the mempool index", len(mempool._by_envelope), sum(waiting)),
+        ("entries in the evidence pool", len(epoch.evidence.entries()), members),
+        ("peers with a catch-up timestamp", len(replica._next_catch_up_ms), host_count),
+        ("peers with a work budget", len(replica.budget._spent_until_us), host_count),
+        (
+            "deferred frames of one peer",
+            max(map(len, replica.budget.postponed.values()), default=0),
+            256,
+        ),
+        ("state sync peers", len(replica._transfer.peers), host_count),
+        ("served snapshots", len(replica._transfer.server._served), STATES_SERVED),
+        ("retained chain states", len(epoch.execution._states), 2 * open_views + 2),
+        *_measure_engine(engine, validator_count, open_views),
+        *(_measure_beacon(epoch.beacon, validator_count) if epoch.beacon is not None else ()),
     ]
 
 
-def _agreement(engine: Engine, voters: int, open_views: int) -> Measured:
-    rounds, fetcher, final_view = engine._rounds, engine._outside.fetcher, engine.final.view
-    views = rounds._rounds
-    highest, lowest = max(views, default=0), min(views, default=final_view)
-    said = [known.tally.statements.values() for known in views.values()]
-    masks = [one.voters for statements in said for one in statements]
-    most = 0
-    for statements in said:
-        if len(statements) > STATEMENTS_MAX:  # fewer never hold too many votes
-            votes = Counter(one.kind for one in statements for _ in range(one.voters.bit_count()))
-            most = max(most, *votes.values())
-    found = [
-        ("blocks are open", len(engine._chain._open), OPEN_BLOCKS_MAX),
-        ("proofs against voters", len(engine.evidence), KINDS_OF_VOTE * voters),
-        ("is the highest view kept", highest, max(engine.view, rounds.top_view) + 1),
-        ("views below the final one is the oldest kept", final_view - lowest, VIEWS_BELOW - 1),
-        ("statements that nobody made", masks.count(0), 0),
-        ("votes of a kind in one view", most, voters * STATEMENTS_MAX),
-        ("statements are remembered", len(rounds._statements), len(masks)),
-        ("questions are open", len(engine.timing._questions), QUESTIONS_MAX),
-        ("blocks are not sought again", len(fetcher._barren), open_views),
+def _measure_engine(engine: Engine, validator_count: int, open_views: int) -> Measurements:
+    view_store, fetcher, final_view = (
+        engine._views,
+        engine._dissemination.fetcher,
+        engine.final.view,
+    )
+    view_states = view_store._states
+    highest, lowest = max(view_states, default=0), min(view_states, default=final_view)
+    statements_by_view = [
+        view_state.tally.statements.values() for view_state in view_states.values()
+    ]
+    masks = [statement.signers for statements in statements_by_view for statement in statements]
+    largest = 0
+    for statements in statements_by_view:
+        if len(statements) > STATEMENTS_MAX:  # fewer statements cannot exceed the vote limit
+            votes = Counter(
+                statement.kind
+                for statement in statements
+                for _ in range(statement.signers.bit_count())
+            )
+            largest = max(largest, *votes.values())
+    sizes = [
+        ("unfinalized blocks", len(engine._chain._open), OPEN_BLOCKS_MAX),
+        (
+            "evidence entries in the engine",
+            len(engine.evidence),
+            ENGINE_OFFENCE_KINDS * validator_count,
+        ),
+        ("highest retained view", highest, max(engine.view, view_store.top_view) + 1),
+        ("retained views below the final view", final_view - lowest, VIEWS_BELOW - 1),
+        ("vote statements without signers", masks.count(0), 0),
+        ("votes of one kind in one view", largest, validator_count * STATEMENTS_MAX),
+        ("cached vote statements", len(view_store._statements), len(masks)),
+        ("unanswered status requests", len(engine.timing._requests), STATUS_REQUESTS_MAX),
+        ("abandoned fetch targets", len(fetcher._dead_ends), open_views),
     ]
     if (fetch := fetcher._fetch) is not None:
-        most = HASHES_MAX if fetch.final else OPEN_HASHES_MAX
-        found += [
-            ("hashes of a fetch", len(fetch._hashes), most),
-            ("bodies of a fetch", len(fetch._blocks), BODIES_MAX),
+        largest = HASHES_MAX if fetch.final else OPEN_HASHES_MAX
+        sizes += [
+            ("hashes in one block fetch", len(fetch._hashes), largest),
+            ("bodies in one block fetch", len(fetch._blocks), BODIES_MAX),
         ]
-    return found
+    return sizes
 
 
-def _dice(beacon: Beacon, voters: int) -> Measured:
+def _measure_beacon(beacon: Beacon, validator_count: int) -> Measurements:
     state, context = beacon._state, beacon._context
     if state is None:
         return []
-    found = [
-        ("proofs against holders", len(beacon.evidence), KINDS_AT_DICE * voters),
-        ("rolls run", len(beacon._running), PENDING_ROLLS),
-        ("verdicts on certificates", len(context._certificates), VERDICTS_MAX),
-        ("verdicts on secrets", len(context._secrets), VERDICTS_MAX),
+    sizes = [
+        (
+            "evidence entries in the beacon",
+            len(beacon.evidence),
+            BEACON_OFFENCE_KINDS * validator_count,
+        ),
+        ("rolls in progress", len(beacon._rolls), PENDING_ROLLS),
+        ("cached deal certificate checks", len(context._certificates), CACHED_CHECKS_MAX),
+        ("cached secret checks", len(context._secrets), CACHED_CHECKS_MAX),
     ]
     for batches in (beacon._deals, {**beacon._held, **beacon._stored}):
-        for dealer, many in _ahead(batches):
-            ahead, dealings = state.next_batch(dealer), state.dealings(dealer)
-            unused = ahead - dealings[0].batch if dealings else 0
-            found.append(("dealings of one dealer", many, unused + BATCHES_AHEAD))
-    for _, many in _ahead(beacon._certificates):
-        found.append(("certificates of one dealer", many, BATCHES_AHEAD))
-    if beacon._early:
-        early = Counter(holder for _, holder in beacon._early)
-        found.append(("early reveals of one holder", max(early.values()), EARLY_ROLLS))
-    for running in beacon._running.values():
+        for dealer, count in _dealers_over_limit(batches):
+            next_batch, dealings = state.next_batch(dealer), state.dealings(dealer)
+            unused = next_batch - dealings[0].batch if dealings else 0
+            sizes.append(("dealings of one dealer", count, unused + BATCHES_AHEAD))
+    for _, count in _dealers_over_limit(beacon._certificates):
+        sizes.append(("deal certificates of one dealer", count, BATCHES_AHEAD))
+    if beacon._early_reveals:
+        early = Counter(holder for _, holder in beacon._early_reveals)
+        sizes.append(("early reveals of one holder", max(early.values()), EARLY_ROLLS))
+    for running in beacon._rolls.values():
         roll = running.roll
-        found += [
-            ("holders answered", len(running.answered), 2 * voters),
-            ("reveals of one roll", len(roll.heard), voters),
-            ("reveals with paths of one roll", len(roll.heard_paths), voters),
-            ("reveals of one roll are not judged", len(roll._unjudged), 2 * voters),
+        sizes += [
+            (
+                "holders with a response timestamp",
+                len(running.last_response_ms),
+                2 * validator_count,
+            ),
+            ("reveals of one roll", len(roll.revealed), validator_count),
+            ("reveals with paths of one roll", len(roll.revealed_with_paths), validator_count),
+            ("unverified reveals of one roll", len(roll._unchecked_reveals), 2 * validator_count),
         ]
         for secret in roll._secrets:
-            shares = len(secret.claimed) + len(secret.proven)
-            found.append(("shares of one secret", shares, voters))
-    return found
+            shares = len(secret.unproven) + len(secret.proven)
+            sizes.append(("shares of one secret", shares, validator_count))
+    return sizes
 
 
-def _ahead(batches: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Return who dealt more of these batches than may always come next, and how many."""
+def _dealers_over_limit(batches: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Return (dealer, batch count) for each dealer with more than `BATCHES_AHEAD` batches."""
     dealers = [dealer for dealer, _ in batches]
     if len(dealers) <= BATCHES_AHEAD:
         return []
     counts = [(dealer, dealers.count(dealer)) for dealer in dict.fromkeys(dealers)]
-    return [(dealer, many) for dealer, many in counts if many > BATCHES_AHEAD]
+    return [(dealer, count) for dealer, count in counts if count > BATCHES_AHEAD]

@@ -1,8 +1,9 @@
-"""What honest nodes hear cheats sign, and from when on it proves something (PROTOCOL 9.3).
+"""Determine when an honest node has received enough to prove an offence (PROTOCOL 9.3).
 
-The kinds of offences are restated here from the bytes on the wire, who sent and who heard them, and
-not asked of the code that they judge. Counted is only what a node that lives on cannot have missed:
-in one of its lives and in one epoch, a window of views, batches and rolls, sent by whom it is about.
+The offences are detected from the frames on the wire, independently of the code under test. Only
+messages that a correct node cannot have missed are counted. They must arrive within one boot and
+one epoch, be within the node's window of views, batches and rolls, and come directly from their
+signer or in a certificate.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -41,33 +42,34 @@ from consensus.protocol.messages import (
 from consensus.vss.dealing import DealHeader
 from consensus.vss.reveal import RevealPayload
 
-BATCHES_TAKEN = 2
-"""Dealings are taken of a dealer's next batch and of the one behind it (PROTOCOL 11.2)."""
+BATCHES_ACCEPTED = 2
+"""A node accepts a dealer's next batch and the one after it (PROTOCOL 11.2)."""
 EARLY_ROLLS = 8
-"""Reveals are kept of so many rolls whose close is not final yet (PROTOCOL 11.4)."""
-FIELD = 2**255 - 19
-"""Shares are points of a polynomial over this field (PROTOCOL 11.1)."""
+"""A node keeps reveals for this many rolls whose closing block is not final (PROTOCOL 11.4)."""
+FIELD_ORDER = 2**255 - 19
+"""The order of the prime field over which secrets are shared (PROTOCOL 11.1)."""
 SHARE_BYTES = 32
 _CERTIFICATE, _SETTLE = 1, 2
 
 
-class Electorates(Protocol):
-    """Who votes in which epoch."""
+class ValidatorSets(Protocol):
+    """Provides the validator set of each epoch."""
 
     def keys_at(self, epoch: int) -> Sequence[tuple[int, PublicKey]]:
-        """Return the voters' hosts and keys by index, none of an epoch that nobody entered."""
+        """Return each validator's (host, key) in index order, or nothing for an unknown epoch."""
         ...
 
     def leader_at(self, epoch: int, view: int) -> int:
-        """Return the host that leads a view of a known epoch."""
+        """Return the host of the leader of `view` in a known epoch."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HearingWindow:
-    """Where a node stands when frames reach it; what is outside this it need not count.
+class ReceiveWindow:
+    """A node's progress when a frame arrives. It may ignore messages outside this window.
 
-    `next_batches` are the dealers' by index, `pending` the rolls that are closed and not settled.
+    `boot` counts the host's boots. `next_batches` holds each dealer's next batch, by validator
+    index. `pending` holds the rolls that are closed but not settled.
     """
 
     host: int
@@ -82,270 +84,305 @@ class HearingWindow:
 
 @dataclass(frozen=True, slots=True)
 class ProvableOffence:
-    """What a node can prove from now on: of whom, and a word for the kind of offence."""
+    """An offence that a node can prove: the offender's host, and the kind of offence."""
 
     offender: int
-    of: str
+    kind: str
 
 
 @dataclass(slots=True)
-class _Memory:
-    """What a node heard of cheats in one life and epoch."""
+class _Received:
+    """The Byzantine messages that one node has received during one boot and one epoch."""
 
-    life: tuple[int, int]
+    boot_epoch: tuple[int, int]
     votes: dict[tuple[int, int], list[VotePayload]] = field(default_factory=dict)
     deals: dict[tuple[int, int], bytes] = field(default_factory=dict)
     reveals: dict[tuple[int, int], RevealPayload | None] = field(default_factory=dict)
 
 
-def exclude(kind: int, digest: bytes, other: int, other_digest: bytes) -> bool:
-    """Say whether no honest validator votes both in one view (PROTOCOL 9.3, pairs 1 to 3)."""
-    if kind == other:
+def is_conflicting(kind: int, digest: bytes, other_kind: int, other_digest: bytes) -> bool:
+    """Return True if two votes in the same view conflict (PROTOCOL 9.3, offence codes 1 to 3)."""
+    if kind == other_kind:
         return digest != other_digest
-    return {kind, other} == {VoteKind.NULLIFY, VoteKind.FINALIZE}
+    return {kind, other_kind} == {VoteKind.NULLIFY, VoteKind.FINALIZE}
 
 
 def quorum_of(n: int) -> int:
-    """Return how many of `n` voters make a certificate (PROTOCOL 5)."""
+    """Return the quorum size for `n` validators (PROTOCOL 5)."""
     return n - (n - 1) // 3
 
 
 def share_at(shares: Mapping[int, bytes], holder: int) -> bytes:
-    """Return what a dealer gave a holder, from the shares of as many others as open a secret."""
+    """Compute the share of `holder` by Lagrange interpolation from a threshold of `shares`."""
     points = {j + 1: int.from_bytes(share, "big") for j, share in shares.items()}
-    found = 0
+    total = 0
     for x, y in points.items():
-        up = down = 1
+        numerator = denominator = 1
         for other in points:
             if other != x:
-                up = up * (holder + 1 - other) % FIELD
-                down = down * (x - other) % FIELD
-        found += y * up * pow(down, -1, FIELD)
-    return (found % FIELD).to_bytes(SHARE_BYTES, "big")
+                numerator = numerator * (holder + 1 - other) % FIELD_ORDER
+                denominator = denominator * (x - other) % FIELD_ORDER
+        total += y * numerator * pow(denominator, -1, FIELD_ORDER)
+    return (total % FIELD_ORDER).to_bytes(SHARE_BYTES, "big")
 
 
 class OffenceTracker:
-    """Remembers, for each honest node, what cheats let it hear in its present life."""
+    """Tracks the Byzantine messages that each honest node has received since its last boot."""
 
     def __init__(
-        self, chain_id: bytes, verify: Verify, electorates: Electorates, cheats: Sequence[int]
+        self,
+        chain_id: bytes,
+        verify: Verify,
+        validator_sets: ValidatorSets,
+        byzantine: Sequence[int],
     ) -> None:
-        """Listen to these cheats alone."""
+        """Create a tracker for offences by the hosts in `byzantine`."""
         self._chain_id = chain_id
         self._verify = verify
-        self._electorates = electorates
-        self._cheats = frozenset(cheats)
-        self._memories: dict[int, _Memory] = {}
-        self._kept: dict[tuple[int, int, int, int], bytes] = {}  # host, epoch, dealer, batch
-        self._named: dict[tuple[int, int], tuple[bytes, bytes]] = {}  # of an epoch's roll
-        self._bodies: dict[bytes, bytes] = {}  # of every block that was proposed
+        self._validator_sets = validator_sets
+        self._byzantine = frozenset(byzantine)
+        self._received_by_host: dict[int, _Received] = {}
+        # (host, epoch, dealer, batch) -> stored deal header
+        self._stored_deals: dict[tuple[int, int, int, int], bytes] = {}
+        # (epoch, roll) -> closing block hash and secrets digest
+        self._roll_secrets: dict[tuple[int, int], tuple[bytes, bytes]] = {}
+        self._bodies: dict[bytes, bytes] = {}  # the body of every proposed block, by hash
 
-    def _memory(self, host: int, life: tuple[int, int]) -> _Memory:
-        known = self._memories.get(host)
-        if known is None or known.life < life:
-            known = self._memories[host] = _Memory(life)
-        return known if known.life == life else _Memory(life)
+    def _received(self, host: int, boot_epoch: tuple[int, int]) -> _Received:
+        received = self._received_by_host.get(host)
+        if received is None or received.boot_epoch < boot_epoch:
+            received = self._received_by_host[host] = _Received(boot_epoch)
+        return received if received.boot_epoch == boot_epoch else _Received(boot_epoch)
 
     def _signer(self, epoch: int, domain: Domain, envelope: Envelope) -> tuple[int, int, bool]:
-        """Return a statement's index and host, -1 for strangers, and whether they signed it."""
-        for index, (host, key) in enumerate(self._electorates.keys_at(epoch)):
+        """Return the signer's index and host (-1 if unknown), and the signature's validity."""
+        for index, (host, key) in enumerate(self._validator_sets.keys_at(epoch)):
             if key_id(key) == envelope.kid:
                 message = signed_bytes(envelope.kid, domain, self._chain_id, envelope.payload)
                 return index, host, self._verify(key, message, envelope.signature)
         return -1, -1, False
 
-    # What honest nodes do, as anybody sees it.
+    # Actions of honest nodes.
 
-    def says(self, host: int, boot: int, data: bytes) -> list[ProvableOffence]:
-        """An honest node sends a frame: it names the secrets of a roll, or takes a block."""
-        number, message = parse_frame(data)
+    def on_send(self, host: int, boot: int, data: bytes) -> list[ProvableOffence]:
+        """Record a frame that an honest node sends, and return the offences that it must have seen.
+
+        A reveal identifies the secrets of a roll. A vote shows that the node has verified a block.
+        """
+        frame_type, message = parse_frame(data)
         match message:
-            case Envelope() if number is FrameType.REVEAL:
+            case Envelope() if frame_type is FrameType.REVEAL:
                 reveal = decode_as(message.payload, RevealPayload)
-                self._named[reveal.epoch, reveal.roll] = (reveal.close_hash, reveal.secrets)
+                self._roll_secrets[reveal.epoch, reveal.roll] = (reveal.close_hash, reveal.secrets)
             case Proposal() | Draft():
                 self._bodies[block_hash(message.header)] = message.body
-            case Envelope() if number is FrameType.VOTE:
+            case Envelope() if frame_type is FrameType.VOTE:
                 vote = decode_as(message.payload, VotePayload)
                 _, signer, _ = self._signer(vote.epoch, Domain.VOTE, message)
-                if signer == host:  # not a reminder of what another one said
-                    return list(self._judges(self._memory(host, (boot, vote.epoch)), vote))
+                if signer == host:  # not a forwarded vote of another validator
+                    return list(
+                        self._check_voted_block(self._received(host, (boot, vote.epoch)), vote)
+                    )
             case _:
                 pass
         return []
 
-    def _judges(self, memory: _Memory, vote: VotePayload) -> Iterator[ProvableOffence]:
-        """Who votes for a block has verified the certificates in it (R2)."""
+    def _check_voted_block(
+        self, received: _Received, vote: VotePayload
+    ) -> Iterator[ProvableOffence]:
+        """Process the certificates in a block, which a node verifies before it votes (rule R2)."""
         if vote.kind == VoteKind.NOTARIZE and vote.digest in self._bodies:
             body = decode_as(self._bodies[vote.digest], Body)
             for data in (body.parent_cert, *body.skips):
                 if data:
-                    yield from self._take_certificate(memory, decode_as(data, Certificate))
+                    yield from self._check_certificate(received, decode_as(data, Certificate))
 
-    def keeps(self, host: int, record: SharesLogged) -> None:
-        """An honest node has a dealing on its disk, which outlives it."""
+    def on_store(self, host: int, record: SharesLogged) -> None:
+        """Record that an honest node has stored a dealing, which therefore survives a restart."""
         payload = parse_envelope(record.deal).payload
-        self._kept[host, record.epoch, record.dealer, record.batch] = payload
+        self._stored_deals[host, record.epoch, record.dealer, record.batch] = payload
 
-    def finalizes(self, host: int, boot: int, epoch: int, body: Body) -> Iterator[ProvableOffence]:
-        """An honest node takes a block as final, and compares what stands in it."""
-        memory = self._memory(host, (boot, epoch))
+    def on_finalize(
+        self, host: int, boot: int, epoch: int, body: Body
+    ) -> Iterator[ProvableOffence]:
+        """Yield the offences that an honest node can prove once it finalizes a block."""
+        received = self._received(host, (boot, epoch))
         for item in body.system:
             if item[1] == _CERTIFICATE:
                 signed = parse_envelope(decode_as(item, DealCertificate).deal)
-                yield from self._compare_deal(host, memory, signed.payload)
+                yield from self._compare_deal(host, received, signed.payload)
             elif item[1] == _SETTLE:
-                yield from self._compare_shares(memory, epoch, decode_as(item, Settle))
+                yield from self._compare_shares(received, epoch, decode_as(item, Settle))
 
-    # What cheats let them hear.
+    # Messages from Byzantine nodes.
 
-    def hears(self, at: HearingWindow, sender: int, data: bytes) -> list[ProvableOffence]:
-        """Take a frame that reaches an honest node; return what it can prove with it."""
-        if sender not in self._cheats and data[0] != FrameType.CERTIFICATE:
+    def on_receive(self, window: ReceiveWindow, sender: int, data: bytes) -> list[ProvableOffence]:
+        """Record a frame that an honest node receives, and return the offences that it proves."""
+        if sender not in self._byzantine and data[0] != FrameType.CERTIFICATE:
             return []
         try:
-            return list(self._heard(at, sender, data))
+            return list(self._check_frame(window, sender, data))
         except DecodeError:
             return []
 
-    def _heard(self, at: HearingWindow, sender: int, data: bytes) -> Iterator[ProvableOffence]:
-        number, message = parse_frame(data)
+    def _check_frame(
+        self, window: ReceiveWindow, sender: int, data: bytes
+    ) -> Iterator[ProvableOffence]:
+        frame_type, message = parse_frame(data)
         match message:
-            case Envelope() if number is FrameType.VOTE:
+            case Envelope() if frame_type is FrameType.VOTE:
                 vote = decode_as(message.payload, VotePayload)
-                if vote.epoch == at.epoch and vote.view <= at.view + 1:
-                    yield from self._take_vote(at, sender, vote, message)
+                if vote.epoch == window.epoch and vote.view <= window.view + 1:
+                    yield from self._check_vote(window, sender, vote, message)
             case Proposal():
-                yield from self._take_proposal(at, sender, message)
-            case Certificate() if message.epoch == at.epoch and message.view > at.final_view:
-                memory = self._memory(at.host, (at.boot, at.epoch))
-                yield from self._take_certificate(memory, message)
+                yield from self._check_proposal(window, sender, message)
+            case Certificate() if (
+                message.epoch == window.epoch and message.view > window.final_view
+            ):
+                received = self._received(window.host, (window.boot, window.epoch))
+                yield from self._check_certificate(received, message)
             case DealMessage():
-                yield from self._take_deal(at, sender, parse_envelope(message.deal))
-            case Envelope() if number is FrameType.REVEAL:
-                self._take_reveal(at, sender, message)
+                yield from self._check_deal(window, sender, parse_envelope(message.deal))
+            case Envelope() if frame_type is FrameType.REVEAL:
+                self._record_reveal(window, sender, message)
             case RevealPaths():
-                self._take_reveal(at, sender, parse_envelope(message.reveal), with_paths=True)
+                self._record_reveal(window, sender, parse_envelope(message.reveal), with_paths=True)
             case _:
                 pass
 
-    def _take_vote(
-        self, at: HearingWindow, sender: int, vote: VotePayload, envelope: Envelope
+    def _check_vote(
+        self, window: ReceiveWindow, sender: int, vote: VotePayload, envelope: Envelope
     ) -> Iterator[ProvableOffence]:
-        _, host, is_signed = self._signer(at.epoch, Domain.VOTE, envelope)
-        is_vote = (vote.kind == VoteKind.NULLIFY) == (vote.digest == NO_DIGEST)
-        if not is_vote or host != sender or not is_signed:
+        _, host, is_signed = self._signer(window.epoch, Domain.VOTE, envelope)
+        is_well_formed = (vote.kind == VoteKind.NULLIFY) == (vote.digest == NO_DIGEST)
+        if not is_well_formed or host != sender or not is_signed:
             return
-        views = self._memory(at.host, (at.boot, at.epoch)).votes
-        for known in [one for one in views if one[0] <= at.final_view]:
-            del views[known]
+        views = self._received(window.host, (window.boot, window.epoch)).votes
+        for key in [earlier for earlier in views if earlier[0] <= window.final_view]:
+            del views[key]
         votes = views.setdefault((vote.view, sender), [])
-        if any(exclude(vote.kind, vote.digest, one.kind, one.digest) for one in votes):
+        if any(
+            is_conflicting(vote.kind, vote.digest, earlier.kind, earlier.digest)
+            for earlier in votes
+        ):
             yield ProvableOffence(sender, "votes")
         else:
             votes.append(vote)
 
-    def _take_proposal(
-        self, at: HearingWindow, sender: int, proposal: Proposal
+    def _check_proposal(
+        self, window: ReceiveWindow, sender: int, proposal: Proposal
     ) -> Iterator[ProvableOffence]:
-        """A leader's block carries its vote, and a second block of a view another one (R9)."""
+        """Process the leader's vote in a proposal.
+
+        A second block is a conflicting vote (rule R9).
+        """
         header, envelope = decode_as(proposal.header, Header), parse_envelope(proposal.vote)
         if body_hash(decode_as(proposal.body, Body)) != header.body_hash:
             return
-        named = block_hash(proposal.header)
-        self._bodies[named] = proposal.body
-        if header.epoch != at.epoch or not at.final_view < header.view <= at.view:
+        proposed_hash = block_hash(proposal.header)
+        self._bodies[proposed_hash] = proposal.body
+        if header.epoch != window.epoch or not window.final_view < header.view <= window.view:
             return
-        if self._electorates.leader_at(at.epoch, header.view) != sender:
+        if self._validator_sets.leader_at(window.epoch, header.view) != sender:
             return
-        if envelope.payload == vote_payload(VoteKind.NOTARIZE, at.epoch, header.view, named):
+        if envelope.payload == vote_payload(
+            VoteKind.NOTARIZE, window.epoch, header.view, proposed_hash
+        ):
             vote = decode_as(envelope.payload, VotePayload)
-            yield from self._take_vote(at, sender, vote, envelope)
+            yield from self._check_vote(window, sender, vote, envelope)
 
-    def _take_certificate(self, memory: _Memory, one: Certificate) -> Iterator[ProvableOffence]:
-        """A certificate holds its signers' votes: they stand against what these said before."""
-        votes, voters = memory.votes, self._electorates.keys_at(one.epoch)
-        mask = int.from_bytes(one.signers, "little")
-        signers = [voters[index] for index in range(len(voters)) if mask >> index & 1]
-        liars = [
+    def _check_certificate(
+        self, received: _Received, certificate: Certificate
+    ) -> Iterator[ProvableOffence]:
+        """Compare the votes in a valid certificate with those received from its signers."""
+        votes, validators = received.votes, self._validator_sets.keys_at(certificate.epoch)
+        mask = int.from_bytes(certificate.signers, "little")
+        signers = [validators[index] for index in range(len(validators)) if mask >> index & 1]
+        offenders = [
             host
             for host, _ in signers
-            for said in votes.get((one.view, host), ())
-            if exclude(one.kind, one.digest, said.kind, said.digest)
+            for vote in votes.get((certificate.view, host), ())
+            if is_conflicting(certificate.kind, certificate.digest, vote.kind, vote.digest)
         ]
-        if not liars or mask >> len(voters) or len(one.signers) != (len(voters) + 7) // 8:
+        if (
+            not offenders
+            or mask >> len(validators)
+            or len(certificate.signers) != (len(validators) + 7) // 8
+        ):
             return
-        if not quorum_of(len(voters)) <= len(signers) == len(one.signatures):
+        if not quorum_of(len(validators)) <= len(signers) == len(certificate.signatures):
             return
-        payload = vote_payload(VoteKind(one.kind), one.epoch, one.view, one.digest)
-        for (_, key), signature in zip(signers, one.signatures, strict=True):
+        payload = vote_payload(
+            VoteKind(certificate.kind), certificate.epoch, certificate.view, certificate.digest
+        )
+        for (_, key), signature in zip(signers, certificate.signatures, strict=True):
             message = signed_bytes(key_id(key), Domain.VOTE, self._chain_id, payload)
             if not self._verify(key, message, signature):
                 return
-        for host in dict.fromkeys(liars):
+        for host in dict.fromkeys(offenders):
             yield ProvableOffence(host, "votes")
 
-    # The dice.
+    # Dice beacon offences.
 
-    def _take_deal(
-        self, at: HearingWindow, sender: int, envelope: Envelope
+    def _check_deal(
+        self, window: ReceiveWindow, sender: int, envelope: Envelope
     ) -> Iterator[ProvableOffence]:
         header = decode_as(envelope.payload, DealHeader)
-        index, host, is_signed = self._signer(at.epoch, Domain.DEAL, envelope)
-        if not is_signed or (header.epoch, header.dealer, host) != (at.epoch, index, sender):
+        index, host, is_signed = self._signer(window.epoch, Domain.DEAL, envelope)
+        if not is_signed or (header.epoch, header.dealer, host) != (window.epoch, index, sender):
             return
-        if not 0 <= header.batch - at.next_batches[index] < BATCHES_TAKEN:
+        if not 0 <= header.batch - window.next_batches[index] < BATCHES_ACCEPTED:
             return
-        memory = self._memory(at.host, (at.boot, at.epoch))
-        yield from self._compare_deal(at.host, memory, envelope.payload)
-        memory.deals.setdefault((index, header.batch), envelope.payload)
+        received = self._received(window.host, (window.boot, window.epoch))
+        yield from self._compare_deal(window.host, received, envelope.payload)
+        received.deals.setdefault((index, header.batch), envelope.payload)
 
     def _compare_deal(
-        self, host: int, memory: _Memory, payload: bytes
+        self, host: int, received: _Received, payload: bytes
     ) -> Iterator[ProvableOffence]:
         header = decode_as(payload, DealHeader)
         key = (header.dealer, header.batch)
-        known = (memory.deals.get(key), self._kept.get((host, header.epoch, *key)))
-        voters = self._electorates.keys_at(header.epoch)
-        if any(one not in {None, payload} for one in known):
-            yield ProvableOffence(voters[header.dealer][0], "dealings")
+        earlier = (received.deals.get(key), self._stored_deals.get((host, header.epoch, *key)))
+        validators = self._validator_sets.keys_at(header.epoch)
+        if any(previous not in {None, payload} for previous in earlier):
+            yield ProvableOffence(validators[header.dealer][0], "dealings")
 
-    def _take_reveal(
-        self, at: HearingWindow, sender: int, envelope: Envelope, *, with_paths: bool = False
+    def _record_reveal(
+        self, window: ReceiveWindow, sender: int, envelope: Envelope, *, with_paths: bool = False
     ) -> None:
-        """A holder's first reveal of a roll counts; one with paths is left to other rules."""
+        """Record a holder's first reveal of a roll. If it has Merkle paths, it is not tracked."""
         reveal = decode_as(envelope.payload, RevealPayload)
-        _, host, is_signed = self._signer(at.epoch, Domain.REVEAL, envelope)
-        is_early = 0 <= reveal.roll - at.next_roll < EARLY_ROLLS
-        if reveal.epoch != at.epoch or host not in self._cheats:
+        _, host, is_signed = self._signer(window.epoch, Domain.REVEAL, envelope)
+        is_early = 0 <= reveal.roll - window.next_roll < EARLY_ROLLS
+        if reveal.epoch != window.epoch or host not in self._byzantine:
             return
-        if (is_early or reveal.roll in at.pending) and (is_signed or host == sender):
-            reveals = self._memory(at.host, (at.boot, at.epoch)).reveals
-            counts = is_signed and not with_paths
-            reveals.setdefault((reveal.roll, host), reveal if counts else None)
+        if (is_early or reveal.roll in window.pending) and (is_signed or host == sender):
+            reveals = self._received(window.host, (window.boot, window.epoch)).reveals
+            is_tracked = is_signed and not with_paths
+            reveals.setdefault((reveal.roll, host), reveal if is_tracked else None)
 
     def _compare_shares(
-        self, memory: _Memory, epoch: int, settle: Settle
+        self, received: _Received, epoch: int, settle: Settle
     ) -> Iterator[ProvableOffence]:
-        """The settle opens a roll: every share of it that was not the one dealt is false."""
-        hosts = [host for host, _ in self._electorates.keys_at(epoch)]
-        for (roll, host), reveal in list(memory.reveals.items()):
+        """Compare the received reveals with the shares that the roll's settlement determines."""
+        hosts = [host for host, _ in self._validator_sets.keys_at(epoch)]
+        for (roll, host), reveal in list(received.reveals.items()):
             if roll != settle.roll:
                 continue
-            del memory.reveals[roll, host]
+            del received.reveals[roll, host]
             if reveal is None or len(reveal.shares) != len(settle.openings):
                 continue
-            if (reveal.close_hash, reveal.secrets) != self._named.get((epoch, roll)):
+            if (reveal.close_hash, reveal.secrets) != self._roll_secrets.get((epoch, roll)):
                 continue
             for share, opening in zip(reveal.shares, settle.openings, strict=True):
-                # Of a dealing that shares no secret nobody's leaf is known (PROTOCOL 9.3).
+                # A false dealing does not determine the holders' shares (PROTOCOL 9.3).
                 if share and not opening.fault:
                     mask, parts = int.from_bytes(opening.holders, "little"), opening.shares
                     holders = [j for j in range(len(hosts)) if mask >> j & 1]
-                    open_to = {
-                        j: parts[SHARE_BYTES * at : SHARE_BYTES * (at + 1)]
-                        for at, j in enumerate(holders)
+                    opened_shares = {
+                        j: parts[SHARE_BYTES * position : SHARE_BYTES * (position + 1)]
+                        for position, j in enumerate(holders)
                     }
-                    if share != share_at(open_to, hosts.index(host)):
+                    if share != share_at(opened_shares, hosts.index(host)):
                         yield ProvableOffence(host, "shares")
                         break

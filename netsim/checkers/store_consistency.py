@@ -1,8 +1,7 @@
-"""What can be told of nodes by somebody who only reads their folders, while they run and afterwards.
+"""Check node processes from outside by reading their data directories, during and after a run.
 
-No word of a node is taken for more than it is: blocks are compared between stores, heights between
-looks, chips are counted from the state that the blocks lead to, and `bitcraps verify` has the last
-word on each folder.
+The checker compares blocks between stores, and checks that no store's height decreases. At the end,
+it counts the chips in each node's final state and runs `bitcraps verify` on each data directory.
 """
 
 import json
@@ -24,13 +23,13 @@ from node.runtime.inspection import NodeSummary, read_members, read_node_summary
 from node.storage.config import DataDir
 from node.storage.store import STORE_FILE, Store
 
-BLOCKS_PER_LOOK = 500
-"""Of one node, so that a look takes a fraction of a second; the rest is for the next."""
-VERIFY_SECONDS_MAX = 600
+BLOCKS_PER_POLL = 500
+"""The maximum number of blocks read per node and poll, which keeps a poll under a second."""
+VERIFY_TIMEOUT_SECONDS = 600
 
 
 @dataclass(frozen=True, slots=True)
-class _Seen:
+class _SeenBlock:
     hash: bytes
     root: str
     node: int
@@ -38,31 +37,33 @@ class _Seen:
 
 @dataclass(slots=True)
 class StoreChecker:
-    """Compares stores as they grow. `heights` is how far each node's store has been looked at.
+    """Compares the stores of `nodes` nodes as they grow.
 
-    `newest` is the greatest height that each node was ever seen at, -1 for one that lost its folder.
+    `heights` holds the height up to which each node's store has been checked. `newest` holds the
+    greatest final height seen in each store.
     """
 
     nodes: int
-    blocks: dict[int, _Seen] = field(default_factory=dict)
+    blocks: dict[int, _SeenBlock] = field(default_factory=dict)
     rolls: dict[tuple[int, int], bytes] = field(default_factory=dict)
     heights: list[int] = field(init=False)
     newest: list[int] = field(init=False)
 
     def __post_init__(self) -> None:
-        """Begin with nothing seen."""
+        """Start with no checked blocks."""
         self.heights = [0] * self.nodes
         self.newest = [0] * self.nodes
 
-    def forget(self, node: int) -> None:
-        """A node lost its folder: it may begin again, and come to no other blocks than before."""
+    def reset_node(self, node: int) -> None:
+        """Record that a node's data directory was wiped. It must still rebuild the same chain."""
         self.heights[node] = self.newest[node] = 0
 
-    def look(self, node: int, root: Path) -> list[int]:
-        """Read what is new in a node's store; return the heights that no node was seen at before.
+    def poll(self, node: int, root: Path) -> list[int]:
+        """Check the new blocks in a node's store, and return the heights seen for the first time.
 
         Raises:
-            InvariantViolationError: Something in it contradicts what was seen before, here or elsewhere.
+            InvariantViolationError: The store is unreadable, contains evidence, or contradicts
+                earlier reads of any store.
         """
         if not (root / STORE_FILE).exists():
             return []
@@ -85,15 +86,17 @@ class StoreChecker:
             )
         self.newest[node] = newest
         before = self.heights[node]
-        until = min(newest, before + BLOCKS_PER_LOOK)
-        first_seen = [at for at in range(before + 1, until + 1) if self._compare(node, store, at)]
+        until = min(newest, before + BLOCKS_PER_POLL)
+        first_seen = [
+            height for height in range(before + 1, until + 1) if self._compare(node, store, height)
+        ]
         for roll in store.rolls_above(before):
             if roll.height <= until:
-                known = self.rolls.setdefault((roll.session, roll.number), roll.proof)
-                if known != roll.proof:
+                first_proof = self.rolls.setdefault((roll.session, roll.number), roll.proof)
+                if first_proof != roll.proof:
                     raise InvariantViolationError(
-                        f"dice: node {node} has another proof of roll {roll.number} "
-                        f"of game {roll.session} than others"
+                        f"dice: node {node} has a different proof of roll {roll.number} "
+                        f"of session {roll.session} than other nodes"
                     )
         self.heights[node] = until
         return first_seen
@@ -101,14 +104,14 @@ class StoreChecker:
     def _compare(self, node: int, store: Store, height: int) -> bool:
         final = store.final(height)
         if final is None:
-            return False  # it fetched the state as a whole: the blocks below are elsewhere
+            return False  # The node skipped this block by state sync.
         seen = self.blocks.get(height)
         root = decode_as(final.header, Header).state_root.hex()
         if seen is None:
-            self.blocks[height] = _Seen(final.hash, root, node)
+            self.blocks[height] = _SeenBlock(final.hash, root, node)
             if any(item[1] == ITEM_EVIDENCE for item in decode_as(final.body, Body).system):
                 raise InvariantViolationError(
-                    f"evidence: block {height} proves that a node cheated"
+                    f"evidence: block {height} contains evidence, but all nodes are honest"
                 )
             return True
         if (seen.hash, seen.root) != (final.hash, root):
@@ -119,41 +122,41 @@ class StoreChecker:
         return False
 
 
-def read_end(node: int, root: Path) -> None:
-    """Judge where the node of a folder stands in the end; raises `InvariantViolationError`."""
+def check_final_state(node: int, root: Path) -> None:
+    """Read a node's final state from its data directory, and check it with `check_summary`."""
     try:
-        standing = read_node_summary(DataDir(root))
-        cheats = [
-            str(one["name"]) for one in read_members(DataDir(root))["members"] if one["cheated"]
+        summary = read_node_summary(DataDir(root))
+        convicted = [
+            str(member["name"])
+            for member in read_members(DataDir(root))["members"]
+            if member["cheated"]
         ]
     except OperatorError as error:
         raise InvariantViolationError(f"store: node {node}: {error}") from None
-    judge_end(node, standing, cheats)
+    check_summary(node, summary, convicted)
 
 
-def judge_end(node: int, standing: NodeSummary, cheats: Sequence[str]) -> None:
-    """Raise `InvariantViolationError` if chips came or went, or somebody counts as a cheat."""
-    if standing.total != standing.minted:
+def check_summary(node: int, summary: NodeSummary, convicted: Sequence[str]) -> None:
+    """Raise `InvariantViolationError` if chips are not conserved or any member is convicted."""
+    if summary.total != summary.minted:
         raise InvariantViolationError(
-            f"conservation: node {node} counts {standing.total:,} chips; "
-            f"{standing.minted:,} were minted"
+            f"conservation: node {node} counts {summary.total:,} chips; "
+            f"{summary.minted:,} were minted"
         )
-    if cheats:
-        raise InvariantViolationError(
-            f"evidence: at node {node} {', '.join(cheats)} counts as a cheat"
-        )
+    if convicted:
+        raise InvariantViolationError(f"evidence: node {node} has convicted {', '.join(convicted)}")
 
 
-async def verify_folder(root: Path, table_id: bytes) -> tuple[int, Mapping[str, Any]]:
-    """Run `bitcraps verify` on a folder; return its exit code and what it says."""
-    words = ["verify", str(root), "--table", table_id.hex(), "--json"]
-    with trio.fail_after(VERIFY_SECONDS_MAX):
-        done = await trio.run_process(
-            [sys.executable, "-m", "node", *words], capture_stdout=True, check=False,
+async def verify_data_dir(root: Path, table_id: bytes) -> tuple[int, Mapping[str, Any]]:
+    """Run `bitcraps verify` on a data directory, and return its exit code and JSON output."""
+    argv = ["verify", str(root), "--table", table_id.hex(), "--json"]
+    with trio.fail_after(VERIFY_TIMEOUT_SECONDS):
+        process = await trio.run_process(
+            [sys.executable, "-m", "node", *argv], capture_stdout=True, check=False,
             stderr=subprocess.DEVNULL,
         )  # fmt: skip
     try:
-        told: dict[str, Any] = json.loads(done.stdout)
+        output: dict[str, Any] = json.loads(process.stdout)
     except ValueError:
-        told = {"why": "it said nothing"}
-    return done.returncode, told
+        output = {"reason": "bitcraps verify printed no valid JSON"}
+    return process.returncode, output

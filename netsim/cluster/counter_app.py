@@ -1,7 +1,7 @@
-"""A counter as the replicated application, and a node of it: the least that agreement needs.
+"""A replicated counter, the minimal application for testing the consensus engine alone.
 
-An increment is named by its bytes and counts once. The node pushes the increments that it was given
-to everybody, and again while they wait.
+Each increment has a unique name and is counted once. A node broadcasts the increments that it
+accepts, and retransmits all pending increments until they are final.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,53 +23,53 @@ from consensus.simplex.engine import BuiltBlock, Engine
 from node.replica.effects import PeerId
 
 RESEND_DELTAS = 8
-RESEND_STEPS_MAX = 5
+RESEND_DOUBLINGS_MAX = 5
 
 
 class Counter:
-    """Adds up increments; each is named by its bytes and counts once."""
+    """A consensus `Application` whose state is a set of uniquely named increments."""
 
     def __init__(self, genesis: BlockHash) -> None:
-        """Start at nothing."""
+        """Create an empty counter at the genesis block."""
         self._states: dict[BlockHash, dict[bytes, None]] = {genesis: {}}
         self._parents: dict[BlockHash, BlockHash] = {}
-        self._draft: tuple[BlockHash, dict[bytes, None]] | None = None
+        self._built: tuple[BlockHash, dict[bytes, None]] | None = None
         self.base = genesis
         self.pool: dict[bytes, None] = {}
 
     @property
     def total(self) -> int:
-        """Increments that are final."""
+        """The number of finalized increments."""
         return len(self._states[self.base])
 
     @property
     def root(self) -> Digest:
-        """The root of the final state."""
+        """The state root of the newest finalized block."""
         return root_of(self._states[self.base])
 
     def add(self, name: bytes) -> None:
-        """Offer an increment."""
+        """Add an increment to the pending pool, unless it is already final."""
         if name not in self._states[self.base]:
             self.pool[name] = None
 
     def build(self, parent: BlockHash, height: int, time_ms: int, view: int) -> BuiltBlock:
-        """Take everything that the parent's chain does not hold."""
+        """Build a block with all pending increments that the parent's chain lacks."""
         del height, time_ms
         state = self._states[parent]
         names = tuple(name for name in self.pool if name not in state)
-        self._draft = (parent, {**state, **dict.fromkeys(names)})
-        return BuiltBlock((), names, root_of(self._draft[1]), digest("receipts", b""))
+        self._built = (parent, {**state, **dict.fromkeys(names)})
+        return BuiltBlock((), names, root_of(self._built[1]), digest("receipts", b""))
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the draft as this block's state."""
-        assert self._draft is not None, "nothing was drafted"
-        self._parents[block], self._states[block] = self._draft
-        self._draft = None
+        """Keep the state from the last `build` call as the state of `block`."""
+        assert self._built is not None, "adopt was called before build"
+        self._parents[block], self._states[block] = self._built
+        self._built = None
 
     def execute(self, block: BlockHash, header: Header, body: Body) -> str | None:
-        """Apply increments; a repeated one or another root makes the block invalid."""
+        """Apply a block. Return an error for a duplicate increment or a wrong state root."""
         parent = BlockHash(Digest(header.parent_hash))
-        assert block not in self._states, "a block is executed once"
+        assert block not in self._states, "a block must be executed only once"
         state = dict(self._states[parent])
         for name in body.actions:
             if name in state:
@@ -82,47 +82,52 @@ class Counter:
         return None
 
     def early_ms(self, block: BlockHash) -> int:
-        """Count at any time."""
+        """Return 0, because counter blocks never have to wait."""
         del block
         return 0
 
     def finalize(self, block: BlockHash) -> None:
-        """Drop what does not extend the final block."""
+        """Finalize `block`, and discard all states that do not descend from it."""
         self.base = block
-        kept = {block: self._states[block]}
-        for other, parent in self._parents.items():
-            if parent in kept:
-                kept[other] = self._states[other]
-        self._states = kept
-        self._parents = {other: parent for other, parent in self._parents.items() if other in kept}
-        self.pool = {name: None for name in self.pool if name not in kept[block]}
+        live_states = {block: self._states[block]}
+        for child, parent in self._parents.items():
+            if parent in live_states:
+                live_states[child] = self._states[child]
+        self._states = live_states
+        self._parents = {
+            child: parent for child, parent in self._parents.items() if child in live_states
+        }
+        self.pool = {name: None for name in self.pool if name not in live_states[block]}
 
     def has_work(self, tip: BlockHash) -> bool:
-        """Say whether an increment waits that the tip's chain does not hold."""
+        """Return True if a pending increment is not yet in the chain ending at `tip`."""
         state = self._states[tip]
         return any(name not in state for name in self.pool)
 
 
 def root_of(state: dict[bytes, None]) -> Digest:
-    """Return the root of a set of increments."""
+    """Return the state root of a set of increments."""
     return digest("counter", encode(sorted(state)))
 
 
 class CounterNode:
-    """An engine over a counter, with the inputs of a replica."""
+    """A simulated node that runs the consensus engine on a `Counter`."""
 
     def __init__(
         self,
         kid: bytes,
         genesis: BlockHash,
         records: Sequence[LogRecord],
-        engine: Callable[[Counter], Engine],
+        make_engine: Callable[[Counter], Engine],
     ) -> None:
-        """Resume; `engine` makes the agreement over the counter that it is given."""
+        """Create the node, and restore its own increments from the stored `records`.
+
+        `make_engine` creates the consensus engine for the given counter.
+        """
         self._kid = kid
         self.app = Counter(genesis)
-        self._engine = engine(self.app)
-        self._sends: list[Effect] = []
+        self._engine = make_engine(self.app)
+        self._pending_effects: list[Effect] = []
         self._seq = 0
         self._resend_ms: int | None = None
         self._resends = 0
@@ -133,56 +138,56 @@ class CounterNode:
 
     @property
     def engine(self) -> Engine:
-        """The agreement, for those who watch it."""
+        """The node's consensus engine."""
         return self._engine
 
     @property
     def deadline_ms(self) -> int | None:
-        """When `handle_deadline` is due."""
-        due = (self.engine.deadline_ms, self._resend_ms)
-        return min((at for at in due if at is not None), default=None)
+        """The monotonic time at which `handle_deadline` must be called, or None."""
+        deadlines = (self.engine.deadline_ms, self._resend_ms)
+        return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def start(self, now: Now) -> list[Effect]:
-        """Begin or resume."""
+        """Start the node after a boot."""
         self.engine.start(now)
         return self._step(now)
 
     def peer_up(self, peer: PeerId, now: Now) -> list[Effect]:
-        """Greet a peer."""
+        """Handle a newly established link to `peer`."""
         self.engine.peer_up(ValidatorIndex(peer), now)
         return self._step(now)
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[Effect]:
-        """Take frames in order."""
+        """Process a batch of (sender, frame) pairs in order."""
         for peer, data in batch:
             sender = ValidatorIndex(peer)
             try:
-                number, message = parse_frame(data)
+                frame_type, message = parse_frame(data)
             except DecodeError as error:
-                self._sends.append(PeerFault(sender, str(error)))
+                self._pending_effects.append(PeerFault(sender, str(error)))
                 continue
-            if number is FrameType.ACTION:
+            if frame_type is FrameType.ACTION:
                 assert isinstance(message, Envelope)
                 self.app.add(message.payload)
             else:
-                self.engine.receive(sender, number, message, now)
+                self.engine.receive(sender, frame_type, message, now)
         return self._step(now)
 
     def entropy(self, data: bytes, now: Now) -> list[Effect]:
-        """Nothing here asks for entropy."""
+        """Raise `NotImplementedError`, because this node never requests entropy."""
         raise NotImplementedError
 
     def handle_deadline(self, now: Now) -> list[Effect]:
-        """Do what is due."""
+        """Fire the timers that have expired."""
         return self._step(now)
 
     def increment(self, name: bytes, now: Now) -> list[Effect]:
-        """Take an increment from the user here: durable, then pushed to everybody."""
+        """Accept an increment from the local user, store it durably, then broadcast it."""
         self.app.add(name)
         self._seq += 1
         envelope = self._envelope(name)
-        self._sends.append(Persist((ActionLogged(seq=self._seq, envelope=envelope),)))
-        self._sends.append(Send(None, frame(FrameType.ACTION, envelope)))
+        self._pending_effects.append(Persist((ActionLogged(seq=self._seq, envelope=envelope),)))
+        self._pending_effects.append(Send(None, frame(FrameType.ACTION, envelope)))
         return self._step(now)
 
     def _envelope(self, name: bytes) -> bytes:
@@ -194,11 +199,11 @@ class CounterNode:
             self._resend_ms, self._resends = None, 0
         elif self._resend_ms is None or now.mono_ms >= self._resend_ms:
             if self._resend_ms is not None:
-                self._resends = min(self._resends + 1, RESEND_STEPS_MAX)
-                self._sends += [
+                self._resends = min(self._resends + 1, RESEND_DOUBLINGS_MAX)
+                self._pending_effects += [
                     Send(None, frame(FrameType.ACTION, self._envelope(name)))
                     for name in self.app.pool
                 ]
             self._resend_ms = now.mono_ms + (RESEND_DELTAS * self.engine.delta_ms << self._resends)
-        sends, self._sends = self._sends, []
-        return [*effects, *sends]
+        pending, self._pending_effects = self._pending_effects, []
+        return [*effects, *pending]

@@ -1,4 +1,4 @@
-"""Simulated tables: nodes wired into a network with the invariants watching."""
+"""A simulated cluster of counter nodes with invariant checking, and fast fake signatures."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -12,84 +12,90 @@ from consensus.simplex.engine import Engine, Tip, genesis
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.counter_app import Counter, CounterNode, root_of
 from netsim.cluster.event_loop import Network
-from netsim.model.host import Disk, Simulated
+from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 
-SEEN_MAX = 4_096
-"""Signatures that are remembered as good: nodes check the same ones within moments."""
+SIGNATURE_CACHE_MAX = 4_096
+"""Size of the cache of valid signatures. All nodes verify a signature at about the same time."""
 CHAIN_ID = digest("simulated", b"counter")
 LIVENESS_MS = 400_000
-"""What a healed table may take: the longest timer a few times over, as back-off has grown to it."""
+"""Time within which a healed cluster must make progress.
+
+It is several times the longest timeout, which exponential backoff may have reached.
+"""
 
 
 class FakeSigningKey:
-    """A key whose signatures cost a hash: nobody who lacks the object can make them."""
+    """A signing key whose signature is a keyed hash. Only a holder of the object can sign."""
 
     __slots__ = ("_secret", "public_key")
 
     def __init__(self, seed: bytes) -> None:
-        """Derive the key from its seed."""
+        """Derive the key from `seed`."""
         self._secret = seed
-        self.public_key = SigningKey(seed).public_key  # so that doors which admit keys let it in
+        # A real public key passes the validity checks on keys.
+        self.public_key = SigningKey(seed).public_key
 
     def sign(self, message: bytes) -> bytes:
-        """Return a 64-byte tag of `message`."""
+        """Return a 64-byte keyed hash of `message`."""
         return blake2b(message, key=self._secret).digest()
 
 
 class FakeSignatureScheme:
-    """Signatures for simulations: as long as Ed25519's, a hundred times as fast."""
+    """Verifies fake signatures, which have Ed25519's size but are about 100 times faster."""
 
     def __init__(self, keys: Sequence[FakeSigningKey]) -> None:
-        """Know the keys whose signatures can be checked."""
+        """Create a scheme that can verify the signatures of `keys`."""
         self._keys = {key.public_key: key for key in keys}
-        self._seen: dict[bytes, tuple[PublicKey, bytes]] = {}  # signatures that were good
+        self._valid_signatures: dict[
+            bytes, tuple[PublicKey, bytes]
+        ] = {}  # cache of valid signatures
 
     def make(self, seed: bytes) -> FakeSigningKey:
-        """Return the key of a seed, known from now on."""
+        """Create a key from `seed`, and register it for verification."""
         key = FakeSigningKey(seed)
         self._keys[key.public_key] = key
         return key
 
     def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        """Say whether `key` made `signature`."""
-        if self._seen.get(signature) == (key, message):
+        """Return True if `signature` is the signature of `message` by `key`."""
+        if self._valid_signatures.get(signature) == (key, message):
             return True
-        known = self._keys.get(key)
-        is_good = known is not None and known.sign(message) == signature
-        if is_good:
-            if len(self._seen) >= SEEN_MAX:
-                self._seen.clear()
-            self._seen[signature] = key, message
-        return is_good
+        signing_key = self._keys.get(key)
+        is_valid = signing_key is not None and signing_key.sign(message) == signature
+        if is_valid:
+            if len(self._valid_signatures) >= SIGNATURE_CACHE_MAX:
+                self._valid_signatures.clear()
+            self._valid_signatures[signature] = key, message
+        return is_valid
 
 
-class Agreeing(Simulated, Protocol):
-    """A node whose agreement can be watched."""
+class ConsensusNode(SimulatedNode, Protocol):
+    """A simulated node that exposes its consensus engine."""
 
     @property
     def engine(self) -> Engine:
-        """The agreement."""
+        """The node's consensus engine."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AdversarySeat:
-    """What an adversary gets: its key, an honest node to build on, and the world."""
+class AdversaryContext:
+    """The resources of a Byzantine host: its own keys, an honest node to wrap, and the network."""
 
     index: int
     key: Signer
     player_key: Signer | None = None
     validators: Validators
     verify: Verify
-    node: Agreeing
+    node: ConsensusNode
     network: Network
     chain_id: bytes
     epoch: Callable[[], int] = lambda: 0
 
 
 class CounterCluster:
-    """`n` validators that agree on a counter."""
+    """A simulated cluster of `n` validators that replicate a counter."""
 
     def __init__(
         self,
@@ -97,9 +103,12 @@ class CounterCluster:
         seed: int,
         *,
         links: Links | None = None,
-        adversaries: Mapping[int, Callable[[AdversarySeat], Simulated]] | None = None,
+        adversaries: Mapping[int, Callable[[AdversaryContext], SimulatedNode]] | None = None,
     ) -> None:
-        """Boot the table at virtual time 0; `adversaries` take the place of honest nodes."""
+        """Boot all hosts at virtual time 0.
+
+        `adversaries` maps host indices to factories for the Byzantine nodes that run there.
+        """
         seeds = [digest("key", bytes((i,))) for i in range(n)]
         self.keys = sorted(map(FakeSigningKey, seeds), key=lambda key: key.public_key)
         self.verify = FakeSignatureScheme(self.keys).verify
@@ -120,8 +129,8 @@ class CounterCluster:
         for index in range(n):
             self.network.boot(index)
 
-    def _boot(self, index: int, disk: Disk) -> Simulated:
-        def engine(app: Counter) -> Engine:
+    def _boot(self, index: int, disk: Disk) -> SimulatedNode:
+        def make_engine(app: Counter) -> Engine:
             return Engine(
                 chain_id=CHAIN_ID,
                 epoch=0,
@@ -135,15 +144,15 @@ class CounterCluster:
             )
 
         node = CounterNode(
-            self.validators.kids[index], genesis(CHAIN_ID).hash, disk.records, engine
+            self.validators.kids[index], genesis(CHAIN_ID).hash, disk.records, make_engine
         )
         self.nodes[index : index + 1] = [node]
-        self.invariants.restarted(index, node.engine.final.height, node.app.root)
+        self.invariants.check_restart(index, node.engine.final.height, node.app.root)
         adversary = self._adversaries.get(index)
         if adversary is None:
             return node
         return adversary(
-            AdversarySeat(
+            AdversaryContext(
                 index=index,
                 key=self.keys[index],
                 validators=self.validators,
@@ -156,65 +165,74 @@ class CounterCluster:
 
     @property
     def honest(self) -> list[int]:
-        """The hosts that follow the protocol, up or down."""
+        """The indices of the honest hosts, whether or not they are running."""
         return [i for i in range(self.validators.n) if i not in self.byzantine]
 
     def increment(self, name: bytes, at: int | None = None) -> None:
-        """Give an increment to one honest host that is up, or to the one named if it is."""
-        up = [i for i in self.honest if self.network.hosts[i].node is not None]
-        if not up or (at is not None and at not in up):
+        """Submit an increment at host `at`, or at a random honest host that is running.
+
+        The increment is dropped if there is no such running honest host.
+        """
+        running = [i for i in self.honest if self.network.hosts[i].node is not None]
+        if not running or (at is not None and at not in running):
             return
         if at is None:
-            at = self.network.rng.choice(up)
+            at = self.network.rng.choice(running)
         effects = self.nodes[at].increment(name, self.network.clock(at))
         self.network.perform(at, effects)
 
-    def live(self) -> list[CounterNode]:
-        """Return the honest nodes that are up."""
+    def running_nodes(self) -> list[CounterNode]:
+        """Return the honest nodes that are running."""
         return [self.nodes[i] for i in self.honest if self.network.hosts[i].node is not None]
 
     def finals(self) -> list[Tip]:
-        """Return the final tips of honest nodes that are up."""
-        return [node.engine.final for node in self.live()]
+        """Return the newest finalized block of each running honest node."""
+        return [node.engine.final for node in self.running_nodes()]
 
     def totals(self) -> list[int]:
-        """Return the final count of each honest node that is up."""
-        return [node.app.total for node in self.live()]
+        """Return the finalized count of each running honest node."""
+        return [node.app.total for node in self.running_nodes()]
 
-    def quiet(self) -> bool:
-        """Say whether no honest node has a reason to speak."""
-        return not any(node.engine.awake or node.app.pool for node in self.live())
+    def is_idle(self) -> bool:
+        """Return True if no running honest node is active or has pending increments."""
+        return not any(node.engine.is_active or node.app.pool for node in self.running_nodes())
 
-    def settle(self, broken: Sequence[int] = ()) -> None:
-        """The liveness check: heal all but `broken`, and what they accepted becomes final in time.
+    def settle(self, offline: Sequence[int] = ()) -> None:
+        """Check liveness: heal all faults, then run until every pending increment is final.
+
+        Args:
+            offline: Hosts that are stopped and stay offline.
 
         Raises:
-            InvariantViolationError: Nodes are stuck, or do not come to rest.
+            InvariantViolationError: The nodes are not idle at the same block after `LIVENESS_MS`,
+                or an honest node holds invalid evidence.
         """
         network = self.network
         network.links = Links()
         network.heal()
         for index, host in enumerate(network.hosts):
             host.crash_after = None
-            if index in broken:
+            if index in offline:
                 host.node = None
             elif host.node is None:
                 network.boot(index)
         limit_ms = network.now_ms + LIVENESS_MS
-        while network.now_ms < limit_ms and not self._at_rest():
+        while network.now_ms < limit_ms and not self._has_converged():
             network.run(network.now_ms + 500)
-        if not self._at_rest():
-            raise InvariantViolationError(f"L not at rest after {LIVENESS_MS} ms: {self._stand()}")
+        if not self._has_converged():
+            raise InvariantViolationError(
+                f"L the cluster has not converged after {LIVENESS_MS} ms: {self._describe_nodes()}"
+            )
         for index in self.honest:
-            self.invariants.accused(index, self.nodes[index].engine.evidence)
+            self.invariants.check_evidence(index, self.nodes[index].engine.evidence)
 
-    def _at_rest(self) -> bool:
+    def _has_converged(self) -> bool:
         finals = self.finals()
-        return self.quiet() and all(final == finals[0] for final in finals)
+        return self.is_idle() and all(final == finals[0] for final in finals)
 
-    def _stand(self) -> str:
+    def _describe_nodes(self) -> str:
         return "; ".join(
-            f"{node.engine.me}: view {node.engine.view} final {node.engine.final.height} awake "
-            f"{node.engine.awake} pool {len(node.app.pool)}"
-            for node in self.live()
+            f"{node.engine.me}: view {node.engine.view} final {node.engine.final.height} active "
+            f"{node.engine.is_active} pool {len(node.app.pool)}"
+            for node in self.running_nodes()
         )

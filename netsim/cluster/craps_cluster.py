@@ -1,4 +1,4 @@
-"""Simulated craps tables: whole replicas, with players who sit, bet, are ready and throw."""
+"""A simulated craps table of complete replicas, with simple scripted players."""
 
 import functools
 from collections.abc import Callable, Mapping, Sequence
@@ -24,19 +24,19 @@ from consensus.protocol.validators import Validators
 from consensus.simplex.double_sign_guard import SigningFloor
 from consensus.vss.keys import BoxKey
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.cluster.counter_cluster import LIVENESS_MS, AdversarySeat, FakeSignatureScheme
+from netsim.cluster.counter_cluster import LIVENESS_MS, AdversaryContext, FakeSignatureScheme
 from netsim.cluster.event_loop import Network
-from netsim.model.host import Disk, Simulated
+from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams, encode_params
 from node.game.receipts import DONE, BlockResult, Receipt, RollResult
-from node.recording.recorder import Plain, RecordedReplica, RecordingTape
-from node.replica.effects import Answer, Played, Rebased, Submission
+from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
+from node.replica.effects import BlockExecuted, StateSyncCompleted, Submission, SubmissionResult
 from node.replica.genesis import Join, MemberKeys as JoiningMember, build_descriptor, chain_id_of
 from node.replica.key_ring import EpochKeys
-from node.replica.membership import Admit, Member, SetVote, founder
+from node.replica.membership import Admit, Member, SetVote, new_member
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica, Setup
 from node.replica.state import ChainContext
@@ -45,31 +45,31 @@ from node.storage.table_file import Accept, Table
 CHAIN_ID = digest("simulated", b"craps")
 CRAPS = 1
 THINK_MS = 400
-"""How often a simulated player looks at the table."""
-PARSED_MAX = 512
-"""Frames of a table whose message is remembered: it goes to several nodes within moments."""
+"""The interval between a simulated player's decisions."""
+PARSE_CACHE_MAX = 512
+"""Size of the cluster's cache of parsed frames. Several nodes parse each broadcast frame."""
 
-_PLAIN = (Send, Persist)
-"""Effects that tell nothing of the game, which are nearly all."""
+_ROUTINE_EFFECTS = (Send, Persist)
+"""The most common effects, which carry no game events."""
 
 MakeNetwork: TypeAlias = Callable[
-    [int, Callable[[int, Disk], Simulated], Callable[[int, object], None]], Network
+    [int, Callable[[int, Disk], SimulatedNode], Callable[[int, object], None]], Network
 ]
-"""Makes the network of so many hosts from what boots them and what observes their effects."""
+"""Creates a network from the host count, a boot function and an effect observer."""
 
 
-def remembering(check: Verify) -> Verify:
-    """Return a verifier that asks `check` once for each signature: many nodes share its memory."""
-    known: dict[tuple[bytes, bytes, bytes], bool] = {}
+def caching_verifier(check: Verify) -> Verify:
+    """Return a verifier that calls `check` once per signature. All nodes can share it."""
+    cache: dict[tuple[bytes, bytes, bytes], bool] = {}
 
-    def remembered(key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        name = (key, message, signature)
-        verdict = known.get(name)
-        if verdict is None:
-            verdict = known[name] = check(key, message, signature)
-        return verdict
+    def cached_verify(key: PublicKey, message: bytes, signature: bytes, /) -> bool:
+        cache_key = (key, message, signature)
+        is_valid = cache.get(cache_key)
+        if is_valid is None:
+            is_valid = cache[cache_key] = check(key, message, signature)
+        return is_valid
 
-    return remembered
+    return cached_verify
 
 
 def _seed(chain_id: bytes, purpose: str, index: int) -> bytes:
@@ -77,7 +77,7 @@ def _seed(chain_id: bytes, purpose: str, index: int) -> bytes:
 
 
 class CrapsCluster:
-    """`n` players, all of them voters, at one table of craps."""
+    """A simulated craps table whose `n` genesis members are all validators."""
 
     def __init__(
         self,
@@ -86,47 +86,60 @@ class CrapsCluster:
         *,
         links: Links | None = None,
         params: GameParams | None = None,
-        signatures: str = "stand-in",
+        signatures: str = "fake",
         newcomers: int = 0,
         chain_id: Digest = CHAIN_ID,
-        adversaries: Mapping[int, Callable[[AdversarySeat], Simulated]] | None = None,
+        adversaries: Mapping[int, Callable[[AdversaryContext], SimulatedNode]] | None = None,
         damaged: Sequence[int] = (),
         make_network: MakeNetwork | None = None,
         begin: bool = True,
-        described: bool = False,
+        with_descriptor: bool = False,
     ) -> None:
-        """Boot the table at virtual time 0, or at `begin`; `newcomers` are hosts that may join later.
+        """Create the table, and boot the genesis members at virtual time 0.
 
-        `adversaries` sit where honest nodes would. `damaged` hosts may lose what they signed and not know it, so
-        they are not judged either. A table that is `described` has terms that everybody signed, so
-        strangers can be shown them, and is named by them.
+        Args:
+            n: The number of genesis members.
+            seed: The seed of the default network.
+            links: The link behavior of the default network.
+            params: The table parameters.
+            signatures: "fake" for keyed hashes, "cached" for Ed25519 with a shared verification
+                cache, or any other value for plain Ed25519.
+            newcomers: The number of additional hosts that can join later.
+            chain_id: The table's id, which also seeds the members' keys.
+            adversaries: Factories for Byzantine nodes, by host index.
+            damaged: Hosts that may lose signed votes undetected. The invariants treat them as
+                Byzantine.
+            make_network: Creates a network to use instead of the default one.
+            begin: If False, no host boots until `begin` is called.
+            with_descriptor: If True, all members sign a descriptor, as third-party proofs require.
+                The table's id is then the descriptor's hash.
         """
         self._make_signer: Callable[[bytes], Signer] = SigningKey
         self.verify: Verify = verify
-        if signatures == "stand-in":
+        if signatures == "fake":
             scheme = FakeSignatureScheme([])
             self._make_signer, self.verify = scheme.make, scheme.verify
-        elif signatures == "memo":
-            self.verify = remembering(verify)
-        self._parse = functools.lru_cache(PARSED_MAX)(parse_frame)
+        elif signatures == "cached":
+            self.verify = caching_verifier(verify)
+        self._parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
         self._adversaries = dict(adversaries or {})
         self._make_members(chain_id, n, newcomers)
-        self._voters = tuple(range(n))
+        self._validator_slots = tuple(range(n))
         keys = tuple(PublicKey(member.consensus_key) for member in self._members)
         self.params = params or GameParams()
-        self.table = self._describe(n) if described else None
+        self.table = self._build_table(n) if with_descriptor else None
         self.chain_id = chain_id if self.table is None else self.table.chain_id
-        self._members_seen: tuple[Member, ...] = ()
+        self._checked_members: tuple[Member, ...] = ()
         self.floors: dict[int, SigningFloor] = {}
-        """Hosts that boot with a disk which may have forgotten votes, and up to where."""
-        self.keep: Callable[[int, Plain], None] | None = None
-        """Takes what a host records of its replica, if the table is to be played again."""
+        """Signing floors that override those of the hosts' disks at boot, by host index."""
+        self.on_record: Callable[[int, EntryValues], None] | None = None
+        """If set, replicas are recorded, and this is called with each host index and entry."""
         self.replicas: list[Replica] = []
-        self.answers: list[list[Answer]] = [[] for _ in self._keys]
-        self.rebased: list[int] = []
-        """Hosts that fetched a state, in order."""
+        self.answers: list[list[SubmissionResult]] = [[] for _ in self._keys]
+        self.state_synced: list[int] = []
+        """The hosts that completed a state sync, in order of completion."""
         self.results: list[BlockResult] = []
-        """What blocks did, in height order, as whoever played it first saw it."""
+        """The result of each block in height order, as reported by the first host to execute it."""
         self.validators = Validators(keys, self.chain_id)
         self.invariants = Invariants(
             self.validators,
@@ -140,8 +153,8 @@ class CrapsCluster:
             if make_network is not None
             else Network(seed, len(self._keys), self._boot, links=links, observe=self._observe)
         )
-        self.replayed: Callable[[BlockResult, Header, Body], None] = lambda *_block: None
-        """Called with a block that nobody had shown before the host that stored it restarted."""
+        self.on_replayed: Callable[[BlockResult, Header, Body], None] = lambda *_block: None
+        """Called for each block that a host first reports by replaying it after a restart."""
         if begin:
             self.begin()
 
@@ -151,108 +164,118 @@ class CrapsCluster:
             (make(_seed(chain_id, "vote", i)), make(_seed(chain_id, "player", i)))
             for i in range(n + newcomers)
         ]
-        founders = sorted(pairs[:n], key=lambda pair: pair[0].public_key)
-        self._keys = [*founders, *pairs[n:]]
-        self._boxes = [_seed(chain_id, "box", i) for i in range(n + newcomers)]
+        genesis_keys = sorted(pairs[:n], key=lambda pair: pair[0].public_key)
+        self._keys = [*genesis_keys, *pairs[n:]]
+        self._box_seeds = [_seed(chain_id, "box", i) for i in range(n + newcomers)]
         members = [
-            founder(
-                player.public_key,
+            new_member(
+                identity_key.public_key,
                 f"player {i}",
-                vote.public_key,
+                consensus_key.public_key,
                 X25519PrivateKey.from_private_bytes(box).public_key().public_bytes_raw(),
                 votes=True,
             )
-            for i, ((vote, player), box) in enumerate(zip(self._keys, self._boxes, strict=True))
+            for i, ((consensus_key, identity_key), box) in enumerate(
+                zip(self._keys, self._box_seeds, strict=True)
+            )
         ]
         self._members, self.newcomers = tuple(members[:n]), members[n:]
 
     def begin(self) -> None:
-        """Boot every founder's host."""
+        """Boot the hosts of all genesis members."""
         for index in range(len(self._members)):
             self.network.boot(index)
 
     def identity_of(self, index: int) -> bytes:
-        """Return the identity key of a founder or newcomer."""
+        """Return the identity key of a genesis member or newcomer."""
         return (*self._members, *self.newcomers)[index].identity
 
     def admission_of(self, index: int) -> Admit:
-        """Return what a voter says to let a newcomer in."""
+        """Return the operation that proposes a newcomer's signed join request for admission."""
         member = self.newcomers[index - len(self._members)]
-        asked = Join(
+        request = Join(
             b"an invite's own ",
-            JoiningMember(member.identity, member.consensus_key, member.box_key, member.nickname),
+            JoiningMember(
+                member.identity, member.consensus_key, member.dealing_key, member.nickname
+            ),
             (),
         )
         key = self._keys[index][1]
-        return Admit(sign_envelope(key, Domain.JOIN, self.chain_id, encode(asked)))
+        return Admit(sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)))
 
     def approval_of(self, index: int) -> Admit:
-        """Return the same in as few bytes as do: the identity once the request is proposed."""
+        """Return the shortest operation that approves a newcomer.
+
+        It contains only the identity key if the join request has already been proposed.
+        """
         identity = self.identity_of(index)
-        is_proposed = self.replicas[0].final.membership.proposed(identity) is not None
+        is_proposed = self.replicas[0].final.membership.find_applicant(identity) is not None
         return Admit(identity) if is_proposed else self.admission_of(index)
 
     @property
-    def voters(self) -> list[int]:
-        """The members that vote, by slot."""
-        return sorted(self.replicas[0].final.membership.voters)
+    def validator_slots(self) -> list[int]:
+        """The slots of the current validators in ascending order, according to host 0."""
+        return sorted(self.replicas[0].final.membership.validator_slots)
 
     @property
     def honest(self) -> list[int]:
-        """The hosts with a replica that are judged, up or down."""
+        """The booted hosts that the invariants treat as honest, whether or not they are running."""
         return [i for i in range(len(self.replicas)) if i not in self.invariants.byzantine]
 
-    def _describe(self, n: int) -> Table:
-        seats = [
-            JoiningMember(member.identity, member.consensus_key, member.box_key, member.nickname)
+    def _build_table(self, n: int) -> Table:
+        members = [
+            JoiningMember(
+                member.identity, member.consensus_key, member.dealing_key, member.nickname
+            )
             for member in self._members
         ]
-        descriptor = build_descriptor("simulated", bytes(16), seats, encode_params(self.params))
+        descriptor = build_descriptor("simulated", bytes(16), members, encode_params(self.params))
         chain_id = chain_id_of(descriptor)
-        consent = encode(Accept(chain_id))
+        acceptance = encode(Accept(chain_id))
         accepts = tuple(
-            sign_envelope(player, Domain.ACCEPT, chain_id, consent) for _, player in self._keys[:n]
+            sign_envelope(player, Domain.ACCEPT, chain_id, acceptance)
+            for _, player in self._keys[:n]
         )
         return Table(descriptor, accepts, ((),) * n)
 
     @property
-    def terms(self) -> ChainContext:
-        """What all states of the table have in common."""
+    def context(self) -> ChainContext:
+        """The constants that all chain states of this table share."""
         return ChainContext(self.chain_id, self.params, self.verify)
 
-    def _boot(self, index: int, disk: Disk) -> Simulated:
-        vote, player = self._keys[index]
+    def _boot(self, index: int, disk: Disk) -> SimulatedNode:
+        consensus_key, identity_key = self._keys[index]
         setup = Setup(
             chain_id=self.chain_id,
             members=self._members,
-            voters=self._voters,
+            validator_slots=self._validator_slots,
             params=self.params,
-            identity=player,
-            keys=EpochKeys(vote, BoxKey(self._boxes[index])),
+            identity=identity_key,
+            keys=EpochKeys(consensus_key, BoxKey(self._box_seeds[index])),
             make_signer=self._make_signer,
             verify=self.verify,
             parse=self._parse,
         )
-        self.invariants.players[key_id(player.public_key)] = index
-        floor = self.floors.get(index, disk.forgotten)
-        resumed = setup, disk.load(), disk.block, floor
-        if self.keep is None:
-            replica = Replica(*resumed)
+        self.invariants.players[key_id(identity_key.public_key)] = index
+        floor = self.floors.get(index, disk.signing_floor)
+        arguments = setup, disk.load(), disk.block, floor
+        if self.on_record is None:
+            replica = Replica(*arguments)
         else:
-            replica = RecordedReplica(RecordingTape(partial(self.keep, index)), *resumed)
+            replica = RecordedReplica(RecordingTape(partial(self.on_record, index)), *arguments)
         self.replicas[index : index + 1] = [replica]
-        self._note_epoch(replica)
-        self.invariants.restarted(index, replica.engine.final.height, replica.final.root)
+        self._register_epoch(replica)
+        self.invariants.check_restart(index, replica.engine.final.height, replica.final.root)
         if index not in self.invariants.byzantine:
-            self._take_replayed(replica, disk)
+            self._collect_replayed(replica, disk)
         adversary = self._adversaries.get(index)
         if adversary is None:
             return replica
         return adversary(
-            AdversarySeat(
+            AdversaryContext(
                 index=index,
-                key=vote,
-                player_key=player,
+                key=consensus_key,
+                player_key=identity_key,
                 validators=self.validators,
                 verify=self.verify,
                 node=replica,
@@ -262,131 +285,145 @@ class CrapsCluster:
             )
         )
 
-    def _take_replayed(self, replica: Replica, disk: Disk) -> None:
-        """Take results of blocks that a host had stored but, before its power failed, not shown."""
-        for result in replica.take_replayed():
+    def _collect_replayed(self, replica: Replica, disk: Disk) -> None:
+        """Collect the results of blocks that a host stored but did not report before it crashed."""
+        for result in replica.pop_replayed():
             if result.height == len(self.results) + 1:
                 self.results.append(result)
                 stored = disk.block(self.invariants.hash_at(result.height)) or (b"", b"")
                 header, body = stored[:2]
-                self.replayed(result, decode_as(header, Header), decode_as(body, Body))
+                self.on_replayed(result, decode_as(header, Header), decode_as(body, Body))
 
-    def _note_epoch(self, replica: Replica) -> None:
+    def _register_epoch(self, replica: Replica) -> None:
         membership = replica.final.membership
-        self.invariants.begins(membership.epoch, replica.validators, membership.voters)
+        self.invariants.enter_epoch(
+            membership.epoch, replica.validators, membership.validator_slots
+        )
 
     def _observe(self, host: int, effect: object) -> None:
         if isinstance(effect, Persist) and SealLogged in map(type, effect.records):
-            self._note_epoch(self.replicas[host])
+            self._register_epoch(self.replicas[host])
         self.invariants.observe(host, effect)
-        if isinstance(effect, _PLAIN):  # nearly always
+        if isinstance(effect, _ROUTINE_EFFECTS):  # the common case
             return
         match effect:
-            case Answer():
+            case SubmissionResult():
                 self.answers[host].append(effect)
-            case Played(height, result):
-                self._look_at_members(host)
+            case BlockExecuted(height, result):
+                self._check_convictions(host)
                 if height == len(self.results) + 1:
                     self.results.append(result)
                 elif self.results[height - 1] != result:
                     raise InvariantViolationError(
-                        f"G6 host {host} plays another result at {height}"
+                        f"G6 host {host} computed a different block result at height {height}"
                     )
-            case Rebased():
-                self.rebased.append(host)
-                self.network.at(self.network.now_ms + 1, lambda: self._begin_anew(host))
+            case StateSyncCompleted():
+                self.state_synced.append(host)
+                self.network.at(
+                    self.network.now_ms + 1, lambda: self._restart_after_state_sync(host)
+                )
             case _:
                 pass
 
-    def _look_at_members(self, host: int) -> None:
+    def _check_convictions(self, host: int) -> None:
         members = self.replicas[host].final.membership.members
-        if members is not self._members_seen:
-            self._members_seen = members
+        if members is not self._checked_members:
+            self._checked_members = members
             for slot, member in enumerate(members):
-                if member.cheated:
-                    self.invariants.convicted(host, slot)
+                if member.offence:
+                    self.invariants.check_conviction(host, slot)
 
-    def _begin_anew(self, host: int) -> None:
-        """Let a host go on from a state that it fetched, as its journal has it."""
+    def _restart_after_state_sync(self, host: int) -> None:
+        """Restart a host, so that it resumes from the snapshot that state sync stored."""
         if self.network.hosts[host].node is not None:
-            self.network.perform(host, self.replicas[host].rest())
+            self.network.perform(host, self.replicas[host].flush())
             self.network.crash(host)
             self.network.boot(host)
 
     @property
     def rolls(self) -> list[RollResult]:
-        """Every settled roll, in order."""
+        """All settled rolls, in order."""
         return [roll for result in self.results for roll in result.rolls]
 
-    def up(self) -> list[Replica]:
-        """Return the replicas of hosts that run."""
+    def running_replicas(self) -> list[Replica]:
+        """Return the replicas of the hosts that are running."""
         hosts = zip(self.replicas, self.network.hosts, strict=True)
         return [replica for replica, host in hosts if host.node is not None]
 
     def submit(self, index: int, *operations: AnyOperation) -> None:
-        """Let a player act; tickets are positions in the call."""
+        """Submit a player's operations, if the host is running. Tickets are argument positions."""
         if self.network.hosts[index].node is None:
             return
-        batch = [Submission(ticket, one) for ticket, one in enumerate(operations)]
+        batch = [Submission(ticket, operation) for ticket, operation in enumerate(operations)]
         effects = self.replicas[index].submit(batch, self.network.clock(index))
         self.network.perform(index, effects)
 
-    def ask(self, index: int, operation: AnyOperation) -> Receipt:
-        """Submit one operation, let time pass until it is answered, and return the receipt."""
-        known = len(self.answers[index])
+    def submit_and_wait(self, index: int, operation: AnyOperation) -> Receipt:
+        """Submit one operation, run the simulation until its receipt arrives, and return it."""
+        answers_before = len(self.answers[index])
         self.submit(index, operation)
         limit_ms = self.network.now_ms + LIVENESS_MS
-        while len(self.answers[index]) == known:
+        while len(self.answers[index]) == answers_before:
             if self.network.now_ms >= limit_ms:
-                raise InvariantViolationError(f"L no answer to {operation} within {LIVENESS_MS} ms")
+                raise InvariantViolationError(
+                    f"L no receipt for {operation} within {LIVENESS_MS} ms"
+                )
             self.network.run(self.network.now_ms + 10)
         return self.answers[index][-1].receipt
 
     def change_vote(self, index: int, vote: int) -> None:
-        """Let a member want a vote or none any more, and the epoch that changes it begin."""
+        """Change a member's voting status, and wait for the epoch that applies the change."""
         epoch = self.replicas[index].final.membership.epoch
-        receipt = self.ask(index, SetVote(vote))
+        receipt = self.submit_and_wait(index, SetVote(vote))
         assert receipt == DONE, receipt
-        self._pass_until(lambda: all(r.final.membership.epoch > epoch for r in self.up()))
+        self._run_until(
+            lambda: all(r.final.membership.epoch > epoch for r in self.running_replicas())
+        )
 
     def join(self, index: int) -> int:
-        """Let the host of a newcomer in: voters approve it, its node starts with an empty disk."""
+        """Admit a newcomer, boot its host with an empty disk, and return its slot."""
         member = self.newcomers[index - len(self._members)]
-        for voter in self.replicas[0].final.membership.voters:
+        for validator in self.replicas[0].final.membership.validator_slots:
             if self.replicas[0].final.membership.slot_of(key_id(member.identity)) is None:
-                self.ask(voter, self.approval_of(index))
+                self.submit_and_wait(validator, self.approval_of(index))
         kid = key_id(member.identity)
-        self._pass_until(lambda: self.replicas[0].final.membership.slot_of(kid) is not None)
+        self._run_until(lambda: self.replicas[0].final.membership.slot_of(kid) is not None)
         slot = self.replicas[0].final.membership.slot_of(kid)
         assert slot == index, f"slot {slot} for host {index}"
         self.network.boot(index)
-        self._pass_until(lambda: self.replicas[index].player is not None)
+        self._run_until(lambda: self.replicas[index].player is not None)
         return slot
 
-    def _pass_until(self, happened: Callable[[], bool]) -> None:
+    def _run_until(self, condition: Callable[[], bool]) -> None:
         limit_ms = self.network.now_ms + LIVENESS_MS
-        while not happened():
+        while not condition():
             if self.network.now_ms >= limit_ms:
-                raise InvariantViolationError(f"L members wait for {LIVENESS_MS} ms to change")
+                raise InvariantViolationError(
+                    f"L the membership change did not take effect within {LIVENESS_MS} ms"
+                )
             self.network.run(self.network.now_ms + 100)
 
     def play(self, rolls: int, limit_ms: int) -> None:
-        """Let everybody play until so many rolls are settled; raises `InvariantViolationError` if late."""
+        """Let all players play until `rolls` rolls have been settled in total.
+
+        Raises:
+            InvariantViolationError: This takes longer than `limit_ms`.
+        """
         limit_ms += self.network.now_ms
         while len(self.rolls) < rolls:
             if self.network.now_ms >= limit_ms:
                 raise InvariantViolationError(
-                    f"L {len(self.rolls)} of {rolls} rolls in {limit_ms} ms"
+                    f"L only {len(self.rolls)} of {rolls} rolls were settled by {limit_ms} ms"
                 )
-            self.let_play(THINK_MS)
+            self.play_turn(THINK_MS)
 
-    def let_play(self, ms: int, players: Sequence[int] | None = None) -> None:
-        """Let all, or these players, do what they wish, and so much time pass."""
+    def play_turn(self, ms: int, players: Sequence[int] | None = None) -> None:
+        """Let `players` (by default, all) act once, then run the simulation for `ms`."""
         for index in range(len(self.replicas)) if players is None else players:
-            self.submit(index, *self._wishes(index))
+            self.submit(index, *self._next_operations(index))
         self.network.run(self.network.now_ms + ms)
 
-    def _wishes(self, index: int) -> Sequence[AnyOperation]:
+    def _next_operations(self, index: int) -> Sequence[AnyOperation]:
         replica = self.replicas[index]
         game = replica.final.game
         if replica.pending or replica.player is None:
@@ -394,17 +431,22 @@ class CrapsCluster:
         if not game.sessions:
             return (CreateSession(CRAPS),) if index == 0 else ()
         session = game.sessions[0]
-        assert session is not None, "nobody finishes the session"
+        assert session is not None, "the scripted players never end the session"
         seat = session.seats[session.seat_of[index]] if index in session.seat_of else None
         if seat is None or seat.riding:
             return (Sit(0),)
-        if game.thrower(0) == index and seat.bets:
+        if game.shooter(0) == index and seat.bets:
             return (Roll(0),)
         bets = (PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(0, CrapsBet.FIELD, 0, 5))
         return (*bets, Ready(0)) if self.network.rng.random() < 0.5 else bets
 
     def settle(self) -> None:
-        """Heal everything; all nodes come to rest with one state and every chip, or `InvariantViolationError`."""
+        """Heal all faults, and run until all nodes are idle with the same state.
+
+        Raises:
+            InvariantViolationError: This takes longer than `LIVENESS_MS`, or chips are not
+                conserved.
+        """
         network = self.network
         network.links = Links()
         network.heal()
@@ -413,19 +455,23 @@ class CrapsCluster:
             if host.node is None:
                 network.boot(index)
         limit_ms = network.now_ms + LIVENESS_MS
-        while not self._at_rest():
+        while not self._has_converged():
             if network.now_ms >= limit_ms:
-                raise InvariantViolationError(f"L not at rest after {LIVENESS_MS} ms")
+                raise InvariantViolationError(
+                    f"L the cluster has not converged after {LIVENESS_MS} ms"
+                )
             network.run(network.now_ms + 500)
         game = self.replicas[0].final.game
         layout = sum(session.layout for session in game.sessions if session is not None)
         chips = sum(account.chips for account in game.accounts) + layout + game.bank
         if chips != game.minted:
-            raise InvariantViolationError(f"G6 {chips} chips of {game.minted}")
+            raise InvariantViolationError(
+                f"G6 the ledger holds {chips} chips, but {game.minted} were minted"
+            )
 
-    def _at_rest(self) -> bool:
+    def _has_converged(self) -> bool:
         finals = [replica.final for replica in self.replicas]
         return all(state.root == finals[0].root for state in finals) and not any(
-            replica.engine.awake or replica.pending or replica.final.closed
+            replica.engine.is_active or replica.pending or replica.final.closed
             for replica in self.replicas
         )

@@ -1,4 +1,4 @@
-"""A table whose members agreed to its terms, without the lobby that brings people to it."""
+"""Create a table with a signed descriptor directly from its members' keys, without a lobby."""
 
 from collections.abc import Iterable, Sequence
 
@@ -8,11 +8,11 @@ from node.storage.table_file import Table, member_of, sign_accept
 
 
 def member_keys(seeds: Iterable[bytes]) -> list[Keys]:
-    """Return the keys of these 32-byte seeds in the order in which their owners are members."""
+    """Derive keys from 32-byte seeds, and sort them into member order (by consensus key)."""
     return sorted(map(Keys, seeds), key=lambda keys: keys.consensus.public_key)
 
 
-def agreed_table(
+def build_signed_table(
     keys: Sequence[Keys],
     params: bytes = b"",
     *,
@@ -21,12 +21,13 @@ def agreed_table(
     nicknames: Sequence[str] = (),
     addresses: Sequence[Addresses] = (),
 ) -> Table:
-    """Return the table of these keys, which are in member order as all that names members is.
+    """Return a table whose descriptor is signed by all of `keys`.
 
-    Without nicknames they are "player 0" and so on; without addresses nobody can be dialled.
+    `keys`, `nicknames` and `addresses` must be in member order. The default nicknames are "player
+    0", "player 1" and so on. Without `addresses`, no member can be dialed.
     """
     names = nicknames or [f"player {i}" for i in range(len(keys))]
-    members = [member_of(each, name) for each, name in zip(keys, names, strict=True)]
+    members = [member_of(member, name) for member, name in zip(keys, names, strict=True)]
     descriptor = build_descriptor(name, nonce, members, params)
-    accepts = tuple(sign_accept(each, descriptor) for each in keys)
+    accepts = tuple(sign_accept(member, descriptor) for member in keys)
     return Table(descriptor, accepts, tuple(addresses) or ((),) * len(keys))

@@ -1,4 +1,7 @@
-"""What a scenario's faults do to the fabric beneath sockets, in trio's time, which may be virtual."""
+"""Apply a scenario's network faults to the network model in the node and process tiers.
+
+Faults are timed by trio's clock, which is virtual in the node tier.
+"""
 
 import random
 from collections.abc import Callable, Sequence
@@ -10,37 +13,41 @@ from netsim.model.network_model import FullMesh, Links, NetworkModel, Rates, pai
 from netsim.model.topology import Cities
 from netsim.scenario import schema as s
 
-Mend = Callable[[Sequence[tuple[int, int]]], None]
+HealLinks = Callable[[Sequence[tuple[int, int]]], None]
 
 
-def links_of(link: s.LinkPart, weather: s.LinkPart | s.Weather) -> Links:
-    """Return how links behave in some weather. With TCP what is lost comes late, in order."""
+def links_of(link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks) -> Links:
+    """Return the link behavior under `conditions`. Over TCP, loss causes delay instead of gaps."""
     return Links(
-        latency=weather.latency or link.latency,
-        loss=weather.loss * 1000,
-        duplication=weather.duplication * 1000,
-        replay=weather.replay * 1000,
-        reorder=weather.reorder * 1000,
-        corruption=weather.corruption * 1000,
-        stream=link.road == "tcp",
+        latency=conditions.latency or link.latency,
+        loss=conditions.loss * 1000,
+        duplication=conditions.duplication * 1000,
+        replay=conditions.replay * 1000,
+        reorder=conditions.reorder * 1000,
+        corruption=conditions.corruption * 1000,
+        stream=link.transport == "tcp",
     )
 
 
 def build_network_model(scenario: s.Scenario, rng: random.Random) -> NetworkModel:
-    """Return the network of a table of whole nodes."""
-    link, n = scenario.link, scenario.table
+    """Return the network model for one table of the node or process tier."""
+    link, n = scenario.link, scenario.table_size
     links = links_of(link, link)
     topology = scenario.topology
-    cities = Cities(n, topology.cities) if topology.kind == "cities" else FullMesh()
+    placement = Cities(n, topology.cities) if topology.kind == "cities" else FullMesh()
     return NetworkModel(
-        n, rng, links=links, topology=cities, rates=Rates(link.up, link.down, link.queue)
+        n, rng, links=links, topology=placement, rates=Rates(link.up, link.down, link.queue)
     )
 
 
-def swallowing(fault: s.BlackHole, among: int) -> list[tuple[int, int]]:
-    """Return the links of `among` nodes on which a black hole is."""
-    nodes, out, into = s.nodes_named(fault), fault.direction != "in", fault.direction != "out"
-    pairs = pairs_of(nodes, among, out=out, into=into)
+def black_hole_links(fault: s.BlackHole, node_count: int) -> list[tuple[int, int]]:
+    """Return the directed links that an MTU black hole affects among `node_count` nodes."""
+    nodes, outgoing, incoming = (
+        s.listed_nodes(fault),
+        fault.direction != "in",
+        fault.direction != "out",
+    )
+    pairs = pairs_of(nodes, node_count, outgoing=outgoing, incoming=incoming)
     return [
         (a, b)
         for a, b in pairs
@@ -49,35 +56,35 @@ def swallowing(fault: s.BlackHole, among: int) -> list[tuple[int, int]]:
 
 
 async def inject_network_fault(
-    fabric: NetworkModel, fault: s.AnyFault, link: s.LinkPart, now_us: int, mend: Mend
+    model: NetworkModel, fault: s.AnyFault, link: s.LinkSection, now_us: int, heal_links: HealLinks
 ) -> None:
-    """Begin a fault of the network and, where it ends by being undone, wait and undo it.
+    """Inject a network fault. If it must be undone explicitly, wait for its end and undo it.
 
-    `mend` undoes one cut of each link and lets go what waits for it.
+    `heal_links` must undo one cut of each given link and send the data that was waiting for it.
     """
-    nodes = s.nodes_named(fault)
+    nodes = s.listed_nodes(fault)
     seconds = fault.duration.mean_us / US_PER_S
     end_us = now_us + fault.duration.mean_us
     match fault:
         case s.Partition():
             pairs = pairs_between(fault.groups, one_way=fault.oneway)
-            fabric.block(pairs)
+            model.block(pairs)
             await trio.sleep(seconds)
-            mend(pairs)
+            heal_links(pairs)
         case s.Clog():
-            out, into = fault.direction != "in", fault.direction != "out"
-            fabric.clog(pairs_of(nodes, fabric.nodes, out=out, into=into), end_us)
+            outgoing, incoming = fault.direction != "in", fault.direction != "out"
+            model.clog(pairs_of(nodes, model.nodes, outgoing=outgoing, incoming=incoming), end_us)
         case s.BlackHole():
-            fabric.swallow(swallowing(fault, fabric.nodes), fault.mtu, end_us)
-        case s.Spike():
-            fabric.spike(pairs_of(nodes, fabric.nodes), fault.delay.us, end_us)
-        case s.Squeeze():
-            fabric.set_rates(nodes, Rates(fault.up, fault.down))
+            model.add_black_hole(black_hole_links(fault, model.nodes), fault.mtu, end_us)
+        case s.LatencySpike():
+            model.spike(pairs_of(nodes, model.nodes), fault.delay.us, end_us)
+        case s.Throttle():
+            model.set_rates(nodes, Rates(fault.up, fault.down))
             await trio.sleep(seconds)
-            fabric.set_rates(nodes, None)
-        case s.Weather():
-            fabric.set_links(links_of(link, fault))
+            model.set_rates(nodes, None)
+        case s.DegradedLinks():
+            model.set_links(links_of(link, fault))
             await trio.sleep(seconds)
-            fabric.set_links(None)
+            model.set_links(None)
         case _:
-            raise AssertionError(f"{fault} is none of the network")
+            raise AssertionError(f"{fault} is not a network fault")

@@ -1,9 +1,9 @@
-"""Simulated players: they sit, bet, are ready, throw, leave and come back, each by its own chance."""
+"""Simulated players that randomly sit, bet, roll, leave and return."""
 
 import random
 from collections.abc import Sequence
 
-from netsim.scenario.schema import Act, WorkloadPart
+from netsim.scenario.schema import ScriptedOperation, WorkloadSection
 from node.game.craps.board import POINT
 from node.game.operations import (
     CreateSession,
@@ -25,40 +25,42 @@ from node.replica.replica import Replica
 CRAPS = 1
 _PASS, _DONT_PASS, _COME, _DONT_COME = 1, 2, 3, 4
 _PLACE, _BUY, _LAY, _FIELD, _HARD = 9, 11, 12, 16, 17
-_SIX = (_PLACE, 6)
-OPENS = 0.2
-"""How likely it is that a player who finds no game opens one."""
+_PLACE_SIX = (_PLACE, 6)
+CREATE_SESSION_PROBABILITY = 0.2
+"""The probability per decision that a player creates a session while there are too few."""
 BETS_MAX = 8
-"""A simulated player holds no more at once; it still has bets to choose from."""
-_ANY_TIME = (
+"""A simulated player with this many bets adds only line bets."""
+_SIDE_BETS = (
     (_FIELD, 0, 5), (_HARD, 4, 1), (_HARD, 6, 2), (_HARD, 8, 1), (_HARD, 10, 2), (18, 0, 1),
     (19, 0, 1), (20, 2, 1), (20, 11, 2), (21, 13, 1), (21, 66, 1), (_PLACE, 4, 5), (_PLACE, 5, 10),
     (_PLACE, 6, 12), (_PLACE, 8, 6), (_PLACE, 9, 5), (_PLACE, 10, 10), (10, 5, 8), (10, 6, 5),
     (_BUY, 4, 20), (_BUY, 9, 40), (_LAY, 10, 40), (_LAY, 6, 24), (15, 6, 5), (13, 8, 10),
 )  # fmt: skip
-"""Kind, number and chips of bets that may be made at any time; a put needs the puck on."""
-_ODDS = {4: (5, 10), 5: (4, 6), 6: (5, 6), 8: (5, 6), 9: (4, 6), 10: (5, 10)}
-"""By point: a stake of odds behind a pass line, and of odds laid behind a don't pass."""
+"""(kind, number, stake) of bets that need no other bet. The put bet requires a point."""
+_ODDS_STAKES = {4: (5, 10), 5: (4, 6), 6: (5, 6), 8: (5, 6), 9: (4, 6), 10: (5, 10)}
+"""The stakes of pass line odds and of don't pass odds, by point."""
 
 
 class Player:
-    """One member at its node."""
+    """A simulated player that makes random decisions at its own node."""
 
-    def __init__(self, slot: int, rng: random.Random, workload: WorkloadPart) -> None:
-        """Play with a stream of chance of its own."""
+    def __init__(self, slot: int, rng: random.Random, workload: WorkloadSection) -> None:
+        """Create the player in member slot `slot`, with its own random generator."""
         self.slot = slot
         self._rng = rng
         self._workload = workload
-        self._leave = workload.leave_per_min * workload.think.us / 60_000_000
+        self._leave_probability = workload.leave_per_min * workload.think.us / 60_000_000
 
-    def wishes(self, replica: Replica) -> Sequence[AnyOperation]:
-        """Return what the player does now, looking at the final state of its own node."""
+    def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
+        """Return the player's next operations, based on the finalized state of its node."""
         if replica.pending or replica.player is None:
             return ()
         game = replica.final.game
         if len(game.sessions) < self._workload.sessions:
-            # Mostly one of them; two games are one too many, not wrong.
-            return (CreateSession(CRAPS),) if self._rng.random() < OPENS else ()
+            # Usually only one player creates the session. An extra one is harmless.
+            return (
+                (CreateSession(CRAPS),) if self._rng.random() < CREATE_SESSION_PROBABILITY else ()
+            )
         slot = self._rng.randrange(self._workload.sessions)
         session = game.sessions[slot]
         if session is None or session.phase >= Phase.CLOSED:
@@ -68,50 +70,50 @@ class Player:
             seat = session.seats[session.seat_of[self.slot]]
         if seat is None or seat.riding:
             return (Sit(slot),)
-        if self._leave and self._rng.random() < self._leave:
+        if self._leave_probability and self._rng.random() < self._leave_probability:
             return (Leave(slot),)
-        if game.thrower(slot) == self.slot and seat.bets:
+        if game.shooter(slot) == self.slot and seat.bets:
             if not session.board[POINT] and self._rng.random() < 0.02:
                 return (PassDice(slot),)
-            return (*self._bets(slot, session, seat), Roll(slot))
-        bets = self._bets(slot, session, seat)
+            return (*self._choose_bets(slot, session, seat), Roll(slot))
+        bets = self._choose_bets(slot, session, seat)
         return (*bets, Ready(slot)) if self._rng.random() < 0.5 else bets
 
-    def _bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
+    def _choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
         rng, point, bets = self._rng, session.board[POINT], seat.bets
-        wishes: list[AnyOperation] = []
+        operations: list[AnyOperation] = []
         keys = {(key.kind, key.number) for key in bets}
         if not point and not keys & {(_PASS, 0), (_DONT_PASS, 0)}:
-            wishes.append(PlaceBet(slot, _PASS if rng.random() < 0.7 else _DONT_PASS, 0, 10))
+            operations.append(PlaceBet(slot, _PASS if rng.random() < 0.7 else _DONT_PASS, 0, 10))
         if len(bets) >= BETS_MAX or rng.random() < 0.3:
-            return wishes
+            return operations
         if point:
-            taken, laid = _ODDS[point]
+            pass_odds, dont_pass_odds = _ODDS_STAKES[point]
             if (_PASS, 0) in keys and (5, 0) not in keys:
-                wishes.append(PlaceBet(slot, 5, 0, taken))
+                operations.append(PlaceBet(slot, 5, 0, pass_odds))
             if (_DONT_PASS, 0) in keys and (6, 0) not in keys:
-                wishes.append(PlaceBet(slot, 6, 0, laid))
+                operations.append(PlaceBet(slot, 6, 0, dont_pass_odds))
             if rng.random() < 0.3:
-                wishes.append(PlaceBet(slot, _COME if rng.random() < 0.7 else _DONT_COME, 0, 5))
-        kind, number, chips = rng.choice(_ANY_TIME)
-        wishes.append(PlaceBet(slot, kind, number, chips))
+                operations.append(PlaceBet(slot, _COME if rng.random() < 0.7 else _DONT_COME, 0, 5))
+        kind, number, chips = rng.choice(_SIDE_BETS)
+        operations.append(PlaceBet(slot, kind, number, chips))
         if bets and rng.random() < 0.15:
             key = rng.choice(list(bets))
-            what = TakeDown(slot, *key)
-            called = Working(slot, *key, rng.randrange(3))
-            wishes.append(what if rng.random() < 0.6 else called)
-        return wishes
+            take_down = TakeDown(slot, *key)
+            set_working = Working(slot, *key, rng.randrange(3))
+            operations.append(take_down if rng.random() < 0.6 else set_working)
+        return operations
 
 
-class Bettor:
-    """The player of a measurement: one bet up, then down again, so that no dice are needed."""
+class BetsOnlyPlayer:
+    """A benchmark player that repeatedly places and takes down one bet, and never rolls."""
 
     def __init__(self, slot: int) -> None:
-        """Begin without a bet."""
+        """Create the player in member slot `slot`."""
         self.slot = slot
 
-    def wishes(self, replica: Replica) -> Sequence[AnyOperation]:
-        """Return one operation, or the way to the seat."""
+    def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
+        """Return the next operation: create a session, sit, or place or take down the bet."""
         if replica.pending or replica.player is None:
             return ()
         game = replica.final.game
@@ -125,12 +127,16 @@ class Bettor:
         seat = session.seats[session.seat_of[self.slot]]
         if seat is None or seat.riding:
             return (Sit(0),)
-        return (TakeDown(0, *_SIX),) if _SIX in seat.bets else (PlaceBet(0, *_SIX, 6),)
+        return (
+            (TakeDown(0, *_PLACE_SIX),)
+            if _PLACE_SIX in seat.bets
+            else (PlaceBet(0, *_PLACE_SIX, 6),)
+        )
 
 
-def operation_of(act: Act) -> AnyOperation:
-    """Return what a scenario lets a member do, in the first session."""
-    match act.does:
+def operation_of(scripted: ScriptedOperation) -> AnyOperation:
+    """Convert a scenario's scripted operation into an operation on session 0."""
+    match scripted.command:
         case "open":
             return CreateSession(CRAPS)
         case "sit":
@@ -138,11 +144,11 @@ def operation_of(act: Act) -> AnyOperation:
         case "leave":
             return Leave(0)
         case "bet":
-            return PlaceBet(0, act.kind, act.number, act.chips)
+            return PlaceBet(0, scripted.kind, scripted.number, scripted.chips)
         case "reduce":
-            return Reduce(0, act.kind, act.number, act.chips)
+            return Reduce(0, scripted.kind, scripted.number, scripted.chips)
         case "take-down":
-            return TakeDown(0, act.kind, act.number)
+            return TakeDown(0, scripted.kind, scripted.number)
         case "ready":
             return Ready(0)
         case "roll":

@@ -1,10 +1,11 @@
-"""Nothing from outside enters a run: what would tell two runs of one seed apart raises instead.
+"""Determinism guard: make every source of nondeterminism raise an error during a simulation.
 
-Clocks, the system's randomness, the process's shared generator, threads, processes, the environment,
-files and their order, sockets, and where objects lie in memory. What cannot raise is the order of a
-set: the tidy test finds that in the source, and every sweep by running seeds in two processes whose
-hashes differ. Only the thread of the run is held to it; whatever else the process does is no part
-of a run.
+The guard covers clocks, system randomness, the global random generator, threads, subprocesses,
+environment variables, files, directory listings, sockets and object addresses. It applies only to
+the thread that runs the simulation.
+
+Iteration over a set cannot be intercepted. `tests/test_tidy.py` finds it in the source, and every
+sweep detects it by repeating seeds in a second process with a different hash seed.
 """
 
 import builtins
@@ -23,124 +24,130 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-OURS = ("consensus", "node", "netsim", "transport")
-_SHARED = tuple(
+PROJECT_PACKAGES = ("consensus", "node", "netsim", "transport")
+_GLOBAL_RANDOM_FUNCTIONS = tuple(
     name
     for name in dir(random)
     if getattr(getattr(random, name), "__self__", None) is getattr(random, "_inst")  # noqa: B009
 )
-"""The functions of the generator that the whole process shares."""
-_ENVIRONMENT = ("__getitem__", "__iter__", "__contains__")
+"""Names of the `random` functions that use the process-wide generator."""
+_ENVIRON_METHODS = ("__getitem__", "__iter__", "__contains__")
 
-Leaks = Mapping[Any, Sequence[str]]
+ForbiddenCalls = Mapping[Any, Sequence[str]]
 
-EVERYWHERE: Leaks = {
+FORBIDDEN_IN_NODE_TIER: ForbiddenCalls = {
     time: ("time", "monotonic", "monotonic_ns", "process_time", "process_time_ns", "sleep"),
-    random: _SHARED,
+    random: _GLOBAL_RANDOM_FUNCTIONS,
     random.SystemRandom: ("random", "getrandbits", "randbytes"),
     uuid: ("uuid1", "uuid4"),
     threading.Thread: ("start",),
     subprocess.Popen: ("__init__",),
     os: ("fork", "system", "getrandom"),
-    type(os.environ): _ENVIRONMENT,
+    type(os.environ): _ENVIRON_METHODS,
 }
-"""What neither a replica nor a whole node has a use for."""
+"""Functions that no in-process tier may call."""
 
-OF_REPLICAS: Leaks = {
-    **EVERYWHERE,
-    time: (*EVERYWHERE[time], "time_ns", "perf_counter", "perf_counter_ns"),
+FORBIDDEN_IN_CORE_TIER: ForbiddenCalls = {
+    **FORBIDDEN_IN_NODE_TIER,
+    time: (*FORBIDDEN_IN_NODE_TIER[time], "time_ns", "perf_counter", "perf_counter_ns"),
     secrets: ("token_bytes", "token_hex", "token_urlsafe", "randbelow", "randbits", "choice"),
-    os: (*EVERYWHERE[os], "urandom", "listdir", "scandir"),
+    os: (*FORBIDDEN_IN_NODE_TIER[os], "urandom", "listdir", "scandir"),
     io: ("open",),
     builtins: ("open",),
     socket.socket: ("__init__",),
 }
-"""And what a whole node asks for through doors that `netsim.tiers.node` holds."""
+"""Functions that the core tier may not call.
+
+The node tier allows the additional ones, because `netsim.tiers.node` controls how nodes use them.
+"""
 
 
-class LeakError(BaseException):
-    """Something from outside was about to enter a run, which then could not be repeated."""
+class NondeterminismError(BaseException):
+    """A simulation used a source of nondeterminism, so it could not be reproduced."""
 
 
 @contextmanager
-def sealed(leaks: Leaks = OF_REPLICAS) -> Iterator[None]:
-    """Let everything that differs from run to run raise `LeakError`."""
-    thread = threading.get_ident()
-    held: list[tuple[Any, str, Any]] = []
+def determinism_guard(forbidden: ForbiddenCalls = FORBIDDEN_IN_CORE_TIER) -> Iterator[None]:
+    """Make the `forbidden` functions raise `NondeterminismError` in the current thread.
 
-    def replace(owner: Any, name: str, value: Any) -> None:  # noqa: ANN401  (anything has parts)
-        held.append((owner, name, vars(owner)[name]))
+    `datetime.now`, unseeded generators, and calls of `id` or `hash` from project code always raise.
+    """
+    thread = threading.get_ident()
+    originals: list[tuple[Any, str, Any]] = []
+
+    def patch(owner: Any, name: str, value: Any) -> None:  # noqa: ANN401  (patches any object)
+        originals.append((owner, name, vars(owner)[name]))
         setattr(owner, name, value)
 
-    for owner, names in leaks.items():
+    for owner, names in forbidden.items():
         for name in names:
             if name in vars(owner):
                 full_name = f"{getattr(owner, '__name__', owner)}.{name}"
-                replace(owner, name, _forbidden(full_name, getattr(owner, name), thread))
-    replace(dt, "datetime", _timeless(thread))
-    replace(random.Random, "seed", _seeded(thread))
+                patch(owner, name, _guarded_function(full_name, getattr(owner, name), thread))
+    patch(dt, "datetime", _guarded_datetime(thread))
+    patch(random.Random, "seed", _guarded_seed(thread))
     for name in ("id", "hash"):
-        replace(builtins, name, _elsewhere(name, thread))
+        patch(builtins, name, _guarded_builtin(name, thread))
     try:
         yield
     finally:
-        for owner, name, value in reversed(held):
+        for owner, name, value in reversed(originals):
             setattr(owner, name, value)
 
 
-def _leak(name: str) -> LeakError:
-    return LeakError(f"{name} inside a run: it differs from run to run")
+def _error(name: str) -> NondeterminismError:
+    return NondeterminismError(f"{name} is nondeterministic and must not be used in a simulation")
 
 
-def _forbidden(name: str, original: Callable[..., Any], thread: int) -> Callable[..., Any]:
-    def refuse(*args: object, **kwargs: object) -> object:
+def _guarded_function(name: str, original: Callable[..., Any], thread: int) -> Callable[..., Any]:
+    def guarded(*args: object, **kwargs: object) -> object:
         if threading.get_ident() == thread:
-            raise _leak(name)
+            raise _error(name)
         return original(*args, **kwargs)
 
-    return refuse
+    return guarded
 
 
-def _timeless(thread: int) -> type[dt.datetime]:
-    """Return a datetime that does not know what time it is."""
+def _guarded_datetime(thread: int) -> type[dt.datetime]:
+    """Return a `datetime` subclass that cannot read the current time in `thread`."""
     original = dt.datetime
 
-    class Timeless(original):  # type: ignore[misc, valid-type]
+    class GuardedDatetime(original):  # type: ignore[misc, valid-type]
         @classmethod
         def now(cls, tz: dt.tzinfo | None = None) -> dt.datetime:
             if threading.get_ident() == thread:
-                raise _leak("datetime.now")
+                raise _error("datetime.now")
             return original.now(tz)
 
         utcnow = today = now
 
-    return Timeless
+    return GuardedDatetime
 
 
-def _seeded(thread: int) -> Callable[..., None]:
-    """Return a way to seed generators that wants a seed."""
+def _guarded_seed(thread: int) -> Callable[..., None]:
+    """Return a replacement for `Random.seed` that requires an explicit seed in `thread`."""
     original = random.Random.seed
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:  # noqa: ANN401
         if a is None and threading.get_ident() == thread:
-            raise _leak("random.Random without a seed")
+            raise _error("random.Random without a seed")
         original(self, a, version)
 
     return seed
 
 
-def _elsewhere(name: str, thread: int) -> Callable[[object], int]:
-    """Return a builtin that our own code may not call, but to say how a value of its own hashes."""
+def _guarded_builtin(name: str, thread: int) -> Callable[[object], int]:
+    """Return a replacement for `id` or `hash` that project code may call only in `__hash__`."""
     original: Callable[[object], int] = getattr(builtins, name)
 
-    def refuse(value: object) -> int:
-        caller = sys._getframe(1)  # noqa: SLF001  (there is no other way to know who asks)
+    def guarded(value: object) -> int:
+        caller = sys._getframe(1)  # noqa: SLF001  (needed to identify the caller)
         if (
             caller.f_code.co_name != "__hash__"
-            and caller.f_globals.get("__name__", "").partition(".")[0] in OURS
+            and caller.f_globals.get("__name__", "").partition(".")[0] in PROJECT_PACKAGES
             and threading.get_ident() == thread
         ):
-            raise _leak(f"{name}()")
+            raise _error(f"{name}()")
         return original(value)
 
-    return refuse
+    return guarded

@@ -1,4 +1,4 @@
-"""One simulated machine: what its disk keeps, what its clocks show, how fast it works."""
+"""A simulated machine: its disk, its clocks and its processing speed."""
 
 import random
 from collections.abc import Callable, Sequence
@@ -23,155 +23,170 @@ from consensus.protocol.effects import (
     SharesLogged,
     VoteLogged,
 )
-from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
+from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
 from node.replica.effects import PeerId
 from node.storage.watermark import RESERVED_VIEWS, newest_vote
 
 WALL_MS_START = 1_700_000_000_000
-"""What every host's wall clock shows at virtual time 0, plus the host's own error."""
+"""The true wall-clock time at virtual time 0, in Unix milliseconds."""
 PPM = 1_000_000
 
 
-class Simulated(Protocol):
-    """What a network drives: a replica, or anything with its inputs."""
+class SimulatedNode(Protocol):
+    """The interface through which the simulator drives a replica or a stand-in for one.
+
+    Every input method returns the effects that the simulator must perform.
+    """
 
     @property
     def deadline_ms(self) -> int | None:
-        """When `handle_deadline` is due, monotonic milliseconds."""
+        """The monotonic time at which `handle_deadline` must be called, or None."""
         ...
 
     def start(self, now: Now) -> Sequence[object]:
-        """Begin or resume."""
+        """Start the node after a boot."""
         ...
 
     def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
-        """Take note that a peer is back."""
+        """Handle a newly established link to `peer`."""
         ...
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
-        """Take frames, in order."""
+        """Process a batch of (sender, frame) pairs in order."""
         ...
 
     def entropy(self, data: bytes, now: Now) -> Sequence[object]:
-        """Take the answer to a `RequestEntropy`."""
+        """Accept the random bytes that a `RequestEntropy` effect requested."""
         ...
 
     def handle_deadline(self, now: Now) -> Sequence[object]:
-        """Do what is due."""
+        """Fire the timers that have expired."""
         ...
 
 
 class DiskError(Exception):
-    """The disk refuses: it is full, a sync failed, or what it holds is damaged."""
+    """A simulated disk is full, failed to sync, or holds corrupt data."""
 
 
 class Disk:
-    """What survives a crash: groups of records, each group whole or not at all.
+    """Simulated durable storage, to which groups of log records are appended atomically.
 
-    A disk that lies says that a group is durable and keeps it in a cache until its next honest
-    moment; a power cut takes what is only there. One that misdirects loses a group among others. The
-    seal tells how many rows there are, as the store's does, and the mark how far votes may have
-    gone; both are written with the rows.
+    Faults can be injected. A lying disk acknowledges a write but only caches it until the next
+    honest write, so a power cut can lose it. A misdirected write loses one group while later groups
+    survive.
+
+    Like the real store, the disk tracks the expected number of records and the signing watermark.
+    Both are updated together with the records.
     """
 
     def __init__(self) -> None:
-        """Start empty and honest."""
+        """Create an empty disk without faults."""
         self.records: list[LogRecord] = []
         self.lying = False
-        self.tears = False
-        """Whether a power cut leaves half of what was only in the cache, which shows at the start."""
-        self.refuses = ""
-        """Why every write fails now, if it does."""
-        self.rotten = False
-        """Whether some sector has changed: whoever reads everything finds it."""
+        self.tears_writes = False
+        """True if a power cut tears the cached writes, which the next startup detects as
+        corruption.
+        """
+        self.write_error = ""
+        """The error with which every write currently fails, or "" if writes succeed."""
+        self.is_corrupt = False
+        """True if a sector is corrupt. The startup check and every block read then fail."""
         self.is_copy = False
-        """Whether its mark is missing or of another disk: the host asks before it votes (PROTOCOL 9.2)."""
+        """True if the watermark is missing or belongs to another disk.
+
+        The node must then run the recovery check before it votes (PROTOCOL 9.2).
+        """
         self.writes = 0
-        self.mark = (0, 0)
-        """Epoch and view up to which votes may have been signed, as `sign.mark` has them."""
-        self._sealed = 0  # how many records there have to be
-        self._misdirects: random.Random | None = None
+        self.watermark = (0, 0)
+        """The signing watermark: the epoch and view up to which the node may have signed votes."""
+        self._expected_records = 0
+        self._misdirect_rng: random.Random | None = None
         self._overwrites = False
-        self._astray: tuple[LogRecord, ...] = ()  # written last, and not where they should be
-        self._cached: list[int] = []  # sizes of the groups that a power cut may take
+        self._misdirected: tuple[LogRecord, ...] = ()  # the last group, if it was misdirected
+        self._cached: list[int] = []  # sizes of the groups that a power cut can lose
         self._blocks: dict[bytes, tuple[bytes, bytes]] = {}
-        self._certificates: dict[bytes, bytes] = {}  # of final blocks
-        self._unreadable: dict[bytes, None] = {}  # blocks that are missing where they should be
+        self._certificates: dict[bytes, bytes] = {}  # finalizations by block hash
+        self._unreadable: dict[bytes, None] = {}  # hashes of blocks lost to a misdirected write
 
     def append(self, records: Sequence[LogRecord]) -> None:
-        """Make records durable, all of them; raises `DiskError` and keeps none."""
-        if self.refuses:
-            raise DiskError(self.refuses)
+        """Append a group of records atomically. Raises `DiskError` if the write fails."""
+        if self.write_error:
+            raise DiskError(self.write_error)
         self.writes += 1
-        if self._astray:
-            self._miss()
+        if self._misdirected:
+            self._lose_misdirected_write()
         if self.lying:
             self._cached.append(len(records))
         elif self._cached:
             self._cached.clear()
-        elif self._misdirects is not None:
-            self._astray = tuple(records)
+        elif self._misdirect_rng is not None:
+            self._misdirected = tuple(records)
         self.records.extend(records)
-        self._sealed += len(records)
+        self._expected_records += len(records)
         for record in records:
             match record:
                 case CertificateLogged():
-                    pass  # most of them
+                    pass  # The most common record is matched first, for speed.
                 case FinalLogged():
                     self._certificates[record.hash] = record.certificate
                 case VoteLogged() | FloorLogged():
                     self.is_copy = False
-                    if (record.epoch, record.view) > self.mark:
-                        self.mark = (record.epoch, record.view + RESERVED_VIEWS)
+                    if (record.epoch, record.view) > self.watermark:
+                        self.watermark = (record.epoch, record.view + RESERVED_VIEWS)
                 case BlockLogged():
                     self._blocks[record.hash] = (record.header, record.body)
                 case EpochKeysErased():
                     self._erase(record)
                 case FetchEnded() if not self._cached:
-                    self._delete(lambda one: isinstance(one, FetchedLogged))
+                    self._delete(lambda stored: isinstance(stored, FetchedLogged))
                 case EvidenceErased(slot=slot) if not self._cached:
-                    self._delete(lambda one: isinstance(one, EvidenceLogged) and one.slot == slot)
+                    self._delete(
+                        lambda stored: isinstance(stored, EvidenceLogged) and stored.slot == slot
+                    )
                 case _:
                     pass
 
     def misdirect(self, rng: random.Random, *, overwrites: bool) -> None:
-        """From now on say of a write that it is durable, and let it vanish once another follows.
+        """Misdirect the next write: acknowledge it, then lose it when another write follows.
 
-        It `overwrites` an older record, drawn from `rng`, if it lands on the place of one. A write
-        that none follows is only late: what a disk has lost last, `lying` is for.
+        If no write follows, nothing is lost. Use `lying` to lose the most recent writes.
+
+        Args:
+            rng: Selects the record that is overwritten.
+            overwrites: If True, the misdirected write also destroys one older record.
         """
-        self._misdirects, self._overwrites = rng, overwrites
+        self._misdirect_rng, self._overwrites = rng, overwrites
 
-    def settle(self) -> None:
-        """Misdirect no more."""
-        self._misdirects = None
-        self._astray = ()
+    def cancel_misdirection(self) -> None:
+        """Cancel a pending misdirected write."""
+        self._misdirect_rng = None
+        self._misdirected = ()
 
     def load(self) -> Recovered:
-        """Return what a start finds here."""
+        """Return the state that a node recovers from this disk at startup."""
         return Recovered.of(self.records)
 
     def check(self) -> None:
-        """See at a start that everything is there; raises `DiskError`."""
-        if self.rotten:
+        """Run the startup integrity check. Raises `DiskError` for corrupt or missing records."""
+        if self.is_corrupt:
             raise DiskError("its disk is damaged")
-        if len(self.records) != self._sealed:
-            raise DiskError(f"its disk has {len(self.records)} records of {self._sealed}")
+        if len(self.records) != self._expected_records:
+            raise DiskError(f"its disk has {len(self.records)} records of {self._expected_records}")
 
     @property
-    def forgotten(self) -> SigningFloor:
-        """How far a node may have voted beyond what is here (PROTOCOL 9.2)."""
+    def signing_floor(self) -> SigningFloor:
+        """The signing floor that covers votes missing from this disk (PROTOCOL 9.2)."""
         if self.is_copy:
             return SigningFloor(view=None)
-        epoch, view = self.mark
-        is_near = newest_vote(self.records) >= (epoch, view - RESERVED_VIEWS)
-        return NOTHING_FORGOTTEN if is_near else SigningFloor(epoch, view)
+        epoch, view = self.watermark
+        has_recent_vote = newest_vote(self.records) >= (epoch, view - RESERVED_VIEWS)
+        return NO_SIGNING_FLOOR if has_recent_vote else SigningFloor(epoch, view)
 
-    def _miss(self) -> None:
-        """Let the group that went astray be gone, and what it landed on."""
-        lost, rng = list(self._astray), self._misdirects
-        assert rng is not None, "a group went astray on a disk that misdirects"
-        self.settle()
+    def _lose_misdirected_write(self) -> None:
+        """Discard the misdirected group and the record that it overwrote, if any."""
+        lost, rng = list(self._misdirected), self._misdirect_rng
+        assert rng is not None, "only a disk that misdirects writes can have a misdirected group"
+        self.cancel_misdirection()
         older = self.records[: len(self.records) - len(lost)]
         if self._overwrites and older:
             lost.append(older.pop(rng.randrange(len(older))))
@@ -181,17 +196,17 @@ class Disk:
                 del self._blocks[record.hash]
                 self._unreadable[record.hash] = None
 
-    def _delete(self, is_over: Callable[[LogRecord], bool]) -> None:
-        kept = [record for record in self.records if not is_over(record)]
-        self._sealed -= len(self.records) - len(kept)
-        self.records = kept
+    def _delete(self, is_obsolete: Callable[[LogRecord], bool]) -> None:
+        remaining = [record for record in self.records if not is_obsolete(record)]
+        self._expected_records -= len(self.records) - len(remaining)
+        self.records = remaining
 
     def _erase(self, erased: EpochKeysErased) -> None:
-        """Forget the secrets of earlier epochs, as the store does; what was only cached stays."""
+        """Delete the secrets of earlier epochs like the real store, unless writes are cached."""
         if self._cached:
             return
 
-        def is_over(record: LogRecord) -> bool:
+        def is_obsolete(record: LogRecord) -> bool:
             match record:
                 case DealCertificateLogged() | SharesLogged():
                     return record.epoch < erased.epoch
@@ -200,54 +215,60 @@ class Disk:
                 case _:
                     return False
 
-        self._delete(is_over)
+        self._delete(is_obsolete)
 
-    def block(self, wanted: bytes) -> tuple[bytes, bytes, bytes] | None:
-        """Return header, body and own finalization of a stored block; `DiskError` if it is damaged."""
-        if self.rotten or wanted in self._unreadable:
+    def block(self, block_hash: bytes) -> tuple[bytes, bytes, bytes] | None:
+        """Return a stored block's header, body and finalization, or None if it is not stored.
+
+        The finalization is empty if the block has none of its own.
+
+        Raises:
+            DiskError: The block is corrupt or was lost to a misdirected write.
+        """
+        if self.is_corrupt or block_hash in self._unreadable:
             raise DiskError("a stored block is damaged")
-        found = self._blocks.get(wanted)
-        return None if found is None else (*found, self._certificates.get(wanted, b""))
+        stored = self._blocks.get(block_hash)
+        return None if stored is None else (*stored, self._certificates.get(block_hash, b""))
 
     def power_cut(self, rng: random.Random) -> int:
-        """Lose some of the newest groups that were only in the cache; return how many records."""
-        self.settle()
+        """Lose a random suffix of the cached groups, and return the number of records lost."""
+        self.cancel_misdirection()
         if not self._cached:
             return 0
-        kept = rng.randrange(len(self._cached))
-        lost = sum(self._cached[kept:])
-        self.rotten = self.rotten or self.tears
-        self.rotten = self.rotten or len(self.records) != self._sealed
+        surviving_groups = rng.randrange(len(self._cached))
+        lost = sum(self._cached[surviving_groups:])
+        self.is_corrupt = self.is_corrupt or self.tears_writes
+        self.is_corrupt = self.is_corrupt or len(self.records) != self._expected_records
         self._cached.clear()
-        self._keep(self.records[: len(self.records) - lost])
+        self._replace_records(self.records[: len(self.records) - lost])
         return lost
 
     def copy(self, count: int) -> "Disk":
-        """Return a backup of the first `count` records."""
-        twin = Disk()
-        twin._keep(self.records[:count])
-        return twin
+        """Return a new disk that holds the first `count` records, as a backup would."""
+        backup = Disk()
+        backup._replace_records(self.records[:count])
+        return backup
 
-    def begin_anew(self) -> int:
-        """Move the store away and keep the mark; return how many records are gone."""
-        lost, mark = self._sealed, self.mark
+    def quarantine(self) -> int:
+        """Discard all records but keep the watermark. Return the number of records discarded."""
+        lost, watermark = self._expected_records, self.watermark
         self._cached.clear()
-        self.rotten = False
-        self._keep(())
-        self.mark = mark
+        self.is_corrupt = False
+        self._replace_records(())
+        self.watermark = watermark
         return lost
 
     def restore(self, backup: "Disk") -> None:
-        """Hold what a backup held."""
+        """Replace the contents of this disk with those of `backup`."""
         self._cached.clear()
-        self.rotten = False
+        self.is_corrupt = False
         self.is_copy = True
-        self._keep(backup.records)
+        self._replace_records(backup.records)
 
-    def _keep(self, records: Sequence[LogRecord]) -> None:
+    def _replace_records(self, records: Sequence[LogRecord]) -> None:
         self.records = list(records)
-        self._sealed = len(self.records)
-        self.mark = (0, 0)
+        self._expected_records = len(self.records)
+        self.watermark = (0, 0)
         self._unreadable.clear()
         self._blocks = {
             record.hash: (record.header, record.body)
@@ -260,27 +281,30 @@ class Disk:
 
 
 class HostClock:
-    """A host's two clocks as functions of virtual time. Both drift; only the wall clock jumps."""
+    """A host's monotonic and wall clocks, as functions of virtual time.
+
+    Both clocks drift. Only the wall clock can jump or freeze.
+    """
 
     def __init__(self) -> None:
-        """Begin exact."""
+        """Create clocks without offset or drift."""
         self.offset_ms = 0
-        """What the wall clock is ahead, jumps included."""
+        """How far the wall clock is ahead of the true time, including all jumps."""
         self.drift_ppm = 0
         self.frozen_ms: int | None = None
-        """The wall time at which the wall clock stands, if it does."""
+        """The time that the wall clock shows while it is frozen, otherwise None."""
         self._frozen_at_ms = 0
 
     def now(self, now_ms: int) -> Now:
-        """Read both clocks."""
+        """Return both clock readings at virtual time `now_ms`."""
         mono_ms = now_ms + now_ms * self.drift_ppm // PPM if self.drift_ppm else now_ms
         if self.frozen_ms is not None:
             return Now(mono_ms, self.frozen_ms)
         wall_ms = WALL_MS_START + mono_ms + self.offset_ms
         return Now(mono_ms, max(0, wall_ms))
 
-    def when(self, mono_ms: int) -> int:
-        """Return the first virtual time at which the monotonic clock shows this."""
+    def virtual_time_at(self, mono_ms: int) -> int:
+        """Return the earliest virtual time at which the monotonic clock reaches `mono_ms`."""
         if not self.drift_ppm:
             return mono_ms
         at_ms = mono_ms * PPM // (PPM + self.drift_ppm)
@@ -289,12 +313,12 @@ class HostClock:
         return at_ms
 
     def freeze(self, now_ms: int) -> None:
-        """Let the wall clock stand still."""
+        """Stop the wall clock at its current reading."""
         now = self.now(now_ms)
         self.frozen_ms, self._frozen_at_ms = now.wall_ms, now.mono_ms
 
     def thaw(self, now_ms: int) -> None:
-        """Let the wall clock go on from where it stood, jumps since then included."""
+        """Resume the wall clock from its frozen reading, plus any jumps since it froze."""
         if self.frozen_ms is not None:
             self.frozen_ms = None
             self.offset_ms -= self.now(now_ms).mono_ms - self._frozen_at_ms
@@ -302,19 +326,19 @@ class HostClock:
 
 @dataclass(slots=True)
 class Host:
-    """A machine and what runs on it; the disk survives what the node does not."""
+    """A simulated machine and the node that runs on it. The disk survives crashes of the node."""
 
     disk: Disk = field(default_factory=Disk)
     clock: HostClock = field(default_factory=HostClock)
-    node: Simulated | None = None
+    node: SimulatedNode | None = None
     boots: int = 0
     crash_after: int | None = None
-    """Effects until the power fails."""
+    """The number of effects that the node can still perform before the power fails, or None."""
     frozen_until_ms: int = 0
-    """A process that is stopped, or busy: what arrives waits."""
+    """The virtual time until which the node is paused or busy. Its inputs are queued until then."""
     cost_us: int = 0
-    """Time that each input takes."""
+    """The processing time of each input."""
     write_us: int = 0
-    """Time until a write is durable; what is sent behind it leaves later."""
+    """The latency of a durable write. It delays the messages that are sent after the write."""
     timer_ms: int | None = None
-    """The earliest timer on the heap."""
+    """The time of this host's earliest timer in the event queue."""

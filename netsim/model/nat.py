@@ -1,51 +1,62 @@
-"""Home routers below simulated datagrams: as what a host is seen outside, and what gets in to it."""
+"""Model of NAT routers for simulated UDP traffic: address translation and inbound filtering."""
 
 from collections.abc import Sequence
 from itertools import count
 from typing import Literal, TypeAlias
 
-from transport.udp.sockets import Place
+from transport.udp.sockets import SocketAddress
 
-RouterKind: TypeAlias = Literal["open", "easy", "symmetric"]
-"""None at all; one outside port for whatever a port says; another one for each to whom it speaks."""
+NatKind: TypeAlias = Literal["none", "cone", "symmetric"]
+"""The type of NAT in front of a host.
+
+A cone NAT maps each internal address to one external port. A symmetric NAT uses a different
+external port for each destination.
+"""
 FIRST_PORT = 30_000
 
 
 class NatModel:
-    """One for each host that has one. They let in those alone to whom somebody has spoken."""
+    """The NAT routers of all hosts.
 
-    def __init__(self, kinds: Sequence[RouterKind]) -> None:
-        """Stand before the first hosts; all others are open."""
+    A router accepts inbound datagrams only from addresses to which the mapped port has sent.
+    """
+
+    def __init__(self, kinds: Sequence[NatKind]) -> None:
+        """Put host i behind a NAT of type `kinds[i]`. Hosts beyond the list have no NAT."""
         self._kinds = kinds
         self._ports = count(FIRST_PORT)
-        self._outside: dict[tuple[Place, Place | None], Place] = {}
-        self._inside: dict[Place, Place] = {}
-        self._heard: dict[tuple[Place, Place], None] = {}
+        self._external: dict[tuple[SocketAddress, SocketAddress | None], SocketAddress] = {}
+        self._internal: dict[SocketAddress, SocketAddress] = {}
+        self._permitted: dict[tuple[SocketAddress, SocketAddress], None] = {}
 
     def restart(self) -> None:
-        """Forget everything, as when the power was gone: nobody has the place that he had."""
-        self._outside.clear()
-        self._inside.clear()
-        self._heard.clear()
+        """Drop all mappings, as a router reboot does. Hosts then get new external ports."""
+        self._external.clear()
+        self._internal.clear()
+        self._permitted.clear()
 
-    def leave(self, host: int, source: Place, to: Place) -> Place:
-        """Return as what a datagram's receiver sees the port of a host that sends it."""
-        if self._kind(host) == "open":
+    def translate_outbound(
+        self, host: int, source: SocketAddress, destination: SocketAddress
+    ) -> SocketAddress:
+        """Translate an outbound datagram, and return the source address that its receiver sees."""
+        if self._kind(host) == "none":
             return source
-        way = source, to if self._kind(host) == "symmetric" else None
-        if way not in self._outside:
-            # The last two numbers say which host it is, as inside.
-            place = "192.0." + source[0].split(".", 2)[2], next(self._ports)
-            self._outside[way], self._inside[place] = place, source
-        seen = self._outside[way]
-        self._heard[seen, to] = None
-        return seen
+        mapping_key = source, destination if self._kind(host) == "symmetric" else None
+        if mapping_key not in self._external:
+            # The external address keeps the last two octets, which identify the host.
+            external = "192.0." + source[0].split(".", 2)[2], next(self._ports)
+            self._external[mapping_key], self._internal[external] = external, source
+        observed = self._external[mapping_key]
+        self._permitted[observed, destination] = None
+        return observed
 
-    def enter(self, host: int, source: Place, to: Place) -> Place | None:
-        """Return where in a host's home a datagram arrives, None if nowhere."""
-        if self._kind(host) == "open":
-            return to
-        return self._inside.get(to) if (to, source) in self._heard else None
+    def translate_inbound(
+        self, host: int, source: SocketAddress, destination: SocketAddress
+    ) -> SocketAddress | None:
+        """Return the internal destination of an inbound datagram, or None if it is filtered."""
+        if self._kind(host) == "none":
+            return destination
+        return self._internal.get(destination) if (destination, source) in self._permitted else None
 
-    def _kind(self, host: int) -> RouterKind:
-        return self._kinds[host] if host < len(self._kinds) else "open"
+    def _kind(self, host: int) -> NatKind:
+        return self._kinds[host] if host < len(self._kinds) else "none"

@@ -1,9 +1,10 @@
-"""The one model of a network: when a frame arrives, how often, and in which state.
+"""The network model that all tiers share: latency, loss, duplication, corruption and bandwidth.
 
-A simulated network asks it for each frame, the virtual transport for each piece of a stream, the
-proxies between real processes likewise. It knows nodes by number and holds no frame. Times are
-microseconds of one clock that nobody inside the model sees; the only chance is the generator that
-the fabric is given, drawn from in the order of the calls.
+The core tier consults it for each frame. The virtual sockets and the proxies between node processes
+consult it for each segment. The model identifies nodes by index and never stores a payload.
+
+Times are microseconds on the simulator's clock, which nodes cannot read. All randomness comes from
+one generator, so the results depend only on its seed and on the order of calls.
 """
 
 import enum
@@ -15,35 +16,36 @@ from typing import Protocol
 from netsim.model.distributions import US_PER_MS, US_PER_S, DurationDistribution
 
 FRAME_OVERHEAD_BYTES = 60
-"""What a frame costs on a wire beside its own bytes: IP, TCP, record head and tag."""
+"""Bytes added to each frame by the IP and TCP headers, the record header and the cipher's tag."""
 RETRANSMIT_US = 200 * US_PER_MS
-"""A stream waits so long for a lost piece, twice as long for each loss after it."""
+"""A stream's retransmission timeout. It doubles with each further loss of the same segment."""
 RETRANSMITS_MAX = 6
 REPLAY_MEAN_US = 3 * US_PER_S
-"""How much later an old frame comes again, in the mean."""
+"""The mean delay after which a replayed frame arrives again."""
 REORDER_MEAN_US = 150 * US_PER_MS
-"""How much a frame that lets others pass is late, in the mean."""
+"""The mean extra delay of a reordered frame."""
 
 
-class Mutation(enum.IntEnum):
-    """In which state something arrives."""
+class Integrity(enum.IntEnum):
+    """Whether a payload arrives intact or corrupted."""
 
     INTACT = 0
     CORRUPT = 1
-    """Some bit differs. Whoever carries frames over secured links drops it and notes a fault."""
+    """A bit is flipped. An authenticated link detects this and drops the frame."""
 
 
-_INTACT = Mutation.INTACT  # said of nearly every frame, and a member of an Enum is found slowly
-ReliableStream = tuple[int, Mutation]
-"""When, in microseconds, and in which state."""
+_INTACT = Integrity.INTACT  # used for nearly every frame, and Enum attribute access is slow
+Delivery = tuple[int, Integrity]
+"""The arrival time of a payload in microseconds, and its integrity."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Links:
-    """How every link behaves; probabilities in thousandths.
+    """The behavior of all links. Probabilities are in thousandths.
 
-    `latency` is one way and on top of what the topology takes. `stream` keeps the order of what one
-    node sends another and repeats what is lost, as TCP does; without it frames are datagrams.
+    `latency` is the one-way delay per hop, in addition to the topology's delay. If `stream` is
+    True, a link preserves order and retransmits lost data, like TCP. Otherwise, frames are
+    datagrams.
     """
 
     latency: DurationDistribution = field(
@@ -57,8 +59,8 @@ class Links:
     stream: bool = False
 
     @property
-    def is_plain(self) -> bool:
-        """Whether latency is all that a frame meets."""
+    def is_latency_only(self) -> bool:
+        """True if the links carry datagrams and add only latency."""
         return not (
             self.loss
             or self.duplication
@@ -70,25 +72,25 @@ class Links:
 
 
 class Topology(Protocol):
-    """Who reaches whom, and what the way itself takes."""
+    """Determines which nodes can reach each other, and the propagation delay between them."""
 
-    def way(self, now_us: int, a: int, b: int) -> tuple[int, int]:
-        """Return (microseconds, hops) from `a` to `b`; no hop means that there is no way."""
+    def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
+        """Return (delay in microseconds, hops) from `a` to `b`. Zero hops means unreachable."""
         ...
 
 
 class FullMesh:
-    """Everybody reaches everybody, at the cost of the link alone."""
+    """A topology in which all nodes are directly connected, without propagation delay."""
 
-    def way(self, now_us: int, a: int, b: int) -> tuple[int, int]:
-        """Return one free hop."""
+    def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
+        """Return a single hop without delay."""
         del now_us, a, b
         return 0, 1
 
 
 @dataclass(slots=True)
 class Rates:
-    """Bytes a second that each node can send and receive; 0 is no limit. `queue` is in bytes."""
+    """A node's bandwidth limits in bytes per second (0 is unlimited) and queue size in bytes."""
 
     up: int = 0
     down: int = 0
@@ -97,19 +99,22 @@ class Rates:
 
 @dataclass(slots=True)
 class NetworkCounters:
-    """What the fabric did to frames."""
+    """Counts of the frames that the network model dropped, replayed, reordered or corrupted."""
 
     lost: int = 0
     blocked: int = 0
     overflowed: int = 0
-    swallowed: int = 0
+    mtu_drops: int = 0
     replayed: int = 0
     reordered: int = 0
     corrupted: int = 0
 
 
 class NetworkModel:
-    """See the module's text."""
+    """Decides whether, when and how often each transmitted payload arrives.
+
+    Faults apply to directed links, which are given as (sender, receiver) pairs.
+    """
 
     def __init__(
         self,
@@ -120,178 +125,184 @@ class NetworkModel:
         topology: Topology | None = None,
         rates: Rates | None = None,
     ) -> None:
-        """Begin with nothing broken."""
+        """Create a network of `nodes` nodes without any injected faults."""
         self.nodes = nodes
         self.topology: Topology = topology or FullMesh()
-        self.tolls = NetworkCounters()
+        self.counters = NetworkCounters()
         self.blocked: dict[tuple[int, int], int] = {}
-        """Cut links, with how many cuts each has."""
+        """The number of active cuts of each blocked link. Overlapping faults can cut a link
+        twice.
+        """
         self._rng = rng
-        self._normal = links or Links()
-        self._mesh = isinstance(self.topology, FullMesh)
+        self._default_links = links or Links()
+        self._is_full_mesh = isinstance(self.topology, FullMesh)
         self._clogs: dict[tuple[int, int], int] = {}
         self._spikes: dict[tuple[int, int], tuple[int, int]] = {}
-        self._holes: dict[tuple[int, int], tuple[int, int]] = {}
-        self._normal_rates = rates or Rates()
-        self._rates = [self._normal_rates] * nodes
-        self._up_free = [0] * nodes
-        self._down_free = [0] * nodes
-        self._last: dict[tuple[int, int], int] = {}
-        self.links = self._normal
-        self._look()
+        self._black_holes: dict[tuple[int, int], tuple[int, int]] = {}
+        self._default_rates = rates or Rates()
+        self._rates = [self._default_rates] * nodes
+        self._uplink_free_us = [0] * nodes
+        self._downlink_free_us = [0] * nodes
+        self._last_arrival_us: dict[tuple[int, int], int] = {}
+        self.links = self._default_links
+        self._update_fast_path()
 
-    # What happens to the network.
+    # Fault injection.
 
     def set_links(self, links: Links | None) -> None:
-        """Let every link behave like this, or as at the start."""
-        self.links = links or self._normal
-        self._look()
+        """Set the behavior of all links. None restores the initial behavior."""
+        self.links = links or self._default_links
+        self._update_fast_path()
 
     def set_rates(self, nodes: Iterable[int], rates: Rates | None) -> None:
-        """Give nodes other bandwidths, or those of the start."""
+        """Set the bandwidth limits of `nodes`. None restores the initial limits."""
         for node in nodes:
-            self._rates[node] = rates or self._normal_rates
-        self._look()
+            self._rates[node] = rates or self._default_rates
+        self._update_fast_path()
 
     def block(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Cut links, each in one direction."""
+        """Cut the given directed links."""
         for pair in pairs:
             self.blocked[pair] = self.blocked.get(pair, 0) + 1
-        self._look()
+        self._update_fast_path()
 
     def unblock(self, pairs: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-        """Undo one cut of each of these links; return those that work again."""
-        mended = []
+        """Undo one cut of each given link, and return the links that are no longer blocked."""
+        healed = []
         for pair in pairs:
             cuts = self.blocked.get(pair, 0)
             if cuts > 1:
                 self.blocked[pair] = cuts - 1
             elif cuts:
                 del self.blocked[pair]
-                mended.append(pair)
-        self._look()
-        return mended
+                healed.append(pair)
+        self._update_fast_path()
+        return healed
 
     def clog(self, pairs: Iterable[tuple[int, int]], until_us: int) -> None:
-        """Hold everything on these links back until then."""
+        """Delay all traffic on the given links until `until_us`."""
         for pair in pairs:
             self._clogs[pair] = max(until_us, self._clogs.get(pair, 0))
-        self._look()
+        self._update_fast_path()
 
-    def spike(self, pairs: Iterable[tuple[int, int]], more_us: int, until_us: int) -> None:
-        """Let everything on these links take so much longer until then."""
-        self._spikes.update(dict.fromkeys(pairs, (more_us, until_us)))
-        self._look()
+    def spike(self, pairs: Iterable[tuple[int, int]], extra_us: int, until_us: int) -> None:
+        """Add `extra_us` of latency to the given links until `until_us`."""
+        self._spikes.update(dict.fromkeys(pairs, (extra_us, until_us)))
+        self._update_fast_path()
 
-    def swallow(self, pairs: Iterable[tuple[int, int]], mtu: int, until_us: int) -> None:
-        """Let nothing greater than `mtu` bytes pass these links until then, and nobody be told."""
-        self._holes.update(dict.fromkeys(pairs, (mtu, until_us)))
-        self._look()
+    def add_black_hole(self, pairs: Iterable[tuple[int, int]], mtu: int, until_us: int) -> None:
+        """Silently drop payloads larger than `mtu` bytes on the given links until `until_us`."""
+        self._black_holes.update(dict.fromkeys(pairs, (mtu, until_us)))
+        self._update_fast_path()
 
-    def hindrances(self, now_us: int) -> str:
-        """Say which links are cut, hold everything back or swallow what is large; empty if none."""
-        found = {"cut": list(self.blocked)}
-        found["holding back"] = [
+    def describe_faults(self, now_us: int) -> str:
+        """Describe the links that are cut, clogged or MTU black holes.
+
+        Return "" if there are none.
+        """
+        links_by_fault = {"cut": list(self.blocked)}
+        links_by_fault["clogged"] = [
             pair for pair, until_us in self._clogs.items() if until_us > now_us
         ]
-        for pair, (mtu, until_us) in self._holes.items():
+        for pair, (mtu, until_us) in self._black_holes.items():
             if until_us > now_us:
-                found.setdefault(f"swallowing what is above {mtu} bytes", []).append(pair)
-        told = [
-            f"{what} {' '.join(f'{a}>{b}' for a, b in pairs)}"
-            for what, pairs in found.items()
+                links_by_fault.setdefault(f"dropping packets over {mtu} bytes on", []).append(pair)
+        descriptions = [
+            f"{fault} {' '.join(f'{a}>{b}' for a, b in pairs)}"
+            for fault, pairs in links_by_fault.items()
             if pairs
         ]
-        return ", ".join(told)
+        return ", ".join(descriptions)
 
     def heal(self) -> list[tuple[int, int]]:
-        """Let everything be as at the start; return the links that were cut."""
-        mended = list(self.blocked)
+        """Remove all injected faults, and return the links that were cut."""
+        healed = list(self.blocked)
         self.blocked.clear()
         self._clogs.clear()
         self._spikes.clear()
-        self._holes.clear()
-        self._rates = [self._normal_rates] * self.nodes
-        self.links = self._normal
-        self._look()
-        return mended
+        self._black_holes.clear()
+        self._rates = [self._default_rates] * self.nodes
+        self.links = self._default_links
+        self._update_fast_path()
+        return healed
 
-    def forget(self, node: int) -> None:
-        """A node lost its connections: what it sends later need not queue behind them."""
-        for pair in [pair for pair in self._last if node in pair]:
-            del self._last[pair]
-        self._up_free[node] = self._down_free[node] = 0
+    def reset_node(self, node: int) -> None:
+        """Clear a crashed node's queues, so that new traffic does not wait behind old traffic."""
+        for pair in [pair for pair in self._last_arrival_us if node in pair]:
+            del self._last_arrival_us[pair]
+        self._uplink_free_us[node] = self._downlink_free_us[node] = 0
 
-    def _look(self) -> None:
-        """Find out whether frames meet anything but latency."""
-        rates = any(each.up or each.down for each in self._rates)
-        faults = self.blocked or self._clogs or self._spikes or self._holes
-        self._free = not (faults or rates) and self.links.is_plain
-        self._rated = rates
+    def _update_fast_path(self) -> None:
+        """Recompute the flags that let `submit` skip the checks for faults and bandwidth."""
+        has_limits = any(limits.up or limits.down for limits in self._rates)
+        faults = self.blocked or self._clogs or self._spikes or self._black_holes
+        self._is_fault_free = not (faults or has_limits) and self.links.is_latency_only
+        self._has_rate_limits = has_limits
 
-    # Frames.
+    # Transmission.
 
-    def submit(self, now_us: int, a: int, b: int, size: int) -> Sequence[ReliableStream] | None:
-        """Return when something of `size` bytes that `a` sends arrives at `b`, however often.
+    def submit(self, now_us: int, a: int, b: int, size: int) -> Sequence[Delivery] | None:
+        """Transmit `size` bytes from node `a` to node `b`.
 
-        None says that a queue on the way is full, or that the way swallows it: a datagram is lost,
-        and a stream has to offer the same again before anything else, so that no bytes are missing
-        in the middle of it.
+        Returns:
+            One delivery for each copy that arrives, so none if the payload is lost. None means that
+            a full queue or an MTU black hole rejected the payload. A rejected datagram is lost. A
+            stream must resubmit the payload before any later data, so that it has no gap.
         """
-        if self._free and self._mesh:
+        if self._is_fault_free and self._is_full_mesh:
             latency_us = self.links.latency.draw(self._rng)
             return ((now_us + latency_us if latency_us > 0 else now_us, _INTACT),)
         pair = (a, b)
         if pair in self.blocked:
-            self.tolls.blocked += 1
+            self.counters.blocked += 1
             return ()
-        way_us, hops = self.topology.way(now_us, a, b)
+        route_us, hops = self.topology.route(now_us, a, b)
         if not hops:
             return ()
-        if self._holes and self._is_swallowed(pair, now_us, size):
+        if self._black_holes and self._drop_if_oversized(pair, now_us, size):
             return None
-        sent_us = self._queued(now_us, a, b, size) if self._rated else now_us
+        sent_us = self._enqueue(now_us, a, b, size) if self._has_rate_limits else now_us
         if sent_us is None:
             return None
         if self._clogs or self._spikes:
-            sent_us = self._held_back(pair, now_us, sent_us)
-        return self._carried(pair, sent_us, way_us, hops)
+            sent_us = self._apply_delays(pair, now_us, sent_us)
+        return self._deliveries(pair, sent_us, route_us, hops)
 
     def retry_us(self) -> int:
-        """Return how long a stream waits before it offers a piece to a full queue again.
+        """Return a random delay after which a stream resubmits a rejected segment.
 
-        Waits that were all equal would let the stream that came first have the queue for ever.
+        With a fixed delay, the first stream could monopolize the queue indefinitely.
         """
         return self._rng.randrange(RETRANSMIT_US // 2, RETRANSMIT_US * 3 // 2)
 
-    def _queued(self, now_us: int, a: int, b: int, size: int) -> int | None:
-        """Return when the last byte is through both ends' bottlenecks, None if a queue is full.
+    def _enqueue(self, now_us: int, a: int, b: int, size: int) -> int | None:
+        """Return when the last byte has passed the sender's uplink and the receiver's downlink.
 
-        What waits in a queue is what others have put there: a piece that is greater than a queue
-        still passes an empty one.
+        Return None if either queue is full. Only earlier payloads count toward the queue limit, so
+        an empty queue accepts a payload of any size.
         """
         cost, sent_us = size + FRAME_OVERHEAD_BYTES, now_us
-        for free, node, rate in (
-            (self._up_free, a, self._rates[a].up),
-            (self._down_free, b, self._rates[b].down),
+        for free_at, node, rate in (
+            (self._uplink_free_us, a, self._rates[a].up),
+            (self._downlink_free_us, b, self._rates[b].down),
         ):
             if not rate:
                 continue
-            begin_us = max(sent_us, free[node])
+            begin_us = max(sent_us, free_at[node])
             if (begin_us - sent_us) * rate > self._rates[node].queue * US_PER_S:
-                self.tolls.overflowed += 1
+                self.counters.overflowed += 1
                 return None
-            free[node] = sent_us = begin_us + cost * US_PER_S // rate
+            free_at[node] = sent_us = begin_us + cost * US_PER_S // rate
         return sent_us
 
-    def _is_swallowed(self, pair: tuple[int, int], now_us: int, size: int) -> bool:
-        mtu, until_us = self._holes.get(pair, (size, 0))
+    def _drop_if_oversized(self, pair: tuple[int, int], now_us: int, size: int) -> bool:
+        mtu, until_us = self._black_holes.get(pair, (size, 0))
         if until_us > now_us and size > mtu:
-            self.tolls.swallowed += 1
+            self.counters.mtu_drops += 1
             return True
         return False
 
-    def _held_back(self, pair: tuple[int, int], now_us: int, sent_us: int) -> int:
+    def _apply_delays(self, pair: tuple[int, int], now_us: int, sent_us: int) -> int:
         until_us = self._clogs.get(pair)
         if until_us is not None:
             if until_us <= now_us:
@@ -306,15 +317,15 @@ class NetworkModel:
                 sent_us += spike[0]
         return sent_us
 
-    def _carried(
-        self, pair: tuple[int, int], sent_us: int, way_us: int, hops: int
-    ) -> Sequence[ReliableStream]:
-        links, rng, tolls = self.links, self._rng, self.tolls
-        at_us = sent_us + way_us
+    def _deliveries(
+        self, pair: tuple[int, int], sent_us: int, route_us: int, hops: int
+    ) -> Sequence[Delivery]:
+        links, rng, counters = self.links, self._rng, self.counters
+        at_us = sent_us + route_us
         for _ in range(hops):
             at_us += max(links.latency.draw(rng), 0)
             if links.loss and rng.random() * 1000 < links.loss:
-                tolls.lost += 1
+                counters.lost += 1
                 if not links.stream:
                     return ()
                 wait_us = RETRANSMIT_US
@@ -323,30 +334,33 @@ class NetworkModel:
                     wait_us *= 2
                     if rng.random() * 1000 >= links.loss:
                         break
-        state = Mutation.INTACT
+        integrity = Integrity.INTACT
         if links.corruption and rng.random() * 1000 < links.corruption:
-            tolls.corrupted += 1
-            state = Mutation.CORRUPT
+            counters.corrupted += 1
+            integrity = Integrity.CORRUPT
         if links.stream:
-            at_us = max(at_us, self._last.get(pair, 0))
-            self._last[pair] = at_us
-            return ((at_us, state),)
+            at_us = max(at_us, self._last_arrival_us.get(pair, 0))
+            self._last_arrival_us[pair] = at_us
+            return ((at_us, integrity),)
         if links.reorder and rng.random() * 1000 < links.reorder:
-            tolls.reordered += 1
+            counters.reordered += 1
             at_us += int(rng.expovariate(1 / REORDER_MEAN_US))
-        deliveries = [(at_us, state)]
+        deliveries = [(at_us, integrity)]
         if links.duplication and rng.random() * 1000 < links.duplication:
-            deliveries.append((at_us + max(links.latency.draw(rng), 0), Mutation.INTACT))
+            deliveries.append((at_us + max(links.latency.draw(rng), 0), Integrity.INTACT))
         if links.replay and rng.random() * 1000 < links.replay:
-            tolls.replayed += 1
-            deliveries.append((at_us + int(rng.expovariate(1 / REPLAY_MEAN_US)), Mutation.INTACT))
+            counters.replayed += 1
+            deliveries.append((at_us + int(rng.expovariate(1 / REPLAY_MEAN_US)), Integrity.INTACT))
         return deliveries
 
 
 def pairs_between(
     groups: Sequence[Sequence[int]], *, one_way: bool = False
 ) -> list[tuple[int, int]]:
-    """Return the links between groups; one way gives only those from earlier groups to later."""
+    """Return the directed links between different groups of nodes.
+
+    If `one_way` is True, return only the links from earlier groups to later ones.
+    """
     return [
         (a, b)
         for i, first in enumerate(groups)
@@ -358,16 +372,19 @@ def pairs_between(
 
 
 def pairs_of(
-    nodes: Iterable[int], among: int, *, out: bool = True, into: bool = True
+    nodes: Iterable[int], node_count: int, *, outgoing: bool = True, incoming: bool = True
 ) -> list[tuple[int, int]]:
-    """Return the links of some nodes to all others of `among`, outgoing, incoming or both."""
+    """Return the directed links between `nodes` and all other nodes in `range(node_count)`.
+
+    `outgoing` and `incoming` select the directions.
+    """
     pairs: dict[tuple[int, int], None] = {}
     for node in nodes:
-        for other in range(among):
+        for other in range(node_count):
             if other == node:
                 continue
-            if out:
+            if outgoing:
                 pairs[node, other] = None
-            if into:
+            if incoming:
                 pairs[other, node] = None
     return list(pairs)

@@ -1,4 +1,4 @@
-"""Where simulated nodes are: in cities, or in a room with phones that carry for each other."""
+"""Network topologies: nodes in cities around the world, or a mobile ad hoc network in a room."""
 
 import math
 import random
@@ -8,13 +8,13 @@ from types import MappingProxyType
 
 from netsim.model.distributions import US_PER_MS, US_PER_S
 
-LIGHT_IN_GLASS_KM_PER_MS = 200
-DETOUR = 1.4
-"""Cables do not follow great circles; measured round trips are this much longer in the mean."""
+FIBER_KM_PER_MS = 200
+ROUTE_STRETCH = 1.4
+"""The average ratio of a cable route's length to the great-circle distance."""
 LAST_MILE_US = 4 * US_PER_MS
-EARTH_KM = 6371
-MOVE_US = 500 * US_PER_MS
-"""How often positions in a room are looked at again."""
+EARTH_RADIUS_KM = 6371
+MOVE_INTERVAL_US = 500 * US_PER_MS
+"""The interval at which the positions of moving phones are updated."""
 
 CITIES: Mapping[str, tuple[float, float]] = MappingProxyType(
     {
@@ -35,38 +35,39 @@ CITIES: Mapping[str, tuple[float, float]] = MappingProxyType(
         "toronto": (43.7, -79.4), "vienna": (48.2, 16.4), "warsaw": (52.2, 21.0),
     }
 )  # fmt: skip
-"""Degrees north and east."""
+"""Latitude and longitude of each city, in degrees north and east."""
 
 
 class Cities:
-    """Nodes in cities: light in a cable along a detour, and the last mile on both sides."""
+    """A topology with the delay of optical fiber between cities, plus the last mile at each end."""
 
     def __init__(self, nodes: int, cities: Sequence[str]) -> None:
-        """Put the nodes into the cities in turn."""
-        homes = [CITIES[cities[node % len(cities)]] for node in range(nodes)]
-        self._us = [[_cable_us(a, b) for b in homes] for a in homes]
+        """Assign the nodes to `cities` round-robin."""
+        locations = [CITIES[cities[node % len(cities)]] for node in range(nodes)]
+        self._delays_us = [[_cable_us(a, b) for b in locations] for a in locations]
 
-    def way(self, now_us: int, a: int, b: int) -> tuple[int, int]:
-        """Return one hop over the cable."""
+    def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
+        """Return a single hop with the delay between the two nodes' cities."""
         del now_us
-        return self._us[a][b], 1
+        return self._delays_us[a][b], 1
 
 
 def _cable_us(a: tuple[float, float], b: tuple[float, float]) -> int:
     lat_a, lon_a, lat_b, lon_b = map(math.radians, (*a, *b))
-    half = (
+    haversine = (
         math.sin((lat_b - lat_a) / 2) ** 2
         + math.cos(lat_a) * math.cos(lat_b) * math.sin((lon_b - lon_a) / 2) ** 2
     )
-    km = 2 * EARTH_KM * math.asin(math.sqrt(half))
-    return round(km * DETOUR / LIGHT_IN_GLASS_KM_PER_MS * US_PER_MS) + 2 * LAST_MILE_US
+    km = 2 * EARTH_RADIUS_KM * math.asin(math.sqrt(haversine))
+    return round(km * ROUTE_STRETCH / FIBER_KM_PER_MS * US_PER_MS) + 2 * LAST_MILE_US
 
 
 class Room:
-    """Phones in a rectangle: each reaches those within range, and others over those.
+    """A topology of phones in a rectangular room that forward frames for each other.
 
-    They walk from one random spot to the next. A frame takes the shortest way there is when it is
-    sent; each hop meets the link's latency and loss.
+    Phones within radio range are directly connected. Each phone moves between random waypoints. A
+    frame takes the shortest path at the time of sending, and each hop adds the link's latency and
+    loss.
     """
 
     def __init__(
@@ -78,67 +79,71 @@ class Room:
         range_m: float,
         speed_mps: float,
     ) -> None:
-        """Put the phones at random spots."""
+        """Place the phones at random positions. Distances are in meters, speed in meters/second."""
         self._rng = rng
         self._area, self._range, self._speed = area_m, range_m, speed_mps
-        self.spots = [self._spot() for _ in range(nodes)]
-        self._goals = [self._spot() for _ in range(nodes)]
+        self.positions = [self._random_position() for _ in range(nodes)]
+        self._waypoints = [self._random_position() for _ in range(nodes)]
         self._moved_us = 0
-        self._met: list[tuple[int, int]] = []
+        self._new_pairs: list[tuple[int, int]] = []
         self._hops = self._count_hops()
 
-    def _spot(self) -> tuple[float, float]:
+    def _random_position(self) -> tuple[float, float]:
         return self._rng.random() * self._area[0], self._rng.random() * self._area[1]
 
-    def way(self, now_us: int, a: int, b: int) -> tuple[int, int]:
-        """Return the hops between two phones as they stand now."""
-        if self._speed and now_us - self._moved_us >= MOVE_US:
+    def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
+        """Return no delay and the current number of hops between two phones."""
+        if self._speed and now_us - self._moved_us >= MOVE_INTERVAL_US:
             self._move(now_us)
         return 0, self._hops[a][b]
 
     def _move(self, now_us: int) -> None:
         seconds = (now_us - self._moved_us) / US_PER_S
         self._moved_us = now_us
-        for node, (x, y) in enumerate(self.spots):
-            left = seconds * self._speed
-            goal_x, goal_y = self._goals[node]
+        for node, (x, y) in enumerate(self.positions):
+            step_m = seconds * self._speed
+            goal_x, goal_y = self._waypoints[node]
             distance = math.hypot(goal_x - x, goal_y - y)
-            if distance <= left:
-                self.spots[node] = goal_x, goal_y
-                self._goals[node] = self._spot()
+            if distance <= step_m:
+                self.positions[node] = goal_x, goal_y
+                self._waypoints[node] = self._random_position()
             else:
-                share = left / distance
-                self.spots[node] = x + (goal_x - x) * share, y + (goal_y - y) * share
-        before, self._hops = self._hops, self._count_hops()
-        nodes = range(len(self.spots))
-        self._met += [
-            (a, b) for a in nodes for b in range(a) if self._hops[a][b] and not before[a][b]
+                fraction = step_m / distance
+                self.positions[node] = x + (goal_x - x) * fraction, y + (goal_y - y) * fraction
+        old_hops, self._hops = self._hops, self._count_hops()
+        nodes = range(len(self.positions))
+        self._new_pairs += [
+            (a, b) for a in nodes for b in range(a) if self._hops[a][b] and not old_hops[a][b]
         ]
 
-    def met(self, now_us: int) -> list[tuple[int, int]]:
-        """Return the pairs that came into reach of each other since the last call."""
-        if self._speed and now_us - self._moved_us >= MOVE_US:
+    def pairs(self, now_us: int) -> list[tuple[int, int]]:
+        """Return the pairs of phones that have become connected since the last call."""
+        if self._speed and now_us - self._moved_us >= MOVE_INTERVAL_US:
             self._move(now_us)
-        met, self._met = self._met, []
-        return met
+        pairs, self._new_pairs = self._new_pairs, []
+        return pairs
 
     def _count_hops(self) -> list[list[int]]:
-        """Return the length of the shortest way between all phones, 0 where there is none."""
-        nodes = range(len(self.spots))
-        near = [
-            [b for b in nodes if b != a and math.dist(self.spots[a], self.spots[b]) <= self._range]
+        """Return the shortest hop count between each pair of phones, with 0 for unreachable."""
+        nodes = range(len(self.positions))
+        neighbors = [
+            [
+                b
+                for b in nodes
+                if b != a and math.dist(self.positions[a], self.positions[b]) <= self._range
+            ]
             for a in nodes
         ]
         hops = []
         for start in nodes:
-            row = [0] * len(self.spots)
-            seen, queue = {start: None}, deque([start])
+            row = [0] * len(self.positions)
+            visited, queue = {start: None}, deque([start])
             while queue:
-                at = queue.popleft()
-                for other in near[at]:
-                    if other not in seen:
-                        seen[other] = None
-                        row[other] = row[at] + 1
+                current = queue.popleft()
+                for other in neighbors[current]:
+                    if other not in visited:
+                        visited[other] = None
+                        row[other] = row[current] + 1
                         queue.append(other)
             hops.append(row)
         return hops

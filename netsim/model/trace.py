@@ -1,4 +1,8 @@
-"""What happened in a run: a hash over all of it, and the last part in full for people."""
+"""The trace of a simulation: a hash of all events, and optionally the most recent events.
+
+The hash includes the kind and text of each note. Rewording a note changes the digest of every run
+that records it.
+"""
 
 import json
 from collections import deque
@@ -12,73 +16,75 @@ from consensus.protocol.messages import FrameType
 
 DIGEST_BYTES = 16
 CHECKPOINT_EVENTS = 10_000
-"""Two runs that differ are compared by these first: where they part is found in seconds."""
+"""The number of inputs between checkpoint hashes, which quickly locate where two runs diverge."""
 _HEAD = Struct(">QHHI")
 _UNHASHED_BYTES_MAX = 1 << 16
-"""What happened is hashed in pieces of about this size: hashing each happening alone costs more."""
-NAMES = {number.value: number.name.lower() for number in FrameType}
+"""Events are hashed in batches of about this size, which is faster than hashing each one."""
+FRAME_NAMES = {frame_type.value: frame_type.name.lower() for frame_type in FrameType}
 
 
 class TraceEvent(NamedTuple):
-    """One thing that happened. `at_ms` of a message is when it arrives, -1 if it never does."""
+    """One event in a trace. For a message, `at_ms` is the arrival time, or -1 if it is lost."""
 
     ms: int
     host: int
-    what: str
-    other: int = -1
+    kind: str
+    peer: int = -1
     at_ms: int = 0
     size: int = 0
     text: str = ""
 
 
 class Trace:
-    """Hashes everything, and keeps the last `keep` happenings if it is asked to."""
+    """Hashes the events of a run, and retains the most recent `keep` of them for reports."""
 
     __slots__ = (
-        "_checkpoint",
         "_hash",
-        "_kept",
+        "_next_checkpoint",
+        "_retained",
         "_unhashed",
         "checkpoints",
+        "counters",
         "events",
         "keep",
-        "marks",
     )
 
     def __init__(self, keep: int = 0) -> None:
-        """Keep nothing, or the last so many happenings."""
+        """Create an empty trace. If `keep` is 0, no events are retained."""
         self.keep = keep
         self.events = 0
-        """Inputs handed to nodes: frames, timers, operations, entropy, links that came up."""
-        self.marks: dict[str, int] = {}
-        """How often the run went through what a scenario may ask for."""
+        """The number of inputs delivered to nodes: frames, timers, operations, entropy, new
+        links.
+        """
+        self.counters: dict[str, int] = {}
+        """Coverage counters by name. A scenario can state expectations about them."""
         self.checkpoints: list[str] = []
         self._hash = blake2b(digest_size=DIGEST_BYTES)
         self._unhashed = bytearray()
-        self._checkpoint = CHECKPOINT_EVENTS  # the next one comes with so many events
-        self._kept: deque[TraceEvent] = deque(maxlen=keep)
+        self._next_checkpoint = CHECKPOINT_EVENTS  # value of `events` at the next checkpoint
+        self._retained: deque[TraceEvent] = deque(maxlen=keep)
 
     @property
     def digest(self) -> str:
-        """The hash over everything so far."""
+        """The hash of all events so far, in hexadecimal."""
         self._hash.update(self._unhashed)
         self._unhashed.clear()
         return self._hash.hexdigest()
 
-    def mark(self, name: str, count: int = 1) -> None:
-        """Count something that a scenario may ask for."""
-        self.marks[name] = self.marks.get(name, 0) + count
+    def count(self, name: str, count: int = 1) -> None:
+        """Increase the coverage counter `name` by `count`."""
+        self.counters[name] = self.counters.get(name, 0) + count
 
     def input(self, ms: int, host: int, kind: int, count: int) -> None:
-        """Note that a node was handed so many inputs of a kind."""
+        """Record that a node received `count` inputs of one kind."""
         self.events += count
         self._unhashed += _HEAD.pack(ms, host, kind, count)
-        if self.events >= self._checkpoint:
-            self._checkpoint += CHECKPOINT_EVENTS
+        if self.events >= self._next_checkpoint:
+            self._next_checkpoint += CHECKPOINT_EVENTS
             self.checkpoints.append(self.digest)
 
-    def said(self, ms: int, host: int, data: bytes) -> None:
-        """Note what a node sends, once, whoever it goes to."""
+    def sent(self, ms: int, host: int, data: bytes) -> None:
+        """Hash the contents of a sent frame. Call this once, regardless of the recipient count."""
         self._unhashed += _HEAD.pack(ms, host, 0xFFFF, len(data))
         self._unhashed += data
         if len(self._unhashed) > _UNHASHED_BYTES_MAX:
@@ -86,41 +92,41 @@ class Trace:
             self._unhashed.clear()
 
     def message(self, ms: int, host: int, peer: int, at_ms: int, data: bytes) -> None:
-        """Note one frame on one link and when it arrives, -1 if it never does."""
+        """Record one frame on one link. `at_ms` is its arrival time, or -1 if it is lost."""
         self._unhashed += _HEAD.pack(at_ms & 0xFFFFFFFFFFFFFFFF, host, peer, 0)
         if self.keep:
-            name = NAMES.get(data[0], str(data[0]))
-            self._kept.append(TraceEvent(ms, host, name, peer, at_ms, len(data)))
+            name = FRAME_NAMES.get(data[0], str(data[0]))
+            self._retained.append(TraceEvent(ms, host, name, peer, at_ms, len(data)))
 
-    def piece(self, ms: int, host: int, peer: int, at_ms: int, size: int) -> None:
-        """Note a piece of a sealed stream, which nobody between the two can read."""
+    def segment(self, ms: int, host: int, peer: int, at_ms: int, size: int) -> None:
+        """Record a segment of an encrypted stream, whose contents the simulator cannot read."""
         self.events += 1
-        self._kept.append(TraceEvent(ms, host, "sealed", peer, at_ms, size))
+        self._retained.append(TraceEvent(ms, host, "encrypted", peer, at_ms, size))
 
-    def note(self, ms: int, host: int, what: str, text: str = "") -> None:
-        """Note anything else: -1 for the host is the whole table."""
-        self._unhashed += f"{ms} {host} {what} {text}".encode()
+    def note(self, ms: int, host: int, kind: str, text: str = "") -> None:
+        """Record any other event, such as a crash. Host -1 stands for the whole table."""
+        self._unhashed += f"{ms} {host} {kind} {text}".encode()
         if self.keep:
-            self._kept.append(TraceEvent(ms, host, what, text=text))
+            self._retained.append(TraceEvent(ms, host, kind, text=text))
 
-    def happenings(self) -> list[TraceEvent]:
-        """Return what is kept, by when it began."""
-        return sorted(self._kept, key=lambda one: one.ms)
+    def retained_events(self) -> list[TraceEvent]:
+        """Return the retained events, sorted by time."""
+        return sorted(self._retained, key=lambda event: event.ms)
 
 
-def write_happenings(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> int:
-    """Write what was kept as one JSON array a line: table, then the fields; return the lines."""
+def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> int:
+    """Write events as JSON lines of the form `[table, *fields]`, and return the line count."""
     count = 0
     with path.open("w", encoding="utf-8") as file:
-        for table, happenings in tables.items():
-            for happening in happenings:
-                file.write(json.dumps([table, *happening], separators=(",", ":")) + "\n")
+        for table, events in tables.items():
+            for event in events:
+                file.write(json.dumps([table, *event], separators=(",", ":")) + "\n")
                 count += 1
     return count
 
 
-def read_happenings(path: Path) -> Iterator[tuple[int, TraceEvent]]:
-    """Yield (table, happening) of a file that `write_happenings` wrote."""
+def read_events(path: Path) -> Iterator[tuple[int, TraceEvent]]:
+    """Yield the (table, event) pairs from a file that `write_events` wrote."""
     with path.open(encoding="utf-8") as file:
         for line in file:
             table, *fields = json.loads(line)

@@ -1,16 +1,18 @@
-"""Sockets whose wires are the fabric, so all of our code for TCP and UDP runs above them.
+"""Simulated TCP and UDP sockets on top of the network model, for running the real transport code.
 
-Every host has an address. What one end of a stream writes is cut into segments; the fabric says when
-each arrives. A segment on a cut link waits for it to be mended, as TCP repeats it; a flipped bit arrives
-flipped, and the cipher above finds it. A datagram is lost, doubled or overtaken as the fabric says; one
-with a flipped bit is lost too, for its checksum is wrong. Everything happens in virtual time, in one
-order. A network carries either streams or datagrams: nodes have to find out which.
+Each host has one IP address. Stream data is split into segments, and the network model decides when
+each one arrives. A segment on a cut link waits until the link heals, as if TCP retransmitted it. A
+corrupted segment is delivered, so the link's cipher must detect it. A datagram can be lost,
+duplicated or reordered. A corrupted datagram is dropped, as if its checksum had failed.
+
+All events happen in virtual time and in a deterministic order. A network carries either streams or
+datagrams, and the nodes must discover which.
 """
 
 # mypy: disable-error-code="explicit-override, override"
-# The decorator is of Python 3.12, and trio's sockets take more forms of each argument.
+# `typing.override` requires Python 3.12, and trio's sockets accept more argument types than these.
 # ruff: noqa: SLF001
-# Two ends of one connection know each other.
+# The two ends of a connection access each other's private state.
 
 import errno
 import heapq
@@ -24,45 +26,51 @@ from hashlib import blake2b
 import trio
 
 from netsim.model.distributions import US_PER_S
-from netsim.model.nat import NatModel, RouterKind
-from netsim.model.network_model import Mutation, NetworkModel
+from netsim.model.nat import NatKind, NatModel
+from netsim.model.network_model import Integrity, NetworkModel
 from transport.udp import sockets as udp
-from transport.udp.sockets import BATCH_DATAGRAMS, Place
+from transport.udp.sockets import BATCH_DATAGRAMS, SocketAddress
 
 HOST: ContextVar[int] = ContextVar("host")
-"""Which host the running task belongs to."""
+"""The index of the host to which the current task belongs."""
 SEGMENT_BYTES = 16 << 10
 BUFFER_BYTES = 256 << 10
-"""What may be under way in one direction; a writer waits beyond it."""
+"""The maximum number of bytes in flight in one direction. A writer blocks at this limit."""
 PORT = 7777
-FREE_PORT = 50_000
-"""From here on ports are given to whoever asks for none."""
-NO_FILE = 1_000_000
-"""A number that no open file has: whoever writes past trio is told so, and asks trio."""
+FIRST_EPHEMERAL_PORT = 50_000
+"""The first port that is assigned to a socket that does not request a specific one."""
+DUMMY_FILENO = 1_000_000
+"""A file descriptor that is never open. Direct I/O on it fails, so callers fall back to trio."""
 
 
 def address_of(host: int) -> str:
-    """Return the address of a host."""
+    """Return the IP address of a host index."""
     return f"10.0.{host // 250}.{host % 250 + 1}"
 
 
 def host_at(address: str) -> int:
-    """Return which host has an address."""
+    """Return the host index of an IP address."""
     _, _, high, low = address.split(".")
     return int(high) * 250 + int(low) - 1
 
 
 class VirtualNetwork(trio.abc.SocketFactory):
-    """All hosts, their listeners and what is under way between them."""
+    """A trio socket factory that connects simulated hosts and delivers the data in flight."""
 
     def __init__(
-        self, fabric: NetworkModel, *, datagrams: bool = False, routers: Sequence[RouterKind] = ()
+        self, model: NetworkModel, *, datagrams: bool = False, routers: Sequence[NatKind] = ()
     ) -> None:
-        """Connect nothing yet; carry streams, or else `datagrams`, to which `routers` do what they do."""
-        self.fabric = fabric
+        """Create a network without connections.
+
+        Args:
+            model: Decides the delay and loss of each segment or datagram.
+            datagrams: If True, only UDP works. Otherwise, only TCP works.
+            routers: The type of each host's NAT, which applies to datagrams.
+        """
+        self.model = model
         self.routers = NatModel(routers)
         self.datagrams = datagrams
-        self.bound: dict[Place, list[VirtualUdpSocket]] = {}
+        self.bound: dict[SocketAddress, list[VirtualUdpSocket]] = {}
         self.digest = blake2b(digest_size=16)
         self.segments = 0
         self.listeners: dict[int, VirtualSocket] = {}
@@ -70,356 +78,366 @@ class VirtualNetwork(trio.abc.SocketFactory):
         self.dead: dict[int, None] = {}
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
-        self._newer = trio.Event()
-        self._held: dict[tuple[int, int, VirtualSocket], list[Callable[[], None]]] = {}
+        self._scheduled = trio.Event()
+        self._waiting_segments: dict[tuple[int, int, VirtualSocket], list[Callable[[], None]]] = {}
 
     @property
     def now_us(self) -> int:
-        """Virtual time."""
+        """The current virtual time in microseconds."""
         return round(trio.current_time() * US_PER_S)
 
     def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":  # noqa: A002
-        """Make a socket of the host whose task asks."""
+        """Create a TCP socket on the host of the current task."""
         del family, type, proto
         return VirtualSocket(self, HOST.get())
 
-    def at(self, when_us: int, what: Callable[[], None]) -> None:
-        """Do something at a virtual time."""
+    def at(self, when_us: int, callback: Callable[[], None]) -> None:
+        """Schedule `callback` for the virtual time `when_us`."""
         self._sequence += 1
-        heapq.heappush(self._heap, (when_us, self._sequence, what))
-        self._newer.set()
+        heapq.heappush(self._heap, (when_us, self._sequence, callback))
+        self._scheduled.set()
 
     async def run(self) -> None:
-        """Let what is under way arrive, until cancelled."""
+        """Run the scheduled deliveries until cancelled."""
         while True:
             while self._heap and self._heap[0][0] <= self.now_us:
                 heapq.heappop(self._heap)[2]()
-            self._newer = trio.Event()
+            self._scheduled = trio.Event()
             if self._heap:
                 with trio.move_on_at(self._heap[0][0] / US_PER_S):
-                    await self._newer.wait()
+                    await self._scheduled.wait()
             else:
-                await self._newer.wait()
+                await self._scheduled.wait()
 
-    def carry(
+    def send_segment(
         self, a: int, b: int, stream: "VirtualSocket", data: bytes, arrive: Callable[[bytes], None]
     ) -> None:
-        """Send one segment from a host to another, behind what waits of the same stream."""
+        """Send a segment from host `a` to host `b`, after any waiting segments of its stream."""
         self.segments += 1
         self.digest.update(f"{self.now_us} {a} {b} {len(data)} ".encode() + data)
 
-        def again() -> None:
-            self.carry(a, b, stream, data, arrive)
+        def resend() -> None:
+            self.send_segment(a, b, stream, data, arrive)
 
-        way = (a, b, stream)
-        if (a, b) in self.fabric.blocked or way in self._held:
-            self._held.setdefault(way, []).append(again)
+        flow = (a, b, stream)
+        if (a, b) in self.model.blocked or flow in self._waiting_segments:
+            self._waiting_segments.setdefault(flow, []).append(resend)
             return
-        deliveries = self.fabric.submit(self.now_us, a, b, len(data))
-        if deliveries is None:  # TCP sends it again, and the rest behind it
-            self._held[way] = [again]
-            self.at(self.now_us + self.fabric.retry_us(), lambda: self._let_go(way))
+        deliveries = self.model.submit(self.now_us, a, b, len(data))
+        if deliveries is None:  # TCP retransmits it, and later segments wait behind it
+            self._waiting_segments[flow] = [resend]
+            self.at(self.now_us + self.model.retry_us(), lambda: self._release(flow))
             return
-        for at_us, state in deliveries:
+        for at_us, integrity in deliveries:
             arrived = data
-            if state is Mutation.CORRUPT and data:
-                at = len(data) // 2
-                arrived = data[:at] + bytes((data[at] ^ 1,)) + data[at + 1 :]
+            if integrity is Integrity.CORRUPT and data:
+                middle = len(data) // 2
+                arrived = data[:middle] + bytes((data[middle] ^ 1,)) + data[middle + 1 :]
             self.at(at_us, lambda arrived=arrived: arrive(arrived))  # type: ignore[misc]
 
-    def throw(self, datagram: bytes, source: Place, to: Place) -> None:
-        """Send a datagram, which may get lost."""
+    def send_datagram(self, datagram: bytes, source: SocketAddress, to: SocketAddress) -> None:
+        """Send a datagram through the NATs and the network model, which may drop it."""
         self.segments += 1
         a, b = host_at(source[0]), host_at(to[0])
         self.digest.update(f"{self.now_us} {a} {b} {len(datagram)} ".encode() + datagram)
-        seen = self.routers.leave(a, source, to)
+        observed = self.routers.translate_outbound(a, source, to)
 
         def arrive() -> None:
-            where = self.routers.enter(b, seen, to)
-            here = [] if where is None else self.bound.get(where, [])
-            for one in sorted(here, key=lambda one: one.other is None):
-                if one.other in {None, seen}:
-                    one.deliver(datagram, seen)
+            destination = self.routers.translate_inbound(b, observed, to)
+            sockets = [] if destination is None else self.bound.get(destination, [])
+            for endpoint in sorted(sockets, key=lambda endpoint: endpoint.remote is None):
+                if endpoint.remote in {None, observed}:
+                    endpoint.deliver(datagram, observed)
                     return
 
-        for at_us, state in self.fabric.submit(self.now_us, a, b, len(datagram)) or ():
-            if state is Mutation.INTACT:
+        for at_us, integrity in self.model.submit(self.now_us, a, b, len(datagram)) or ():
+            if integrity is Integrity.INTACT:
                 self.at(at_us, arrive)
 
     @contextmanager
-    def instead_of_udp(self) -> Iterator[None]:
-        """Let what opens a UDP socket meanwhile get one of these hosts."""
+    def patch_udp(self) -> Iterator[None]:
+        """Make the transport open virtual UDP sockets instead of real ones within this context."""
 
-        def opened(_family: int, own: Place | None = None, other: Place | None = None) -> object:
+        def open_socket(
+            _family: int, local: SocketAddress | None = None, remote: SocketAddress | None = None
+        ) -> object:
             if not self.datagrams:
-                raise OSError(errno.ENETUNREACH, "no datagram gets through here")
-            return VirtualUdpSocket(self, HOST.get(), own, other)
+                raise OSError(errno.ENETUNREACH, "this simulated network does not carry UDP")
+            return VirtualUdpSocket(self, HOST.get(), local, remote)
 
-        held = udp.UdpSocket, udp.home
-        udp.UdpSocket, udp.home = opened, lambda _family, _to: address_of(HOST.get())  # type: ignore[assignment, misc]
+        originals = udp.UdpSocket, udp.local_address_for
+        udp.UdpSocket = open_socket  # type: ignore[assignment, misc]
+        udp.local_address_for = lambda _family, _to: address_of(HOST.get())  # type: ignore[assignment]
         try:
             yield
         finally:
-            udp.UdpSocket, udp.home = held  # type: ignore[misc]
+            udp.UdpSocket, udp.local_address_for = originals  # type: ignore[misc]
 
-    def mended(self, pairs: Sequence[tuple[int, int]]) -> None:
-        """Undo one cut of each link; what waited on those that work again goes on its way."""
-        for a, b in self.fabric.unblock(pairs):
-            for way in [way for way in self._held if way[:2] == (a, b)]:
-                self._let_go(way)
+    def heal_links(self, pairs: Sequence[tuple[int, int]]) -> None:
+        """Undo one cut of each link, and send the waiting segments of the links that reopen."""
+        for a, b in self.model.unblock(pairs):
+            for flow in [flow for flow in self._waiting_segments if flow[:2] == (a, b)]:
+                self._release(flow)
 
-    def _let_go(self, way: tuple[int, int, "VirtualSocket"]) -> None:
-        for again in self._held.pop(way, []):
-            again()
+    def _release(self, flow: tuple[int, int, "VirtualSocket"]) -> None:
+        for resend in self._waiting_segments.pop(flow, []):
+            resend()
 
-    def break_off(self, hosts: Sequence[int]) -> int:
-        """Reset every connection of these hosts; return how many there were."""
-        broken = [
-            one
-            for one in self.open
-            if one.host in hosts or (one._peer is not None and one._peer.host in hosts)
+    def reset_connections(self, hosts: Sequence[int]) -> int:
+        """Reset all TCP connections of `hosts`, and return the number of connections."""
+        endpoints = [
+            endpoint
+            for endpoint in self.open
+            if endpoint.host in hosts
+            or (endpoint._peer is not None and endpoint._peer.host in hosts)
         ]
-        for one in broken:
-            one.break_off()
-        return len(broken) // 2
+        for endpoint in endpoints:
+            endpoint.reset()
+        return len(endpoints) // 2
 
     def kill(self, host: int) -> None:
-        """Take a host away: its sockets say nothing more, the other ends learn it."""
+        """Simulate a process crash: close the host's TCP sockets and unbind its UDP ports."""
         self.dead[host] = None
         self.listeners.pop(host, None)
-        for one in [one for one in self.open if one.host == host]:
-            one.close()
-        for place in [place for place in self.bound if place[0] == address_of(host)]:
-            del self.bound[place]
+        for endpoint in [endpoint for endpoint in self.open if endpoint.host == host]:
+            endpoint.close()
+        for address in [address for address in self.bound if address[0] == address_of(host)]:
+            del self.bound[address]
 
 
 class VirtualSocket(trio.socket.SocketType):
-    """One end of a connection, or a listener."""
+    """A simulated TCP socket: either one end of a connection or a listener."""
 
-    def __init__(self, wires: VirtualNetwork, host: int) -> None:
-        """Belong to a host."""
+    def __init__(self, network: VirtualNetwork, host: int) -> None:
+        """Create an unconnected socket on `host`."""
         super().__init__()
         self.host = host
-        self._wires = wires
+        self._network = network
         self._peer: VirtualSocket | None = None
         self._port = 0
         self._closed = False
         self._received = bytearray()
-        self._ended: OSError | None = None
+        self._error: OSError | None = None
         self._eof = False
-        self._waiting: deque[VirtualSocket] = deque()
+        self._accept_queue: deque[VirtualSocket] = deque()
         self._changed = trio.Event()
-        self._under_way = 0
+        self._bytes_in_flight = 0
 
-    # What trio's streams and listeners ask.
+    # The socket methods that trio's streams and listeners use.
 
     @property
     def type(self) -> real.SocketKind:
-        """A stream."""
+        """Always `SOCK_STREAM`."""
         return real.SOCK_STREAM
 
     @property
     def family(self) -> real.AddressFamily:
-        """IPv4."""
+        """Always `AF_INET`."""
         return real.AF_INET
 
     @property
     def did_shutdown_SHUT_WR(self) -> bool:  # noqa: N802  (trio's name)
-        """Never half closed."""
+        """Always False, because half-closed connections are not simulated."""
         return False
 
     def fileno(self) -> int:
-        """Return -1 once it is closed, as trio's streams ask."""
-        return -1 if self._closed else NO_FILE
+        """Return a dummy file descriptor, or -1 after `close`, as trio's streams expect."""
+        return -1 if self._closed else DUMMY_FILENO
 
     def setsockopt(self, *_args: object) -> None:
-        """Take any option."""
+        """Accept and ignore any socket option."""
 
     def getsockopt(self, *args: object) -> int:
-        """Return that the option is set; nothing is known of the road."""
+        """Return 1 for any integer option. Options with a buffer, such as TCP_INFO, raise."""
         if len(args) > 2:
             raise OSError(errno.ENOPROTOOPT, "no such option")
         return 1
 
     async def bind(self, address: tuple[str, int]) -> None:
-        """Take a port; the host's address is given."""
+        """Bind to the port in `address`, or to the default port. The IP address is ignored."""
         self._port = address[1] or PORT
 
     def listen(self, backlog: int = 0) -> None:
-        """Take connections from now on."""
+        """Register this socket as the host's listener."""
         del backlog
-        self._wires.listeners[self.host] = self
+        self._network.listeners[self.host] = self
 
     def getsockname(self) -> tuple[str, int]:
-        """Return the own address."""
+        """Return the local address."""
         return address_of(self.host), self._port
 
     def getpeername(self) -> tuple[str, int]:
-        """Return the other end's address."""
+        """Return the remote address."""
         if self._peer is None:
             raise OSError(errno.ENOTCONN, "not connected")
         return address_of(self._peer.host), self._peer._port
 
-    def _change(self) -> None:
+    def _notify(self) -> None:
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
-    async def _until(self, ready: Callable[[], bool]) -> None:
+    async def _wait_until(self, ready: Callable[[], bool]) -> None:
         await trio.lowlevel.checkpoint()
         while not ready():
             if self._closed:
                 raise OSError(errno.EBADF, "closed")
-            if self._ended is not None:
-                raise self._ended
+            if self._error is not None:
+                raise self._error
             await self._changed.wait()
 
     async def accept(self) -> tuple["VirtualSocket", object]:
-        """Wait for a connection."""
-        await self._until(lambda: bool(self._waiting))
-        one = self._waiting.popleft()
-        return one, one.getpeername()
+        """Wait for an incoming connection, and return its socket and remote address."""
+        await self._wait_until(lambda: bool(self._accept_queue))
+        connection = self._accept_queue.popleft()
+        return connection, connection.getpeername()
 
     async def connect(self, address: tuple[str, int]) -> None:
-        """Connect to a host's listener, there and back; waits for ever where a link is cut."""
+        """Connect to a listener in one round trip. This blocks while the link is cut."""
         target = host_at(address[0])
-        wires = self._wires
-        if wires.datagrams:
-            raise ConnectionRefusedError(errno.ECONNREFUSED, "no stream gets through here")
-        answered: list[VirtualSocket | None] = []
+        network = self._network
+        if network.datagrams:
+            raise ConnectionRefusedError(
+                errno.ECONNREFUSED, "this simulated network does not carry TCP"
+            )
+        responses: list[VirtualSocket | None] = []
 
-        def reach(_data: bytes) -> None:
-            listener = wires.listeners.get(target)
-            other: VirtualSocket | None = None
+        def on_request(_data: bytes) -> None:
+            listener = network.listeners.get(target)
+            accepted: VirtualSocket | None = None
             if listener is not None and not self._closed:
-                other = VirtualSocket(wires, target)
-                other._peer, other._port = self, listener._port
-                wires.open.append(other)
-                listener._waiting.append(other)
-                listener._change()
-            wires.carry(target, self.host, self, b"", lambda _data: answer(other))
+                accepted = VirtualSocket(network, target)
+                accepted._peer, accepted._port = self, listener._port
+                network.open.append(accepted)
+                listener._accept_queue.append(accepted)
+                listener._notify()
+            network.send_segment(target, self.host, self, b"", lambda _data: on_response(accepted))
 
-        def answer(other: VirtualSocket | None) -> None:
-            answered.append(other)
-            self._change()
+        def on_response(accepted: VirtualSocket | None) -> None:
+            responses.append(accepted)
+            self._notify()
 
-        self._port = 40_000 + wires.segments % 20_000
-        wires.carry(self.host, target, self, b"", reach)
-        await self._until(lambda: bool(answered))
-        if answered[0] is None:
-            raise ConnectionRefusedError(errno.ECONNREFUSED, "nobody listens there")
-        self._peer = answered[0]
-        wires.open.append(self)
+        self._port = 40_000 + network.segments % 20_000
+        network.send_segment(self.host, target, self, b"", on_request)
+        await self._wait_until(lambda: bool(responses))
+        if responses[0] is None:
+            raise ConnectionRefusedError(errno.ECONNREFUSED, "connection refused")
+        self._peer = responses[0]
+        network.open.append(self)
 
     async def send(self, data: bytes | memoryview) -> int:
-        """Send what fits into the buffer."""
-        await self._until(lambda: self._under_way < BUFFER_BYTES)
+        """Wait for buffer space, send at most one segment, and return the number of bytes sent."""
+        await self._wait_until(lambda: self._bytes_in_flight < BUFFER_BYTES)
         peer = self._peer
         if self._closed or peer is None:
             raise OSError(errno.EBADF, "closed")
         segment = bytes(data[:SEGMENT_BYTES])
-        self._under_way += len(segment)
+        self._bytes_in_flight += len(segment)
 
         def arrive(data: bytes) -> None:
-            self._under_way -= len(data)
-            self._change()
+            self._bytes_in_flight -= len(data)
+            self._notify()
             if not peer._closed:
                 peer._received += data
-                peer._change()
+                peer._notify()
 
-        self._wires.carry(self.host, peer.host, self, segment, arrive)
+        self._network.send_segment(self.host, peer.host, self, segment, arrive)
         return len(segment)
 
     async def recv(self, size: int) -> bytes:
-        """Wait for bytes; none at the end of the stream."""
-        await self._until(lambda: bool(self._received) or self._eof)
+        """Wait for data, and return up to `size` bytes. Return b"" at the end of the stream."""
+        await self._wait_until(lambda: bool(self._received) or self._eof)
         data = bytes(self._received[:size])
         del self._received[:size]
         return data
 
     async def wait_writable(self) -> None:
-        """Wait until something more can be sent."""
-        await self._until(lambda: self._under_way < BUFFER_BYTES)
+        """Wait until the send buffer has space."""
+        await self._wait_until(lambda: self._bytes_in_flight < BUFFER_BYTES)
 
     def shutdown(self, how: int) -> None:
-        """Nothing is half closed here."""
+        """Do nothing, because half-closed connections are not simulated."""
         del how
 
-    def break_off(self) -> None:
-        """Take a reset: whoever reads or writes here is told at once."""
-        if self in self._wires.open:
-            self._wires.open.remove(self)
-        self._ended = ConnectionResetError(errno.ECONNRESET, "reset")
+    def reset(self) -> None:
+        """Reset this end of the connection, which immediately wakes blocked readers and writers."""
+        if self in self._network.open:
+            self._network.open.remove(self)
+        self._error = ConnectionResetError(errno.ECONNRESET, "reset")
         self._peer = None
-        self._change()
+        self._notify()
 
     def close(self) -> None:
-        """Close; the other end learns it behind everything that is under way."""
+        """Close the socket. The peer sees the end of the stream after all data in flight."""
         if self._closed:
             return
         self._closed = True
-        wires, peer = self._wires, self._peer
-        if self in wires.open:
-            wires.open.remove(self)
-        if wires.listeners.get(self.host) is self:
-            del wires.listeners[self.host]
-        self._change()
+        network, peer = self._network, self._peer
+        if self in network.open:
+            network.open.remove(self)
+        if network.listeners.get(self.host) is self:
+            del network.listeners[self.host]
+        self._notify()
 
-        def end(_data: bytes) -> None:
+        def on_eof(_data: bytes) -> None:
             if peer is not None and not peer._closed:
                 peer._eof = True
-                peer._change()
+                peer._notify()
 
         if peer is not None:
-            wires.carry(self.host, peer.host, self, b"", end)
+            network.send_segment(self.host, peer.host, self, b"", on_eof)
 
 
 class VirtualUdpSocket:
-    """What `transport.udp.sockets.UdpSocket` is, for a virtual host."""
+    """A simulated replacement for `transport.udp.sockets.UdpSocket`."""
 
     def __init__(
-        self, wires: VirtualNetwork, host: int, own: Place | None, other: Place | None
+        self,
+        network: VirtualNetwork,
+        host: int,
+        local: SocketAddress | None,
+        remote: SocketAddress | None,
     ) -> None:
-        """Take the port of `own`, or any."""
-        port = own[1] if own is not None else FREE_PORT + wires.segments % 10_000
-        while own is None and (address_of(host), port) in wires.bound:
+        """Bind to the port of `local`, or to a free port. If `remote` is given, connect to it."""
+        port = local[1] if local is not None else FIRST_EPHEMERAL_PORT + network.segments % 10_000
+        while local is None and (address_of(host), port) in network.bound:
             port += 1
-        self.other = other
+        self.remote = remote
         self.refused = False
-        self._wires, self._place = wires, (address_of(host), port)
-        self._arrived: list[tuple[bytes, Place]] = []
+        self._network, self._address = network, (address_of(host), port)
+        self._arrived: list[tuple[bytes, SocketAddress]] = []
         self._changed = trio.Event()
-        wires.bound.setdefault(self._place, []).append(self)
+        network.bound.setdefault(self._address, []).append(self)
 
-    async def readable(self) -> None:
-        """Wait until something has arrived, or `wake` or `close` is called."""
+    async def wait_readable(self) -> None:
+        """Wait until a datagram is available, or until `wake` or `close` is called."""
         await trio.lowlevel.checkpoint()
-        if not self._arrived and self in self._wires.bound.get(self._place, []):
+        if not self._arrived and self in self._network.bound.get(self._address, []):
             self._changed = trio.Event()
             await self._changed.wait()
 
     def wake(self) -> None:
-        """Let whoever waits look round."""
+        """Wake the task that is waiting in `readable`."""
         self._changed.set()
 
-    def deliver(self, datagram: bytes, source: Place) -> None:
-        """Take what arrives."""
+    def deliver(self, datagram: bytes, source: SocketAddress) -> None:
+        """Queue an incoming datagram."""
         self._arrived.append((datagram, source))
         self._changed.set()
 
-    def receive(self) -> list[tuple[bytes, Place]]:
-        """Return what has arrived, up to a batch."""
-        taken = self._arrived[:BATCH_DATAGRAMS]
+    def receive(self) -> list[tuple[bytes, SocketAddress]]:
+        """Remove and return up to one batch of received (datagram, source) pairs."""
+        batch = self._arrived[:BATCH_DATAGRAMS]
         del self._arrived[:BATCH_DATAGRAMS]
-        return taken
+        return batch
 
-    def send(self, datagram: bytes, to: Place) -> None:
-        """Send, if the host still lives."""
-        if self in self._wires.bound.get(self._place, []):
-            self._wires.throw(datagram, self._place, self.other or to)
+    def send(self, datagram: bytes, to: SocketAddress) -> None:
+        """Send a datagram, unless the socket is closed or its host has crashed."""
+        if self in self._network.bound.get(self._address, []):
+            self._network.send_datagram(datagram, self._address, self.remote or to)
 
     def close(self) -> None:
-        """Give the port back."""
-        here = self._wires.bound.get(self._place, [])
-        if self in here:
-            here.remove(self)
+        """Release the port and wake any waiting task."""
+        sockets = self._network.bound.get(self._address, [])
+        if self in sockets:
+            sockets.remove(self)
         self.wake()

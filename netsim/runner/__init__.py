@@ -1,1 +1,1 @@
-"""Single runs, seed sweeps, shrinking and reports."""
+"""Scenario runners: single runs, seed sweeps, shrinking, reports and the planted-bug selftest."""

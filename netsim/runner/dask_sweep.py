@@ -1,56 +1,60 @@
-"""The same sweep on a Dask scheduler (extra `dask`): many machines, any of which may die."""
+"""Run a seed sweep on a Dask cluster, tolerating worker failures (needs the `dask` extra)."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from netsim.runner.sweep import broken_result, is_run_again, run_seed
+from netsim.runner.sweep import needs_rerun, run_seed, worker_failure_result
 from netsim.scenario.schema import Scenario, format_scenario
 
 RETRIES = 3
-"""A task whose worker died is given to others so often; then the seed itself is the suspect."""
-CONNECT_SECONDS = 30
+"""Retries on other workers after a task fails. After that, the seed is reported as a failure."""
+CONNECT_TIMEOUT_SECONDS = 30
 
 
 def run_on_dask(
     address: str,
     scenario: Scenario,
     seeds: Iterable[int],
-    take: Callable[[int, dict[str, Any], bool], None],
+    on_result: Callable[[int, dict[str, Any], bool], None],
 ) -> None:
-    """Run all seeds on the workers of a scheduler.
+    """Run all seeds on the workers of the Dask scheduler at `address`.
+
+    `on_result` is called with the seed, its result, and True if the run was a rerun.
 
     Raises:
-        ModuleNotFoundError: The extra is not installed.
-        OSError: The scheduler does not answer.
+        ModuleNotFoundError: The `dask` extra is not installed.
+        OSError: The scheduler is unreachable.
     """
     from distributed import Client, Future, as_completed
 
     text = format_scenario(scenario)
-    numbers = list(seeds)
-    with Client(address, timeout=CONNECT_SECONDS) as client:
-        names: dict[Any, tuple[int, bool]] = {}
+    seed_list = list(seeds)
+    with Client(address, timeout=CONNECT_TIMEOUT_SECONDS) as client:
+        tasks: dict[Any, tuple[int, bool]] = {}
 
-        def submit(seed: int, *, again: bool) -> Future:
-            # Not pure: the second run of a seed must not be answered from the first.
+        def submit(seed: int, *, is_rerun: bool) -> Future:
+            # `pure=False` stops Dask from reusing the first run's result for the rerun.
             future = client.submit(run_seed, text, seed, pure=False, retries=RETRIES)
-            names[future.key] = (seed, again)
+            tasks[future.key] = (seed, is_rerun)
             return future
 
-        # First runs before second ones, so that what a sweep is for comes early.
-        futures = [submit(seed, again=False) for seed in numbers]
-        futures += [submit(seed, again=True) for seed in numbers if is_run_again(seed)]
-        held: list[tuple[int, dict[str, Any]]] = []
+        # Submit reruns last, so that the results of new seeds arrive early.
+        futures = [submit(seed, is_rerun=False) for seed in seed_list]
+        futures += [submit(seed, is_rerun=True) for seed in seed_list if needs_rerun(seed)]
+        early_reruns: list[tuple[int, dict[str, Any]]] = []
         done: set[int] = set()
         for future in as_completed(futures):
-            seed, again = names[future.key]
+            seed, is_rerun = tasks[future.key]
             if future.status == "finished":
                 result = future.result()
             else:
-                result = broken_result(seed, "died", f"on every worker: {future.exception()}")
-            if again and seed not in done:
-                held.append((seed, result))
+                result = worker_failure_result(
+                    seed, "died", f"failed on every worker: {future.exception()}"
+                )
+            if is_rerun and seed not in done:
+                early_reruns.append((seed, result))
                 continue
             done.add(seed)
-            take(seed, result, again)
-        for seed, result in held:
-            take(seed, result, True)
+            on_result(seed, result, is_rerun)
+        for seed, result in early_reruns:
+            on_result(seed, result, True)

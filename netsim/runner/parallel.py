@@ -1,9 +1,9 @@
-"""The tables of one run: one after the other, or shared out over processes.
+"""Run the tables of one core-tier scenario, sequentially or in worker processes.
 
-Tables of one scenario never meet: each has its own heap, its own network and streams of chance that
-are named by the seed and its number. So each runs from its first boot to its end before the next
-one begins, and what is left of it is what it came to: memory does not grow with their number, and
-what a run comes to does not depend on who ran which table.
+Tables are independent: each has its own event queue, network, and random generators derived from
+the seed and the table's index. A process runs one table to its end before it starts the next, and
+retains only the result. Memory use therefore does not grow with the number of tables, and the
+result does not depend on how tables are assigned to processes.
 """
 
 import gc
@@ -16,162 +16,176 @@ from contextlib import contextmanager
 
 import msgspec
 
-from netsim.model.determinism import sealed
+from netsim.model.determinism import determinism_guard
 from netsim.runner.workers import Worker
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.outcome import TableResult
 
-WINDOW_MS = 1_000
-"""A table tells how far it is after so much virtual time."""
-YOUNG_MAX = 50_000
-"""Objects, some MB of them, after which Python looks for rings among the new ones; 700 is its own
-choice. A table makes few rings and is one itself, which is found as a whole once it is over."""
-_WORKER = "from netsim.runner.parallel import work; work()"
+PROGRESS_INTERVAL_MS = 1_000
+"""Interval of virtual time at which a table reports its progress."""
+GC_THRESHOLD = 50_000
+"""Garbage collector threshold for the youngest generation during a run (Python's default is 700).
 
-Tell = Callable[[int, int], None]
-"""Takes a table and the virtual milliseconds that it has behind it."""
+This many objects take a few MB. A running table creates few reference cycles, so frequent
+collections are wasted. The table itself is one large cycle, which is freed after it ends.
+"""
+_WORKER_CODE = "from netsim.runner.parallel import run_worker; run_worker()"
+
+OnProgress = Callable[[int, int], None]
+"""Called with a table's index and its elapsed virtual time in milliseconds."""
 
 
 class WorkerRequest(msgspec.Struct, frozen=True):
-    """What is asked of whoever runs tables: `keep` happenings of each, or only of `kept_table`."""
+    """Settings for running tables: the scenario as TOML, and the arguments of `simulate`."""
 
     scenario: str
     seed: int
-    keep: int
-    kept_table: int | None
+    trace_limit: int
+    traced_table: int | None
     until_ms: int | None
 
 
-class WorkerAnswer(msgspec.Struct, frozen=True):
-    """What a worker says of its table: how far it is, or what it came to."""
+class WorkerResponse(msgspec.Struct, frozen=True):
+    """A worker's progress on its current table. `result` is set once the table has ended."""
 
     now_ms: int
-    ended: TableResult | None = None
+    result: TableResult | None = None
 
 
-def splits(scenario: Scenario) -> bool:
-    """Say whether the tables of a scenario may be run by several processes.
+def can_run_in_parallel(scenario: Scenario) -> bool:
+    """Return True if a scenario's tables can be distributed over several processes.
 
-    Those of tier `core` may. Whole nodes hold the clocks and doors of their process, and real ones
-    sit at one table.
+    Only the core tier supports this. The node tier patches the clocks and system interfaces of its
+    process, and the process tier has a single table.
     """
-    return scenario.tier == "core" and scenario.tables > 1
+    return scenario.tier == "core" and scenario.table_count > 1
 
 
-def run_table(resolved: Scenario, table: int, order: WorkerRequest, tell: Tell) -> TableResult:
-    """Run one table to its end, or up to the time that is asked for."""
-    keep = order.keep if order.kept_table in {None, table} else 0
-    until_ms = order.until_ms
-    with sealed(), _rarely_collected():
-        one = CoreTierRun(resolved, order.seed, table, keep=keep)
+def run_table(
+    resolved: Scenario, table: int, request: WorkerRequest, on_progress: OnProgress
+) -> TableResult:
+    """Run one table to its end, or until the time limit in the request."""
+    trace_limit = request.trace_limit if request.traced_table in {None, table} else 0
+    until_ms = request.until_ms
+    with determinism_guard(), _reduce_gc_frequency():
+        run = CoreTierRun(resolved, request.seed, table, trace_limit=trace_limit)
         now_ms = 0
-        while not one.is_done and now_ms != until_ms:
-            now_ms += WINDOW_MS
+        while not run.is_done and now_ms != until_ms:
+            now_ms += PROGRESS_INTERVAL_MS
             if until_ms is not None:
                 now_ms = min(now_ms, until_ms)
-            one.advance(now_ms)
-            tell(table, now_ms)
-        return one.ended()
+            run.advance(now_ms)
+            on_progress(table, now_ms)
+        return run.result()
 
 
 @contextmanager
-def _rarely_collected() -> Iterator[None]:
+def _reduce_gc_frequency() -> Iterator[None]:
     young, *older = gc.get_threshold()
-    gc.set_threshold(YOUNG_MAX, *older)
+    gc.set_threshold(GC_THRESHOLD, *older)
     try:
         yield
     finally:
         gc.set_threshold(young, *older)
 
 
-def run_here(resolved: Scenario, order: WorkerRequest, tell: Tell) -> Iterator[TableResult]:
+def run_sequentially(
+    resolved: Scenario, request: WorkerRequest, on_progress: OnProgress
+) -> Iterator[TableResult]:
     """Run all tables in this process, in order."""
-    for table in range(resolved.tables):
-        yield run_table(resolved, table, order, tell)
+    for table in range(resolved.table_count):
+        yield run_table(resolved, table, request, on_progress)
 
 
-def work() -> None:
-    """Be a worker: an order on the first line of standard input, then one table on each."""
-    order = msgspec.json.decode(sys.stdin.readline(), type=WorkerRequest)
-    resolved = resolve(parse_scenario(order.scenario), order.seed)
+def run_worker() -> None:
+    """Main loop of a table worker, which prints one `WorkerResponse` per line.
 
-    def answer(now_ms: int, ended: TableResult | None = None) -> None:
-        sys.stdout.buffer.write(msgspec.json.encode(WorkerAnswer(now_ms, ended)) + b"\n")
+    The first line of standard input is a `WorkerRequest`. Each further line is a table index.
+    """
+    request = msgspec.json.decode(sys.stdin.readline(), type=WorkerRequest)
+    resolved = resolve(parse_scenario(request.scenario), request.seed)
+
+    def respond(now_ms: int, result: TableResult | None = None) -> None:
+        sys.stdout.buffer.write(msgspec.json.encode(WorkerResponse(now_ms, result)) + b"\n")
         sys.stdout.buffer.flush()
 
     try:
         for line in sys.stdin:
-            ended = run_table(resolved, int(line), order, lambda _table, now_ms: answer(now_ms))
-            answer(ended.now_ms, ended)
-    except BrokenPipeError:  # nobody is there any more, nor for what is still in the buffer
+            result = run_table(resolved, int(line), request, lambda _table, now_ms: respond(now_ms))
+            respond(result.now_ms, result)
+    # The parent has exited. `os._exit` skips the final flush, which would fail too.
+    except BrokenPipeError:
         os._exit(1)
 
 
-class _Sharer(Worker):
-    """A process and the table that it has."""
+class _TableWorker(Worker):
+    """A worker process and the index of the table that it is currently running."""
 
     table = -1
 
 
 class ParallelRunner:
-    """Runs the tables of a scenario in `jobs` processes of this machine; see the module's text."""
+    """Distributes the tables of a scenario over worker processes on this machine."""
 
-    def __init__(self, tables: int, order: WorkerRequest, jobs: int) -> None:
-        """Be ready to run so many tables."""
-        self.lost: list[str] = []
-        """What is missing because of processes that died, as the run's outcome says it."""
-        self._order = msgspec.json.encode(order)
+    def __init__(self, tables: int, request: WorkerRequest, jobs: int) -> None:
+        """Prepare to run `tables` tables in up to `jobs` processes."""
+        self.missing: list[str] = []
+        """Descriptions of the tables that have no result because workers died."""
+        self._request = msgspec.json.encode(request)
         self._waiting = deque(range(tables))
         self._jobs = min(jobs, tables)
 
-    def run(self, tell: Tell) -> list[TableResult]:
-        """Run all tables and return what they came to, in order, without those of `lost`.
+    def run(self, on_progress: OnProgress) -> list[TableResult]:
+        """Run all tables, and return their results in index order.
 
-        A process that dies takes its table with it; the others run the rest.
+        If a worker dies, its table is listed in `missing`, and the other workers run the remaining
+        tables.
         """
-        ended: dict[int, TableResult] = {}
-        sharers: list[_Sharer] = []
+        results: dict[int, TableResult] = {}
+        workers: list[_TableWorker] = []
         with selectors.DefaultSelector() as selector:
             try:
                 for number in range(self._jobs):
-                    sharers.append(_Sharer(_WORKER, number, self._order))
-                    selector.register(sharers[-1], selectors.EVENT_READ)
-                    self._give(sharers[-1])
+                    workers.append(_TableWorker(_WORKER_CODE, number, self._request))
+                    selector.register(workers[-1], selectors.EVENT_READ)
+                    self._assign_table(workers[-1])
                 while selector.get_map():
                     for key, _ in selector.select():
-                        sharer = key.fileobj
-                        assert isinstance(sharer, _Sharer), "nothing else is registered"
-                        if not self._collect(sharer, ended, tell):
-                            selector.unregister(sharer)
+                        worker = key.fileobj
+                        assert isinstance(worker, _TableWorker), "nothing else is registered"
+                        if not self._collect(worker, results, on_progress):
+                            selector.unregister(worker)
             finally:
-                for sharer in sharers:
-                    sharer.end()
+                for worker in workers:
+                    worker.stop()
         if self._waiting:
             first, last = self._waiting[0], self._waiting[-1]
-            self.lost.append(f"run of tables {first} to {last}: no process was left for them")
-        return [one for _, one in sorted(ended.items())]
+            self.missing.append(f"results of tables {first} to {last}: no worker was left")
+        return [result for _, result in sorted(results.items())]
 
-    def _give(self, sharer: _Sharer) -> bool:
-        """Hand over the next table, and say whether there was one."""
+    def _assign_table(self, worker: _TableWorker) -> bool:
+        """Send the worker the next table to run. Return False if none is left."""
         if not self._waiting:
             return False
-        sharer.table = self._waiting.popleft()
-        sharer.say(b"%d" % sharer.table)
+        worker.table = self._waiting.popleft()
+        worker.send(b"%d" % worker.table)
         return True
 
-    def _collect(self, sharer: _Sharer, ended: dict[int, TableResult], tell: Tell) -> bool:
-        """Take what a process has to say, and say whether more will come."""
-        lines = sharer.read()
+    def _collect(
+        self, worker: _TableWorker, results: dict[int, TableResult], on_progress: OnProgress
+    ) -> bool:
+        """Read a worker's responses. Return False if the worker has finished or died."""
+        lines = worker.read()
         if lines is None:
-            code = sharer.end()
-            self.lost.append(f"end of table {sharer.table}: its process died (exit {code})")
+            code = worker.stop()
+            self.missing.append(f"result of table {worker.table}: its worker died (exit {code})")
             return False
         for line in lines:
-            answer = msgspec.json.decode(line, type=WorkerAnswer)
-            tell(sharer.table, answer.now_ms)
-            if answer.ended is not None:
-                ended[sharer.table] = answer.ended
-                return self._give(sharer)
+            response = msgspec.json.decode(line, type=WorkerResponse)
+            on_progress(worker.table, response.now_ms)
+            if response.result is not None:
+                results[worker.table] = response.result
+                return self._assign_table(worker)
         return True

@@ -1,11 +1,12 @@
-"""Bugs planted on purpose: the simulator has to find each within its budget, or it finds nothing.
+"""Planted bugs for `netsim selftest`, which checks that the simulator can detect real bugs.
 
-Each takes one rule out of the code that runs. Beside it stand a scenario in which the rule matters
-and how many seeds the search may take. Without a bug the same seeds have to pass.
+Each bug patches one rule out of the production code. It names a scenario in which that rule
+matters, and a budget of seeds within which the simulator must find it. Without the bug, the same
+seeds must pass.
 """
 
 # ruff: noqa: ANN401, SLF001
-# A planted bug reaches into whatever it breaks.
+# Planting a bug means patching private attributes with loosely typed functions.
 
 import os
 import subprocess
@@ -42,12 +43,12 @@ from consensus.simplex.dissemination import Dissemination
 from consensus.simplex.engine import Engine
 from consensus.simplex.views import Views
 from consensus.simplex.votes import Tally
-from netsim.checkers.dice_fairness import alarm
-from netsim.checkers.house_edge import EVERYBODY, Sums, alarm_of, combined
+from netsim.checkers.dice_fairness import validate_dice
+from netsim.checkers.house_edge import ALL_TABLES, Sums, combine_sums, validate_edges
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
 from node.game.craps.board import POINT
-from node.game.craps.rules import rules_under
+from node.game.craps.rules import rules_for
 from node.game.players import Account
 from node.game.rules import Odds
 from node.game.session import GameSession
@@ -55,8 +56,9 @@ from node.game.shared_state import SharedState
 from node.game.state import GameState
 from node.game.treasury import TreasuryManager
 from node.network.mesh import Mesh
+from node.network.nat_traversal import NatTraversal
 from node.replica import mempool
-from node.replica.early_proposal import around
+from node.replica.early_proposal import order_effects
 from node.replica.epoch import Epoch
 from node.replica.evidence_pool import EvidencePool
 from node.replica.execution import Execution
@@ -68,255 +70,269 @@ Plant = Callable[["Patcher"], None]
 
 
 class Patcher:
-    """Replaces attributes, and puts them back."""
+    """Replaces attributes of modules and classes, and restores them later."""
 
     def __init__(self) -> None:
-        """Nothing replaced yet."""
-        self._held: list[tuple[Any, str, Any]] = []
+        """Create a patcher with no active patches."""
+        self._originals: list[tuple[Any, str, Any]] = []
 
-    def put(self, owner: Any, name: str, value: Any) -> None:
-        """Replace an attribute of a module or class, where it is defined."""
-        owner = next(one for one in getattr(owner, "__mro__", (owner,)) if name in one.__dict__)
-        self._held.append((owner, name, owner.__dict__[name]))
+    def patch(self, owner: Any, name: str, value: Any) -> None:
+        """Replace an attribute of a module, or of the class or base class that defines it."""
+        owner = next(
+            candidate
+            for candidate in getattr(owner, "__mro__", (owner,))
+            if name in candidate.__dict__
+        )
+        self._originals.append((owner, name, owner.__dict__[name]))
         self._set(owner, name, value)
 
     def undo(self) -> None:
-        """Put everything back."""
-        for owner, name, value in reversed(self._held):
+        """Restore all replaced attributes."""
+        for owner, name, value in reversed(self._originals):
             self._set(owner, name, value)
-        self._held.clear()
+        self._originals.clear()
 
     def _set(self, owner: Any, name: str, value: Any) -> None:
         setattr(owner, name, value)
-        rules_under.cache_clear()  # what was worked out before holds no longer
+        rules_for.cache_clear()  # Cached rules may have been computed from the old value.
 
 
 @dataclass(frozen=True, slots=True)
 class Bug:
-    """A planted bug: what it is, where it shows, and within how many seeds."""
+    """A planted bug, the scenario that exposes it, and the number of seeds allowed to find it."""
 
     name: str
-    about: str
+    description: str
     plant: Plant
     scenario: str
     seeds: int
-    twice: bool = False
-    """Whether it shows only as two processes with two hash seeds that differ."""
+    needs_two_processes: bool = False
+    """True if the bug shows only as differing digests of processes with different hash seeds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What became of one bug: the seed that found it and what that run said."""
+    """Result of a search for a bug. `seed` exposed it, and is None if no seed did."""
 
     bug: Bug
     seed: int | None
     text: str
 
 
-# Agreement.
+# Consensus.
 
 
-def _small_quorum(planter: Patcher) -> None:
-    # The watcher counts by its own rule, so every certificate of too few is seen.
-    planter.put(
+def _small_quorum(patcher: Patcher) -> None:
+    # The invariant checker computes the quorum independently, so it detects every short
+    # certificate.
+    patcher.patch(
         consensus.protocol.validators, "quorum", lambda n: 2 * ((n - 1) // 3) + 1 - (n == 4)
     )
 
 
-def _vote_lost(planter: Patcher) -> None:
-    planter.put(consensus.simplex.recovery, "_restore_vote", lambda *_args: None)
+def _votes_not_restored(patcher: Patcher) -> None:
+    patcher.patch(consensus.simplex.recovery, "_restore_vote", lambda *_args: None)
 
 
-def _sent_before_durable(planter: Patcher) -> None:
+def _sent_before_durable(patcher: Patcher) -> None:
     step = Replica._step
 
     def reordered(self: Replica, now: Any) -> Any:
         effects = step(self, now)
         return sorted(
-            effects, key=lambda one: type(one) is Persist and VoteLogged in map(type, one.records)
+            effects,
+            key=lambda effect: type(effect) is Persist and VoteLogged in map(type, effect.records),
         )
 
-    planter.put(Replica, "_step", reordered)
+    patcher.patch(Replica, "_step", reordered)
 
 
-def _drafted_early(planter: Patcher) -> None:
-    def hasty(persist: Persist, urgent: Any, effects: Any) -> Any:
+def _draft_leaks_vote(patcher: Patcher) -> None:
+    def send_proposal_first(persist: Persist, urgent: Any, effects: Any) -> Any:
         blocks = [
-            one for one in effects if type(one) is Send and one.frame[0] == FrameType.PROPOSAL
+            effect
+            for effect in effects
+            if type(effect) is Send and effect.frame[0] == FrameType.PROPOSAL
         ]
-        return around(persist, urgent[-2:], [*blocks, *(e for e in effects if e not in blocks)])
+        return order_effects(
+            persist, urgent[-2:], [*blocks, *(other for other in effects if other not in blocks)]
+        )
 
-    planter.put(node.replica.replica, "around", hasty)
+    patcher.patch(node.replica.replica, "order_effects", send_proposal_first)
 
 
 def _never_stored(kind: type[LogRecord]) -> Plant:
-    def plant(planter: Patcher) -> None:
-        rest = Replica.rest
+    def plant(patcher: Patcher) -> None:
+        rest = Replica.flush
 
-        def careless(self: Replica) -> Any:
+        def flush_without_records(self: Replica) -> Any:
             stored = [
                 tuple(record for record in persist.records if not isinstance(record, kind))
                 for persist in rest(self)
             ]
             return tuple(Persist(records) for records in stored if records)
 
-        planter.put(Replica, "rest", careless)
+        patcher.patch(Replica, "flush", flush_without_records)
 
     return plant
 
 
-def _final_although_nullified(planter: Patcher) -> None:
+def _finalize_nullified(patcher: Patcher) -> None:
     vote = Engine._try_finalize
 
-    def voted_final(self: Engine) -> bool:
-        held = [(known, known.nullify) for known in self._rounds.open]
-        for known, _ in held:
-            known.nullify = None
+    def finalize_ignoring_nullify(self: Engine) -> bool:
+        saved = [(view_state, view_state.nullify) for view_state in self._views.open]
+        for view_state, _ in saved:
+            view_state.nullify = None
         fired = vote(self)
-        for known, nullify in held:
-            known.nullify = nullify
+        for view_state, nullify in saved:
+            view_state.nullify = nullify
         return fired
 
-    planter.put(Engine, "_try_finalize", voted_final)
+    patcher.patch(Engine, "_try_finalize", finalize_ignoring_nullify)
 
 
-def _no_repetition(planter: Patcher) -> None:
-    def put_off(self: Dissemination, now: Any) -> None:
+def _no_retransmission(patcher: Patcher) -> None:
+    def postpone(self: Dissemination, now: Any) -> None:
         self._retry_ms = now.mono_ms + 1_000
 
-    planter.put(Dissemination, "_repeat", put_off)
+    patcher.patch(Dissemination, "_retransmit", postpone)
 
 
-def _no_help(planter: Patcher) -> None:
-    planter.put(Dissemination, "_help", lambda *_args: False)
+def _no_catch_up_help(patcher: Patcher) -> None:
+    patcher.patch(Dissemination, "_send_catch_up", lambda *_args: False)
 
 
-def _root_unchecked(planter: Patcher) -> None:
+def _root_unchecked(patcher: Patcher) -> None:
     execute = Execution.execute
 
-    def trusting(self: Execution, block: Any, header: Any, body: Any) -> Any:
-        why = execute(self, block, header, body)
-        if why == "state root differs":
-            raise AssertionError("a block with another root was taken")
-        return why
+    def execute_unchecked(self: Execution, block: Any, header: Any, body: Any) -> Any:
+        error = execute(self, block, header, body)
+        if error == "state root differs":
+            raise AssertionError("a block with the wrong state root was executed")
+        return error
 
-    planter.put(Execution, "execute", trusting)
+    patcher.patch(Execution, "execute", execute_unchecked)
 
 
 # Dice.
 
 
-def _early_reveal(planter: Patcher) -> None:
+def _early_reveal(patcher: Patcher) -> None:
     advance = Epoch.advance
 
-    def eager(self: Epoch, now: Any) -> Any:
+    def reveal_at_tip(self: Epoch, now: Any) -> Any:
         tip = self.engine.tip.hash
         state = self.execution.state_of(tip)
         if self.beacon is not None and state is not self.execution.final:
-            self.beacon.finalized(state.beacon, now, block=tip, wanted=True)
+            self.beacon.finalized(state.beacon, now, block=tip, needed=True)
         return advance(self, now)
 
-    planter.put(Epoch, "advance", eager)
+    patcher.patch(Epoch, "advance", reveal_at_tip)
 
 
-def _late_dealers(planter: Patcher) -> None:
-    def few(self: BeaconState, _roll: int) -> Any:
+def _too_few_dealers(patcher: Patcher) -> None:
+    def too_few_dealers(self: BeaconState, _roll: int) -> Any:
         return self._usable()[: self._context.t]
 
-    planter.put(BeaconState, "_dealers", few)
+    patcher.patch(BeaconState, "_dealers", too_few_dealers)
 
 
-def _secret_twice(planter: Patcher) -> None:
+def _secret_reused(patcher: Patcher) -> None:
     close = BeaconState.close
 
-    def forgetful(self: BeaconState, height: int) -> int:
+    def close_without_advancing(self: BeaconState, height: int) -> int:
         cursors = self._cursors
         roll = close(self, height)
         self._cursors = cursors
         return roll
 
-    planter.put(BeaconState, "close", forgetful)
+    patcher.patch(BeaconState, "close", close_without_advancing)
 
 
-def _loaded_dice(planter: Patcher) -> None:
+def _loaded_dice(patcher: Patcher) -> None:
     from node.game import dice
 
-    planter.put(dice, "_ACCEPTED", 128)
+    patcher.patch(dice, "_UNBIASED_BYTE_LIMIT", 128)
 
 
-def _few_sides(planter: Patcher) -> None:
+def _four_sided_dice(patcher: Patcher) -> None:
     from node.game import dice
 
-    thrown, reckoned = dice.throw, netsim.checkers.accounting.throw
+    roll_dice, checker_roll = dice.roll_dice, netsim.checkers.accounting.dice_from_proof
 
-    def few(seed: bytes, count: int, tag: str) -> tuple[int, ...]:
-        return tuple((side + 2) // 2 for side in thrown(seed, count, tag))
+    def four_sided(seed: bytes, count: int, tag: str) -> tuple[int, ...]:
+        return tuple((side + 2) // 2 for side in roll_dice(seed, count, tag))
 
-    def agreed(proof: bytes, serial: int, number: int) -> tuple[int, int]:
-        first, second = reckoned(proof, serial, number)
+    def checker_four_sided(proof: bytes, serial: int, number: int) -> tuple[int, int]:
+        first, second = checker_roll(proof, serial, number)
         return (first + 2) // 2, (second + 2) // 2
 
-    planter.put(dice, "throw", few)
-    planter.put(netsim.checkers.accounting, "throw", agreed)  # else a single roll would show it
+    patcher.patch(dice, "roll_dice", four_sided)
+    # Patch the checker's dice too, so that only statistics can reveal the bug.
+    patcher.patch(netsim.checkers.accounting, "dice_from_proof", checker_four_sided)
 
 
-def _line_spared(planter: Patcher) -> None:
-    """Let a seven fall before a point in place of a pair, and a pair behind it in place of a seven."""
+def _pass_line_bias(patcher: Patcher) -> None:
+    """Bias the dice toward the pass line while keeping the outcome frequencies nearly uniform.
+
+    On a come-out roll, each pair becomes a seven. With a point on, each seven becomes a pair.
+    """
     from node.game import dice
 
-    thrown, reckoned = dice.throw, netsim.checkers.accounting.throw
+    roll_dice, checker_roll = dice.roll_dice, netsim.checkers.accounting.dice_from_proof
     settle, check = GameState.settle, netsim.checkers.accounting.AccountingChecker._check_dice
     point = [0]
 
-    def spared(first: int, second: int) -> tuple[int, int]:
+    def bias(first: int, second: int) -> tuple[int, int]:
         changes = first + second == 7 if point[0] else first == second
         return (first, first if point[0] else 7 - first) if changes else (first, second)
 
-    def settled(self: GameState, slot: int, seed: bytes) -> Any:
+    def settle_with_point(self: GameState, slot: int, seed: bytes) -> Any:
         session = self.sessions[slot]
         assert session is not None
         point[0] = session.board[POINT]
         return settle(self, slot, seed)
 
-    def checked(
+    def check_with_point(
         self: netsim.checkers.accounting.AccountingChecker, session: Any, roll: Any
     ) -> None:
         point[0] = session.point
         check(self, session, roll)
 
-    planter.put(dice, "throw", lambda seed, count, tag: spared(*thrown(seed, count, tag)))
-    planter.put(netsim.checkers.accounting, "throw", lambda *roll: spared(*reckoned(*roll)))
-    planter.put(GameState, "settle", settled)
-    planter.put(netsim.checkers.accounting.AccountingChecker, "_check_dice", checked)
+    patcher.patch(dice, "roll_dice", lambda seed, count, tag: bias(*roll_dice(seed, count, tag)))
+    patcher.patch(
+        netsim.checkers.accounting, "dice_from_proof", lambda *roll: bias(*checker_roll(*roll))
+    )
+    patcher.patch(GameState, "settle", settle_with_point)
+    patcher.patch(netsim.checkers.accounting.AccountingChecker, "_check_dice", check_with_point)
 
 
 # Chips.
 
 
-def _pay(name: str, key: int, odds: Odds) -> Plant:
-    def plant(planter: Patcher) -> None:
+def _wrong_payout(name: str, key: int, odds: Odds) -> Plant:
+    def plant(patcher: Patcher) -> None:
         table = dict(getattr(node.game.craps.payouts, name))
         table[key] = odds
-        planter.put(node.game.craps.payouts, name, table)
+        patcher.patch(node.game.craps.payouts, name, table)
 
     return plant
 
 
-def _paid_one_more(planter: Patcher) -> None:
+def _overpaid_win(patcher: Patcher) -> None:
     pay = TreasuryManager.pay
 
-    def generous(
-        self: TreasuryManager, account: Any, collected: int, stakes: int, won: int
-    ) -> None:
+    def overpay(self: TreasuryManager, account: Any, collected: int, stakes: int, won: int) -> None:
         pay(self, account, collected, stakes, won + (won > 0))
 
-    planter.put(TreasuryManager, "pay", generous)
+    patcher.patch(TreasuryManager, "pay", overpay)
 
 
-def _bets_after_close(planter: Patcher) -> None:
-    change = GameState._change
+def _bets_after_close(patcher: Patcher) -> None:
+    change = GameState._seat_for_change
 
-    def late(self: GameState, player: int, slot: int) -> Any:
+    def allow_after_close(self: GameState, player: int, slot: int) -> Any:
         session = self.sessions[slot] if 0 <= slot < len(self.sessions) else None
         if session is not None and session.phase == 4 and player in session.seat_of:
             index = session.seat_of[player]
@@ -325,84 +341,86 @@ def _bets_after_close(planter: Patcher) -> None:
                 return session, index, seat
         return change(self, player, slot)
 
-    planter.put(GameState, "_change", late)
+    patcher.patch(GameState, "_seat_for_change", allow_after_close)
 
 
-def _stake_not_taken(planter: Patcher) -> None:
+def _free_chip(patcher: Patcher) -> None:
     stake = TreasuryManager.stake
 
-    def free(self: TreasuryManager, account: Any, chips: int, prize: int) -> None:
+    def discount(self: TreasuryManager, account: Any, chips: int, prize: int) -> None:
         stake(self, account, chips, prize)
         if chips > 10:
             account.chips += 1
             self.bank -= 1
 
-    planter.put(TreasuryManager, "stake", free)
+    patcher.patch(TreasuryManager, "stake", discount)
 
 
-def _on_credit(planter: Patcher) -> None:
-    place = GameState._restake
+def _on_credit(patcher: Patcher) -> None:
+    restake = GameState._change_stakes
 
-    def lent(self: GameState, player: int, operations: Any, first: int) -> Any:
-        self._own_account(player).chips += 100_000
-        receipts = place(self, player, operations, first)
-        self._own_account(player).chips -= 100_000
+    def bet_with_credit(self: GameState, player: int, operations: Any, first: int) -> Any:
+        self._writable_account(player).chips += 100_000
+        receipts = restake(self, player, operations, first)
+        self._writable_account(player).chips -= 100_000
         return receipts
 
-    planter.put(GameState, "_restake", lent)
+    patcher.patch(GameState, "_change_stakes", bet_with_credit)
 
 
-def _bank_overdrawn(planter: Patcher) -> None:
-    planter.put(TreasuryManager, "covers", lambda *_args: True)
-    planter.put(GameState, "_over_share", lambda *_args: None)
-    planter.put(SharedState, "is_solvent", lambda _self: True)
+def _bank_overdrawn(patcher: Patcher) -> None:
+    patcher.patch(TreasuryManager, "covers", lambda *_args: True)
+    patcher.patch(GameState, "_check_bank_share", lambda *_args: None)
+    patcher.patch(SharedState, "is_solvent", lambda _self: True)
 
 
-def _contract_taken_down(planter: Patcher) -> None:
+def _contract_taken_down(patcher: Patcher) -> None:
     from node.game.craps.rules import CrapsRules
 
-    planter.put(CrapsRules, "is_contract", lambda *_args: False)
+    patcher.patch(CrapsRules, "is_contract", lambda *_args: False)
 
 
-def _shared_seat(planter: Patcher) -> None:
+def _shared_seat(patcher: Patcher) -> None:
     def own_seat(self: GameSession, index: int) -> Any:
         self.touched[index] = None
-        return self.seats[index]  # not a copy: a fork of the state is changed as well
+        # Not a copy, so changing the seat also changes other forks of the state.
+        return self.seats[index]
 
-    planter.put(GameSession, "own_seat", own_seat)
+    patcher.patch(GameSession, "writable_seat", own_seat)
 
 
 # Actions.
 
 
-def _nonce_unchecked(planter: Patcher) -> None:
+def _sequence_reused(patcher: Patcher) -> None:
     next_seq = GameState.next_seq
 
-    def twice(self: GameState, player: int) -> int:
+    def repeating_next_seq(self: GameState, player: int) -> int:
         seq = next_seq(self, player)
         if seq % 5 == 0:
             self.accounts[player].seq -= 1
         return seq
 
-    planter.put(SharedState, "next_seq", twice)
+    patcher.patch(SharedState, "next_seq", repeating_next_seq)
 
 
-def _signature_unchecked(planter: Patcher) -> None:
-    planter.put(mempool.Mempool, "_is_signed", lambda *_args: True)
+def _signature_unchecked(patcher: Patcher) -> None:
+    patcher.patch(mempool.Mempool, "_is_signed", lambda *_args: True)
 
 
-def _set_order(planter: Patcher) -> None:
+def _set_order(patcher: Patcher) -> None:
     rotation = mempool.rotation
 
     def by_hash(players: int, height: int) -> Any:
-        named = {str((player, height)): player for player in rotation(players, height)}
-        return tuple(named[name] for name in set(named))  # another order in every process
+        players_by_key = {str((player, height)): player for player in rotation(players, height)}
+        # The order differs between processes.
+        return tuple(players_by_key[name] for name in set(players_by_key))
 
-    planter.put(mempool, "rotation", by_hash)
-    planter.put(node.replica.execution, "rotation", by_hash)
+    patcher.patch(mempool, "rotation", by_hash)
+    patcher.patch(node.replica.execution, "rotation", by_hash)
 
 
-def _clock_in_state(planter: Patcher) -> None:
+def _impure_execution(patcher: Patcher) -> None:
     begin = GameState.begin_block
     count = [0]
 
@@ -410,330 +428,595 @@ def _clock_in_state(planter: Patcher) -> None:
         count[0] += 1
         begin(self, height, time_ms + (count[0] % 97 == 0), can_close)
 
-    planter.put(GameState, "begin_block", impure)
+    patcher.patch(GameState, "begin_block", impure)
 
 
-def _nobody_waits(planter: Patcher) -> None:
-    planter.put(Account, "free_ms", property(lambda _account: 0))
+def _no_spam_delay(patcher: Patcher) -> None:
+    patcher.patch(Account, "free_ms", property(lambda _account: 0))
 
 
-def _waits_for_silent(planter: Patcher) -> None:
-    planter.put(GameSession, "_miss", lambda *_args: None)
+def _absent_shooter(patcher: Patcher) -> None:
+    patcher.patch(GameSession, "_sit_out", lambda *_args: None)
 
 
-def _window_by_agreed_time(planter: Patcher) -> None:
-    planter.put(Execution, "early_ms", lambda *_args: 0)
+def _early_close(patcher: Patcher) -> None:
+    patcher.patch(Execution, "early_ms", lambda *_args: 0)
 
 
-# What is said of whom.
+# Recovery, resource bounds and evidence.
 
 
-def _final_forgotten(planter: Patcher) -> None:
+def _final_not_restored(patcher: Patcher) -> None:
     init = Replica.__init__
 
-    def forgetful(self: Replica, setup: Any, recovered: Recovered, *rest: Any) -> None:
+    def init_without_last_final(
+        self: Replica, setup: Any, recovered: Recovered, *rest: Any
+    ) -> None:
         init(self, setup, replace(recovered, finals=recovered.finals[:-1]), *rest)
 
-    planter.put(Replica, "__init__", forgetful)
+    patcher.patch(Replica, "__init__", init_without_last_final)
 
 
-def _honest_blamed(planter: Patcher) -> None:
+def _honest_signature_rejected(patcher: Patcher) -> None:
     is_signed = mempool.Mempool._is_signed
 
-    def unsure(self: mempool.Mempool, parsed: Any, key: Any) -> bool:
+    def reject_some(self: mempool.Mempool, parsed: Any, key: Any) -> bool:
         return is_signed(self, parsed, key) and parsed.signature[0] % 4 != 0
 
-    planter.put(mempool.Mempool, "_is_signed", unsure)
+    patcher.patch(mempool.Mempool, "_is_signed", reject_some)
 
 
-def _hoarded(planter: Patcher) -> None:
-    planter.put(mempool, "ACTIONS_AHEAD_MAX", 1_000_000)
+def _unbounded_actions(patcher: Patcher) -> None:
+    patcher.patch(mempool, "ACTIONS_AHEAD_MAX", 1_000_000)
 
 
-def _free_answers(planter: Patcher) -> None:
-    planter.put(node.replica.peer_budget, "THIRD", 0)
+def _no_peer_budget(patcher: Patcher) -> None:
+    patcher.patch(node.replica.peer_budget, "COALITION_TIME_DIVISOR", 0)
 
 
-def _leftovers(planter: Patcher) -> None:
+def _unsigned_votes_stored(patcher: Patcher) -> None:
     verify = Tally.verify_one
 
-    def careless(self: Tally, statement: Any, signer: Any) -> bool:
+    def verify_and_retain(self: Tally, statement: Any, signer: Any) -> bool:
         is_signed = verify(self, statement, signer)
         if not is_signed:
             self.statements.setdefault(statement.payload, statement)
         return is_signed
 
-    planter.put(Tally, "verify_one", careless)
+    patcher.patch(Tally, "verify_one", verify_and_retain)
 
 
-def _any_view(planter: Patcher) -> None:
-    note = Views.note_vote
+def _unbounded_views(patcher: Patcher) -> None:
+    note = Views.add_vote
 
-    def far(self: Views, sender: Any, envelope: Any) -> Any:
+    def accept_future_views(self: Views, sender: Any, envelope: Any) -> Any:
         view, self.view = self.view, self.view + 100
         try:
             return note(self, sender, envelope)
         finally:
             self.view = view
 
-    planter.put(Views, "note_vote", far)
+    patcher.patch(Views, "add_vote", accept_future_views)
 
 
-def _any_batch(planter: Patcher) -> None:
-    planter.put(Beacon, "_is_due", lambda *_args: True)
+def _unbounded_batches(patcher: Patcher) -> None:
+    patcher.patch(Beacon, "_is_upcoming", lambda *_args: True)
 
 
-def _any_roll(planter: Patcher) -> None:
-    planter.put(consensus.beacon.participant, "EARLY_ROLLS_MAX", 1_000_000)
+def _unbounded_reveals(patcher: Patcher) -> None:
+    patcher.patch(consensus.beacon.participant, "EARLY_ROLLS_MAX", 1_000_000)
 
 
-def _nobody_named(planter: Patcher) -> None:
-    planter.put(Views, "_accuse", lambda *_args: None)
+def _double_vote_ignored(patcher: Patcher) -> None:
+    patcher.patch(Views, "_record_equivocation", lambda *_args: None)
 
 
-def _proofs_thrown_away(planter: Patcher) -> None:
-    planter.put(EvidencePool, "against", lambda *_args: ())
+def _evidence_not_proposed(patcher: Patcher) -> None:
+    patcher.patch(EvidencePool, "pending", lambda *_args: ())
 
 
-def _proposals_hold_no_vote(planter: Patcher) -> None:
+def _proposal_vote_ignored(patcher: Patcher) -> None:
     count = Views._count
 
-    def deaf(self: Views, *args: Any, sender: Any) -> None:
+    def count_direct_votes(self: Views, *args: Any, sender: Any) -> None:
         signer = args[4]
         if sender is not None or signer == self._me:
             count(self, *args, sender=sender)
 
-    planter.put(Views, "_count", deaf)
+    patcher.patch(Views, "_count", count_direct_votes)
 
 
-def _certificates_prove_nothing(planter: Patcher) -> None:
-    planter.put(Views, "_accuse_all", lambda *_args: None)
+def _certificate_not_compared(patcher: Patcher) -> None:
+    patcher.patch(Views, "_collect_evidence", lambda *_args: None)
 
 
-def _unproven(kind: OffenceKind) -> Plant:
-    """Return what lets dice forget every proof of one kind of offence."""
+def _evidence_discarded(kind: OffenceKind) -> Plant:
+    """Return a bug that makes the beacon discard all evidence of one kind of offence."""
 
-    def plant(planter: Patcher) -> None:
+    def plant(patcher: Patcher) -> None:
         advance = Beacon.advance
 
-        def forgetful(self: Beacon, now: Any) -> Any:
-            self._proofs = {key: one for key, one in self._proofs.items() if key[1] is not kind}
+        def advance_without_evidence(self: Beacon, now: Any) -> Any:
+            self._proofs = {
+                key: evidence for key, evidence in self._proofs.items() if key[1] is not kind
+            }
             return advance(self, now)
 
-        planter.put(Beacon, "advance", forgetful)
+        patcher.patch(Beacon, "advance", advance_without_evidence)
 
     return plant
 
 
-def _false_dealings_forgiven(planter: Patcher) -> None:
+def _false_dealing_ignored(patcher: Patcher) -> None:
     convict = Membership.convict
 
-    def lenient(self: Membership, slot: int, kind: OffenceKind) -> Any:
+    def skip_false_dealings(self: Membership, slot: int, kind: OffenceKind) -> Any:
         return None if kind is OffenceKind.FALSE_DEALING else convict(self, slot, kind)
 
-    planter.put(Membership, "convict", lenient)
+    patcher.patch(Membership, "convict", skip_false_dealings)
 
 
-def _neighbour_named(planter: Patcher) -> None:
+def _wrong_offender(patcher: Patcher) -> None:
     find = node.replica.execution.find_offender
 
-    def mistaken(proof: bytes, membership: Any, *rest: Any) -> Any:
-        found = find(proof, membership, *rest)
-        return found if isinstance(found, str) else ((found[0] + 1) % 4, found[1])
+    def find_next_slot(proof: bytes, membership: Any, *rest: Any) -> Any:
+        result = find(proof, membership, *rest)
+        return result if isinstance(result, str) else ((result[0] + 1) % 4, result[1])
 
     for module in (node.replica.execution, node.replica.epoch):
-        planter.put(module, "find_offender", mistaken)
+        patcher.patch(module, "find_offender", find_next_slot)
 
 
-# Roads.
+# NAT traversal.
 
 
-def _inside_told(planter: Patcher) -> None:
-    async def find(self: Mesh) -> Any:
-        return tuple(map(parse_address, self._book.addresses_of(self._credentials.identity)))
+def _private_address(patcher: Patcher) -> None:
+    async def find(self: NatTraversal) -> Any:
+        mesh = self._mesh
+        assert isinstance(mesh, Mesh), "only a mesh creates a NatTraversal"
+        return tuple(map(parse_address, mesh._book.addresses_of(self._credentials.identity)))
 
-    planter.put(Mesh, "_find_places", find)
+    patcher.patch(NatTraversal, "discover_addresses", find)
 
 
 BUGS: tuple[Bug, ...] = (
-    Bug("quorum", "two of four votes make a certificate", _small_quorum, "party4", 3),
-    Bug("vote-lost", "a restart forgets its votes", _vote_lost, "stormy", 40),
-    Bug("sent-early", "a vote is sent before it is durable", _sent_before_durable, "party4", 3),
-    Bug("draft-early", "a draft shows a vote that is not durable", _drafted_early, "stormy", 40),
-    Bug("action-late", "no own action is stored", _never_stored(ActionLogged), "party4", 3),
-    Bug("final-late", "what is final is never stored", _never_stored(FinalLogged), "party4", 3),
+    Bug("small-quorum", "two of four votes form a certificate", _small_quorum, "no-faults", 3),
     Bug(
-        "certificate-late",
-        "no certificate is stored",
-        _never_stored(CertificateLogged),
-        "party4",
+        "votes-not-restored",
+        "a restart does not restore stored votes",
+        _votes_not_restored,
+        "unstable",
+        40,
+    ),
+    Bug(
+        "vote-sent-early",
+        "a vote is sent before it is durable",
+        _sent_before_durable,
+        "no-faults",
         3,
     ),
-    Bug("both", "a node finalizes what it gave up", _final_although_nullified, "stormy", 30),
-    Bug("no-repetition", "nothing is said twice", _no_repetition, "lossy", 10),
-    Bug("no-help", "who is behind gets no help", _no_help, "stormy", 40),
-    Bug("root", "a proposer may state any root", _root_unchecked, "thief", 10),
-    Bug("early-reveal", "shares are shown before the close is final", _early_reveal, "party4", 5),
-    Bug("late-dealers", "fewer dealers than the close fixed", _late_dealers, "party4", 5),
-    Bug("secret-twice", "a secret serves two rolls", _secret_twice, "party4", 5),
-    Bug("loaded-dice", "half of the bytes are passed over", _loaded_dice, "party4", 5),
-    Bug("few-sides", "the dice have four sides", _few_sides, "party4", 25),
-    Bug("spared", "dice spare the pass line", _line_spared, "party4", 60),
-    Bug("final-lost", "a restart forgets a final block", _final_forgotten, "stormy", 10),
-    Bug("blame", "signatures of honest players are doubted", _honest_blamed, "party4", 5),
-    Bug("unnamed", "nobody is accused of two votes", _nobody_named, "conspiracy", 5),
-    Bug("unproposed", "no block takes a proof", _proofs_thrown_away, "equivocator", 3),
-    Bug("unread", "votes in proposals are not counted", _proposals_hold_no_vote, "proposer", 3),
-    Bug("unmatched", "certificates prove nothing", _certificates_prove_nothing, "double-voter", 10),
     Bug(
-        "dealt-twice",
-        "two dealings go unpunished",
-        _unproven(OffenceKind.TWO_DEALINGS),
+        "draft-leaks-vote",
+        "a draft exposes a vote that is not durable",
+        _draft_leaks_vote,
+        "unstable",
+        40,
+    ),
+    Bug(
+        "action-not-stored",
+        "a node never stores its own actions",
+        _never_stored(ActionLogged),
+        "no-faults",
+        3,
+    ),
+    Bug(
+        "final-not-stored",
+        "finalizations are never stored",
+        _never_stored(FinalLogged),
+        "no-faults",
+        3,
+    ),
+    Bug(
+        "certificate-not-stored",
+        "certificates are never stored",
+        _never_stored(CertificateLogged),
+        "no-faults",
+        3,
+    ),
+    Bug(
+        "finalize-nullified",
+        "a node finalizes a view that it nullified",
+        _finalize_nullified,
+        "unstable",
+        30,
+    ),
+    Bug(
+        "no-retransmission",
+        "lost messages are never retransmitted",
+        _no_retransmission,
+        "lossy",
+        10,
+    ),
+    Bug("no-catch-up-help", "idle nodes ignore a lagging peer", _no_catch_up_help, "unstable", 40),
+    Bug(
+        "state-root-unchecked", "a proposal may carry any state root", _root_unchecked, "thief", 10
+    ),
+    Bug(
+        "early-reveal",
+        "shares are revealed before the close is final",
+        _early_reveal,
+        "no-faults",
+        5,
+    ),
+    Bug(
+        "too-few-dealers",
+        "a roll uses fewer dealers than required",
+        _too_few_dealers,
+        "no-faults",
+        5,
+    ),
+    Bug("secret-reused", "one secret is used for two rolls", _secret_reused, "no-faults", 5),
+    Bug(
+        "loaded-dice", "dice sampling rejects half of all byte values", _loaded_dice, "no-faults", 5
+    ),
+    Bug("four-sided-dice", "the dice have four sides", _four_sided_dice, "no-faults", 25),
+    Bug("pass-line-bias", "the dice favor the pass line", _pass_line_bias, "no-faults", 60),
+    Bug(
+        "final-not-restored",
+        "a restart loses the last finalized block",
+        _final_not_restored,
+        "unstable",
+        10,
+    ),
+    Bug(
+        "honest-signature-rejected",
+        "some valid player signatures are rejected",
+        _honest_signature_rejected,
+        "no-faults",
+        5,
+    ),
+    Bug(
+        "double-vote-ignored",
+        "conflicting votes produce no evidence",
+        _double_vote_ignored,
+        "coalition-over-limit",
+        5,
+    ),
+    Bug(
+        "evidence-not-proposed",
+        "evidence is never included in a block",
+        _evidence_not_proposed,
+        "equivocator",
+        3,
+    ),
+    Bug(
+        "proposal-vote-ignored",
+        "votes inside proposals are not counted",
+        _proposal_vote_ignored,
+        "double-proposer",
+        3,
+    ),
+    Bug(
+        "certificate-not-compared",
+        "votes in certificates produce no evidence",
+        _certificate_not_compared,
+        "double-voter",
+        10,
+    ),
+    Bug(
+        "double-dealing-ignored",
+        "evidence of two dealings is discarded",
+        _evidence_discarded(OffenceKind.TWO_DEALINGS),
         "double-dealer",
         3,
     ),
     Bug(
-        "false-share",
-        "false shares go unpunished",
-        _unproven(OffenceKind.FALSE_SHARE),
+        "false-share-ignored",
+        "evidence of a false share is discarded",
+        _evidence_discarded(OffenceKind.FALSE_SHARE),
         "false-sharer",
         3,
     ),
-    Bug("false-deal", "false dealings are forgiven", _false_dealings_forgiven, "false-dealer", 3),
-    Bug("neighbour", "a proof convicts the next one", _neighbour_named, "equivocator", 3),
-    Bug("hoard", "actions of any number are kept", _hoarded, "spendthrift", 5),
-    Bug("free-answers", "what a peer asks costs it nothing", _free_answers, "asker", 2),
-    Bug("leftovers", "what nobody signed is kept", _leftovers, "hoarder", 3),
-    Bug("any-view", "votes of any view are kept", _any_view, "hoarder", 3),
-    Bug("any-batch", "dealings of any batch are kept", _any_batch, "hoarder", 3),
-    Bug("any-roll", "reveals of any roll are kept", _any_roll, "hoarder", 3),
-    Bug("place-pay", "place 6 pays 8 to 6", _pay("PLACE", 6, Odds(8, 6)), "party4", 20),
-    Bug("hard-pay", "hard 8 pays 10 to 1", _pay("HARD", 8, Odds(10, 1)), "party4", 40),
-    Bug("one-more", "each win pays one chip more", _paid_one_more, "party4", 5),
-    Bug("late-bet", "bets are taken while the dice are out", _bets_after_close, "eager", 20),
-    Bug("free-chip", "a large stake costs one chip less", _stake_not_taken, "party4", 5),
-    Bug("credit", "bets may exceed the rack", _on_credit, "spendthrift", 5),
-    Bug("uncovered", "the bank takes what it could not pay", _bank_overdrawn, "poor", 5),
-    Bug("contract", "contract bets may be taken down", _contract_taken_down, "party4", 20),
-    Bug("shared-seat", "a fork shares a seat that it changes", _shared_seat, "stormy", 20),
-    Bug("nonce", "an action's number may come twice", _nonce_unchecked, "party4", 5),
-    Bug("signature", "anybody bets for anybody", _signature_unchecked, "thief", 20),
-    Bug("set-order", "players act in the order of a set", _set_order, "eager", 5, True),
-    Bug("nobody-waits", "words that move no chips are free", _nobody_waits, "shouter", 3),
-    Bug("silent", "who is gone keeps its turn with the dice", _waits_for_silent, "gone", 4),
-    Bug("window", "a leader's clock closes the betting", _window_by_agreed_time, "clock-setter", 5),
-    Bug("impure", "the state depends on more than the block", _clock_in_state, "party4", 10),
-    Bug("inside", "a node behind a router names its place inside", _inside_told, "behind", 1),
+    Bug(
+        "false-dealing-ignored",
+        "a false dealing leads to no conviction",
+        _false_dealing_ignored,
+        "false-dealer",
+        3,
+    ),
+    Bug(
+        "wrong-offender",
+        "evidence convicts the member in the next slot",
+        _wrong_offender,
+        "equivocator",
+        3,
+    ),
+    Bug(
+        "unbounded-actions",
+        "actions with any sequence number are stored",
+        _unbounded_actions,
+        "overspender",
+        5,
+    ),
+    Bug(
+        "no-peer-budget",
+        "peer requests are not rate-limited",
+        _no_peer_budget,
+        "request-flooder",
+        2,
+    ),
+    Bug(
+        "unsigned-votes-stored",
+        "votes with invalid signatures stay in memory",
+        _unsigned_votes_stored,
+        "memory-flooder",
+        3,
+    ),
+    Bug(
+        "unbounded-views",
+        "votes for far future views are stored",
+        _unbounded_views,
+        "memory-flooder",
+        3,
+    ),
+    Bug(
+        "unbounded-batches",
+        "dealings for any batch are stored",
+        _unbounded_batches,
+        "memory-flooder",
+        3,
+    ),
+    Bug(
+        "unbounded-reveals",
+        "reveals for any future roll are stored",
+        _unbounded_reveals,
+        "memory-flooder",
+        3,
+    ),
+    Bug(
+        "wrong-place-payout",
+        "place 6 pays 8 to 6",
+        _wrong_payout("PLACE", 6, Odds(8, 6)),
+        "no-faults",
+        20,
+    ),
+    Bug(
+        "wrong-hardway-payout",
+        "hard 8 pays 10 to 1",
+        _wrong_payout("HARD", 8, Odds(10, 1)),
+        "no-faults",
+        40,
+    ),
+    Bug("overpaid-win", "each win pays one chip too many", _overpaid_win, "no-faults", 5),
+    Bug(
+        "late-bet",
+        "bets are accepted after betting has closed",
+        _bets_after_close,
+        "fast-players",
+        20,
+    ),
+    Bug("free-chip", "a large bet costs one chip too few", _free_chip, "no-faults", 5),
+    Bug("bet-on-credit", "a bet may exceed the player's stack", _on_credit, "overspender", 5),
+    Bug(
+        "uncovered-bet",
+        "the bank accepts bets that it could not pay",
+        _bank_overdrawn,
+        "small-bank",
+        5,
+    ),
+    Bug(
+        "contract-bet-removed",
+        "contract bets can be taken down",
+        _contract_taken_down,
+        "no-faults",
+        20,
+    ),
+    Bug("shared-seat", "forks of the state share a mutable seat", _shared_seat, "unstable", 20),
+    Bug(
+        "sequence-reused",
+        "an action's sequence number is accepted twice",
+        _sequence_reused,
+        "no-faults",
+        5,
+    ),
+    Bug(
+        "signature-unchecked",
+        "action signatures are not verified",
+        _signature_unchecked,
+        "thief",
+        20,
+    ),
+    Bug(
+        "set-order",
+        "actions are ordered by iterating over a set",
+        _set_order,
+        "fast-players",
+        5,
+        True,
+    ),
+    Bug(
+        "no-spam-delay",
+        "actions that move no chips are not delayed",
+        _no_spam_delay,
+        "invalid-bet-spammer",
+        3,
+    ),
+    Bug(
+        "absent-shooter",
+        "an absent player keeps getting the dice",
+        _absent_shooter,
+        "offline-player",
+        4,
+    ),
+    Bug(
+        "early-close",
+        "the leader's clock alone can close betting",
+        _early_close,
+        "fast-clock-leader",
+        5,
+    ),
+    Bug(
+        "impure-execution",
+        "the state depends on more than the block",
+        _impure_execution,
+        "no-faults",
+        10,
+    ),
+    Bug(
+        "private-address",
+        "a node behind NAT advertises its private address",
+        _private_address,
+        "behind-nat",
+        1,
+    ),
 )
 
-_CHEAT = 'duration = "15s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "{}"\n'
-_TEXTS = {
-    "proposer": _CHEAT.format("double-proposer"),
-    "double-voter": _CHEAT.format("double-voter"),
-    "hoarder": 'duration = "6s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "hoarder"\n',
-    "asker": 'duration = "1s"\n[nodes]\ncount = 4\nwork = true\n[workload]\nthink = "100ms"\n'
-    '[[byzantine]]\nstrategy = "asker"\n[liveness]\nwithin = "6s"\n',
-    "double-dealer": _CHEAT.format("double-dealer"),
-    "false-sharer": _CHEAT.format("false-sharer"),
-    "false-dealer": _CHEAT.format("false-dealer"),
-    "shouter": 'duration = "6s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "shouter"\n',
-    "clock-setter": 'duration = "40s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "clock-setter"\n',
-    "party4": 'duration = "20s"\n[nodes]\ncount = 4\n',
-    "gone": 'duration = "90s"\n[nodes]\ncount = 4\n[[fault]]\nkind = "crash"\nat = "2s"\nfor = "85s"\n',
-    "eager": 'duration = "20s"\n[nodes]\ncount = 5\n[workload]\nthink = "30ms"\n'
+
+def _with_byzantine(strategy: str, duration: str = "15s") -> str:
+    """Return the TOML of a table of four with one Byzantine node."""
+    return f'duration = "{duration}"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "{strategy}"\n'
+
+
+_SCENARIO_TEXTS = {
+    "double-proposer": _with_byzantine("double-proposer"),
+    "double-voter": _with_byzantine("double-voter"),
+    "double-dealer": _with_byzantine("double-dealer"),
+    "false-sharer": _with_byzantine("false-sharer"),
+    "false-dealer": _with_byzantine("false-dealer"),
+    "overspender": _with_byzantine("overspender"),
+    "thief": _with_byzantine("thief", "20s"),
+    "memory-flooder": _with_byzantine("memory-flooder", "6s"),
+    "invalid-bet-spammer": _with_byzantine("invalid-bet-spammer", "6s"),
+    "fast-clock-leader": _with_byzantine("fast-clock-leader", "40s"),
+    "request-flooder": 'duration = "1s"\n[nodes]\ncount = 4\nmessage_costs = true\n'
+    '[workload]\nthink = "100ms"\n'
+    '[[byzantine]]\nstrategy = "request-flooder"\n[liveness]\nwithin = "6s"\n',
+    "no-faults": 'duration = "20s"\n[nodes]\ncount = 4\n',
+    "offline-player": 'duration = "90s"\n[nodes]\ncount = 4\n'
+    '[[fault]]\nkind = "crash"\nat = "2s"\nfor = "85s"\n',
+    "fast-players": 'duration = "20s"\n[nodes]\ncount = 5\n[workload]\nthink = "30ms"\n'
     '[link]\nlatency = "uniform(20ms,60ms)"\n',
     "lossy": 'duration = "20s"\n[nodes]\ncount = 4\n[link]\nloss = 0.4\n'
     '[liveness]\nwithin = "120s"\n',
-    "thief": 'duration = "20s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "thief"\n',
-    "spendthrift": 'duration = "15s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "spendthrift"\n',
-    "poor": 'duration = "20s"\n[nodes]\ncount = 4\n[workload]\nbank = 300\n',
-    "behind": 'tier = "node"\nduration = "1s"\n[nodes]\ncount = 4\n[workload]\nkind = "idle"\n[link]\n'
-    'road = "udp"\nrouters = ["open", "easy", "easy", "symmetric"]\n[liveness]\nrolls = 0\nwithin = "20s"\n',
-    "stormy": 'duration = "20s"\n[nodes]\ncount = 4\n[link]\nloss = 0.15\nduplication = 0.05\n'
+    "small-bank": 'duration = "20s"\n[nodes]\ncount = 4\n[workload]\nbank = 300\n',
+    "behind-nat": 'tier = "node"\nduration = "1s"\n[nodes]\ncount = 4\n[workload]\nkind = "idle"\n'
+    '[link]\ntransport = "udp"\nnat = ["none", "cone", "cone", "symmetric"]\n'
+    '[liveness]\nrolls = 0\nwithin = "20s"\n',
+    "unstable": 'duration = "20s"\n[nodes]\ncount = 4\n[link]\nloss = 0.15\nduplication = 0.05\n'
     '[[fault]]\nkind = "crash"\nat = "1s..3s"\nevery = "exp(700ms)"\nfor = "exp(600ms)"\n'
     '[[fault]]\nkind = "partition"\nat = "1s..5s"\nevery = "exp(3s)"\nfor = "exp(1s)"\n'
     '[liveness]\nwithin = "120s"\n',
 }
+_KEY_LABELS = {
+    "double-proposer": "proposer",
+    "overspender": "spendthrift",
+    "memory-flooder": "hoarder",
+    "invalid-bet-spammer": "shouter",
+    "fast-clock-leader": "clock-setter",
+    "request-flooder": "asker",
+    "no-faults": "party4",
+    "offline-player": "gone",
+    "fast-players": "eager",
+    "small-bank": "poor",
+    "unstable": "stormy",
+}
+"""The `key_label` of each scenario that has one. The seed budgets in `BUGS` depend on these."""
 
 
-def scenario_of(name: str) -> Scenario:
-    """Return a scenario of the selftest, or a shipped one."""
-    text = _TEXTS.get(name)
-    return load_scenario(name) if text is None else parse_scenario(f'name = "{name}"\n{text}')
+def load_selftest_scenario(name: str) -> Scenario:
+    """Return the selftest scenario with this name, or else the built-in one."""
+    text = _SCENARIO_TEXTS.get(name)
+    if text is None:
+        return load_scenario(name)
+    return parse_scenario(f'name = "{name}"\nkey_label = "{_KEY_LABELS.get(name, "")}"\n{text}')
 
 
 @contextmanager
 def planted(bug: Bug) -> Iterator[None]:
-    """Let a bug be in the code."""
-    planter = Patcher()
+    """Context manager that patches a bug into the running code."""
+    patcher = Patcher()
     try:
-        bug.plant(planter)
+        bug.plant(patcher)
         yield
     finally:
-        planter.undo()
+        patcher.undo()
 
 
-def hunt(bug: Bug, seeds: int | None = None) -> Finding:
-    """Search for a bug within its budget."""
-    scenario = scenario_of(bug.scenario)
+def search_for_bug(bug: Bug, seeds: int | None = None) -> Finding:
+    """Search for a planted bug, within its own budget of seeds unless `seeds` is given."""
+    scenario = load_selftest_scenario(bug.scenario)
     budget = bug.seeds if seeds is None else seeds
-    if bug.twice:
+    if bug.needs_two_processes:
         for seed in range(budget):
-            digests = [_digest_elsewhere(bug, seed, hash_seed) for hash_seed in (1, 2)]
+            digests = [_digest_in_subprocess(bug, seed, hash_seed) for hash_seed in (1, 2)]
             if digests[0] != digests[1]:
-                return Finding(bug, seed, f"two processes, two runs: {digests[0]}, {digests[1]}")
+                return Finding(
+                    bug, seed, f"digests differ between processes: {digests[0]}, {digests[1]}"
+                )
         return Finding(bug, None, "")
     with planted(bug):
         return _search(bug, scenario, budget)
 
 
 def _search(bug: Bug, scenario: Scenario, seeds: int) -> Finding:
-    """Run seeds until one breaks a rule, or until the dice of all of them do."""
+    """Run seeds until one violates a rule, or until the accumulated dice show a bias."""
     dice: Sums = {}
     for seed in range(seeds):
         outcome, _ = simulate(scenario, seed)
         if outcome.violations:
             return Finding(bug, seed, outcome.violations[0].text)
-        dice = combined((dice, outcome.dice))
-        if dice and (text := alarm(dice[EVERYBODY]["throws"]) or alarm_of(dice)):
-            return Finding(bug, seed, text)
+        dice = combine_sums((dice, outcome.dice))
+        if dice and (
+            alarm_text := validate_dice(dice[ALL_TABLES]["rolls"]) or validate_edges(dice)
+        ):
+            return Finding(bug, seed, alarm_text)
     return Finding(bug, None, "")
 
 
-def _digest_elsewhere(bug: Bug, seed: int, hash_seed: int) -> str:
-    """Return the digest of a run in a process of its own."""
-    code = f"from netsim.runner.planted_bugs import tell_digest; tell_digest({bug.name!r}, {seed})"
-    found = subprocess.run(  # noqa: S603  (our own interpreter and words)
+def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:
+    """Return the digest of a run with the bug, computed in a process with this hash seed."""
+    code = (
+        f"from netsim.runner.planted_bugs import print_digest; print_digest({bug.name!r}, {seed})"
+    )
+    process = subprocess.run(  # noqa: S603  (our own interpreter and code)
         [sys.executable, "-c", code],
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
         check=True,
         capture_output=True,
         text=True,
     )
-    return found.stdout.strip()
+    return process.stdout.strip()
 
 
-def tell_digest(name: str, seed: int) -> None:
-    """Print the digest of a run with a bug in it; for another process."""
-    [bug] = [one for one in BUGS if one.name == name]
+def print_digest(name: str, seed: int) -> None:
+    """Print the digest of a run with the named bug. This is the entry point of a subprocess."""
+    [bug] = [candidate for candidate in BUGS if candidate.name == name]
     with planted(bug):
-        outcome, _ = simulate(scenario_of(bug.scenario), seed)
-    print(outcome.digest)  # noqa: T201  (the answer)
+        outcome, _ = simulate(load_selftest_scenario(bug.scenario), seed)
+    print(outcome.digest)  # noqa: T201  (read by the parent process)
 
 
-def clean(name: str, seeds: int) -> Finding | None:
-    """Run a scenario without any bug; return what it finds, which must be nothing."""
-    bug = Bug("none", "no bug is planted", lambda _planter: None, name, seeds)
-    found = _search(bug, scenario_of(name), seeds)
-    return None if found.seed is None else found
+def find_false_alarm(name: str, seeds: int) -> Finding | None:
+    """Run a scenario with no bug planted. Return the false alarm if there is one, else None."""
+    bug = Bug("none", "no bug is planted", lambda _patcher: None, name, seeds)
+    finding = _search(bug, load_selftest_scenario(name), seeds)
+    return None if finding.seed is None else finding
 
 
-def budgets() -> dict[str, int]:
-    """Return the seeds that each scenario has to pass without a bug: the largest budget in it."""
-    most: dict[str, int] = {}
+def seed_budgets() -> dict[str, int]:
+    """Return, for each scenario, the largest seed budget of any bug that uses it."""
+    largest: dict[str, int] = {}
     for bug in BUGS:
-        most[bug.scenario] = max(most.get(bug.scenario, 0), bug.seeds)
-    return most
+        largest[bug.scenario] = max(largest.get(bug.scenario, 0), bug.seeds)
+    return largest
 
 
-__all__ = ["BUGS", "Bug", "Finding", "budgets", "clean", "hunt", "planted"]
+__all__ = [
+    "BUGS",
+    "Bug",
+    "Finding",
+    "find_false_alarm",
+    "planted",
+    "search_for_bug",
+    "seed_budgets",
+]

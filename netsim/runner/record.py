@@ -1,49 +1,52 @@
-"""A simulated table whose nodes record what they are told, as real ones do: for `bitcraps log`."""
+"""Run a core-tier table with flight recorders, for inspection with `bitcraps log`."""
 
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from netsim.model.determinism import sealed
+from netsim.model.determinism import determinism_guard
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario
 from netsim.tiers.core import CoreTierRun
 from netsim.tiers.outcome import TableResult
-from node.recording.entries import Kind
-from node.recording.recorder import Plain, RecordedReplica, RecordingTape
+from node.recording.entries import InputKind
+from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RecordingRing
 
-WINDOW_MS = 1_000
+FLUSH_INTERVAL_MS = 1_000
+"""Interval of virtual time after which the recordings are written to disk."""
 
 
 def record_table(
-    scenario: Scenario, seed: int, table: int, folder: Path, until_ms: int | None = None
+    scenario: Scenario, seed: int, table: int, directory: Path, until_ms: int | None = None
 ) -> TableResult:
-    """Run one table to its end, or up to a time; its nodes' folders are `folder`/node-N."""
-    with ExitStack() as held:
+    """Run one table to its end or to `until_ms`, recording node N in `directory`/node-N."""
+    with ExitStack() as stack:
         rings: dict[int, RecordingRing] = {}
 
         def tape_of(host: int) -> RecordingTape:
-            replica = one.game.replicas[host]
-            assert isinstance(replica, RecordedReplica), "this table records"
+            replica = run.cluster.replicas[host]
+            assert isinstance(replica, RecordedReplica), (
+                "the run was created with recording enabled"
+            )
             return replica.tape
 
-        def keep(host: int, entry: Plain) -> None:
+        def store_entry(host: int, entry: EntryValues) -> None:
             if host not in rings:
-                ring = RecordingRing(folder / f"node-{host}")
-                rings[host] = held.enter_context(closing(ring))
-                ring.account = lambda: tape_of(host).account()
-            rings[host].keep(entry)
+                ring = RecordingRing(directory / f"node-{host}")
+                rings[host] = stack.enter_context(closing(ring))
+                ring.get_report = lambda: tape_of(host).encode_reports()
+            rings[host].append(entry)
 
-        with sealed():
-            one = CoreTierRun(resolve(scenario, seed), seed, table, record=keep)
+        with determinism_guard():
+            run = CoreTierRun(resolve(scenario, seed), seed, table, record=store_entry)
         now_ms = 0
-        while not one.is_done and now_ms != until_ms:
-            now_ms = min(now_ms + WINDOW_MS, until_ms or now_ms + WINDOW_MS)
-            with sealed():
-                one.advance(now_ms)
+        while not run.is_done and now_ms != until_ms:
+            now_ms = min(now_ms + FLUSH_INTERVAL_MS, until_ms or now_ms + FLUSH_INTERVAL_MS)
+            with determinism_guard():
+                run.advance(now_ms)
             for ring in rings.values():
-                ring.write()
+                ring.flush()
         for host in rings:
-            if one.network.hosts[host].node is not None:
-                tape_of(host).notes(Kind.END, one.network.clock(host))
-        return one.ended()
+            if run.network.hosts[host].node is not None:
+                tape_of(host).record_event(InputKind.END, run.network.clock(host))
+        return run.result()

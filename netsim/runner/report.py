@@ -1,4 +1,4 @@
-"""One HTML file for a run: what went wrong, lanes, arrows, faults, plots. It needs no network."""
+"""Write a self-contained HTML report of a run: violations, message timeline, faults and plots."""
 
 import json
 import re
@@ -7,103 +7,107 @@ from importlib import resources
 from pathlib import Path
 from typing import Any
 
-from netsim.model.trace import TraceEvent, read_happenings
+from netsim.model.trace import TraceEvent, read_events
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE
 from netsim.scenario import schema as s
 
 MESSAGES_MAX = 10_000
-"""Arrows of one report: what a browser draws at once, and more than a person looks at."""
+"""Limit on message arrows per report, so that a browser can draw them without delay."""
 EVENTS_MAX = 4_000
-"""Boots, crashes, faults and final blocks of one table that a report lists."""
-FLOW_STEPS = 240
-"""Points of the plot of traffic: about as many as it has pixels to tell apart."""
-AFTER_MS = 50
-"""How far behind a violation messages are still shown."""
+"""Limit on listed events per table, such as boots, crashes and finalized blocks."""
+TRAFFIC_BUCKETS = 240
+"""Number of time buckets in the traffic plot; about as many as its width can resolve."""
+MARGIN_MS = 50
+"""How long after a violation, or after the last event, the report continues."""
 REPORT_FILE = "report.html"
 RULES = {
-    "G1": "A certificate must hold a quorum of distinct, valid votes, and there is one for a view.",
-    "G2": "No view may be both given up and final.",
-    "G3": "Only what was notarized may become final.",
-    "G4": "At each height there is one final block, the same for every honest node, for ever.",
-    "G5": "What a node has called final stays final, over crashes too.",
-    "G6": "The same blocks lead to the same state, chip for chip.",
-    "G8": "A player's action counts once.",
-    "I1": "An honest node gives one vote of a kind in a view.",
-    "I2": "An honest node never finalizes a view that it gave up.",
-    "I3": "An honest node finalizes only what it saw notarized.",
-    "I5": "An honest node votes above what it knows to be final.",
-    "I6": "An honest node says nothing that its disk would forget.",
-    "I7": "What an honest node has shown as final is on its disk with its next vote.",
-    "L": "Once everything is healed, the table goes on within the time that the scenario gives it.",
+    "G1": "A certificate holds a quorum of distinct, valid votes, and is unique for its view.",
+    "G2": "No view is both nullified and finalized.",
+    "G3": "Only notarized blocks are finalized.",
+    "G4": "All honest nodes finalize the same block at each height.",
+    "G5": "A finalized block stays finalized, even after a crash.",
+    "G6": "Executing the same blocks produces exactly the same state.",
+    "G8": "Each player action is executed only once.",
+    "I1": "An honest node casts at most one vote of each kind per view.",
+    "I2": "An honest node never votes to finalize a view that it voted to nullify.",
+    "I3": "An honest node votes to finalize only a block that it has seen notarized.",
+    "I5": "An honest node votes only in views after its last finalized view.",
+    "I6": "An honest node sends a vote only after storing it durably.",
+    "I7": "An honest node stores its finalized blocks and own actions before its next vote.",
+    "L": "After healing, the table makes progress within the scenario's time limit.",
     "agreement": "All nodes hold the same block and state at each height.",
-    "attribution": "Who forks a table is named by what it signed, more than f of them.",
-    "back": "A node that was killed answers again.",
+    "attribution": "Evidence convicts provable offenders; after a fork, more than f of them.",
+    "restart": "A node that was killed responds again after its restart.",
     "bets": "A bet that was accepted stays in its block.",
-    "blame": "Honest nodes find no fault with honest nodes.",
-    "books": "Every node's books are those of the independent ledger.",
-    "bounded": "Queues and memory stay within their limits, whatever arrives.",
-    "conservation": "No chip is made and none is lost.",
+    "blame": "No honest node is accused or convicted of a fault.",
+    "ledger": "Every node's results and balances match the independent ledger.",
+    "bounded": "Queues and memory stay within their limits for any input.",
+    "conservation": "Chips are neither created nor destroyed.",
     "corruption": "A node closes a link on which a bit was flipped.",
-    "cover": "The bank can pay the worst throw of everything that lies.",
-    "dice": "Dice follow from the shares that were fixed before anybody saw them, and only from those.",
+    "cover": "The bank can pay all open bets for the worst possible roll.",
+    "dice": "A roll depends only on secrets that were fixed before any was revealed.",
     "died": "A worker process must survive any seed.",
-    "early": "Nobody is told anything before it is on the disk.",
-    "ended": "A node ends only when somebody ends it.",
-    "evidence": "Proofs of cheating name cheats only.",
-    "finality": "A node's final height never falls.",
+    "early-send": "A node sends nothing while writes to its store are unsynced.",
+    "exited": "A node process exits only when the test stops it.",
+    "evidence": "Evidence never convicts an honest node.",
+    "finality": "A node's finalized height never decreases.",
     "halt": "An honest node does not halt.",
-    "hung": "A seed ends in time.",
-    "late-bet": "No bet moves while the dice are out.",
-    "liveness": "Once everything is healed, the table goes on within the time that the scenario gives.",
-    "lost": "What was on the disk is there after a power cut.",
-    "patience": "Who gets nothing but refusals waits before its next action counts.",
-    "payout": "Every bet pays what the independent rule book says.",
-    "raised": "No input may make a node raise.",
-    "reveal": "Nobody shows shares before the bets are closed for good.",
-    "rot": "Flipped bits on a disk are found, or change nothing that is shown.",
-    "spent-twice": "No action of a player counts twice, whatever its number says.",
-    "start": "All nodes come to the table in time.",
-    "store": "A store can be read, whatever happened to its node.",
+    "hung": "Every seed finishes within the time limit.",
+    "late-bet": "No bet changes between the close of betting and the settlement of the roll.",
+    "liveness": "After healing, the table makes progress within the scenario's time limit.",
+    "data-loss": "Synced data survives a power cut.",
+    "rate-limit": "A player whose operations were all rejected must wait before acting again.",
+    "payout": "Every bet pays what the independent reference model computes.",
+    "raised": "No input makes a node raise an exception.",
+    "reveal": "No honest node reveals shares before the close of betting is final.",
+    "bit-rot": "A flipped bit on disk is either detected or has no effect on the data read.",
+    "spent-twice": "No player action is executed twice, regardless of its sequence number.",
+    "start": "All nodes start within the time limit.",
+    "store": "A node's store remains readable after any fault.",
     "validity": "Every bet was signed by its owner and legal when it was made.",
-    "votes": "A node that was killed at any write has not signed two votes where one belongs.",
-    "verify": "Every folder passes `bitcraps verify`.",
-    "window": "Betting is open as long as the rules say, by the clocks of honest voters.",
+    "double-vote": "A node that is killed at any write never signs two conflicting votes.",
+    "verify": "Every data directory passes `bitcraps verify`.",
+    "window": "Betting stays open for the required time by the clocks of honest validators.",
 }
-"""What each rule of a violation means, for somebody who sees its name for the first time."""
+"""One-sentence explanation of each rule name that can appear in a violation."""
 
 
 class ReportError(Exception):
-    """A folder that is not one of a run."""
+    """The directory does not contain a saved run."""
 
 
-def write_report(folder: Path) -> Path:
-    """Write `report.html` beside what a run left in `folder`, and return it.
+def write_report(directory: Path) -> Path:
+    """Write `report.html` into the directory of a saved run, and return the file's path.
 
     Raises:
-        ReportError: Something of the run is missing or cannot be read.
+        ReportError: A file of the run is missing or unreadable.
     """
     try:
-        result = json.loads((folder / RESULT_FILE).read_text(encoding="utf-8"))
-        scenario = s.parse_scenario((folder / SCENARIO_FILE).read_text(encoding="utf-8"))
-        happenings: dict[int, list[TraceEvent]] = {}
-        for table, one in read_happenings(folder / EVENTS_FILE):
-            happenings.setdefault(table, []).append(one)
+        result = json.loads((directory / RESULT_FILE).read_text(encoding="utf-8"))
+        scenario = s.parse_scenario((directory / SCENARIO_FILE).read_text(encoding="utf-8"))
+        traces: dict[int, list[TraceEvent]] = {}
+        for table, item in read_events(directory / EVENTS_FILE):
+            traces.setdefault(table, []).append(item)
     except (OSError, ValueError, TypeError) as error:
-        raise ReportError(f"{folder} is not the folder of a run: {error}") from None
-    broken = {one["table"]: one["at_ms"] for one in reversed(result["violations"])}
-    chosen = [table for table in happenings if table in broken] or list(happenings)[:1]
-    share = MESSAGES_MAX // max(len(chosen), 1)
-    for one in result["violations"]:
-        one["means"] = RULES.get(one["rule"], "")
-        one["nodes"] = sorted({int(at) for at in re.findall(r"(?:host|node) (\d+)", one["text"])})
+        raise ReportError(f"{directory} does not contain a saved run: {error}") from None
+    violation_times = {item["table"]: item["at_ms"] for item in reversed(result["violations"])}
+    tables = [table for table in traces if table in violation_times] or list(traces)[:1]
+    messages_per_table = MESSAGES_MAX // max(len(tables), 1)
+    for item in result["violations"]:
+        item["explanation"] = RULES.get(item["rule"], "")
+        item["nodes"] = sorted(
+            {int(node) for node in re.findall(r"(?:host|node) (\d+)", item["text"])}
+        )
     kinds: dict[str, int] = {}
     data = {
         "result": result,
-        "about": scenario.about,
+        "description": scenario.description,
         "tier": scenario.tier,
         "tables": {
-            table: _Table(scenario, table, happenings[table], broken.get(table)).plain(share, kinds)
-            for table in chosen
+            table: _TableReport(scenario, table, traces[table], violation_times.get(table)).to_dict(
+                messages_per_table, kinds
+            )
+            for table in tables
         },
         "kinds": list(kinds),
     }
@@ -111,119 +115,127 @@ def write_report(folder: Path) -> Path:
     title = f"{result['name']}, seed {result['seed']}: {result['verdict']}"
     # "</" would end the script that holds the data.
     text = json.dumps(data, separators=(",", ":")).replace("</", "<\\/")
-    path = folder / REPORT_FILE
+    path = directory / REPORT_FILE
     html = template.replace("__TITLE__", title).replace("__DATA__", text)
     path.write_text(html, encoding="utf-8")
     return path
 
 
-class _Table:
-    """One table of a report."""
+class _TableReport:
+    """Converts one table's trace and faults into the data that the report's script draws."""
 
     def __init__(
         self,
         scenario: s.Scenario,
         table: int,
-        happenings: Sequence[TraceEvent],
-        broken_ms: int | None,
+        events: Sequence[TraceEvent],
+        violation_ms: int | None,
     ) -> None:
         self._scenario = scenario
-        self._faults = [one for one in scenario.fault if not one.tables or table in one.tables]
-        self._cheats = {
-            node: str(one.strategy)
-            for one in scenario.byzantine
-            if not one.tables or table in one.tables
-            for node in one.nodes
+        self._faults = [item for item in scenario.fault if not item.tables or table in item.tables]
+        self._byzantine = {
+            node: str(item.strategy)
+            for item in scenario.byzantine
+            if not item.tables or table in item.tables
+            for node in item.nodes
         }
-        self._messages = [one for one in happenings if one.other >= 0]
-        self._events = [one for one in happenings if one.other < 0]
-        self._broken_ms = broken_ms
-        ends = [max(one.ms, one.at_ms) for one in happenings]
-        self._begin_ms = min((one.ms for one in happenings), default=0)
-        self._end_ms = max(ends, default=0) + AFTER_MS
+        self._messages = [item for item in events if item.peer >= 0]
+        self._events = [item for item in events if item.peer < 0]
+        self._violation_ms = violation_ms
+        ends = [max(item.ms, item.at_ms) for item in events]
+        self._begin_ms = min((item.ms for item in events), default=0)
+        self._end_ms = max(ends, default=0) + MARGIN_MS
 
-    def plain(self, most: int, kinds: dict[str, int]) -> dict[str, Any]:
-        """Return what the page draws: the messages around the failure, else the last ones."""
-        until_ms = self._end_ms if self._broken_ms is None else self._broken_ms + AFTER_MS
-        kept = [one for one in self._messages if one.ms <= until_ms][-most:]
-        bands = [band for one in self._faults for band in self._bands(one)]
+    def to_dict(self, messages_max: int, kinds: dict[str, int]) -> dict[str, Any]:
+        """Return the table's data, with the last messages before the violation or the end.
+
+        Args:
+            messages_max: Limit on the number of messages.
+            kinds: Index of each message type, shared by all tables. New types are added to it.
+        """
+        until_ms = self._end_ms if self._violation_ms is None else self._violation_ms + MARGIN_MS
+        messages = [item for item in self._messages if item.ms <= until_ms][-messages_max:]
+        bands = [band for item in self._faults for band in self._fault_bands(item)]
         return {
-            "hosts": self._scenario.table + self._scenario.nodes.newcomers,
-            "cheats": self._cheats,
+            "hosts": self._scenario.table_size + self._scenario.nodes.newcomers,
+            "byzantine": self._byzantine,
             "begin": self._begin_ms,
             "end": self._end_ms,
             "total": len(self._messages),
             "m": [
-                [one.ms, one.host, kinds.setdefault(one.what, len(kinds)), one.other, one.at_ms,
-                 one.size]
-                for one in kept
+                [item.ms, item.host, kinds.setdefault(item.kind, len(kinds)), item.peer,
+                 item.at_ms, item.size]
+                for item in messages
             ],
-            "e": self._told(bands),
+            "e": self._list_events(bands),
             "bands": bands,
-            "flow": self._flow(kinds),
+            "flow": self._traffic(kinds),
         }  # fmt: skip
 
-    def _told(self, bands: Sequence[Sequence[Any]]) -> list[list[Any]]:
-        """Return what happened beside messages, in order; faults as the scenario has them."""
-        told = [
-            [one.ms, one.host, one.what, one.text]
-            for one in self._events[-EVENTS_MAX:]
-            if one.what != "fault"
+    def _list_events(self, bands: Sequence[Sequence[Any]]) -> list[list[Any]]:
+        """Return the events other than messages in time order, with the scenario's faults."""
+        rows = [
+            [event.ms, event.host, event.kind, event.text]
+            for event in self._events[-EVENTS_MAX:]
+            if event.kind != "fault"
         ]
-        told += [
+        rows += [
             [begin_ms, node, "fault", f"{kind} for {(end_ms - begin_ms) / 1000:.1f} s {text}"]
             for begin_ms, end_ms, node, kind, text in bands
         ]
-        return sorted(told, key=lambda one: one[0])
+        return sorted(rows, key=lambda event: event[0])
 
-    def _flow(self, kinds: dict[str, int]) -> dict[str, Any]:
-        """Return the bytes of each kind, in steps of equal length."""
-        step_ms = max(1, -(-(self._end_ms - self._begin_ms) // FLOW_STEPS))
+    def _traffic(self, kinds: dict[str, int]) -> dict[str, Any]:
+        """Return the bytes sent per message type, in time buckets of equal length."""
+        step_ms = max(1, -(-(self._end_ms - self._begin_ms) // TRAFFIC_BUCKETS))
         steps = (self._end_ms - self._begin_ms) // step_ms + 1
-        sums: dict[int, list[int]] = {}
-        for one in self._messages:
-            row = sums.setdefault(kinds.setdefault(one.what, len(kinds)), [0] * steps)
-            row[(one.ms - self._begin_ms) // step_ms] += one.size
-        return {"step": step_ms, "bytes": sums}
+        buckets: dict[int, list[int]] = {}
+        for message in self._messages:
+            row = buckets.setdefault(kinds.setdefault(message.kind, len(kinds)), [0] * steps)
+            row[(message.ms - self._begin_ms) // step_ms] += message.size
+        return {"step": step_ms, "bytes": buckets}
 
-    def _bands(self, fault: s.AnyFault) -> Iterator[list[Any]]:
+    def _fault_bands(self, fault: s.AnyFault) -> Iterator[list[Any]]:
+        """Yield a fault's timeline bars as [start, end, node or -1 for all, kind, details]."""
         begin_ms = fault.at.first_us // 1_000
         end_ms = begin_ms + fault.duration.mean_us // 1_000
         if isinstance(fault, s.Reset):
             end_ms = begin_ms
         if end_ms >= self._begin_ms and begin_ms <= self._end_ms:
             kind = type(fault).__struct_config__.tag
-            nodes = s.nodes_named(fault)
+            nodes = s.listed_nodes(fault)
             span = [max(begin_ms, self._begin_ms), min(end_ms, self._end_ms)]
-            for node in nodes if 0 < len(nodes) < self._scenario.table else (-1,):
-                yield [*span, node, kind, _told(fault)]
+            for node in nodes if 0 < len(nodes) < self._scenario.table_size else (-1,):
+                yield [*span, node, kind, _describe_parameters(fault)]
 
 
-def _told(fault: s.AnyFault) -> str:
-    """Return what a tester must know of a fault, in a few words."""
+def _describe_parameters(fault: s.AnyFault) -> str:
+    """Return a short description of a fault's parameters."""
     match fault:
         case s.Partition():
-            wall = " ⇥ " if fault.oneway else " | "
-            return wall.join(" ".join(map(str, group)) for group in fault.groups)
+            separator = " ⇥ " if fault.oneway else " | "
+            return separator.join(" ".join(map(str, group)) for group in fault.groups)
         case s.Clog(direction=direction):
             return f"held back: {direction}"
         case s.BlackHole(direction=direction, mtu=mtu):
-            return f"above {mtu} bytes swallowed: {direction}"
-        case s.Spike(delay=delay):
-            return f"{delay} later"
-        case s.Squeeze():
+            return f"drops frames above {mtu} bytes: {direction}"
+        case s.LatencySpike(delay=delay):
+            return f"{delay} extra latency"
+        case s.Throttle():
             return f"{fault.up:,} up, {fault.down:,} down B/s"
-        case s.Weather():
-            bad = ("loss", "duplication", "replay", "reorder", "corruption")
-            terms = [f"{name} {getattr(fault, name):.2%}" for name in bad if getattr(fault, name)]
-            return ", ".join([*terms, *([str(fault.latency)] if fault.latency else [])])
+        case s.DegradedLinks():
+            settings = ("loss", "duplication", "replay", "reorder", "corruption")
+            parts = [
+                f"{name} {getattr(fault, name):.2%}" for name in settings if getattr(fault, name)
+            ]
+            return ", ".join([*parts, *([str(fault.latency)] if fault.latency else [])])
         case s.ClockStep(step=step):
-            return f"steps {step}" if step.us else "stands still"
-        case s.Misdirected(lost=lost):
-            return "a write goes nowhere" if lost else "a write lands on another record"
-        case s.Version(speaks=speaks):
-            return f"speaks a {speaks} version"
-        case s.Slow():
-            return f"{fault.cpu} each input, {fault.write} each write"
+            return f"jumps by {step}" if step.us else "clock frozen"
+        case s.MisdirectedWrite(lost=lost):
+            return "a write is lost" if lost else "a write overwrites another record"
+        case s.VersionChange(speaks=speaks):
+            return f"{speaks} protocol version"
+        case s.SlowHost():
+            return f"{fault.cpu} per input, {fault.write} per write"
         case _:
             return ""

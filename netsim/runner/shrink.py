@@ -1,7 +1,7 @@
-"""A failing run made small: fewer faults, fewer nodes, less time, and still the same rule broken.
+"""Shrink a failing run to fewer faults, nodes and seconds that violate the same rule.
 
-The faults of a resolved scenario are a list, so leaving some out is a new scenario; a fault that is
-left out changes the times of everything behind it, so each candidate is tried with a few seeds.
+A resolved scenario lists its faults explicitly, so any subset is another scenario. Removing a fault
+changes the timing of all later events, so each candidate is tried with several seeds.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -13,23 +13,23 @@ from netsim.model.distributions import Duration, DurationDistribution
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
-    LinkPart,
+    LinkSection,
     Scenario,
     ScenarioError,
     format_scenario,
     parse_scenario,
-    plain,
+    to_dict,
 )
 from netsim.tiers.outcome import Outcome
 
-RESEEDS = 5
+SEEDS_PER_CANDIDATE = 5
 RUNS_MAX = 400
-"""A shrinking that has not ended by then shows what it has."""
+"""Default limit on trial runs. At the limit, the smallest failing run so far is returned."""
 
 
 @dataclass(frozen=True, slots=True)
-class Shrunk:
-    """The smallest failing run that was found."""
+class ShrinkResult:
+    """The smallest failing run found, and the number of trial runs that the search used."""
 
     scenario: Scenario
     seed: int
@@ -38,28 +38,31 @@ class Shrunk:
 
 
 class _Shrinker:
-    def __init__(self, rule: str, runs_max: int, say: Callable[[str], None]) -> None:
+    def __init__(self, rule: str, runs_max: int, on_progress: Callable[[str], None]) -> None:
         self.rule = rule
-        self.left = runs_max
-        self.say = say
+        self.runs_left = runs_max
+        self.on_progress = on_progress
         self.best: tuple[Scenario, int, Outcome] | None = None
 
-    def fails(self, scenario: Scenario, seed: int) -> bool:
-        """Say whether the scenario breaks the same rule with one of a few seeds; keep it if so."""
+    def try_candidate(self, scenario: Scenario, seed: int) -> bool:
+        """Return True if the scenario violates the same rule with one of several seeds.
+
+        In that case it also becomes the best result so far.
+        """
         try:
             parse_scenario(format_scenario(scenario))
         except ScenarioError:
             return False
-        for attempt in range(RESEEDS):
-            if self.left <= 0:
+        for attempt in range(SEEDS_PER_CANDIDATE):
+            if self.runs_left <= 0:
                 return False
-            self.left -= 1
+            self.runs_left -= 1
             outcome, _ = simulate(scenario, seed + attempt)
-            if any(one.rule == self.rule for one in outcome.violations):
+            if any(violation.rule == self.rule for violation in outcome.violations):
                 self.best = (scenario, seed + attempt, outcome)
-                self.say(
-                    f"{len(scenario.fault)} faults, {len(scenario.byzantine)} traitors, "
-                    f"{scenario.nodes.count} nodes, {scenario.duration}"
+                self.on_progress(
+                    f"{len(scenario.fault)} faults, {len(scenario.byzantine)} Byzantine "
+                    f"nodes, {scenario.nodes.count} nodes, {scenario.duration}"
                 )
                 return True
         return False
@@ -70,38 +73,41 @@ def shrink(
     seed: int,
     *,
     runs_max: int = RUNS_MAX,
-    say: Callable[[str], None] = lambda _text: None,
-) -> Shrunk | None:
-    """Return a smaller run that breaks the same rule, or None if this one breaks none."""
+    on_progress: Callable[[str], None] = lambda _text: None,
+) -> ShrinkResult | None:
+    """Return a smaller run that violates the same rule, or None if the run does not fail.
+
+    `on_progress` is called with a one-line summary of each smaller failing scenario.
+    """
     resolved = resolve(scenario, seed)
     outcome, _ = simulate(resolved, seed)
     if not outcome.violations:
         return None
-    search = _Shrinker(outcome.violations[0].rule, runs_max, say)
+    search = _Shrinker(outcome.violations[0].rule, runs_max, on_progress)
     search.best = (resolved, seed, outcome)
-    # From the end on, nothing is needed any more.
+    # Nothing after the violation can have caused it.
     end_ms = outcome.violations[0].at_ms
-    search.fails(_cut(resolved, end_ms), seed)
+    search.try_candidate(_truncate(resolved, end_ms), seed)
     _reduce(search, "fault")
-    _reduce(search, "act")
-    for candidate in _simpler:
-        before = -1
-        while search.left > 0 and search.left != before:
-            before = search.left
+    _reduce(search, "operation")
+    for simplify in _SIMPLIFICATIONS:
+        runs_left_before = -1
+        while search.runs_left > 0 and search.runs_left != runs_left_before:
+            runs_left_before = search.runs_left
             scenario, seed, _ = search.best
-            if not any(search.fails(smaller, seed) for smaller in candidate(scenario)):
+            if not any(search.try_candidate(smaller, seed) for smaller in simplify(scenario)):
                 break
     _reduce(search, "fault")
-    _reduce(search, "act")
+    _reduce(search, "operation")
     scenario, seed, outcome = search.best
-    return Shrunk(replace(scenario, seed=seed), seed, outcome, runs_max - search.left)
+    return ShrinkResult(replace(scenario, seed=seed), seed, outcome, runs_max - search.runs_left)
 
 
 def _reduce(search: _Shrinker, section: str) -> None:
-    """Leave out as many faults or acts as can be: halves, then ever smaller parts (ddmin)."""
-    assert search.best is not None, "something failed"
+    """Remove as many entries of a scenario section as possible by delta debugging (ddmin)."""
+    assert search.best is not None, "the search starts from a failing run"
     parts = 2
-    while search.left > 0:
+    while search.runs_left > 0:
         scenario, seed, _ = search.best
         entries = getattr(scenario, section)
         if not entries:
@@ -109,7 +115,7 @@ def _reduce(search: _Shrinker, section: str) -> None:
         size = max(len(entries) // parts, 1)
         for start in range(0, len(entries), size):
             fewer = (*entries[:start], *entries[start + size :])
-            if search.fails(replace(scenario, **{section: fewer}), seed):
+            if search.try_candidate(replace(scenario, **{section: fewer}), seed):
                 parts = max(parts - 1, 2)
                 break
         else:
@@ -118,57 +124,61 @@ def _reduce(search: _Shrinker, section: str) -> None:
             parts = min(parts * 2, len(entries))
 
 
-def _with(scenario: Scenario, faults: Sequence[object]) -> Scenario:
+def _with_faults(scenario: Scenario, faults: Sequence[object]) -> Scenario:
     return replace(scenario, fault=tuple(faults))
 
 
-def _cut(scenario: Scenario, end_ms: int) -> Scenario:
+def _truncate(scenario: Scenario, end_ms: int) -> Scenario:
+    """Return the scenario without any faults and operations after `end_ms`."""
     faults = tuple(fault for fault in scenario.fault if fault.at.first_us <= end_ms * 1_000)
-    acts = tuple(act for act in scenario.act if act.at.ms <= end_ms)
-    scenario = replace(scenario, act=acts)
+    operations = tuple(operation for operation in scenario.operation if operation.at.ms <= end_ms)
+    scenario = replace(scenario, operation=operations)
     if end_ms >= scenario.heals_at.ms:
-        return _with(scenario, faults)
+        return _with_faults(scenario, faults)
     end = Duration(end_ms * 1_000)
     return replace(
         scenario, fault=faults, duration=end, liveness=replace(scenario.liveness, at=None)
     )
 
 
-def _fewer_traitors(scenario: Scenario) -> Iterator[Scenario]:
+def _fewer_byzantine_nodes(scenario: Scenario) -> Iterator[Scenario]:
     for index in range(len(scenario.byzantine)):
         rest = (*scenario.byzantine[:index], *scenario.byzantine[index + 1 :])
         yield replace(scenario, byzantine=rest)
 
 
 def _fewer_tables(scenario: Scenario) -> Iterator[Scenario]:
-    if scenario.tables > 1:
-        nodes = replace(scenario.nodes, count=scenario.table, table=scenario.table)
-        for table in range(scenario.tables):
+    if scenario.table_count > 1:
+        nodes = replace(scenario.nodes, count=scenario.table_size, table_size=scenario.table_size)
+        for table in range(scenario.table_count):
             yield replace(
                 scenario,
                 nodes=nodes,
                 fault=tuple(
-                    replace(one, tables=()) for one in scenario.fault if table in one.tables
+                    replace(entry, tables=()) for entry in scenario.fault if table in entry.tables
                 ),
                 byzantine=tuple(
-                    replace(one, tables=()) for one in scenario.byzantine if table in one.tables
+                    replace(entry, tables=())
+                    for entry in scenario.byzantine
+                    if table in entry.tables
                 ),
             )
 
 
 def _fewer_nodes(scenario: Scenario) -> Iterator[Scenario]:
-    if scenario.tables == 1 and scenario.table > 1:
-        count = scenario.table - 1
-        yield replace(scenario, nodes=replace(scenario.nodes, count=count, table=count))
+    if scenario.table_count == 1 and scenario.table_size > 1:
+        count = scenario.table_size - 1
+        yield replace(scenario, nodes=replace(scenario.nodes, count=count, table_size=count))
 
 
-def _calmer(scenario: Scenario) -> Iterator[Scenario]:
+def _simpler_network(scenario: Scenario) -> Iterator[Scenario]:
+    """Yield variants with one link or clock setting replaced by a benign value."""
     link = scenario.link
-    for name, value in plain(link).items():
-        usual = getattr(LinkPart(), name)
-        if name != "latency" and getattr(link, name) != usual:
+    for name, value in to_dict(link).items():
+        default = getattr(LinkSection(), name)
+        if name != "latency" and getattr(link, name) != default:
             del value
-            yield replace(scenario, link=replace(link, **{name: usual}))
+            yield replace(scenario, link=replace(link, **{name: default}))
     if link.latency != DurationDistribution("10ms"):
         yield replace(scenario, link=replace(link, latency=DurationDistribution("10ms")))
     clocks = scenario.clocks
@@ -178,17 +188,28 @@ def _calmer(scenario: Scenario) -> Iterator[Scenario]:
         )
 
 
-def _shorter(scenario: Scenario) -> Iterator[Scenario]:
+def _shorter_durations(scenario: Scenario) -> Iterator[Scenario]:
+    """Yield variants in which one fault, or the whole run, lasts half as long."""
     for index, fault in enumerate(scenario.fault):
         half_us = fault.duration.mean_us // 2 // 1_000 * 1_000
         if half_us >= 20_000:
             shorter = replace(fault, duration=DurationDistribution(str(Duration(half_us))))
-            yield _with(scenario, (*scenario.fault[:index], shorter, *scenario.fault[index + 1 :]))
+            yield _with_faults(
+                scenario, (*scenario.fault[:index], shorter, *scenario.fault[index + 1 :])
+            )
     half = Duration(scenario.duration.us // 2 // 1_000 * 1_000)
     if half.ms >= 1_000 and scenario.liveness.at is None:
-        kept = tuple(fault for fault in scenario.fault if fault.at.first_us <= half.us)
-        acts = tuple(act for act in scenario.act if act.at.us <= half.us)
-        yield replace(scenario, duration=half, fault=kept, act=acts)
+        faults = tuple(fault for fault in scenario.fault if fault.at.first_us <= half.us)
+        operations = tuple(
+            operation for operation in scenario.operation if operation.at.us <= half.us
+        )
+        yield replace(scenario, duration=half, fault=faults, operation=operations)
 
 
-_simpler = (_fewer_tables, _fewer_traitors, _fewer_nodes, _calmer, _shorter)
+_SIMPLIFICATIONS = (
+    _fewer_tables,
+    _fewer_byzantine_nodes,
+    _fewer_nodes,
+    _simpler_network,
+    _shorter_durations,
+)

@@ -1,7 +1,7 @@
-"""One run: a scenario and a seed in, a verdict out. The same in every process on every machine.
+"""Run one scenario with one seed, and compute its verdict and replay token.
 
-Whatever could bring something from outside into a run (clocks, the system's randomness, threads)
-raises while one is under way.
+In the core and node tiers, a seed gives the same run in every process and on every machine. Any use
+of real clocks, system randomness or threads during such a run raises an exception.
 """
 
 import platform
@@ -14,9 +14,14 @@ from pathlib import Path
 from typing import assert_never
 
 import netsim
-from netsim.checkers.house_edge import Sums, combined
-from netsim.runner.parallel import ParallelRunner, WorkerRequest, run_here, splits
-from netsim.scenario.replay_token import describe_scenario
+from netsim.checkers.house_edge import Sums, combine_sums
+from netsim.runner.parallel import (
+    ParallelRunner,
+    WorkerRequest,
+    can_run_in_parallel,
+    run_sequentially,
+)
+from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, format_scenario
 from netsim.tiers.outcome import Outcome, Run, RunResult, TableResult, Violation
@@ -26,126 +31,146 @@ def simulate(
     scenario: Scenario,
     seed: int,
     *,
-    keep: int = 0,
-    kept_table: int | None = None,
+    trace_limit: int = 0,
+    traced_table: int | None = None,
     until_ms: int | None = None,
     progress: Callable[[int], None] = lambda _ms: None,
-    folder: Path | None = None,
+    directory: Path | None = None,
     jobs: int = 1,
 ) -> tuple[Outcome, Run]:
-    """Run a scenario to its end, or up to `until_ms`, in up to `jobs` processes if it splits.
+    """Resolve a scenario with a seed, and run it in its tier.
 
-    Of each table, or of `kept_table` alone, the last `keep` happenings are kept. `progress` takes
-    the virtual milliseconds that a table has behind it, in the mean of all tables.
+    Args:
+        scenario: The scenario to run.
+        seed: Determines all random choices.
+        trace_limit: The number of most recent trace events to retain per table.
+        traced_table: If set, the core tier retains trace events only for this table.
+        until_ms: If set, stop at this virtual time. The verdict then cannot be `ok`.
+        progress: Called with the elapsed virtual milliseconds, averaged over all tables.
+        directory: Where full nodes store their data. The default is a temporary directory.
+        jobs: Limit on worker processes for a core-tier scenario with several tables.
 
-    Real nodes keep their data in `folder`, as `nodes`; without one it is gone in the end.
+    Returns:
+        The outcome, and the run with its resolved scenario and retained trace events.
     """
     started = time.perf_counter()
     resolved = resolve(scenario, seed)
-    run = Run(scenario, resolved, seed, folder)
+    run = Run(scenario, resolved, seed, directory)
     match scenario.tier:
         case "core":
-            order = WorkerRequest(format_scenario(scenario), seed, keep, kept_table, until_ms)
-            found = _simulate_cores(run, order, jobs, progress)
+            request = WorkerRequest(
+                format_scenario(scenario), seed, trace_limit, traced_table, until_ms
+            )
+            result = _run_core_tier(run, request, jobs, progress)
         case "node":
             from netsim.tiers.node import run_node_tier
 
-            found = run_node_tier(run, keep=keep, until_ms=until_ms, progress=progress)
-        case "real":
+            result = run_node_tier(
+                run, trace_limit=trace_limit, until_ms=until_ms, progress=progress
+            )
+        case "process":
             from netsim.tiers.process import run_process_tier
 
-            found = run_process_tier(run, keep=keep, until_ms=until_ms, progress=progress)
+            result = run_process_tier(
+                run, trace_limit=trace_limit, until_ms=until_ms, progress=progress
+            )
         case _:
             assert_never(scenario.tier)
-    return _judge(run, found, time.perf_counter() - started), run
+    return _build_outcome(run, result, time.perf_counter() - started), run
 
 
-def _simulate_cores(
-    run: Run, order: WorkerRequest, jobs: int, progress: Callable[[int], None]
+def _run_core_tier(
+    run: Run, request: WorkerRequest, jobs: int, progress: Callable[[int], None]
 ) -> RunResult:
-    """Run all tables, here or in other processes."""
+    """Run all tables of a core-tier scenario, in this process or in worker processes."""
     scenario = run.resolved
-    behind_ms = [0] * scenario.tables
+    elapsed_ms = [0] * scenario.table_count
     sum_ms = 0
-    # Of many tables one that takes long to come to rest is no further than the others.
-    most_ms = scenario.duration.ms if scenario.tables > 1 else None
+    # With several tables, cap each one's progress so that a slow ending does not skew the mean.
+    cap_ms = scenario.duration.ms if scenario.table_count > 1 else None
 
-    def tell(table: int, now_ms: int) -> None:
+    def on_progress(table: int, now_ms: int) -> None:
         nonlocal sum_ms
-        if most_ms is not None:
-            now_ms = min(now_ms, most_ms)
-        sum_ms += now_ms - behind_ms[table]
-        behind_ms[table] = now_ms
-        progress(sum_ms // len(behind_ms))
+        if cap_ms is not None:
+            now_ms = min(now_ms, cap_ms)
+        sum_ms += now_ms - elapsed_ms[table]
+        elapsed_ms[table] = now_ms
+        progress(sum_ms // len(elapsed_ms))
 
-    if jobs > 1 and splits(scenario):
-        shares = ParallelRunner(scenario.tables, order, jobs)
-        return merged(run, shares.run(tell), shares.lost)
-    return merged(run, run_here(scenario, order, tell))
+    if jobs > 1 and can_run_in_parallel(scenario):
+        runner = ParallelRunner(scenario.table_count, request, jobs)
+        return merge_results(run, runner.run(on_progress), runner.missing)
+    return merge_results(run, run_sequentially(scenario, request, on_progress))
 
 
-def merged(run: Run, tables: Iterable[TableResult], lost: Sequence[str] = ()) -> RunResult:
-    """Return what tables, in order, came to together; what each kept goes to the run."""
-    whole = blake2b(digest_size=16)
-    marks: dict[str, int] = {}
+def merge_results(
+    run: Run, tables: Iterable[TableResult], missing: Sequence[str] = ()
+) -> RunResult:
+    """Combine the results of a run's tables, and store their trace events in `run`.
+
+    `tables` must be in index order, which the digest depends on. `missing` describes the tables
+    that produced no result.
+    """
+    digest = blake2b(digest_size=16)
+    counters: dict[str, int] = {}
     violations: list[Violation] = []
     dice: list[Sums] = []
     events = last_ms = 0
     done = True
-    for one in tables:
-        whole.update(bytes.fromhex(one.digest))
-        for name, count in one.marks.items():
-            marks[name] = marks.get(name, 0) + count
-        if one.violation is not None:
-            violations.append(one.violation)
-        dice.append(one.dice)
-        events += one.events
-        last_ms = max(last_ms, one.now_ms)
-        done = done and one.done
-        run.happenings[one.table] = one.happenings
+    for result in tables:
+        digest.update(bytes.fromhex(result.digest))
+        for name, count in result.counters.items():
+            counters[name] = counters.get(name, 0) + count
+        if result.violation is not None:
+            violations.append(result.violation)
+        dice.append(result.dice)
+        events += result.events
+        last_ms = max(last_ms, result.now_ms)
+        done = done and result.done
+        run.traces[result.table] = result.traces
     return RunResult(
-        violations=tuple(sorted(violations, key=lambda one: (one.at_ms, one.table))),
-        digest=whole.hexdigest(),
+        violations=tuple(sorted(violations, key=lambda result: (result.at_ms, result.table))),
+        digest=digest.hexdigest(),
         events=events,
         sim_seconds=last_ms / 1000,
-        marks=marks,
-        missing=tuple(lost),
+        counters=counters,
+        missing=tuple(missing),
         done=done,
-        dice=combined(dice),
+        dice=combine_sums(dice),
     )
 
 
-def _missing(scenario: Scenario, marks: Mapping[str, int]) -> list[str]:
-    """Return what a run should have gone through and did not."""
-    missing = [f"mark {name}" for name in scenario.expect.marks if not marks.get(name)]
+def _find_missing_coverage(scenario: Scenario, counters: Mapping[str, int]) -> list[str]:
+    """Return the scenario's coverage expectations that the counters do not meet."""
+    missing = [f"counter {name}" for name in scenario.expect.counters if not counters.get(name)]
     if scenario.workload.kind == "play":
-        for name, least in (
+        for name, minimum in (
             ("bets_settled", scenario.expect.bets),
             ("rolls", scenario.expect.rolls),
         ):
-            if marks.get(name, 0) < least:
-                missing.append(f"{marks.get(name, 0)} {name} of {least}")
+            if counters.get(name, 0) < minimum:
+                missing.append(f"{counters.get(name, 0)} {name} of {minimum}")
     return missing
 
 
-def _judge(run: Run, found: RunResult, wall_seconds: float) -> Outcome:
-    missing = [*_missing(run.resolved, found.marks), *found.missing]
-    if not found.done:
-        missing.append("the end")
+def _build_outcome(run: Run, result: RunResult, wall_seconds: float) -> Outcome:
+    missing = [*_find_missing_coverage(run.resolved, result.counters), *result.missing]
+    if not result.done:
+        missing.append("the end of the run")
     return Outcome(
         name=run.resolved.name,
         seed=run.seed,
-        verdict="violated" if found.violations else "unknown" if missing else "ok",
-        digest=found.digest,
-        token=make_token(run.scenario, run.seed, found.digest),
-        violations=found.violations,
-        events=found.events,
-        sim_seconds=found.sim_seconds,
+        verdict="violated" if result.violations else "unknown" if missing else "ok",
+        digest=result.digest,
+        token=make_token(run.scenario, run.seed, result.digest),
+        violations=result.violations,
+        events=result.events,
+        sim_seconds=result.sim_seconds,
         wall_seconds=wall_seconds,
-        marks=found.marks,
+        counters=result.counters,
         missing=tuple(missing),
-        note=found.note,
-        dice=found.dice,
+        note=result.note,
+        dice=result.dice,
     )
 
 
@@ -153,11 +178,11 @@ def _judge(run: Run, found: RunResult, wall_seconds: float) -> Outcome:
 
 
 @lru_cache(maxsize=1)
-def commit() -> str:
-    """Return the commit of the code that runs, `-` outside of a checkout."""
+def current_commit() -> str:
+    """Return the short Git commit hash of the running code, or "-" outside a checkout."""
     root = Path(netsim.__file__).parent.parent
     try:
-        found = subprocess.run(  # noqa: S603  (our own words)
+        process = subprocess.run(  # noqa: S603  (fixed arguments)
             ["git", "-C", str(root), "rev-parse", "--short=10", "HEAD"],  # noqa: S607
             capture_output=True,
             text=True,
@@ -166,13 +191,13 @@ def commit() -> str:
         )
     except (OSError, subprocess.SubprocessError):
         return "-"
-    return found.stdout.strip()
+    return process.stdout.strip()
 
 
 def make_token(scenario: Scenario, seed: int, digest: str) -> str:
-    """Return the text that repeats a run: scenario, seed, and under what it was made."""
+    """Return a run's replay token: scenario, seed, commit, Python version and digest."""
     python = ".".join(platform.python_version_tuple()[:2])
-    return f"netsim1:{describe_scenario(scenario)}:{seed}:{commit()}:{python}:{digest}"
+    return f"netsim1:{encode_scenario(scenario)}:{seed}:{current_commit()}:{python}:{digest}"
 
 
-__all__ = ["Outcome", "Run", "commit", "simulate"]
+__all__ = ["Outcome", "Run", "current_commit", "simulate"]

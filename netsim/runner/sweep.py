@@ -1,8 +1,8 @@
-"""Sweeps: many seeds of one scenario on all cores, and what came of each.
+"""Seed sweeps: run many seeds of one scenario on all cores, and aggregate the results.
 
-Workers are processes that take one seed at a time, so a worker that dies or hangs names its seed.
-Each has another PYTHONHASHSEED, and one seed in twenty is run again by another worker: two digests
-that differ are a finding like a broken rule.
+Each worker process runs one seed at a time, so a crash or hang can be attributed to its seed. Each
+worker has a different PYTHONHASHSEED, and one seed in twenty is repeated by a second worker. If the
+two digests differ, the sweep fails just as for a violation.
 """
 
 import json
@@ -17,278 +17,312 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from netsim.checkers.dice_fairness import alarm, chi_square
-from netsim.checkers.house_edge import BETS, EVERYBODY, Sums, alarm_of, combined, judge
+from netsim.checkers.dice_fairness import chi_square, validate_dice
+from netsim.checkers.house_edge import (
+    ALL_TABLES,
+    BETS,
+    Sums,
+    combine_sums,
+    estimate_edge,
+    validate_edges,
+)
 from netsim.runner.simulate import simulate
 from netsim.runner.workers import Worker
 from netsim.scenario.schema import Scenario, format_scenario, parse_scenario
 
-AGAIN_EVERY = 20
-"""One seed in so many is run by two processes."""
-SEED_SECONDS_MAX = 300
-"""A seed that takes longer has hung, which is a finding."""
-_WORKER = "from netsim.runner.sweep import work; work()"
+RERUN_EVERY = 20
+"""Seeds that are multiples of this number are run twice, in different processes."""
+SEED_TIMEOUT_SECONDS = 300
+"""A seed that runs longer than this counts as hung, which is a violation."""
+_WORKER_CODE = "from netsim.runner.sweep import run_worker; run_worker()"
 _SCHEMA = (
     "CREATE TABLE seed (seed INTEGER PRIMARY KEY, verdict TEXT, rule TEXT, text TEXT, digest TEXT,"
-    " token TEXT, events INTEGER, sim_seconds REAL, wall_seconds REAL, again TEXT)",
-    "CREATE TABLE mark (name TEXT PRIMARY KEY, count INTEGER)",
+    " token TEXT, events INTEGER, sim_seconds REAL, wall_seconds REAL, rerun_digest TEXT)",
+    "CREATE TABLE counter (name TEXT PRIMARY KEY, count INTEGER)",
 )
 
 
 def run_seed(text: str, seed: int) -> dict[str, Any]:
-    """Run one seed of a scenario given as TOML; what any engine calls in any process."""
+    """Run one seed of a scenario given as TOML, and return the outcome as a dict.
+
+    Both the local engine and the Dask engine call this in their workers.
+    """
     outcome, _ = simulate(parse_scenario(text), seed)
-    return outcome.plain()
+    return outcome.to_dict()
 
 
-def work() -> None:
-    """Be a worker: a scenario on the first line of standard input, then one seed on each."""
+def run_worker() -> None:
+    """Main loop of a sweep worker, which prints one JSON result per seed.
+
+    The first line of standard input is the scenario as a JSON string. Each further line is a seed.
+    """
     text = json.loads(sys.stdin.readline())
     for line in sys.stdin:
-        print(json.dumps(run_seed(text, int(line))), flush=True)  # noqa: T201  (the answer)
+        print(json.dumps(run_seed(text, int(line))), flush=True)  # noqa: T201  (read by the parent process)
 
 
 @dataclass(slots=True)
 class Sweep:
-    """What has come of a sweep so far."""
+    """Accumulated results of a sweep. `planned` is the number of seeds that it should run."""
 
     scenario: Scenario
     planned: int
     started: float = field(default_factory=time.perf_counter)
     results: dict[int, dict[str, Any]] = field(default_factory=dict)
-    again: dict[int, str] = field(default_factory=dict)
-    """Digest of the second run, by seed."""
+    rerun_digests: dict[int, str] = field(default_factory=dict)
+    """Digest of the second run of each seed that was run twice."""
 
-    def take(self, seed: int, result: dict[str, Any], *, again: bool) -> None:
-        """Note a result; a second run that died or hung is told instead of the first."""
-        if again and result["digest"]:
-            self.again[seed] = result["digest"]
+    def add_result(self, seed: int, result: dict[str, Any], *, is_rerun: bool) -> None:
+        """Store a seed's result. If a rerun crashed or hung, it replaces the first result."""
+        if is_rerun and result["digest"]:
+            self.rerun_digests[seed] = result["digest"]
         else:
             self.results[seed] = result
 
     @property
     def mismatches(self) -> list[int]:
-        """The seeds whose two runs differ."""
-        return [s for s, digest in self.again.items() if self.results[s]["digest"] != digest]
+        """The seeds whose two runs produced different digests."""
+        return [
+            seed
+            for seed, digest in self.rerun_digests.items()
+            if self.results[seed]["digest"] != digest
+        ]
 
-    def of_verdict(self, verdict: str) -> list[dict[str, Any]]:
-        """Return the results with a verdict, fastest to fail first."""
-        found = [one for one in self.results.values() if one["verdict"] == verdict]
-        return sorted(found, key=lambda one: (one["sim_seconds"], one["seed"]))
+    def results_with_verdict(self, verdict: str) -> list[dict[str, Any]]:
+        """Return the results that have the given verdict, shortest run first."""
+        matching = [result for result in self.results.values() if result["verdict"] == verdict]
+        return sorted(matching, key=lambda result: (result["sim_seconds"], result["seed"]))
 
     @property
-    def marks(self) -> dict[str, int]:
-        """What all runs together went through."""
-        marks: dict[str, int] = {}
-        for one in self.results.values():
-            for name, count in one["marks"].items():
-                marks[name] = marks.get(name, 0) + count
-        return dict(sorted(marks.items()))
+    def counters(self) -> dict[str, int]:
+        """The coverage counters, summed over all seeds."""
+        counters: dict[str, int] = {}
+        for result in self.results.values():
+            for name, count in result["counters"].items():
+                counters[name] = counters.get(name, 0) + count
+        return dict(sorted(counters.items()))
 
     @property
     def dice(self) -> Sums:
-        """What fell in all runs together, and what it made of bets, by strategy."""
-        return combined(one.get("dice", {}) for one in self.results.values())
+        """Roll counts and bet results per Byzantine strategy, summed over all seeds."""
+        return combine_sums(result.get("dice", {}) for result in self.results.values())
 
     @property
     def dice_alarm(self) -> str:
-        """Return what is wrong with the dice, or with what they made of bets; empty if nothing."""
+        """Description of a statistically significant bias in rolls or bet results, or ""."""
         dice = self.dice
         for strategy, counts in dice.items():
-            if text := alarm(counts["throws"]):
-                return text if strategy == EVERYBODY else f"{text}, at tables with {strategy}"
-        return alarm_of(dice)
+            if text := validate_dice(counts["rolls"]):
+                return text if strategy == ALL_TABLES else f"{text}, at tables with {strategy}"
+        return validate_edges(dice)
 
     @property
     def verdict(self) -> str:
-        """Violated by any seed, by two runs that differ, or by the dice of all seeds together.
+        """The verdict of the whole sweep: "ok", "violated" or "unknown".
 
-        Unknown if the whole proves nothing.
+        It is "violated" if a seed violated a rule, a rerun differed, or the dice were biased. It is
+        "unknown" if the sweep is incomplete or lacks the coverage that the scenario expects.
         """
-        if self.of_verdict("violated") or self.mismatches or self.dice_alarm:
+        if self.results_with_verdict("violated") or self.mismatches or self.dice_alarm:
             return "violated"
-        marks, expect = self.marks, self.scenario.expect
-        missing = [name for name in expect.marks if not marks.get(name)]
-        idle = expect.bets > 0 and not marks.get("bets_settled")
-        complete = len(self.results) == self.planned
-        return "unknown" if missing or idle or not complete else "ok"
+        counters, expect = self.counters, self.scenario.expect
+        missing = [name for name in expect.counters if not counters.get(name)]
+        has_no_bets = expect.bets > 0 and not counters.get("bets_settled")
+        is_complete = len(self.results) == self.planned
+        return "unknown" if missing or has_no_bets or not is_complete else "ok"
 
-    def plain(self) -> dict[str, Any]:
-        """Return it as plain values."""
+    def to_dict(self) -> dict[str, Any]:
+        """Return a JSON-serializable summary of the sweep."""
         seconds = time.perf_counter() - self.started
-        simulated = sum(one["sim_seconds"] for one in self.results.values())
+        simulated = sum(result["sim_seconds"] for result in self.results.values())
         failures = [
             {
-                "seed": one["seed"],
-                "token": one["token"],
-                "rule": one["violations"][0]["rule"],
-                "text": one["violations"][0]["text"],
-                "at_ms": one["violations"][0]["at_ms"],
+                "seed": result["seed"],
+                "token": result["token"],
+                "rule": result["violations"][0]["rule"],
+                "text": result["violations"][0]["text"],
+                "at_ms": result["violations"][0]["at_ms"],
             }
-            for one in self.of_verdict("violated")
+            for result in self.results_with_verdict("violated")
         ]
         return {
             "name": self.scenario.name,
             "verdict": self.verdict,
             "seeds": len(self.results),
-            "ok": len(self.of_verdict("ok")),
+            "ok": len(self.results_with_verdict("ok")),
             "violated": len(failures),
-            "unknown": len(self.of_verdict("unknown")),
-            "run_twice": len(self.again),
+            "unknown": len(self.results_with_verdict("unknown")),
+            "run_twice": len(self.rerun_digests),
             "mismatches": self.mismatches,
             "failures": failures,
-            "events": sum(one["events"] for one in self.results.values()),
+            "events": sum(result["events"] for result in self.results.values()),
             "sim_seconds": round(simulated, 1),
             "wall_seconds": round(seconds, 1),
             "seeds_per_s": round(len(self.results) / max(seconds, 1e-6), 2),
             "sim_seconds_per_s": round(simulated / max(seconds, 1e-6), 1),
-            "marks": self.marks,
-            "dice": {name: _plain_dice(counts) for name, counts in sorted(self.dice.items())},
+            "counters": self.counters,
+            "dice": {name: _dice_to_dict(counts) for name, counts in sorted(self.dice.items())},
             "dice_alarm": self.dice_alarm,
         }
 
 
-def _plain_dice(counts: Mapping[str, Sequence[int]]) -> dict[str, Any]:
-    bets = {name: judge(name, counts[name]) for name in BETS if name in counts}
+def _dice_to_dict(counts: Mapping[str, Sequence[int]]) -> dict[str, Any]:
+    bets = {name: estimate_edge(name, counts[name]) for name in BETS if name in counts}
     return {
-        "throws": sum(counts["throws"]),
-        "chi_square": round(chi_square(counts["throws"]), 1),
+        "rolls": sum(counts["rolls"]),
+        "chi_square": round(chi_square(counts["rolls"]), 1),
         "bets": {
             name: {
-                "throws": one.throws,
-                "chips": one.chips,
-                "odds": round(one.odds, 6),
-                "found": round(one.found, 6),
-                "sigmas": round(one.sigmas, 2),
+                "rolls": estimate.rolls,
+                "chips": estimate.chips,
+                "expected": round(estimate.expected, 6),
+                "observed": round(estimate.observed, 6),
+                "sigmas": round(estimate.sigmas, 2),
             }
-            for name, one in bets.items()
+            for name, estimate in bets.items()
         },
     }
 
 
-def is_run_again(seed: int) -> bool:
-    """Say whether a seed is among those that two processes run."""
-    return seed % AGAIN_EVERY == 0
+def needs_rerun(seed: int) -> bool:
+    """Return True if the seed is run a second time to check determinism."""
+    return seed % RERUN_EVERY == 0
 
 
-def broken_result(seed: int, rule: str, text: str, seconds: float = 0) -> dict[str, Any]:
-    """Return the result of a seed that took its process with it."""
+def worker_failure_result(seed: int, rule: str, text: str, seconds: float = 0) -> dict[str, Any]:
+    """Return a substitute result for a seed whose worker process crashed or hung."""
     return {
         "seed": seed, "verdict": "violated", "digest": "", "token": "", "events": 0,
         "violations": [{"rule": rule, "text": text, "table": 0, "at_ms": 0}],
-        "sim_seconds": 0.0, "wall_seconds": seconds, "marks": {}, "missing": [],
+        "sim_seconds": 0.0, "wall_seconds": seconds, "counters": {}, "missing": [],
     }  # fmt: skip
 
 
-class _Worker(Worker):
-    """A process and the seed that it has."""
+class _SeedWorker(Worker):
+    """A worker process and the seed that it is currently running."""
 
     def __init__(self, number: int, text: str) -> None:
-        super().__init__(_WORKER, number, json.dumps(text).encode())
+        super().__init__(_WORKER_CODE, number, json.dumps(text).encode())
         self.seed: int | None = None
-        self.again = False
-        self.since = 0.0
+        self.is_rerun = False
+        self.started = 0.0
 
-    def give(self, seed: int, *, again: bool) -> None:
-        """Hand over a seed."""
-        self.seed, self.again, self.since = seed, again, time.perf_counter()
-        self.say(b"%d" % seed)
+    def assign(self, seed: int, *, is_rerun: bool) -> None:
+        """Send the worker a seed to run, and start timing it."""
+        self.seed, self.is_rerun, self.started = seed, is_rerun, time.perf_counter()
+        self.send(b"%d" % seed)
 
 
 class LocalEngine:
-    """Runs seeds in processes on this machine; see the module's text."""
+    """Runs the seeds of a sweep in worker processes on this machine."""
 
     def __init__(self, scenario: Scenario, jobs: int) -> None:
-        """Use so many processes at a time."""
+        """Prepare to run up to `jobs` seeds at a time."""
         self._text = format_scenario(scenario)
         self._jobs = jobs
-        self._made = 0
-        self._workers: list[_Worker] = []
+        self._workers_started = 0
+        self._workers: list[_SeedWorker] = []
         self._selector = selectors.DefaultSelector()
-        self._again: deque[tuple[int, int]] = deque()  # seed, who ran it first
+        # Pending reruns: the seed, and the number of the worker that ran it first.
+        self._reruns: deque[tuple[int, int]] = deque()
 
     def run(
         self,
         seeds: Iterable[int],
-        take: Callable[[int, dict[str, Any], bool], None],
-        until: float | None = None,
-        beat: Callable[[], None] = lambda: None,
+        on_result: Callable[[int, dict[str, Any], bool], None],
+        deadline: float | None = None,
+        on_tick: Callable[[], None] = lambda: None,
     ) -> None:
-        """Run all seeds, or as many as begin before `until` on the performance counter.
+        """Run the seeds, and report each result as it arrives.
 
-        `beat` is called every second or more often.
+        Args:
+            seeds: The seeds to run.
+            on_result: Called with the seed, its result, and True if the run was a rerun.
+            deadline: No new seed starts after this `time.perf_counter` value.
+            on_tick: Called at least once per second.
         """
         waiting = deque(seeds)
         try:
-            # With one job a second process stands by, for what is to be run by another one.
+            # Even with one job, a second worker is needed for reruns.
             for _ in range(max(self._jobs, 2)):
-                self._hire()
+                self._start_worker()
             while True:
-                if until is not None and time.perf_counter() > until:
+                if deadline is not None and time.perf_counter() > deadline:
                     waiting.clear()
-                self._hand_out(waiting)
+                self._assign_seeds(waiting)
                 if not any(worker.seed is not None for worker in self._workers):
                     return
-                self._collect(take)
-                beat()
+                self._collect(on_result)
+                on_tick()
         finally:
             for worker in self._workers:
-                worker.end()
+                worker.stop()
             self._selector.close()
 
-    def _hire(self) -> None:
-        worker = _Worker(self._made, self._text)
-        self._made += 1
+    def _start_worker(self) -> None:
+        worker = _SeedWorker(self._workers_started, self._text)
+        self._workers_started += 1
         self._workers.append(worker)
         self._selector.register(worker, selectors.EVENT_READ, worker)
 
-    def _hand_out(self, waiting: deque[int]) -> None:
+    def _assign_seeds(self, waiting: deque[int]) -> None:
         for worker in self._workers:
-            busy = sum(one.seed is not None for one in self._workers)
+            busy = sum(other.seed is not None for other in self._workers)
             if worker.seed is not None or busy >= self._jobs:
                 continue
-            again = next((one for one in self._again if one[1] != worker.number), None)
-            if again is not None:
-                self._again.remove(again)
-                worker.give(again[0], again=True)
+            rerun = next((other for other in self._reruns if other[1] != worker.number), None)
+            if rerun is not None:
+                self._reruns.remove(rerun)
+                worker.assign(rerun[0], is_rerun=True)
             elif waiting:
-                worker.give(waiting.popleft(), again=False)
+                worker.assign(waiting.popleft(), is_rerun=False)
 
-    def _collect(self, take: Callable[[int, dict[str, Any], bool], None]) -> None:
-        now = time.perf_counter()  # before the look: who stops a sweep for a while stops no worker
-        heard: list[_Worker] = [key.data for key, _ in self._selector.select(timeout=1.0)]
-        for worker in heard:
+    def _collect(self, on_result: Callable[[int, dict[str, Any], bool], None]) -> None:
+        # Read the clock before waiting. If the sweep is suspended during the wait, its workers keep
+        # running, and they must not be mistaken for hung.
+        now = time.perf_counter()
+        ready: list[_SeedWorker] = [key.data for key, _ in self._selector.select(timeout=1.0)]
+        for worker in ready:
             lines = worker.read()
             seed = worker.seed
             if lines is None:
-                self._bury(worker, "a worker process died", take)
+                self._replace_worker(worker, "a worker process died", on_result)
             elif lines and seed is not None:
                 worker.seed = None
-                take(seed, json.loads(lines[0]), worker.again)
-                if not worker.again and is_run_again(seed):
-                    self._again.append((seed, worker.number))
-        for worker in [one for one in self._workers if one not in heard]:
-            if worker.seed is not None and now - worker.since > SEED_SECONDS_MAX:
-                self._bury(worker, f"no end within {SEED_SECONDS_MAX} s", take)
+                on_result(seed, json.loads(lines[0]), worker.is_rerun)
+                if not worker.is_rerun and needs_rerun(seed):
+                    self._reruns.append((seed, worker.number))
+        for worker in [other for other in self._workers if other not in ready]:
+            if worker.seed is not None and now - worker.started > SEED_TIMEOUT_SECONDS:
+                self._replace_worker(
+                    worker, f"the seed did not finish within {SEED_TIMEOUT_SECONDS} s", on_result
+                )
 
-    def _bury(
-        self, worker: _Worker, why: str, take: Callable[[int, dict[str, Any], bool], None]
+    def _replace_worker(
+        self,
+        worker: _SeedWorker,
+        reason: str,
+        on_result: Callable[[int, dict[str, Any], bool], None],
     ) -> None:
         self._selector.unregister(worker)
         self._workers.remove(worker)
-        code = worker.end()
+        code = worker.stop()
         if worker.seed is not None:
-            rule = "died" if "died" in why else "hung"
-            text = f"{why} (exit {code})"
-            take(worker.seed, broken_result(worker.seed, rule, text), worker.again)
-        self._hire()
+            rule = "died" if "died" in reason else "hung"
+            text = f"{reason} (exit {code})"
+            on_result(worker.seed, worker_failure_result(worker.seed, rule, text), worker.is_rerun)
+        self._start_worker()
 
 
 def parse_seeds(text: str) -> range:
-    """Return the seeds of `0..9999`, `7` or `100`; raises `ValueError`."""
+    """Parse a single seed such as `7`, or an inclusive range such as `0..9999`.
+
+    Raises:
+        ValueError: The text is malformed, or the range is empty.
+    """
     first, dots, last = text.partition("..")
     if not first.isdecimal() or (dots and not last.isdecimal()):
-        raise ValueError(f"{text!r} is not a seed, nor a range such as 0..9999")
+        raise ValueError(f"{text!r} is neither a seed nor a range such as 0..9999")
     begin, end = int(first), int(last) if dots else int(first)
     if end < begin:
         raise ValueError(f"{text!r} ends before it begins")
@@ -296,24 +330,26 @@ def parse_seeds(text: str) -> range:
 
 
 def save_sweep(root: Path, sweep: Sweep, seeds: Sequence[int]) -> Path:
-    """Write a sweep's folder below `root` and return it."""
-    folder = root / f"sweep-{sweep.scenario.name}-{seeds[0]}-{seeds[-1]}"
-    folder.mkdir(parents=True, exist_ok=True)
-    (folder / "scenario.toml").write_text(format_scenario(sweep.scenario), encoding="utf-8")
-    (folder / "result.json").write_text(json.dumps(sweep.plain(), indent=1), encoding="utf-8")
-    (folder / "results.sqlite").unlink(missing_ok=True)
-    with closing(sqlite3.connect(folder / "results.sqlite")) as db, db:
+    """Save a sweep's scenario and results in a directory under `root`, and return its path."""
+    directory = root / f"sweep-{sweep.scenario.name}-{seeds[0]}-{seeds[-1]}"
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / "scenario.toml").write_text(format_scenario(sweep.scenario), encoding="utf-8")
+    (directory / "result.json").write_text(json.dumps(sweep.to_dict(), indent=1), encoding="utf-8")
+    (directory / "results.sqlite").unlink(missing_ok=True)
+    with closing(sqlite3.connect(directory / "results.sqlite")) as db, db:
         for statement in _SCHEMA:
             db.execute(statement)
-        for seed, one in sorted(sweep.results.items()):
-            first = one["violations"][0] if one["violations"] else {"rule": "", "text": ""}
+        for seed, result in sorted(sweep.results.items()):
+            violation = (
+                result["violations"][0] if result["violations"] else {"rule": "", "text": ""}
+            )
             db.execute(
                 "INSERT INTO seed VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
                 (
-                    seed, one["verdict"], first["rule"], first["text"], one["digest"],
-                    one["token"], one["events"], one["sim_seconds"], one["wall_seconds"],
-                    sweep.again.get(seed, ""),
+                    seed, result["verdict"], violation["rule"], violation["text"], result["digest"],
+                    result["token"], result["events"], result["sim_seconds"],
+                    result["wall_seconds"], sweep.rerun_digests.get(seed, ""),
                 ),
             )  # fmt: skip
-        db.executemany("INSERT INTO mark VALUES (?, ?)", sweep.marks.items())
-    return folder
+        db.executemany("INSERT INTO counter VALUES (?, ?)", sweep.counters.items())
+    return directory

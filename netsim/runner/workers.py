@@ -1,8 +1,9 @@
-"""Processes that run parts of a campaign or of one large run, and answer in lines.
+"""Worker processes for sweeps and multi-table runs, with a line-based protocol.
 
-A worker is a Python of its own that is told what to do on its standard input and answers on its
-standard output. It has a hash seed of its own, so that what depends on one is found. It hears no
-Ctrl-C: whoever made it ends it, and one whose maker is gone ends by itself as it next reads or writes.
+A worker is a separate Python interpreter that reads requests from standard input and writes
+responses to standard output. Each has a different hash seed, which exposes code that depends on
+hash order. Workers do not receive Ctrl-C; the parent stops them. If the parent dies, a worker exits
+at its next read or write.
 """
 
 import os
@@ -11,52 +12,55 @@ import sys
 from contextlib import suppress
 
 READ_BYTES = 1 << 18
-"""What is taken from a worker at a time: most answers are shorter."""
+"""Maximum size of one read from a worker. Most responses are shorter."""
 
 
 class Worker:
-    """One process; see the module's text."""
+    """A Python subprocess that exchanges lines with this process over pipes."""
 
-    def __init__(self, code: str, number: int, order: bytes) -> None:
-        """Start Python on `code` as worker `number`, and say `order` to it."""
+    def __init__(self, code: str, number: int, first_line: bytes) -> None:
+        """Start a worker that runs the Python source `code`, and send it `first_line`.
+
+        The worker's PYTHONHASHSEED is `number + 1`.
+        """
         self.number = number
-        self._rest = b""
-        self._process = subprocess.Popen(  # noqa: S603  (our own interpreter and words)
+        self._partial_line = b""
+        self._process = subprocess.Popen(  # noqa: S603  (our own interpreter and code)
             [sys.executable, "-c", code],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONHASHSEED": str(number + 1)},
             process_group=0,
         )
-        self.say(order)
+        self.send(first_line)
 
     @property
     def pid(self) -> int:
-        """The number of the process."""
+        """The worker's process ID."""
         return self._process.pid
 
     def fileno(self) -> int:
-        """The descriptor of its answers, for a selector."""
+        """Return the file descriptor of the worker's output, for use with a selector."""
         assert self._process.stdout is not None, "opened as a pipe"
         return self._process.stdout.fileno()
 
-    def say(self, line: bytes) -> None:
-        """Say one line; a worker that is gone does not hear it, and `read` tells that it is."""
+    def send(self, line: bytes) -> None:
+        """Send one line to the worker. If it has exited, this does nothing; `read` reports that."""
         assert self._process.stdin is not None, "opened as a pipe"
         with suppress(BrokenPipeError):
             self._process.stdin.write(line + b"\n")
             self._process.stdin.flush()
 
     def read(self) -> list[bytes] | None:
-        """Wait for something and return the lines that are complete with it; None at the end."""
-        piece = os.read(self.fileno(), READ_BYTES)
-        if not piece:
+        """Wait for output, and return any lines that are now complete; None at end of file."""
+        chunk = os.read(self.fileno(), READ_BYTES)
+        if not chunk:
             return None
-        *lines, self._rest = (self._rest + piece).split(b"\n")
+        *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
         return lines
 
-    def end(self) -> int:
-        """End the process, if it has not ended, and return its exit code."""
+    def stop(self) -> int:
+        """Kill the worker if it is still running, close its pipes, and return its exit code."""
         self._process.kill()
         code = self._process.wait()
         for pipe in (self._process.stdin, self._process.stdout):

@@ -1,6 +1,8 @@
-"""A real evening as a scenario: who did what when, and what went wrong, so that faults can be changed.
+"""Convert the recordings of a real play session into a scenario.
 
-The dice are others, so a thrower may have to wait where the real one threw; what cannot be done is refused.
+The scenario repeats each player operation at its original time, with the session's restarts, pauses
+and slow nodes as faults that a tester can then edit. The simulated dice differ from the recorded
+ones, so some operations may no longer be valid; the table rejects those.
 """
 
 from collections.abc import Iterator, Sequence
@@ -10,8 +12,8 @@ from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.effects import Committed
 from netsim.scenario.schema import Scenario, ScenarioError, parse_scenario
-from node.analysis.run_summaries import account_of, slow_voters
-from node.analysis.sources import Recording, Step, play
+from node.analysis.run_summaries import node_report, slow_validators
+from node.analysis.sources import Recording, Step, replay_entries
 from node.game.operations import (
     CreateSession,
     Leave,
@@ -25,55 +27,59 @@ from node.game.operations import (
 )
 from node.recording.ring_buffer import read_entries
 from node.recording.run_summary import NodeReport
-from node.replica.effects import Played
+from node.replica.effects import BlockExecuted
 from node.replica.mempool import ActionBody, AnyOperation
 
-ACTS_MAX = 20_000
-"""Of one scenario: more than an evening of eight players has."""
-_WORDS = {
+OPERATIONS_MAX = 20_000
+"""Limit on scripted operations per scenario. An eight-player session produces fewer."""
+_COMMANDS = {
     CreateSession: "open", Sit: "sit", Leave: "leave", Ready: "ready", Roll: "roll",
     PassDice: "pass-dice",
 }  # fmt: skip
-"""Of operations that say no more than what they are."""
+"""Scenario `command` for each operation type that takes no arguments."""
 
 
-def reenact(name: str, sources: Sequence[Recording]) -> Scenario:
-    """Return the scenario of an evening from the recordings of some of its nodes.
+def scenario_from_recordings(name: str, sources: Sequence[Recording]) -> Scenario:
+    """Build a scenario from the recordings of one or more nodes of a table.
 
     Raises:
-        ScenarioError: Nobody did anything in them.
+        ScenarioError: The recordings contain no player operations.
     """
-    accounts = [account_of(source) for source in sources]
-    known = [account for account in accounts if account.runs]
-    acts: list[str] = []
-    for source in sources:  # the one who saw most of it
-        found = list(_acts(source))
-        acts = max(acts, found, key=len)
-    if not known or not acts:
-        raise ScenarioError(f"there is nothing to do again in {sources[0].where}")
-    begin_ms = min(account.runs[0].since_ms for account in known)
-    end_ms = max(account.runs[-1].until_ms for account in known)
-    count = max(len(account.names) for account in known)
-    faults = [fault for account in known for fault in _faults(account, begin_ms)]
-    for slot, late_ms in slow_voters(known).items():
-        delay = f'delay = "{int(median(late_ms)) // 2}ms"\n'
-        faults.append(_fault("spike", 0, end_ms - begin_ms, slot) + delay)
-    head = (
-        f'name = "{name}"\nabout = "A real evening."\nduration = "{end_ms - begin_ms}ms"\n'
+    all_reports = [node_report(source) for source in sources]
+    reports = [report for report in all_reports if report.runs]
+    operations: list[str] = []
+    for source in sources:  # Use the recording that contains the most operations.
+        candidates = list(_format_operations(source))
+        operations = max(operations, candidates, key=len)
+    if not reports or not operations:
+        raise ScenarioError(f"{sources[0].data_dir} contains no player operations to convert")
+    begin_ms = min(report.runs[0].since_ms for report in reports)
+    end_ms = max(report.runs[-1].until_ms for report in reports)
+    count = max(len(report.names) for report in reports)
+    faults = [fault for report in reports for fault in _format_faults(report, begin_ms)]
+    for slot, delays_ms in slow_validators(reports).items():
+        delay = f'delay = "{int(median(delays_ms)) // 2}ms"\n'
+        faults.append(_format_fault("latency-spike", 0, end_ms - begin_ms, slot) + delay)
+    header = (
+        f'name = "{name}"\ndescription = "Converted from a recording."\n'
+        f'duration = "{end_ms - begin_ms}ms"\n'
         f'[nodes]\ncount = {count}\n[workload]\nkind = "idle"\n'
     )
-    return parse_scenario(head + "".join((*acts[:ACTS_MAX], *faults)), name)
+    return parse_scenario(header + "".join((*operations[:OPERATIONS_MAX], *faults)), name)
 
 
-def _acts(source: Recording) -> Iterator[str]:
-    """Yield what players did, by the table's own time."""
+def _format_operations(source: Recording) -> Iterator[str]:
+    """Yield a TOML `[[operation]]` entry for each finalized player operation.
+
+    Times are block timestamps, relative to the first block of the recording.
+    """
     first_ms: int | None = None
     block: Committed | None = None
-    for told in play(read_entries(source.files)):
-        for effect in told.effects if isinstance(told, Step) else ():
+    for replay_item in replay_entries(read_entries(source.files)):
+        for effect in replay_item.effects if isinstance(replay_item, Step) else ():
             if isinstance(effect, Committed):
                 block = effect
-            elif isinstance(effect, Played) and block is not None:
+            elif isinstance(effect, BlockExecuted) and block is not None:
                 first_ms = block.header.time_ms if first_ms is None else first_ms
                 at_ms = block.header.time_ms - first_ms
                 for envelope, (player, _, _) in zip(
@@ -81,39 +87,41 @@ def _acts(source: Recording) -> Iterator[str]:
                 ):
                     body = decode_as(parse_envelope(envelope).payload, ActionBody)
                     for operation in body.operations:
-                        for words in _words(operation):
-                            yield f'[[act]]\nat = "{at_ms}ms"\nnode = {player}\n{words}'
+                        for keys in _format_command(operation):
+                            yield f'[[operation]]\nat = "{at_ms}ms"\nnode = {player}\n{keys}'
 
 
-def _words(operation: AnyOperation) -> Iterator[str]:
-    """Yield the acts that an operation is; those of timers and members are not the players'."""
+def _format_command(operation: AnyOperation) -> Iterator[str]:
+    """Yield the TOML keys for an operation: one entry per bet, none for a non-player one."""
     for bet in bets_of(operation):
-        yield f'does = "bet"\nkind = {bet.kind}\nnumber = {bet.number}\nchips = {bet.amount}\n'
+        yield f'command = "bet"\nkind = {bet.kind}\nnumber = {bet.number}\nchips = {bet.amount}\n'
     match operation:
         case Reduce(kind=kind, number=number, amount=amount):
-            yield f'does = "reduce"\nkind = {kind}\nnumber = {number}\nchips = {amount}\n'
+            yield f'command = "reduce"\nkind = {kind}\nnumber = {number}\nchips = {amount}\n'
         case TakeDown(kind=kind, number=number):
-            yield f'does = "take-down"\nkind = {kind}\nnumber = {number}\n'
-        case _ if type(operation) in _WORDS:
-            yield f'does = "{_WORDS[type(operation)]}"\n'
+            yield f'command = "take-down"\nkind = {kind}\nnumber = {number}\n'
+        case _ if type(operation) in _COMMANDS:
+            yield f'command = "{_COMMANDS[type(operation)]}"\n'
         case _:
             pass
 
 
-def _faults(account: NodeReport, begin_ms: int) -> Iterator[str]:
-    """Yield what went wrong at one node."""
-    me = account.me
-    if me is None:
+def _format_faults(report: NodeReport, begin_ms: int) -> Iterator[str]:
+    """Yield a TOML `[[fault]]` entry for each restart and pause of one node."""
+    slot = report.me
+    if slot is None:
         return
-    for run, later in zip(account.runs, account.runs[1:], strict=False):
-        yield _fault("crash", run.until_ms - begin_ms, later.since_ms - run.until_ms, me)
-    for since_ms, jump_ms in account.still:
-        if jump_ms > 0 and not account.clock:
-            yield _fault("pause", since_ms - begin_ms, jump_ms, me)
+    for run, next_run in zip(report.runs, report.runs[1:], strict=False):
+        yield _format_fault(
+            "crash", run.until_ms - begin_ms, next_run.since_ms - run.until_ms, slot
+        )
+    for since_ms, jump_ms in report.clock_jumps:
+        if jump_ms > 0 and not report.clock_warning:
+            yield _format_fault("pause", since_ms - begin_ms, jump_ms, slot)
 
 
-def _fault(kind: str, at_ms: int, length_ms: int, node: int) -> str:
+def _format_fault(kind: str, at_ms: int, duration_ms: int, node: int) -> str:
     return (
-        f'[[fault]]\nkind = "{kind}"\nat = "{at_ms}ms"\nfor = "{max(length_ms, 1)}ms"\n'
+        f'[[fault]]\nkind = "{kind}"\nat = "{at_ms}ms"\nfor = "{max(duration_ms, 1)}ms"\n'
         f"nodes = [{node}]\n"
     )

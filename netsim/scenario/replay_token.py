@@ -1,4 +1,4 @@
-"""Tokens: one line that holds everything a run needs to be run again."""
+"""Replay tokens: single-line strings that contain everything needed to repeat a run."""
 
 import base64
 import binascii
@@ -9,22 +9,26 @@ from netsim.scenario.schema import (
     Scenario,
     ScenarioError,
     format_scenario,
+    list_builtin_scenarios,
     load_scenario,
     parse_scenario,
     scenario_hash,
-    shipped,
 )
 
 PREFIX = "netsim1"
 
 
 class TokenError(Exception):
-    """A text that is no token, or one of a scenario that is not there any more."""
+    """The token is malformed, or refers to a built-in scenario that is missing or has changed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Token:
-    """A token, read."""
+    """A parsed replay token.
+
+    `commit` and `python` identify the code and interpreter version of the original run, and
+    `digest` is the hash of its trace.
+    """
 
     scenario: Scenario
     seed: int
@@ -33,45 +37,60 @@ class Token:
     digest: str
 
 
-def describe_scenario(scenario: Scenario) -> str:
-    """Return a shipped scenario's name and hash, or any other scenario itself, packed."""
-    name = scenario_hash(scenario)
-    if scenario.name in shipped() and scenario_hash(load_scenario(scenario.name)) == name:
-        return f"{scenario.name}.{name}"
-    packed = zlib.compress(format_scenario(scenario).encode(), 9)
-    return "z." + base64.urlsafe_b64encode(packed).rstrip(b"=").decode()
+def encode_scenario(scenario: Scenario) -> str:
+    """Return the scenario field of a replay token.
+
+    An unmodified built-in scenario is encoded as its name and hash. Any other scenario is embedded
+    as compressed TOML.
+    """
+    content_hash = scenario_hash(scenario)
+    if (
+        scenario.name in list_builtin_scenarios()
+        and scenario_hash(load_scenario(scenario.name)) == content_hash
+    ):
+        return f"{scenario.name}.{content_hash}"
+    compressed = zlib.compress(format_scenario(scenario).encode(), 9)
+    return "z." + base64.urlsafe_b64encode(compressed).rstrip(b"=").decode()
 
 
 def parse_token(text: str) -> Token:
-    """Read a token; raises `TokenError` with the reason."""
+    """Parse a replay token, ignoring whitespace.
+
+    Raises:
+        TokenError: The token is malformed, or its scenario cannot be loaded.
+    """
     parts = "".join(text.split()).split(":")
     if len(parts) != 6 or parts[0] != PREFIX:
         raise TokenError(
-            f"{text[:40]!r} is not a token: netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
+            f"{text[:40]!r} is not a token; expected netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
         )
-    _, described, seed, commit, python, digest = parts
+    _, scenario_field, seed, commit, python, digest = parts
     if not seed.isdecimal():
         raise TokenError(f"{seed[:20]!r} is not a seed")
     return Token(
-        scenario=_find(described), seed=int(seed), commit=commit, python=python, digest=digest
+        scenario=_decode_scenario(scenario_field),
+        seed=int(seed),
+        commit=commit,
+        python=python,
+        digest=digest,
     )
 
 
-def _find(described: str) -> Scenario:
-    kind, _, rest = described.rpartition(".")
+def _decode_scenario(scenario_field: str) -> Scenario:
+    prefix, _, suffix = scenario_field.rpartition(".")
     try:
-        if kind == "z":
-            packed = base64.urlsafe_b64decode(rest + "=" * (-len(rest) % 4))
-            return parse_scenario(zlib.decompress(packed).decode(), "token")
+        if prefix == "z":
+            compressed = base64.urlsafe_b64decode(suffix + "=" * (-len(suffix) % 4))
+            return parse_scenario(zlib.decompress(compressed).decode(), "token")
     except (binascii.Error, zlib.error, UnicodeDecodeError):
         raise TokenError("the scenario in the token is damaged") from None
     except ScenarioError as error:
-        raise TokenError(f"the scenario of the token: {error}") from None
-    if kind not in shipped():
+        raise TokenError(f"the scenario in the token is invalid: {error}") from None
+    if prefix not in list_builtin_scenarios():
         raise TokenError(
-            f"the token names {described[:40]!r}, and no such scenario is shipped here"
+            f"the token names {scenario_field[:40]!r}, which is not a built-in scenario"
         )
-    scenario = load_scenario(kind)
-    if scenario_hash(scenario) != rest:
-        raise TokenError(f"the shipped scenario {kind} has changed since the token was made")
+    scenario = load_scenario(prefix)
+    if scenario_hash(scenario) != suffix:
+        raise TokenError(f"the built-in scenario {prefix} has changed since the token was created")
     return scenario

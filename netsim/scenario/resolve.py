@@ -1,178 +1,202 @@
-"""Chance taken out of a scenario: which faults a seed brings, when, and whom they meet.
+"""Resolve a scenario with a seed: fix every fault's time, duration and target nodes.
 
-Every table and every fault has a stream of its own, so that leaving one out changes no other.
+Each table and each fault has its own random generator, so that the draws for one fault do not
+depend on the draws for another.
 """
 
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
 import msgspec
 from msgspec.structs import replace
 
 from netsim.model.distributions import Duration, DurationDistribution, Window
-from netsim.scenario.schema import (
-    FAULTS_MAX,
-    AnyFault,
-    Byzantine,
-    Clog,
-    Crash,
-    LinkPart,
-    Nodes,
-    Partition,
-    Scenario,
-    SwarmPart,
-)
+from netsim.scenario import schema as s
 
-EFFECTS_TO_CRASH = 8
-"""A crash at a random place falls within so many effects from now."""
+CRASH_EFFECTS_MAX = 8
+"""A crash at a random point happens within this many effects of the fault's start."""
 
-_DRAWN_ALONE = ("BlackHole", "Misdirected", "Version")
-"""Sorts of faults that a swarm drops by a stream of their own: they came later, and what a seed
-makes of all others is what it was."""
+_SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
+    s.BlackHole, s.ClockStep, s.Clog, s.Crash, s.Departure, s.DiskFull, s.LyingDisk,
+    s.MisdirectedWrite, s.NewMember, s.Partition, s.Pause, s.Reset, s.Restore, s.BitRot, s.SlowHost,
+    s.LatencySpike, s.Throttle, s.VersionChange, s.DegradedLinks, s.Wipe,
+)  # fmt: skip
+"""Order in which a swarm decides whether to omit each kind of fault.
+
+Another order would change the run of every seed. Append new kinds at the end.
+"""
+_SWARM_SEED_LABELS: Mapping[type[s.Fault], str] = {
+    s.BlackHole: "BlackHole",
+    s.MisdirectedWrite: "Misdirected",
+    s.VersionChange: "Version",
+}
+"""Fault kinds whose omission is decided by a separate random generator, with its seed label.
+
+Adding one of these kinds to a scenario does not change what a seed draws for the other kinds.
+"""
 
 
-def resolve(scenario: Scenario, seed: int) -> Scenario:
-    """Return what this seed makes of a scenario: every fault once, with its time and nodes."""
-    scenario = _swarmed(scenario, seed)
-    faults: list[AnyFault] = []
-    byzantine: list[Byzantine] = []
-    for table in range(scenario.tables):
+def resolve(scenario: s.Scenario, seed: int) -> s.Scenario:
+    """Return the scenario with all random choices made for `seed`.
+
+    In the result, each fault occurs exactly once, at a fixed time and on fixed nodes.
+    """
+    scenario = _apply_swarm(scenario, seed)
+    faults: list[s.AnyFault] = []
+    byzantine: list[s.Byzantine] = []
+    for table in range(scenario.table_count):
         rng = random.Random(f"damage {seed} {table}")
-        bad = _choose_byzantine(scenario, table, rng)
-        byzantine += bad
-        pool = _damage_pool(scenario, [one.nodes[0] for one in bad], rng)
+        adversaries = _choose_byzantine(scenario, table, rng)
+        byzantine += adversaries
+        pool = _choose_faulty_hosts(scenario, [entry.nodes[0] for entry in adversaries], rng)
         for index, fault in enumerate(scenario.fault):
             if fault.tables and table not in fault.tables:
                 continue
-            stream = random.Random(f"fault {seed} {table} {index}")
-            faults += _occurrences(scenario, replace(fault, tables=(table,)), stream, pool)
-    # What shifts or swizzles may come to begin when all is over.
+            fault_rng = random.Random(f"fault {seed} {table} {index}")
+            faults += _resolve_repetitions(
+                scenario, replace(fault, tables=(table,)), fault_rng, pool
+            )
+    # Drop the parts of a shifting partition or a swizzled clog that would start after the end.
     faults = [fault for fault in faults if fault.at.first_us <= scenario.duration.us]
     faults.sort(key=lambda fault: (fault.at.first_us, fault.tables))
     return replace(
-        scenario, fault=tuple(faults[:FAULTS_MAX]), byzantine=tuple(byzantine), swarm=SwarmPart()
+        scenario,
+        fault=tuple(faults[: s.FAULTS_MAX]),
+        byzantine=tuple(byzantine),
+        swarm=s.SwarmSection(),
     )
 
 
-def _swarmed(scenario: Scenario, seed: int) -> Scenario:
+def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
+    """Apply the `[swarm]` section: draw the table size, the fault kinds and the link settings."""
     swarm, rng = scenario.swarm, random.Random(f"swarm {seed}")
-    if swarm == SwarmPart():
+    if swarm == s.SwarmSection():
         return scenario
-    if swarm.tables:
-        table = rng.choice(swarm.tables)
-        nodes = replace(scenario.nodes, count=scenario.tables * table, table=table)
+    if swarm.table_sizes:
+        table_size = rng.choice(swarm.table_sizes)
+        nodes = replace(
+            scenario.nodes, count=scenario.table_count * table_size, table_size=table_size
+        )
         scenario = replace(scenario, nodes=nodes)
-    kinds = sorted({type(fault).__name__ for fault in scenario.fault})
-    streams = {kind: random.Random(f"swarm {seed} {kind}") for kind in _DRAWN_ALONE}
-    dropped = {kind for kind in kinds if streams.get(kind, rng).random() < swarm.drop}
-    faults = tuple(one for one in scenario.fault if type(one).__name__ not in dropped)
-    return replace(scenario, fault=faults, link=_swarmed_link(scenario.link, swarm, rng))
+    kinds = sorted({type(fault) for fault in scenario.fault}, key=_SWARM_DRAW_ORDER.index)
+    rngs = {
+        kind: random.Random(f"swarm {seed} {label}") for kind, label in _SWARM_SEED_LABELS.items()
+    }
+    omitted = {kind for kind in kinds if rngs.get(kind, rng).random() < swarm.omit_fault}
+    faults = tuple(fault for fault in scenario.fault if type(fault) not in omitted)
+    return replace(scenario, fault=faults, link=_draw_link_settings(scenario.link, swarm, rng))
 
 
-def _swarmed_link(link: LinkPart, swarm: SwarmPart, rng: random.Random) -> LinkPart:
-    drawn: dict[str, object] = {}
+def _draw_link_settings(
+    link: s.LinkSection, swarm: s.SwarmSection, rng: random.Random
+) -> s.LinkSection:
+    settings: dict[str, object] = {}
     for name in ("loss", "duplication", "replay", "reorder", "corruption"):
         low, high = getattr(swarm, name)
         if high:
-            drawn[name] = round(low + (high - low) * rng.random(), 4)
+            settings[name] = round(low + (high - low) * rng.random(), 4)
     if swarm.latency:
-        drawn["latency"] = rng.choice(swarm.latency)
-    return replace(link, **drawn)
+        settings["latency"] = rng.choice(swarm.latency)
+    return replace(link, **settings)
 
 
-def _choose_byzantine(scenario: Scenario, table: int, rng: random.Random) -> list[Byzantine]:
+def _choose_byzantine(scenario: s.Scenario, table: int, rng: random.Random) -> list[s.Byzantine]:
     """Return one entry for each Byzantine host of a table."""
-    n = scenario.table
-    taken: dict[int, None] = {}
-    chosen: list[Byzantine] = []
+    n = scenario.table_size
+    assigned: dict[int, None] = {}
+    entries: list[s.Byzantine] = []
     for entry in scenario.byzantine:
         if entry.tables and table not in entry.tables:
             continue
-        free = [node for node in range(n) if node not in taken]
+        free = [node for node in range(n) if node not in assigned]
         nodes: Sequence[int] = entry.nodes or sorted(
-            rng.sample(free, min(scenario.number(entry.count), len(free)))
+            rng.sample(free, min(scenario.resolve_count(entry.count), len(free)))
         )
-        taken.update(dict.fromkeys(nodes))
+        assigned.update(dict.fromkeys(nodes))
         strategies = entry.strategy if isinstance(entry.strategy, tuple) else (entry.strategy,)
-        chosen += [
-            Byzantine(strategy=rng.choice(strategies), nodes=(node,), tables=(table,))
+        entries += [
+            s.Byzantine(strategy=rng.choice(strategies), nodes=(node,), tables=(table,))
             for node in nodes
         ]
-    return chosen
+    return entries
 
 
-def _damage_pool(scenario: Scenario, bad: Sequence[int], rng: random.Random) -> Sequence[int]:
-    """Return the hosts of a table that faults may damage, so that no more are than allowed."""
-    room = scenario.damage_max - len(bad)
-    named = [
+def _choose_faulty_hosts(
+    scenario: s.Scenario, adversaries: Sequence[int], rng: random.Random
+) -> Sequence[int]:
+    """Return the hosts that may suffer disk faults without exceeding the faulty-host limit."""
+    allowance = scenario.faulty_max - len(adversaries)
+    explicit = [
         node
         for fault in scenario.fault
-        if fault.damages and isinstance(nodes := getattr(fault, "nodes", ()), tuple)
+        if fault.counts_as_faulty and isinstance(nodes := getattr(fault, "nodes", ()), tuple)
         for node in nodes
     ]
-    pool = [node for node in dict.fromkeys(named) if node not in bad][:room]
-    free = [node for node in range(scenario.table) if node not in bad and node not in pool]
+    pool = [node for node in dict.fromkeys(explicit) if node not in adversaries][:allowance]
+    free = [
+        node for node in range(scenario.table_size) if node not in adversaries and node not in pool
+    ]
     rng.shuffle(free)
-    return (*pool, *free[: max(room - len(pool), 0)])
+    return (*pool, *free[: max(allowance - len(pool), 0)])
 
 
-def _occurrences(
-    scenario: Scenario, fault: AnyFault, rng: random.Random, pool: Sequence[int]
-) -> Iterator[AnyFault]:
-    """Yield each time that a fault comes, chance taken out."""
+def _resolve_repetitions(
+    scenario: s.Scenario, fault: s.AnyFault, rng: random.Random, pool: Sequence[int]
+) -> Iterator[s.AnyFault]:
+    """Yield a resolved fault for each repetition of a fault."""
     end_us = scenario.heals_at.us
     until_us = min(fault.until.us if fault.until is not None else end_us, end_us)
     at_us = fault.at.draw(rng)
     while at_us <= until_us:
-        yield from _occurrence(scenario, fault, at_us, rng, pool)
+        yield from _resolve_occurrence(scenario, fault, at_us, rng, pool)
         if fault.every is None:
             return
         at_us += max(fault.every.draw(rng), 1_000)
 
 
-def _occurrence(
-    scenario: Scenario, fault: AnyFault, at_us: int, rng: random.Random, pool: Sequence[int]
-) -> Iterator[AnyFault]:
+def _resolve_occurrence(
+    scenario: s.Scenario, fault: s.AnyFault, at_us: int, rng: random.Random, pool: Sequence[int]
+) -> Iterator[s.AnyFault]:
     at_us -= at_us % 1_000
     length_us = max(fault.duration.draw(rng), 0)
     length_us -= length_us % 1_000
-    once = replace(
+    resolved = replace(
         fault,
         at=Window(at_us, at_us),
         duration=DurationDistribution(str(Duration(length_us))),
         every=None,
         until=None,
     )
-    n = scenario.table
-    if isinstance(once, Partition):
-        yield from _partitions(once, n, at_us, length_us, rng)
+    n = scenario.table_size
+    if isinstance(resolved, s.Partition):
+        yield from _resolve_partition(resolved, n, at_us, length_us, rng)
         return
-    nodes: Nodes | None = getattr(once, "nodes", None)
+    nodes: s.Nodes | None = getattr(resolved, "nodes", None)
     if nodes == "all":
-        once = msgspec.structs.replace(once, nodes=tuple(range(n)))
+        resolved = msgspec.structs.replace(resolved, nodes=tuple(range(n)))
     elif nodes == "random":
-        candidates = pool if once.damages else range(n)
+        candidates = pool if resolved.counts_as_faulty else range(n)
         if not candidates:
             return
-        once = msgspec.structs.replace(once, nodes=(rng.choice(candidates),))
-    if isinstance(once, Crash) and once.effects < 0:
-        once = replace(once, effects=rng.randrange(EFFECTS_TO_CRASH))
-    if isinstance(once, Clog) and once.swizzle:
-        yield from _swizzled(once, n, at_us, length_us, rng)
+        resolved = msgspec.structs.replace(resolved, nodes=(rng.choice(candidates),))
+    if isinstance(resolved, s.Crash) and resolved.effects < 0:
+        resolved = replace(resolved, effects=rng.randrange(CRASH_EFFECTS_MAX))
+    if isinstance(resolved, s.Clog) and resolved.swizzle:
+        yield from _resolve_swizzle(resolved, n, at_us, length_us, rng)
         return
-    yield once
+    yield resolved
 
 
-def _partitions(
-    fault: Partition, n: int, at_us: int, length_us: int, rng: random.Random
-) -> Iterator[AnyFault]:
-    """Yield a partition, or one after the other while it shifts."""
+def _resolve_partition(
+    fault: s.Partition, n: int, at_us: int, length_us: int, rng: random.Random
+) -> Iterator[s.AnyFault]:
+    """Yield a resolved partition, or consecutive ones with new groups if `shifts` is set."""
     parts = fault.shifts + 1
     for part in range(parts):
         groups = fault.groups
         if not groups or part:
-            groups = _split(fault.split, n, rng)
+            groups = _split_hosts(fault.split, n, rng)
         begin_us = at_us + length_us * part // parts
         begin_us -= begin_us % 1_000
         yield replace(
@@ -187,10 +211,11 @@ def _partitions(
         )
 
 
-def _split(how: str, n: int, rng: random.Random) -> tuple[tuple[int, ...], ...]:
+def _split_hosts(mode: str, n: int, rng: random.Random) -> tuple[tuple[int, ...], ...]:
+    """Split hosts 0 to n - 1 at random into the groups of a partition."""
     hosts = list(range(n))
     rng.shuffle(hosts)
-    match how:
+    match mode:
         case "half":
             cuts = [n // 2]
         case "one":
@@ -204,20 +229,20 @@ def _split(how: str, n: int, rng: random.Random) -> tuple[tuple[int, ...], ...]:
     return tuple(group for group in groups if group)
 
 
-def _swizzled(
-    fault: Clog, n: int, at_us: int, length_us: int, rng: random.Random
-) -> Iterator[AnyFault]:
-    """Clog a random few one after the other, and free them in another order."""
-    some = rng.sample(range(n), rng.randrange(1, n + 1))
-    begins = sorted(rng.randrange(length_us // 2 + 1) for _ in some)
-    for node, begin_us in zip(some, begins, strict=True):
+def _resolve_swizzle(
+    fault: s.Clog, n: int, at_us: int, length_us: int, rng: random.Random
+) -> Iterator[s.AnyFault]:
+    """Yield clogs for a random set of nodes, which start in one order and end in another."""
+    nodes = rng.sample(range(n), rng.randrange(1, n + 1))
+    offsets_us = sorted(rng.randrange(length_us // 2 + 1) for _ in nodes)
+    for node, offset_us in zip(nodes, offsets_us, strict=True):
         end_us = length_us // 2 + rng.randrange(length_us // 2 + 1)
-        start_us = at_us + begin_us - begin_us % 1_000
-        lasting_us = max(end_us - begin_us, 1_000)
+        start_us = at_us + offset_us - offset_us % 1_000
+        duration_us = max(end_us - offset_us, 1_000)
         yield replace(
             fault,
             at=Window(start_us, start_us),
-            duration=DurationDistribution(str(Duration(lasting_us - lasting_us % 1_000))),
+            duration=DurationDistribution(str(Duration(duration_us - duration_us % 1_000))),
             nodes=(node,),
             swizzle=False,
         )

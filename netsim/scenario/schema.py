@@ -1,8 +1,8 @@
-"""Scenarios: what a run is made of, as a TOML file, read strictly.
+"""Schema of scenario files, with strict TOML parsing, validation and formatting.
 
-A key that is unknown, a value that cannot be, and more damage than the scenario allows are refused
-with the line and the reason. What chance decides is decided in `netsim.scenario.resolve`, which makes of a
-scenario and a seed a scenario without chance: the form that is stored, shrunk and replayed.
+Unknown keys, invalid values and too many faulty hosts are rejected with the line number and the
+reason. A scenario may leave times and nodes to chance. `netsim.scenario.resolve` makes those
+choices for a seed, and returns the resolved scenario that is stored, shrunk and replayed.
 """
 
 import json
@@ -22,98 +22,115 @@ from netsim.model.distributions import (
     DurationDistribution,
     Offset,
     Window,
-    parse_length,
+    parse_duration,
 )
-from netsim.model.nat import RouterKind
+from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
-from netsim.scenario.toml_errors import located, unfit
+from netsim.scenario.toml_errors import explain_validation_error, format_error
 
 NODES_MAX = 100_000
 TABLE_MAX = 64
-"""Voters of one table: beyond it a single view costs more events than a run has use for."""
+"""Limit on validators per table. With more, a single view costs too many events to simulate."""
 FAULTS_MAX = 20_000
-"""Faults of one resolved scenario; more says nothing that fewer do not."""
+"""Limit on faults in a resolved scenario. Later faults are dropped; they would add no coverage."""
 
 SEED_MAX = 2**63 - 1
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
-Metres = Annotated[float, msgspec.Meta(gt=0, le=100_000)]
+Meters = Annotated[float, msgspec.Meta(gt=0, le=100_000)]
 Range: TypeAlias = tuple[Probability, Probability]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
 Nodes: TypeAlias = tuple[Node, ...] | Literal["random", "all"]
-Tier: TypeAlias = Literal["core", "node", "real"]
-REAL_NODES_MAX = 16
-"""Processes of one real table: what a laptop runs beside their proxies."""
-REAL_US_MAX = 2 * 3_600 * US_PER_S
-"""A real run takes its whole length in real time."""
+Tier: TypeAlias = Literal["core", "node", "process"]
+PROCESS_NODES_MAX = 16
+"""Limit on node processes in the process tier: what a laptop can run along with their proxies."""
+PROCESS_DURATION_US_MAX = 2 * 3_600 * US_PER_S
+"""Limit on the duration of a process-tier scenario, which runs in real time."""
 Verdict: TypeAlias = Literal["ok", "violated", "unknown"]
-TacticName: TypeAlias = Literal[
-    "silent", "equivocator", "drafter", "schismatic", "selective", "forger", "babbler", "liar", "late",
-    "vote-withholder", "withholder", "false-sharer", "double-dealer", "double-acker", "false-dealer", "framer", "time-liar", "flooder", "thief", "double-bettor", "coalition",
-    "twins", "spendthrift", "shouter", "clock-setter", "double-proposer", "double-voter", "hoarder", "asker",
+StrategyName: TypeAlias = Literal[
+    "silent", "equivocator", "draft-equivocator", "forking-leader", "selective-proposer",
+    "block-corrupter", "random-voter", "sync-liar", "delayer", "vote-withholder",
+    "share-withholder", "false-sharer", "double-dealer", "double-acker", "false-dealer",
+    "false-accuser", "time-liar", "flooder", "thief", "double-bettor", "coalition", "twins",
+    "overspender", "invalid-bet-spammer", "fast-clock-leader", "double-proposer", "double-voter",
+    "memory-flooder", "request-flooder",
 ]  # fmt: skip
-MARKS = (
+COUNTERS = (
     "bets_settled", "rolls", "points_made", "seven_outs", "refusals", "view_changes", "crashes",
-    "restarts", "partitions", "epochs", "evidence", "dealings", "reveals_asked", "blocks_fetched",
-    "joins", "retired", "records_lost", "disk_refusals", "equivocations", "pauses", "resets",
-    "corruptions", "wipes", "forks", "cheats_named", "cheats_owed", "owed_votes", "owed_dealings",
-    "owed_shares", "owed_false_dealings", "standstills", "quarantines", "swallowed",
-    "foreign", "punched",
+    "restarts", "partitions", "epochs", "evidence", "dealings", "reveals_requested",
+    "blocks_fetched", "joins", "retired", "records_lost", "disk_errors", "equivocations", "pauses",
+    "resets", "corruptions", "wipes", "forks", "offenders_identified", "required_convictions",
+    "convicted_for_votes", "convicted_for_dealings", "convicted_for_shares",
+    "convicted_for_false_dealings", "stalls", "quarantines", "mtu_drops", "skewed_messages",
+    "hole_punches",
 )  # fmt: skip
-"""What a run may be asked to have gone through."""
+"""Names of the coverage counters that a scenario can require in `expect.counters`."""
 
 
 class ScenarioError(Exception):
-    """A scenario that cannot be run; the text begins with where in the file."""
+    """A scenario is invalid or unreadable. The message starts with the location of the problem."""
 
 
-class _Part(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A section: every key that is not a field is refused."""
+class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Base class of scenario sections. Unknown keys are rejected."""
 
 
-class NodesPart(_Part, frozen=True):
-    """Who is there. `table` seats share a chain; `faulty` is the damage that a table may take.
+class NodesSection(_Section, frozen=True):
+    """The `[nodes]` section: the number of nodes, their tables, and their speed.
 
-    `cpu` is what each input costs a node, with `work` beside what the messages in it take, `write` how long it waits for its disk.
+    Attributes:
+        count: Total number of nodes at all tables.
+        table_size: Nodes per table. 0 puts all nodes at one table.
+        faulty: Limit on hosts per table that are Byzantine or have a disk that loses data.
+        newcomers: Additional hosts per table, available for `join` faults.
+        cpu: Processing time for each input.
+        write: Latency of each disk write.
+        message_costs: If true, each message also costs the CPU time that the peer budget charges.
     """
 
     count: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)] = 4
-    table: Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 0
+    table_size: Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 0
     faulty: Literal["f", "f+1"] | Count = "f"
     newcomers: Annotated[int, msgspec.Meta(ge=0, le=8)] = 0
     cpu: Duration = Duration(0)
     write: Duration = Duration(0)
-    work: bool = False
+    message_costs: bool = False
 
 
-class ClocksPart(_Part, frozen=True):
-    """How wrong each host's clocks are from the start."""
+class ClocksSection(_Section, frozen=True):
+    """The `[clocks]` section: each host's initial clock offset and drift."""
 
     offset: Offset = Offset("0s")
     drift_ppm: Annotated[int, msgspec.Meta(ge=0, le=10_000)] = 0
-    """Both clocks run up to so much too fast or too slow."""
+    """Maximum drift of a host's wall and monotonic clocks, in parts per million, fast or slow."""
 
 
-class TopologyPart(_Part, frozen=True):
-    """Where the nodes are: on one LAN, in cities in turn, or as phones in a room."""
+class TopologySection(_Section, frozen=True):
+    """The `[topology]` section: one LAN, cities assigned round-robin, or phones in a room."""
 
     kind: Literal["lan", "cities", "room"] = "lan"
     cities: tuple[str, ...] = ()
-    area_m: tuple[Metres, Metres] = (12.0, 8.0)
-    range_m: Metres = 9.0
+    area_m: tuple[Meters, Meters] = (12.0, 8.0)
+    range_m: Meters = 9.0
     speed_mps: Annotated[float, msgspec.Meta(ge=0, le=10)] = 0.4
 
 
-class LinkPart(_Part, frozen=True):
-    """How a link behaves. Bandwidths are bytes a second, 0 without limit.
+class LinkSection(_Section, frozen=True):
+    """The `[link]` section: the behavior of every network link.
 
-    `road` is what gets through to whole nodes: with `udp` they have to make good themselves what is lost.
-    `routers` stand before the first nodes of a table; the others have none.
+    Attributes:
+        transport: The only transport that connects full nodes. With `udp`, the nodes' own
+            reliability layer must recover from loss.
+        nat: The NAT type in front of each of a table's first nodes. The other nodes have no NAT.
+        stream: If true, core-tier links are reliable and ordered, so that loss becomes delay.
+        up: Upload bandwidth in bytes per second; 0 is unlimited.
+        down: Download bandwidth in bytes per second; 0 is unlimited.
+        queue: Size in bytes of the queue in front of a bandwidth limit.
     """
 
-    road: Literal["tcp", "udp"] = "tcp"
-    routers: tuple[RouterKind, ...] = ()
+    transport: Literal["tcp", "udp"] = "tcp"
+    nat: tuple[NatKind, ...] = ()
     latency: DurationDistribution = DurationDistribution("uniform(5ms,20ms)")
     loss: Probability = 0.0
     duplication: Probability = 0.0
@@ -126,34 +143,45 @@ class LinkPart(_Part, frozen=True):
     queue: Count = 262_144
 
 
-class WorkloadPart(_Part, frozen=True):
-    """What players do: `play` craps, or `bets`: so many bets a table and second, no dice."""
+class WorkloadSection(_Section, frozen=True):
+    """The `[workload]` section: what the simulated players do.
 
-    kind: Literal["play", "bets", "idle"] = "play"
+    With `play` they play craps, and act about once per `think` interval. With `bets-only` they
+    place and take down `bets_per_s` bets per table and second, and never roll. With `idle` they do
+    nothing.
+    """
+
+    kind: Literal["play", "bets-only", "idle"] = "play"
     think: Duration = Duration(400_000)
     sessions: Annotated[int, msgspec.Meta(ge=1, le=32)] = 1
     bets_per_s: Annotated[float, msgspec.Meta(gt=0, le=1_000)] = 1.0
     leave_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
-    """Chips of the table's bank: a small one has to refuse bets."""
+    """Chips in the table's bank. A small bank has to reject bets that it could not pay."""
 
 
-class Fault(_Part, tag_field="kind", frozen=True):
-    """When and how long. `at` may be a range; with `every` it comes again until `until`."""
+class Fault(_Section, tag_field="kind", frozen=True):
+    """Base class of `[[fault]]` entries: when a fault starts and how long it lasts.
+
+    `at` is a time, or a range from which the seed draws one. The TOML key `for` is the duration. If
+    `every` is set, the fault repeats at that interval until the time `until`.
+    """
 
     at: Window
     duration: DurationDistribution = msgspec.field(name="for", default=DurationDistribution("2s"))
     every: DurationDistribution | None = None
     until: Duration | None = None
     tables: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
-    """Which tables it meets; all of them unless said."""
+    """Indexes of the affected tables. Empty means all tables."""
 
-    damages: ClassVar[bool] = False
-    """Whether a host that it meets may afterwards contradict what it signed."""
+    counts_as_faulty: ClassVar[bool] = False
+    """True if this fault can make a host lose votes that it signed, so the host counts as
+    faulty.
+    """
 
 
-class Weather(Fault, tag="weather", frozen=True):
-    """All links behave otherwise for a while."""
+class DegradedLinks(Fault, tag="degraded-links", frozen=True):
+    """All links temporarily use these latency, loss, duplication and corruption settings."""
 
     latency: DurationDistribution | None = None
     loss: Probability = 0.0
@@ -164,7 +192,11 @@ class Weather(Fault, tag="weather", frozen=True):
 
 
 class Partition(Fault, tag="partition", frozen=True):
-    """Links between groups are cut. `shifts`: so often meanwhile the groups are drawn anew."""
+    """A network partition: the links between groups of nodes are cut.
+
+    If `groups` is empty, the groups are drawn as `split` specifies. They are redrawn `shifts` times
+    while the partition lasts.
+    """
 
     groups: tuple[tuple[Node, ...], ...] = ()
     split: Literal["half", "one", "three", "random"] = "random"
@@ -173,7 +205,10 @@ class Partition(Fault, tag="partition", frozen=True):
 
 
 class Clog(Fault, tag="clog", frozen=True):
-    """What nodes say, hear, or both, is held back. `swizzle`: one after the other, freed likewise."""
+    """Incoming or outgoing traffic of some nodes is held back until the fault ends.
+
+    With `swizzle`, a random set of nodes is clogged one by one and then released in a random order.
+    """
 
     nodes: Nodes = "random"
     direction: Literal["in", "out", "both"] = "both"
@@ -181,9 +216,10 @@ class Clog(Fault, tag="clog", frozen=True):
 
 
 class BlackHole(Fault, tag="black-hole", frozen=True):
-    """What is greater than `mtu` bytes vanishes between nodes and `peers`, all others unless named.
+    """An MTU black hole: frames larger than `mtu` bytes are silently dropped.
 
-    `out` is what the nodes say, `in` what they hear. Smaller frames pass, and nobody is told.
+    The fault affects the links between `nodes` and `peers`, or all other nodes if `peers` is empty.
+    `direction` is relative to `nodes`: `out` affects the frames that they send.
     """
 
     nodes: Nodes = "random"
@@ -193,20 +229,20 @@ class BlackHole(Fault, tag="black-hole", frozen=True):
 
 
 class Reset(Fault, tag="reset", frozen=True):
-    """The connections of nodes break off at once, whatever is under way on them."""
+    """All connections of some nodes are reset, and any data in flight on them is lost."""
 
     nodes: Nodes = "random"
 
 
-class Spike(Fault, tag="spike", frozen=True):
-    """The links of nodes take so much longer."""
+class LatencySpike(Fault, tag="latency-spike", frozen=True):
+    """The latency of all links of some nodes increases by `delay`."""
 
     nodes: Nodes = "random"
     delay: Duration = Duration(500_000)
 
 
-class Squeeze(Fault, tag="squeeze", frozen=True):
-    """Nodes send and receive only so many bytes a second."""
+class Throttle(Fault, tag="throttle", frozen=True):
+    """The bandwidth of some nodes is limited to `up` and `down` bytes per second."""
 
     nodes: Nodes = "random"
     up: Count = 8_192
@@ -214,20 +250,23 @@ class Squeeze(Fault, tag="squeeze", frozen=True):
 
 
 class Crash(Fault, tag="crash", frozen=True):
-    """The power fails behind so many further effects, -1 for a random number; back after `for`."""
+    """A host loses power, and restarts when the fault ends.
+
+    In the core tier, the host first performs `effects` more effects; -1 draws a random number.
+    """
 
     nodes: Nodes = "random"
     effects: Annotated[int, msgspec.Meta(ge=-1, le=1_000)] = -1
 
 
 class Pause(Fault, tag="pause", frozen=True):
-    """The process is stopped; what arrives waits."""
+    """A node's process is suspended. Incoming messages are queued until it resumes."""
 
     nodes: Nodes = "random"
 
 
-class Slow(Fault, tag="slow", frozen=True):
-    """Each input takes `cpu` longer, each write `write`."""
+class SlowHost(Fault, tag="slow-host", frozen=True):
+    """A host is slow: each input takes `cpu` to process, and each disk write takes `write`."""
 
     nodes: Nodes = "random"
     cpu: Duration = Duration(5_000)
@@ -235,74 +274,84 @@ class Slow(Fault, tag="slow", frozen=True):
 
 
 class ClockStep(Fault, tag="clock", frozen=True):
-    """The wall clock jumps by `step`, and back after `for`; with no step it stands meanwhile."""
+    """A host's wall clock jumps by `step`, and jumps back when the fault ends.
+
+    If `step` is zero, the wall clock is frozen instead.
+    """
 
     nodes: Nodes = "random"
     step: ClockJump = ClockJump(0)
 
 
-class Full(Fault, tag="full", frozen=True):
-    """The disk takes no more for a while, or its syncs fail; the node ends, and comes back later."""
+class DiskFull(Fault, tag="full", frozen=True):
+    """A host's disk is full, or its syncs fail if `sync` is set.
+
+    The node exits at the first failed write, and restarts when the fault ends.
+    """
 
     nodes: Nodes = "random"
     sync: bool = False
 
 
-class Lying(Fault, tag="lying", frozen=True):
-    """The disk says that writes are durable when they are not; a power cut follows at the end.
+class LyingDisk(Fault, tag="lying-disk", frozen=True):
+    """A disk acknowledges writes that are not durable. The fault ends with a power cut.
 
-    What was not durable is gone, or `torn`: half of it is there, and the node refuses to start.
+    The unsynced writes are lost. With `torn`, part of them survives, and the node refuses to start.
     """
 
     nodes: Nodes = "random"
     torn: bool = False
-    damages: ClassVar[bool] = True
+    counts_as_faulty: ClassVar[bool] = True
 
 
-class Rot(Fault, tag="rot", frozen=True):
-    """A stored sector changes: the node refuses to start until its folder is made anew."""
+class BitRot(Fault, tag="bit-rot", frozen=True):
+    """A stored sector is corrupted. The node refuses to start until its data is replaced."""
 
     nodes: Nodes = "random"
-    damages: ClassVar[bool] = True
+    counts_as_faulty: ClassVar[bool] = True
 
 
-class Misdirected(Fault, tag="misdirected", frozen=True):
-    """A write is said to be durable and lands on another record's place, or nowhere if `lost`.
+class MisdirectedWrite(Fault, tag="misdirected-write", frozen=True):
+    """A disk acknowledges a write but stores it over another record, or nowhere if `lost`.
 
-    The power fails at the end. The node has to refuse to start; its store is moved away, and it
-    begins anew with the mark of how far it has signed.
+    The fault ends with a power cut, after which the node must refuse to start. Its store is then
+    quarantined, and it restarts with only its signing watermark.
     """
 
     nodes: Nodes = "random"
     lost: bool = False
-    damages: ClassVar[bool] = True
+    counts_as_faulty: ClassVar[bool] = True
 
 
 class Wipe(Fault, tag="wipe", frozen=True):
-    """The power fails and the folder is lost; the node comes back with its keys alone."""
+    """A host loses power and its data directory. The node restarts with only its keys."""
 
     nodes: Nodes = "random"
-    damages: ClassVar[bool] = True
+    counts_as_faulty: ClassVar[bool] = True
 
 
 class Restore(Fault, tag="restore", frozen=True):
-    """The power fails, and a backup that is `age` old comes back in place of the folder.
+    """A host loses power, and its data directory is replaced by a backup that is `age` old.
 
-    A `snapshot` is of the whole machine, the mark at its place included: nothing here tells of it.
+    With `snapshot`, the backup is an image of the whole machine. That includes the signing
+    watermark, so the node cannot detect the rollback locally.
     """
 
     nodes: Nodes = "random"
     age: Duration = Duration(3_000_000)
     snapshot: bool = False
-    damages: ClassVar[bool] = True
+    counts_as_faulty: ClassVar[bool] = True
 
 
-class Version(Fault, tag="version", frozen=True):
-    """Nodes are stopped, come back as another version of the program, and after `for` as this one.
+class VersionChange(Fault, tag="version", frozen=True):
+    """Version skew: nodes run a simulated newer or older protocol version for a while.
 
-    Of a `newer` one's messages the share `changes` has a form that nobody here knows; beside the share
-    `adds` of them stands another message, of a number that nobody knows;
-    an `older` one leaves fields out.
+    The nodes restart when the fault starts, and again when it ends.
+
+    Attributes:
+        speaks: A `newer` version adds unknown fields to messages. An `older` one omits fields.
+        changes: Fraction of messages that are sent in the other version's format.
+        adds: Fraction of messages that are accompanied by a frame of an unknown type.
     """
 
     nodes: Nodes = "random"
@@ -312,39 +361,44 @@ class Version(Fault, tag="version", frozen=True):
 
 
 class NewMember(Fault, tag="join", frozen=True):
-    """A newcomer asks for a place, everybody approves, it catches up and asks for a vote."""
+    """A new member is admitted to the table, catches up, and requests to become a validator."""
 
 
 class Departure(Fault, tag="retire", frozen=True):
-    """A member leaves the table for good."""
+    """A member leaves the table permanently."""
 
     nodes: Nodes = "random"
 
 
 AnyFault: TypeAlias = (
-    Weather | Partition | Clog | BlackHole | Reset | Spike | Squeeze | Crash | Pause | Slow | ClockStep | Full
-    | Lying | Rot | Misdirected | Wipe | Restore | Version | NewMember | Departure
+    DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
+    | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
+    | VersionChange | NewMember | Departure
 )  # fmt: skip
 
 
-class Byzantine(_Part, frozen=True):
-    """Hosts of each table that follow a strategy instead of the protocol.
+class Byzantine(_Section, frozen=True):
+    """A `[[byzantine]]` entry: hosts that follow an attack strategy instead of the protocol.
 
-    `nodes` names them; without it `count` of them are drawn: a number, f, or f+1.
+    If `nodes` is empty, `count` hosts are drawn at each table. If `strategy` is a list, one
+    strategy is drawn for each host.
     """
 
-    strategy: TacticName | Annotated[tuple[TacticName, ...], msgspec.Meta(min_length=1)]
+    strategy: StrategyName | Annotated[tuple[StrategyName, ...], msgspec.Meta(min_length=1)]
     nodes: tuple[Node, ...] = ()
     count: Literal["f", "f+1"] | Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 1
     tables: tuple[Annotated[int, msgspec.Meta(ge=0)], ...] = ()
 
 
-class Act(_Part, frozen=True):
-    """What one member does at a moment, whether it can or not; `kind` and `number` are of a bet."""
+class ScriptedOperation(_Section, frozen=True):
+    """An `[[operation]]` entry: one operation that a member submits at a fixed time.
+
+    The operation is submitted even if the rules will reject it. `kind` and `number` identify a bet.
+    """
 
     at: Duration
     node: Node
-    does: Literal[
+    command: Literal[
         "open", "sit", "leave", "bet", "reduce", "take-down", "ready", "roll", "pass-dice"
     ]
     kind: Annotated[int, msgspec.Meta(ge=0, le=255)] = 0
@@ -352,10 +406,14 @@ class Act(_Part, frozen=True):
     chips: Count = 0
 
 
-class LivenessPart(_Part, frozen=True):
-    """What must be reached once everything is healed, at `at` (the end unless said), `within`.
+class LivenessSection(_Section, frozen=True):
+    """The `[liveness]` section: the progress required after all faults have ended.
 
-    `down` hosts of each table stay down for good.
+    Attributes:
+        at: When the network and hosts are healed. The default is the end of the scenario.
+        within: Time allowed after healing to complete the rolls and become idle.
+        rolls: Number of rolls required after healing.
+        down: Number of hosts per table that crash at healing time and never restart.
     """
 
     at: Duration | None = None
@@ -364,119 +422,139 @@ class LivenessPart(_Part, frozen=True):
     down: Literal["f"] | Count = 0
 
 
-class SwarmPart(_Part, frozen=True):
-    """What each seed draws anew: whether a sort of fault occurs at all, link terms, table sizes."""
+class SwarmSection(_Section, frozen=True):
+    """The `[swarm]` section: settings that each seed draws at random (swarm testing).
 
-    drop: Probability = 0.0
+    `omit_fault` is the probability that a seed omits all faults of one kind. The other keys are
+    ranges or lists from which the link settings and the table size are drawn.
+    """
+
+    omit_fault: Probability = 0.0
     loss: Range = (0.0, 0.0)
     duplication: Range = (0.0, 0.0)
     replay: Range = (0.0, 0.0)
     reorder: Range = (0.0, 0.0)
     corruption: Range = (0.0, 0.0)
     latency: tuple[DurationDistribution, ...] = ()
-    tables: tuple[Annotated[int, msgspec.Meta(ge=1, le=TABLE_MAX)], ...] = ()
+    table_sizes: tuple[Annotated[int, msgspec.Meta(ge=1, le=TABLE_MAX)], ...] = ()
 
 
-class ExpectPart(_Part, frozen=True):
-    """Without this much the run proves nothing, and its verdict is `unknown`."""
+class ExpectSection(_Section, frozen=True):
+    """The `[expect]` section: minimum coverage, below which a run's verdict is `unknown`.
+
+    Each coverage counter that `counters` names must be nonzero.
+    """
 
     bets: Count = 1
     rolls: Count = 1
-    marks: tuple[str, ...] = ()
+    counters: tuple[str, ...] = ()
 
 
-class Scenario(_Part, frozen=True):
-    """A whole scenario. One with a `seed` is run with it, unless another one is asked for."""
+class Scenario(_Section, frozen=True):
+    """A complete scenario file. `seed`, if set, is the default seed for `netsim run`."""
 
     name: Annotated[str, msgspec.Meta(pattern="^[^/]{1,60}$")]
-    """Folders of runs are named after it."""
+    """Also used in the names of the directories in which runs are saved."""
     format: Literal[1] = 1
-    about: Annotated[str, msgspec.Meta(max_length=300)] = ""
+    description: Annotated[str, msgspec.Meta(max_length=300)] = ""
     seed: Annotated[int, msgspec.Meta(ge=0, le=SEED_MAX)] | None = None
+    key_label: str = ""
+    """Label from which the core tier derives chain IDs and keys. The default is `name`.
+
+    Set it to the former name when you rename a scenario, so that every seed keeps its run.
+    """
     tier: Tier = "core"
     duration: Duration = Duration(30_000_000)
-    signatures: Literal["stand-in", "memo", "ed25519"] = "stand-in"
-    nodes: NodesPart = NodesPart()
-    clocks: ClocksPart = ClocksPart()
-    topology: TopologyPart = TopologyPart()
-    link: LinkPart = LinkPart()
-    workload: WorkloadPart = WorkloadPart()
-    act: tuple[Act, ...] = ()
+    signatures: Literal["fake", "cached", "ed25519"] = "fake"
+    nodes: NodesSection = NodesSection()
+    clocks: ClocksSection = ClocksSection()
+    topology: TopologySection = TopologySection()
+    link: LinkSection = LinkSection()
+    workload: WorkloadSection = WorkloadSection()
+    operation: tuple[ScriptedOperation, ...] = ()
     fault: tuple[AnyFault, ...] = ()
     byzantine: tuple[Byzantine, ...] = ()
-    liveness: LivenessPart = LivenessPart()
-    swarm: SwarmPart = SwarmPart()
-    expect: ExpectPart = ExpectPart()
+    liveness: LivenessSection = LivenessSection()
+    swarm: SwarmSection = SwarmSection()
+    expect: ExpectSection = ExpectSection()
 
     @property
-    def table(self) -> int:
-        """Seats of one table."""
-        return self.nodes.table or self.nodes.count
+    def table_size(self) -> int:
+        """Number of genesis members at each table."""
+        return self.nodes.table_size or self.nodes.count
 
     @property
-    def tables(self) -> int:
-        """How many tables there are."""
-        return self.nodes.count // self.table
+    def table_count(self) -> int:
+        """Number of tables."""
+        return self.nodes.count // self.table_size
 
     @property
     def f(self) -> int:
-        """Byzantine voters that a table stands."""
-        return (self.table - 1) // 3
+        """Number of Byzantine validators that one table tolerates."""
+        return (self.table_size - 1) // 3
 
     @property
-    def damage_max(self) -> int:
-        """Hosts of one table that may be Byzantine or contradict what they signed."""
-        return self.number(self.nodes.faulty)
+    def faulty_max(self) -> int:
+        """Limit on hosts per table that are Byzantine or can lose votes that they signed."""
+        return self.resolve_count(self.nodes.faulty)
 
-    def number(self, count: int | str) -> int:
-        """Return what `f` and `f+1` stand for at these tables."""
+    def resolve_count(self, count: int | str) -> int:
+        """Convert a count that may be the string "f" or "f+1" to an integer."""
         return {"f": self.f, "f+1": self.f + 1}[count] if isinstance(count, str) else count
 
     @property
     def heals_at(self) -> Duration:
-        """When everything is healed."""
+        """The time at which the network and all hosts are healed."""
         return self.liveness.at or self.duration
 
 
-# Reading.
+# Parsing.
 
 
-def _decode_hook(wanted: type, value: Any) -> Any:  # noqa: ANN401  (the library's signature)
+def _decode_hook(target_type: type, value: Any) -> Any:  # noqa: ANN401  (the library's signature)
     if not isinstance(value, str):
-        raise ValueError(f"{value!r} is not a text such as '20ms'")  # noqa: TRY004
-    if wanted in {Duration, DurationDistribution} and "-" in value:
-        raise ValueError(f"{value!r} is below zero")
-    if issubclass(wanted, Duration):
-        return wanted(parse_length(value))
-    return wanted(value) if issubclass(wanted, DurationDistribution) else Window.parse(value)
+        raise ValueError(f"{value!r} is not a string such as '20ms'")  # noqa: TRY004
+    if target_type in {Duration, DurationDistribution} and "-" in value:
+        raise ValueError(f"{value!r} is negative")
+    if issubclass(target_type, Duration):
+        return target_type(parse_duration(value))
+    return (
+        target_type(value) if issubclass(target_type, DurationDistribution) else Window.parse(value)
+    )
 
 
-def parse_scenario(text: str, where: str = "scenario") -> Scenario:
-    """Read a scenario; raises `ScenarioError` with `where`, the line and the reason."""
+def parse_scenario(text: str, source: str = "scenario") -> Scenario:
+    """Parse and validate a scenario in TOML. `source` names the text in error messages.
+
+    Raises:
+        ScenarioError: The scenario is invalid. The message gives the line and the reason.
+    """
     try:
         data = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise ScenarioError(f"{where}: {error}") from None
+        raise ScenarioError(f"{source}: {error}") from None
     try:
         scenario = msgspec.convert(data, Scenario, dec_hook=_decode_hook)
     except msgspec.ValidationError as error:
-        path, reason = unfit(error, data, Scenario)
-        raise ScenarioError(located(text, where, path, reason)) from None
-    for path, reason in problems(scenario):
-        raise ScenarioError(located(text, where, path, reason))
+        path, reason = explain_validation_error(error, data, Scenario)
+        raise ScenarioError(format_error(text, source, path, reason)) from None
+    for path, reason in validate_scenario(scenario):
+        raise ScenarioError(format_error(text, source, path, reason))
     return scenario
 
 
 def load_scenario(name: str) -> Scenario:
-    """Return a shipped scenario by its name, or one of a file; raises `ScenarioError`."""
-    if name in shipped():
-        source = resources.files("netsim").joinpath("scenario", "builtin", f"{name}.toml")
-        return parse_scenario(source.read_text(encoding="utf-8"), name)
+    """Load the built-in scenario called `name`, or else the scenario file at that path.
+
+    Raises:
+        ScenarioError: The scenario does not exist, cannot be read, or is invalid.
+    """
+    if name in list_builtin_scenarios():
+        resource = resources.files("netsim").joinpath("scenario", "builtin", f"{name}.toml")
+        return parse_scenario(resource.read_text(encoding="utf-8"), name)
     path = Path(name)
     if not path.suffix and not path.exists():
-        raise ScenarioError(
-            f"{name}: no such scenario is shipped (`netsim list` shows all) and it is not a file"
-        )
+        raise ScenarioError(f"{name}: no such file or built-in scenario (see `netsim list`)")
     try:
         text = path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
@@ -484,134 +562,149 @@ def load_scenario(name: str) -> Scenario:
     return parse_scenario(text, name)
 
 
-def shipped() -> tuple[str, ...]:
-    """Return the names of the scenarios that come with the program, in order."""
-    folder = resources.files("netsim").joinpath("scenario", "builtin")
-    names = [entry.name for entry in folder.iterdir() if entry.name.endswith(".toml")]
+def list_builtin_scenarios() -> tuple[str, ...]:
+    """Return the sorted names of the built-in scenarios."""
+    directory = resources.files("netsim").joinpath("scenario", "builtin")
+    names = [entry.name for entry in directory.iterdir() if entry.name.endswith(".toml")]
     return tuple(sorted(name.removesuffix(".toml") for name in names))
 
 
-# What cannot be.
+# Validation.
 
 
-def problems(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield (path, reason) for everything that cannot be run."""
-    table, count = scenario.table, scenario.nodes.count
-    if count % table:
-        yield "$.nodes.count", f"{count} nodes do not fill tables of {table}"
-    if table > TABLE_MAX:
-        yield "$.nodes.count", f"a table of {table}; at most {TABLE_MAX} sit at one"
-    if scenario.damage_max > table:
-        yield "$.nodes.faulty", f"{scenario.damage_max} faulty hosts at a table of {table}"
+def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    """Yield (key path, error message) for each reason why a scenario cannot be run."""
+    table_size, count = scenario.table_size, scenario.nodes.count
+    if count % table_size:
+        yield "$.nodes.count", f"{count} nodes cannot be divided into tables of {table_size}"
+    if table_size > TABLE_MAX:
+        yield "$.nodes.count", f"table size {table_size} exceeds the limit of {TABLE_MAX}"
+    if scenario.faulty_max > table_size:
+        yield (
+            "$.nodes.faulty",
+            f"{scenario.faulty_max} faulty hosts exceed the table size of {table_size}",
+        )
     for index, city in enumerate(scenario.topology.cities):
         if city not in CITIES:
             yield f"$.topology.cities[{index}]", f"{city!r} is not one of {', '.join(CITIES)}"
     if scenario.topology.kind == "cities" and not scenario.topology.cities:
-        yield "$.topology.kind", "a topology of cities names no cities"
-    for mark in scenario.expect.marks:
-        if mark not in MARKS:
-            yield "$.expect.marks", f"{mark!r} is not one of {', '.join(MARKS)}"
-    for path, length in (
+        yield "$.topology.kind", "topology cities needs a list of cities"
+    for counter in scenario.expect.counters:
+        if counter not in COUNTERS:
+            yield "$.expect.counters", f"{counter!r} is not one of {', '.join(COUNTERS)}"
+    for path, duration in (
         ("$.workload.think", scenario.workload.think),
         ("$.liveness.within", scenario.liveness.within),
     ):
-        if not length.ms:
-            yield path, f"{length} is less than a millisecond"
+        if not duration.ms:
+            yield path, f"{duration} is less than a millisecond"
     for name in ("loss", "duplication", "replay", "reorder", "corruption"):
-        least, most = getattr(scenario.swarm, name)
-        if least > most:
-            yield f"$.swarm.{name}", f"{least} is more than {most}"
+        minimum, maximum = getattr(scenario.swarm, name)
+        if minimum > maximum:
+            yield f"$.swarm.{name}", f"the minimum {minimum} is greater than the maximum {maximum}"
     if scenario.heals_at.us > scenario.duration.us:
         yield "$.liveness.at", f"{scenario.heals_at} is after the end at {scenario.duration}"
-    for index, act in enumerate(scenario.act):
-        if act.node >= table:
-            yield f"$.act[{index}].node", f"node {act.node} at a table of {table}"
-        if act.at.us > scenario.duration.us:
-            yield f"$.act[{index}].at", f"{act.at} is after the end at {scenario.duration}"
-    yield from _tier_problems(scenario)
-    yield from _fault_problems(scenario)
-    yield from _damage_problems(scenario)
+    for index, operation in enumerate(scenario.operation):
+        if operation.node >= table_size:
+            yield f"$.operation[{index}].node", _describe_missing_node(operation.node, table_size)
+        if operation.at.us > scenario.duration.us:
+            yield (
+                f"$.operation[{index}].at",
+                f"{operation.at} is after the end at {scenario.duration}",
+            )
+    yield from _validate_tier(scenario)
+    yield from _validate_faults(scenario)
+    yield from _validate_faulty_hosts(scenario)
 
 
-_NETWORK = (Weather, Partition, Clog, BlackHole, Reset, Spike, Squeeze)
+_NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
-    "node": (*_NETWORK, Crash, Pause, Version),
-    "real": (*_NETWORK, Crash, Pause, Wipe),
+    "node": (*_NETWORK_FAULTS, Crash, Pause, VersionChange),
+    "process": (*_NETWORK_FAULTS, Crash, Pause, Wipe),
 }
-"""What whole nodes can be put through. Everything that is not of the network, a signal, or an empty
-folder needs a host whose disk and clocks are the simulator's own."""
-_NOT_OF_STREAMS = ("duplication", "replay", "reorder")
+"""Fault kinds that the node and process tiers support.
+
+All other kinds need the simulated disks and clocks of the core tier.
+"""
+_HIDDEN_BY_TCP = ("duplication", "replay", "reorder")
 
 
-def _tier_problems(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield what the nodes of a tier cannot be put through."""
+def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    """Yield an error for each setting or fault that the scenario's tier does not support."""
     tier = scenario.tier
-    if scenario.link.road == "udp" and tier != "node":
-        yield "$.link.road", "only whole nodes in virtual time take this road: tier node"
-    if scenario.link.routers and scenario.link.road != "udp":
-        yield "$.link.routers", "home routers are opened by datagrams: they need road udp"
+    if scenario.link.transport == "udp" and tier != "node":
+        yield "$.link.transport", "transport udp needs tier node"
+    if scenario.link.nat and scenario.link.transport != "udp":
+        yield "$.link.nat", "NAT hole punching needs transport udp"
     if tier == "core":
         for index, fault in enumerate(scenario.fault):
             if isinstance(fault, Reset):
-                yield f"$.fault[{index}].kind", "a reset needs connections: tier node or real"
+                yield f"$.fault[{index}].kind", "a connection reset needs tier node or process"
         return
     for index, fault in enumerate(scenario.fault):
         if not isinstance(fault, _TIER_FAULTS[tier]):
             kind = type(fault).__struct_config__.tag
-            yield f"$.fault[{index}].kind", f"a fault of kind {kind} needs {_tier_of(fault)}"
-        for name in _NOT_OF_STREAMS:
-            if getattr(fault, name, 0) and scenario.link.road == "tcp":
+            yield (
+                f"$.fault[{index}].kind",
+                f"a fault of kind {kind} needs {_describe_supporting_tiers(fault)}",
+            )
+        for name in _HIDDEN_BY_TCP:
+            if getattr(fault, name, 0) and scenario.link.transport == "tcp":
                 yield (
                     f"$.fault[{index}].{name}",
-                    f"TCP hides {name}: it needs tier core or road udp",
+                    f"TCP hides {name}: use tier core or transport udp",
                 )
-    for name in _NOT_OF_STREAMS:
-        if getattr(scenario.link, name) and scenario.link.road == "tcp":
-            yield f"$.link.{name}", f"TCP hides {name}: it needs tier core or road udp"
+    for name in _HIDDEN_BY_TCP:
+        if getattr(scenario.link, name) and scenario.link.transport == "tcp":
+            yield f"$.link.{name}", f"TCP hides {name}: use tier core or transport udp"
     if scenario.byzantine:
-        yield "$.byzantine[0]", "traitors need tier core"
-    if scenario.act:
-        yield "$.act[0]", "acts of single members need tier core"
+        yield "$.byzantine[0]", "Byzantine nodes need tier core"
+    if scenario.operation:
+        yield "$.operation[0]", "scripted operations need tier core"
     if scenario.topology.kind == "room":
-        yield "$.topology.kind", "a room needs tier core"
+        yield "$.topology.kind", "topology room needs tier core"
     if scenario.nodes.newcomers:
         yield "$.nodes.newcomers", "newcomers need tier core"
-    if scenario.clocks != ClocksPart():
-        yield "$.clocks", "clocks that go wrong need tier core"
+    if scenario.clocks != ClocksSection():
+        yield "$.clocks", "clock offsets and drift need tier core"
     if scenario.nodes.cpu.us or scenario.nodes.write.us:
         yield "$.nodes", "slow processors and disks need tier core"
-    if scenario.workload.kind == "bets":
-        yield "$.workload.kind", "bets alone need tier core"
-    if tier == "real":
-        yield from _real_problems(scenario)
+    if scenario.workload.kind == "bets-only":
+        yield "$.workload.kind", "workload bets-only needs tier core"
+    if tier == "process":
+        yield from _validate_process_tier(scenario)
     elif scenario.liveness.down:
-        yield "$.liveness.down", "nodes that stay down need tier core or real"
+        yield "$.liveness.down", "nodes that stay down need tier core or process"
 
 
-def _tier_of(fault: Fault) -> str:
-    others = [tier for tier, kinds in _TIER_FAULTS.items() if isinstance(fault, kinds)]
-    return f"tier {' or '.join(('core', *others))}"
+def _describe_supporting_tiers(fault: Fault) -> str:
+    tiers = [tier for tier, kinds in _TIER_FAULTS.items() if isinstance(fault, kinds)]
+    return f"tier {' or '.join(('core', *tiers))}"
 
 
-def _real_problems(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield what would be too much for real processes, or nothing that they could be told."""
+def _validate_process_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    """Yield an error for each setting that exceeds the limits of the process tier."""
     count, workload = scenario.nodes.count, scenario.workload
-    if scenario.tables > 1:
-        yield "$.nodes.table", "real nodes sit at one table"
-    if count > REAL_NODES_MAX:
-        yield "$.nodes.count", f"{count} real processes; {REAL_NODES_MAX} at most"
-    if scenario.duration.us > REAL_US_MAX:
-        yield "$.duration", f"{scenario.duration} of real time; {Duration(REAL_US_MAX)} at most"
+    if scenario.table_count > 1:
+        yield "$.nodes.table_size", "tier process supports only one table"
+    if count > PROCESS_NODES_MAX:
+        yield "$.nodes.count", f"{count} node processes exceed the limit of {PROCESS_NODES_MAX}"
+    if scenario.duration.us > PROCESS_DURATION_US_MAX:
+        yield (
+            "$.duration",
+            f"{scenario.duration} exceeds the real-time limit of "
+            f"{Duration(PROCESS_DURATION_US_MAX)}",
+        )
     if workload.kind == "idle":
-        yield "$.workload.kind", "nodes without players prove nothing: idle needs tier core or node"
+        yield "$.workload.kind", "workload idle needs tier core or node"
     if workload.sessions > 1 or workload.leave_per_min:
-        yield "$.workload", "bots sit at one game and stay: further games need tier core or node"
+        yield "$.workload", "sessions and leave_per_min need tier core or node"
     if scenario.nodes.faulty == "f+1":
-        yield "$.nodes.faulty", "more damage than the table stands needs tier core"
+        yield "$.nodes.faulty", "more than f faulty nodes need tier core"
 
 
-def _fault_problems(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    table = scenario.table
+def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    table_size = scenario.table_size
     joins = 0
     for index, fault in enumerate(scenario.fault):
         path = f"$.fault[{index}]"
@@ -619,137 +712,159 @@ def _fault_problems(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield f"{path}.at", f"{fault.at} is after the end at {scenario.duration}"
         if fault.every is not None and fault.every.mean_us < 1_000:
             yield f"{path}.every", f"{fault.every} is less than a millisecond"
-        for node in nodes_named(fault):
-            if node >= table:
-                yield f"{path}.nodes", f"node {node} at a table of {table}"
-        if isinstance(fault, BlackHole) and any(node >= table for node in fault.peers):
-            yield f"{path}.peers", f"node {max(fault.peers)} at a table of {table}"
+        for node in listed_nodes(fault):
+            if node >= table_size:
+                yield f"{path}.nodes", _describe_missing_node(node, table_size)
+        if isinstance(fault, BlackHole) and any(node >= table_size for node in fault.peers):
+            yield f"{path}.peers", _describe_missing_node(max(fault.peers), table_size)
         if isinstance(fault, Partition):
-            named = [node for group in fault.groups for node in group]
-            if any(node >= table for node in named):
-                yield f"{path}.groups", f"node {max(named)} at a table of {table}"
-            if len(set(named)) != len(named):
-                yield f"{path}.groups", "a node stands in two groups"
+            listed = [node for group in fault.groups for node in group]
+            if any(node >= table_size for node in listed):
+                yield f"{path}.groups", _describe_missing_node(max(listed), table_size)
+            if len(set(listed)) != len(listed):
+                yield f"{path}.groups", "a node is listed more than once in the groups"
             if len(fault.groups) == 1:
-                yield f"{path}.groups", "one group is no partition"
+                yield f"{path}.groups", "a partition needs at least two groups"
         joins += isinstance(fault, NewMember)
     if joins > scenario.nodes.newcomers:
-        yield "$.nodes.newcomers", f"{scenario.nodes.newcomers} newcomers for {joins} joins"
+        yield (
+            "$.nodes.newcomers",
+            f"{joins} joins need as many newcomers, not {scenario.nodes.newcomers}",
+        )
 
 
-def _damage_problems(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield where more damage than allowed would make failures that are no faults of the protocol."""
-    parts = [(f"$.fault[{index}].tables", one.tables) for index, one in enumerate(scenario.fault)]
-    parts += [(f"$.byzantine[{i}].tables", one.tables) for i, one in enumerate(scenario.byzantine)]
-    for path, tables in parts:
-        if tables and max(tables) >= scenario.tables:
-            yield path, f"there is no table {max(tables)}: of {scenario.tables} the first is 0"
-    for table in dict.fromkeys(table for _, tables in parts for table in tables) or (0,):
-        yield from _damage_at(scenario, table)
+def _validate_faulty_hosts(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    """Yield an error for each table that does not exist or has too many faulty hosts.
+
+    With too many faulty hosts, a failed run would not indicate a bug in the protocol.
+    """
+    entries = [
+        (f"$.fault[{index}].tables", entry.tables) for index, entry in enumerate(scenario.fault)
+    ]
+    entries += [
+        (f"$.byzantine[{i}].tables", entry.tables) for i, entry in enumerate(scenario.byzantine)
+    ]
+    for path, tables in entries:
+        if tables and max(tables) >= scenario.table_count:
+            yield path, f"there is no table {max(tables)}; the last is {scenario.table_count - 1}"
+    for table in dict.fromkeys(table for _, tables in entries for table in tables) or (0,):
+        yield from _validate_faulty_hosts_at(scenario, table)
 
 
-def _damage_at(scenario: Scenario, table: int) -> Iterator[tuple[str, str]]:
-    seats, most = scenario.table, scenario.damage_max
-    named: dict[int, None] = {}
+def _validate_faulty_hosts_at(scenario: Scenario, table: int) -> Iterator[tuple[str, str]]:
+    table_size, limit = scenario.table_size, scenario.faulty_max
+    listed: dict[int, None] = {}
     drawn = 0
     for index, byzantine in enumerate(scenario.byzantine):
         path = f"$.byzantine[{index}]"
         if byzantine.tables and table not in byzantine.tables:
             continue
-        if any(node >= seats for node in byzantine.nodes):
-            yield f"{path}.nodes", f"node {max(byzantine.nodes)} at a table of {seats}"
-        named.update(dict.fromkeys(byzantine.nodes))
-        drawn += 0 if byzantine.nodes else scenario.number(byzantine.count)
-        if len(named) + drawn > most:
-            yield path, f"{len(named) + drawn} Byzantine nodes at a table that allows {most} faulty"
+        if any(node >= table_size for node in byzantine.nodes):
+            yield f"{path}.nodes", _describe_missing_node(max(byzantine.nodes), table_size)
+        listed.update(dict.fromkeys(byzantine.nodes))
+        drawn += 0 if byzantine.nodes else scenario.resolve_count(byzantine.count)
+        if len(listed) + drawn > limit:
+            yield (
+                path,
+                f"{len(listed) + drawn} Byzantine nodes at a table that allows {limit} faulty",
+            )
     for index, fault in enumerate(scenario.fault):
-        if not fault.damages or (fault.tables and table not in fault.tables):
+        if not fault.counts_as_faulty or (fault.tables and table not in fault.tables):
             continue
-        nodes = nodes_named(fault)
+        nodes = listed_nodes(fault)
         if getattr(fault, "nodes", ()) == "all":
-            nodes = tuple(range(seats))
-        named.update(dict.fromkeys(nodes))
-        wanted = len(named) + drawn + (0 if nodes else 1)
-        if wanted > most:
+            nodes = tuple(range(table_size))
+        listed.update(dict.fromkeys(nodes))
+        faulty_count = len(listed) + drawn + (0 if nodes else 1)
+        if faulty_count > limit:
             path = f"$.fault[{index}]"
-            yield path, f"this makes {wanted} faulty nodes at a table that allows {most}"
-    down = scenario.number(scenario.liveness.down)
-    if down and down + len(named) + drawn > scenario.f:
+            yield (
+                path,
+                f"this fault makes {faulty_count} faulty nodes at a table that allows {limit}",
+            )
+    down = scenario.resolve_count(scenario.liveness.down)
+    if down and down + len(listed) + drawn > scenario.f:
         yield (
             "$.liveness.down",
-            f"{down} nodes down and {len(named) + drawn} faulty leave a table of {seats} "
-            f"without a quorum of {seats - scenario.f}",
+            f"{down} nodes down and {len(listed) + drawn} faulty leave a table of {table_size} "
+            f"without a quorum of {table_size - scenario.f}",
         )
 
 
-def nodes_named(fault: Fault) -> tuple[int, ...]:
-    """Return the nodes that a fault names, none if it draws them."""
+def _describe_missing_node(node: int, table_size: int) -> str:
+    return f"there is no node {node} at a table of {table_size}"
+
+
+def listed_nodes(fault: Fault) -> tuple[int, ...]:
+    """Return the nodes that a fault lists explicitly; empty for "random" and "all"."""
     nodes = getattr(fault, "nodes", ())
     return nodes if isinstance(nodes, tuple) else ()
 
 
-# Writing.
+# Formatting.
 
 
 def _encode_hook(value: Any) -> Any:  # noqa: ANN401  (the library's signature)
     return str(value)
 
 
-def plain(value: msgspec.Struct) -> dict[str, Any]:
-    """Return a part as plain values."""
-    found: dict[str, Any] = msgspec.to_builtins(value, enc_hook=_encode_hook)
-    return found
+def to_dict(value: msgspec.Struct) -> dict[str, Any]:
+    """Convert a scenario or one of its sections to a JSON-serializable dict."""
+    fields: dict[str, Any] = msgspec.to_builtins(value, enc_hook=_encode_hook)
+    return fields
 
 
 def scenario_hash(scenario: Scenario) -> str:
-    """Return what names a scenario by its content, every default filled in."""
-    text = json.dumps(plain(scenario), sort_keys=True, separators=(",", ":"))
+    """Return a short hash of a scenario's content, including its default values."""
+    text = json.dumps(to_dict(scenario), sort_keys=True, separators=(",", ":"))
     return blake2b(text.encode(), digest_size=6).hexdigest()
 
 
 def format_scenario(scenario: Scenario) -> str:
-    """Return a scenario as TOML that reads back equal; what is as usual is left out."""
-    usual = plain(Scenario(name="x"))
+    """Format a scenario as TOML that parses to an equal scenario. Defaults are omitted."""
+    defaults = to_dict(Scenario(name="x"))
     sections: list[str] = []
-    heads: list[str] = []
-    for key, value in plain(scenario).items():
+    top_level: list[str] = []
+    for key, value in to_dict(scenario).items():
         if isinstance(value, dict):
-            rows = [f"{k} = {_toml(v)}" for k, v in value.items() if v != usual[key].get(k)]
+            rows = [
+                f"{k} = {_format_value(v)}" for k, v in value.items() if v != defaults[key].get(k)
+            ]
             if rows:
                 sections.append("\n".join((f"[{key}]", *rows)))
         elif isinstance(value, list | tuple):
-            sections += ["\n".join((f"[[{key}]]", *_rows(key, each))) for each in value]
-        elif value != usual[key] or key in {"format", "name"}:
-            heads.append(f"{key} = {_toml(value)}")
-    return "\n\n".join(("\n".join(heads), *sections)) + "\n"
+            sections += ["\n".join((f"[[{key}]]", *_format_entry(key, entry))) for entry in value]
+        elif value != defaults[key] or key in {"format", "name"}:
+            top_level.append(f"{key} = {_format_value(value)}")
+    return "\n\n".join(("\n".join(top_level), *sections)) + "\n"
 
 
-def _rows(section: str, fields: Mapping[str, Any]) -> Iterator[str]:
-    usual = _usual(section, fields)
+def _format_entry(section: str, fields: Mapping[str, Any]) -> Iterator[str]:
+    defaults = _entry_defaults(section, fields)
     for key, value in fields.items():
-        if value is not None and value != usual.get(key, ...):
-            yield f"{key} = {_toml(value)}"
+        if value is not None and value != defaults.get(key, ...):
+            yield f"{key} = {_format_value(value)}"
 
 
-def _usual(section: str, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return what an entry of a section may leave out."""
+def _entry_defaults(section: str, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the default values of a list entry's keys; `...` marks a required key."""
     match section:
         case "byzantine":
-            return plain(Byzantine(strategy="silent", nodes=())) | {"strategy": ...}
-        case "act":
-            usual = plain(Act(at=Duration(0), node=0, does="sit"))
-            return usual | {"at": ..., "node": ..., "does": ...}
+            return to_dict(Byzantine(strategy="silent", nodes=())) | {"strategy": ...}
+        case "operation":
+            defaults = to_dict(ScriptedOperation(at=Duration(0), node=0, command="sit"))
+            return defaults | {"at": ..., "node": ..., "command": ...}
         case _:
-            least = {"kind": fields["kind"], "at": "0s"}
-            fault = msgspec.convert(least, AnyFault, dec_hook=_decode_hook)
-            return plain(fault) | {"at": ..., "kind": ...}
+            minimal = {"kind": fields["kind"], "at": "0s"}
+            fault = msgspec.convert(minimal, AnyFault, dec_hook=_decode_hook)
+            return to_dict(fault) | {"at": ..., "kind": ...}
 
 
-def _toml(value: Any) -> str:  # noqa: ANN401  (any plain value)
+def _format_value(value: Any) -> str:  # noqa: ANN401  (any TOML value)
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, str):
         return json.dumps(value, ensure_ascii=False)
     if isinstance(value, Sequence):
-        return "[" + ", ".join(map(_toml, value)) + "]"
+        return "[" + ", ".join(map(_format_value, value)) + "]"
     return str(value)

@@ -1,4 +1,4 @@
-"""What is wrong with a TOML file: on which line, what stands there, and what may."""
+"""Error messages for TOML files, with the line, the invalid value and the valid choices."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -9,37 +9,42 @@ from msgspec.inspect import Field, LiteralType, StructType, Type, UnionType, Var
 
 _HEADER = re.compile(r"\s*(\[\[?)\s*([\w.\-]+)\s*\]")
 _KEY = re.compile(r"\s*[\"']?([\w\-]+(?:\.[\w\-]+)*)[\"']?\s*=")
-_UNKNOWN = re.compile(r"Object contains unknown field `(.*)`")
+_UNKNOWN_FIELD = re.compile(r"Object contains unknown field `(.*)`")
 
 
-def located(text: str, where: str, path: str, reason: str) -> str:
-    """Say where in the file a reason applies: the line of the key, else of what holds it."""
-    lines = _lines(text)
-    place = path
-    while place not in lines and place != "$":
-        place = place[: max(place.rfind("."), place.rfind("["))]
+def format_error(text: str, source: str, path: str, reason: str) -> str:
+    """Format an error message with the line number of the key at `path`.
+
+    If the key is absent from the file, the message gives the line of the enclosing section.
+    """
+    lines = _index_lines(text)
+    enclosing_path = path
+    while enclosing_path not in lines and enclosing_path != "$":
+        enclosing_path = enclosing_path[: max(enclosing_path.rfind("."), enclosing_path.rfind("["))]
     key = f" ({path.removeprefix('$.')})" if path != "$" else ""
-    return f"{where}, line {lines[place]}: {reason}{key}"
+    return f"{source}, line {lines[enclosing_path]}: {reason}{key}"
 
 
-def _lines(text: str) -> dict[str, int]:
-    """Return the line on which each key and section stands, by its path."""
+def _index_lines(text: str) -> dict[str, int]:
+    """Return the line number of each key and section, by its path such as `$.fault[0].at`."""
     lines = {"$": 1}
     section, counts = "$", dict[str, int]()
     for number, line in enumerate(text.splitlines(), 1):
-        if found := _HEADER.match(line):
-            section = f"$.{found[2]}"
-            if found[1] == "[[":
+        if match := _HEADER.match(line):
+            section = f"$.{match[2]}"
+            if match[1] == "[[":
                 counts[section] = counts.get(section, -1) + 1
                 section = f"{section}[{counts[section]}]"
             lines[section] = number
-        elif found := _KEY.match(line):
-            lines.setdefault(f"{section}.{found[1]}", number)
+        elif match := _KEY.match(line):
+            lines.setdefault(f"{section}.{match[1]}", number)
     return lines
 
 
-def unfit(error: msgspec.ValidationError, data: object, schema: type) -> tuple[str, str]:
-    """Return path and reason of what does not fit a schema, with what would."""
+def explain_validation_error(
+    error: msgspec.ValidationError, data: object, schema: type
+) -> tuple[str, str]:
+    """Return the key path and a message for a schema error, listing valid choices if any."""
     reason, _, path = str(error).partition(" - at ")
     path = path.strip("`") or "$"
     value, kinds = data, [inspect.type_info(schema)]
@@ -47,47 +52,64 @@ def unfit(error: msgspec.ValidationError, data: object, schema: type) -> tuple[s
         if isinstance(value, list):
             value = value[int(step)]
         elif isinstance(value, dict):
-            fields = [field for one in _structs(kinds, value) for field in _fields(one)]
+            fields = [
+                field
+                for candidate in _candidate_structs(kinds, value)
+                for field in _fields(candidate)
+            ]
             kinds = [field.type for field in fields if field.encode_name == step]
             value = value.get(step)
-    if found := _UNKNOWN.fullmatch(reason):
-        keys = [field.encode_name for one in _structs(kinds, value) for field in _fields(one)]
-        return f"{path}.{found[1]}", f"unknown key {found[1]!r}, not one of {_listed(keys)}"
+    if match := _UNKNOWN_FIELD.fullmatch(reason):
+        keys = [
+            field.encode_name
+            for candidate in _candidate_structs(kinds, value)
+            for field in _fields(candidate)
+        ]
+        return f"{path}.{match[1]}", f"unknown key {match[1]!r}, not one of {_format_choices(keys)}"
     if reason.startswith(("Invalid value", "Invalid enum value")):
-        words = [w for one in _members(kinds) if isinstance(one, LiteralType) for w in one.values]
-        return path, f"{value!r} is not one of {_listed(words)}"
-    shown = reason.startswith("Expected") and isinstance(value, (bool, int, float, str))
-    return path, f"{reason}, not {value!r}" if shown else reason
+        choices = [
+            w
+            for candidate in _leaf_types(kinds)
+            if isinstance(candidate, LiteralType)
+            for w in candidate.values
+        ]
+        return path, f"{value!r} is not one of {_format_choices(choices)}"
+    include_value = reason.startswith("Expected") and isinstance(value, (bool, int, float, str))
+    return path, f"{reason}, not {value!r}" if include_value else reason
 
 
-def _listed(words: Iterable[object]) -> str:
-    return ", ".join(sorted(set(map(str, words))))
+def _format_choices(choices: Iterable[object]) -> str:
+    return ", ".join(sorted(set(map(str, choices))))
 
 
-def _members(kinds: Iterable[Type]) -> Iterator[Type]:
-    """Yield all that a value, or one in a list of values, may be."""
+def _leaf_types(kinds: Iterable[Type]) -> Iterator[Type]:
+    """Yield the leaf types of the given types, expanding unions and the items of lists."""
     for kind in kinds:
         if isinstance(kind, UnionType):
-            yield from _members(kind.types)
+            yield from _leaf_types(kind.types)
         elif isinstance(kind, VarTupleType):
-            yield from _members([kind.item_type])
+            yield from _leaf_types([kind.item_type])
         else:
             yield kind
 
 
-def _structs(kinds: Iterable[Type], value: object) -> list[StructType]:
-    """Return the tables that may stand there; only the one of its kind, if the value names one."""
-    found = [one for one in _members(kinds) if isinstance(one, StructType)]
-    named = [one for one in found if isinstance(value, dict) and _is_of(value, one)]
-    return named or found
+def _candidate_structs(kinds: Iterable[Type], value: object) -> list[StructType]:
+    """Return the struct types that a value may have, narrowed to one if the value has a tag."""
+    structs = [candidate for candidate in _leaf_types(kinds) if isinstance(candidate, StructType)]
+    tagged = [
+        candidate
+        for candidate in structs
+        if isinstance(value, dict) and _has_tag_of(value, candidate)
+    ]
+    return tagged or structs
 
 
-def _is_of(value: Mapping[str, object], struct: StructType) -> bool:
+def _has_tag_of(value: Mapping[str, object], struct: StructType) -> bool:
     return struct.tag_field is not None and value.get(struct.tag_field) == struct.tag
 
 
 def _fields(struct: StructType) -> Iterator[Field]:
-    """Yield the keys of a table, that of its kind among them."""
+    """Yield a struct's fields, including its tag field."""
     yield from struct.fields
     if struct.tag_field is not None and struct.tag is not None:
         yield Field(struct.tag_field, struct.tag_field, LiteralType((struct.tag,)))

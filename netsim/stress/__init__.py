@@ -1,1 +1,1 @@
-"""Long-running crash, flood and catch-up tests."""
+"""Long-running crash, flood and catch-up tests, run by `netsim stress`."""

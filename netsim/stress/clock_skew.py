@@ -1,7 +1,8 @@
-"""A node on a computer whose clock goes wrong: `python -m netsim.stress.clock_skew JUMPS COMMAND`.
+"""Run a node with a jumping wall clock: `python -m netsim.stress.clock_skew JUMPS COMMAND`.
 
-JUMPS are seconds after the start, each with the hours by which the clock is wrong from then on, such as
-`0:5,3:-7`. COMMAND starts a node, as `python -m node run`, and is run by this process.
+JUMPS is a list of SECONDS:HOURS pairs, such as `0:5,3:-7`. From SECONDS after the start, the clock
+is off by HOURS. COMMAND is a node's command line, such as `python -m node run`, and runs inside
+this process.
 """
 
 import sys
@@ -13,13 +14,16 @@ HOUR_NS = 3_600_000_000_000
 
 
 def install_clock_jumps(jumps: str) -> None:
-    """Let the time of the day jump in this process."""
-    wrong = [tuple(map(int, jump.split(":"))) for jump in jumps.split(",")]
-    really, began = time.time_ns, time.monotonic()
+    """Patch `time.time_ns` in this process to apply a JUMPS list of clock offsets."""
+    offsets = [tuple(map(int, jump.split(":"))) for jump in jumps.split(",")]
+    real_time_ns, started = time.time_ns, time.monotonic()
 
     def time_ns() -> int:
-        ran = time.monotonic() - began
-        return really() + [0, *(hours for at, hours in wrong if ran >= at)][-1] * HOUR_NS
+        elapsed = time.monotonic() - started
+        return (
+            real_time_ns()
+            + [0, *(hours for after, hours in offsets if elapsed >= after)][-1] * HOUR_NS
+        )
 
     time.time_ns = time_ns
 

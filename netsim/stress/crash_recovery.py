@@ -1,34 +1,31 @@
-"""Real nodes that are killed, cut off and let down by disks and clocks, hundreds of times in a row.
+"""Crash-recovery test: kill node processes hundreds of times, and inject other faults.
 
-    make torture
+Run it with `make torture` or `netsim stress crash-recovery`. In each round, four nodes play with
+bots while a client bets at each node in turn. The round number seeds the faults. Disk faults use
+strace, which fails a chosen system call or kills the node at it.
 
-A round is a table of four with bots, and somebody who bets at one node after the other. What happens to it follows
-from the number of the round. strace makes calls of the system fail, or kills at one. Behind all of it the table
-has to roll again, with the same blocks and states everywhere, nobody who contradicted himself, and every
-bet that a node had called accepted. Then bits are flipped in what a node has left.
+After the faults, the table must roll again, and all nodes must have the same blocks and states. No
+node may have signed conflicting votes, and every accepted bet must still be stored. The round ends
+with bit flips in a node's files.
 """
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` requires Python 3.12.
 
-import argparse
 import itertools
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import sys
-import tempfile
-import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple, TypeAlias
 
 import trio
 
@@ -37,427 +34,491 @@ from consensus.encoding import decode_as
 from consensus.protocol.effects import VoteLogged
 from consensus.protocol.messages import Body
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.cluster.genesis import agreed_table
+from netsim.cluster.genesis import build_signed_table
 from netsim.scenario.schema import Scenario, parse_scenario
 from netsim.stress.bit_rot import flip_bits
-from netsim.stress.power_loss import TracedDisk, traced_into, try_writes
-from netsim.tiers.process import TERMS, ProcessTierRun, _Node
+from netsim.stress.power_loss import TracedDisk, build_strace_prefix, check_crash_states
+from netsim.tiers.process import GAME_PARAMS, ManagedNode, ProcessTierRun
 from netsim.tiers.proxies import LOOPBACK
 from node.cli.demo_table import NodeProcess
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.game.params import encode_params
-from node.recording.ring_buffer import RING_FOLDER, ring_files
+from node.recording.ring_buffer import RING_DIR, ring_files
 from node.replica.mempool import ActionBody
 from node.runtime.control_socket import open_control
-from node.runtime.startup import begin_table
-from node.storage.config import DataDir, held_port, write_config
-from node.storage.files import LOCK_FILE, is_held
-from node.storage.journal import open_to_read
+from node.runtime.startup import store_new_table
+from node.storage.config import DataDir, reserve_port, write_config
+from node.storage.files import LOCK_FILE, is_locked
+from node.storage.journal import open_for_reading
 from node.storage.keystore import create_keys
 from node.storage.store import STORE_FILE
-from node.storage.wal import STEPS_FILE
-from node.storage.watermark import MARK_FILE
+from node.storage.wal import WAL_FILE
+from node.storage.watermark import WATERMARK_FILE
 from transport.base import Address
 
-Kind: TypeAlias = Literal["kill", "write", "full", "sync", "cut", "clock", "apart", "all"]
-SCENARIO, ALONE = (
+FaultKind: TypeAlias = Literal[
+    "kill",
+    "kill-at-write",
+    "disk-full",
+    "sync-error",
+    "power-loss",
+    "clock-jump",
+    "partition",
+    "kill-all",
+]
+SCENARIO, SOLO_SCENARIO = (
     parse_scenario(
-        f'name = "torture"\ntier = "real"\nduration = "1ms"\n[nodes]\ncount = {nodes}\n'
+        f'name = "torture"\ntier = "process"\nduration = "1ms"\n[nodes]\ncount = {nodes}\n'
         '[workload]\nthink = "100ms"\n[liveness]\nwithin = "60s"\nrolls = 3\n'
     )
     for nodes in (4, 1)
 )
 KILLS = 200
-"""Of a round, at random moments."""
+"""Number of SIGKILLs per round, at random times."""
 PAUSE_SECONDS_MAX = 0.4
-FAULTS: Mapping[Kind, str] = {
-    "write": "signal=KILL", "full": "error=ENOSPC", "sync": "error=EIO",
-}  # fmt: skip
-"""What becomes of a call that is struck."""
-STRUCK = re.compile(r"\(INJECTED\)|= \?")
-"""How strace notes it."""
-PLACE = re.compile(r"<(/[^>]*)>")
-BACK_SECONDS = 30
-"""For a node to answer again."""
-SPARED_SECONDS = 2
-"""So long behind its first answer a node has made all the calls of its start."""
-NOBODY_SECONDS = 3
-"""So long without a process a node stays if a kill has hit the one that was to go on as well."""
-STOP_SECONDS = 10
-COMMITS_APART = 10
-"""Of one commit in so many of a node whose power was cut, each write is tried again as the last one."""
+STRACE_ACTIONS: Mapping[FaultKind, str] = {
+    "kill-at-write": "signal=KILL",
+    "disk-full": "error=ENOSPC",
+    "sync-error": "error=EIO",
+}
+"""The strace `inject` action for each kind of disk fault."""
+INJECTED_CALL = re.compile(r"\(INJECTED\)|= \?")
+"""Matches the strace output for a call that was failed or interrupted by a kill."""
+FILE_PATH = re.compile(r"<(/[^>]*)>")
+RECOVERY_TIMEOUT_SECONDS = 30
+"""Time allowed for a node to respond again after a fault."""
+STARTUP_SECONDS = 2
+"""Time after its first response by which a node has made all system calls of its startup."""
+TAKEOVER_TIMEOUT_SECONDS = 3
+"""Time without a running process after which a node's standby is assumed dead too."""
+STOP_TIMEOUT_SECONDS = 10
+COMMIT_SAMPLE_INTERVAL = 10
+"""After a simulated power cut, recovery is tested at every write of one commit in this many."""
 FLIPS = 600
-FLIPPED_BLOCKS = 20
-"""Few, for all are read again behind each flip."""
-SAID = re.compile(r"bitcraps: (the disk |cannot )")
-"""How a node says that its disk let it down."""
-FOUND = Path("runs/torture.json")
+BIT_FLIP_BLOCKS = 20
+"""Minimum chain length for the bit-flip test. It is short, because each flip rereads all blocks."""
+DISK_ERROR = re.compile(r"bitcraps: (the disk |disk error on |cannot )")
+"""Matches the error message with which a node exits after a disk failure."""
 
 
 @dataclass(frozen=True, slots=True)
 class InjectedFault:
-    """What happens to a node; `number` says at which of its calls."""
+    """A planned fault on one node. For a disk fault, `number` selects the Nth system call."""
 
-    kind: Kind
+    kind: FaultKind
     node: int
     number: int = 0
 
 
 class DiskCalls(NamedTuple):
-    """Calls of one name on some files, all of one thread: strace counts each thread's alone."""
+    """The calls of one system call on some files, as targets for fault injection.
+
+    All of them must come from one thread, because strace counts calls per thread.
+    """
 
     name: str
     files: tuple[str, ...]
-    most: int = 0
-    """How many are struck; 0 for all that a start makes before the node plays."""
+    limit: int = 0
+    """Number of calls to inject faults into. 0 means all calls that the node makes during
+    startup.
+    """
 
 
-COMMITTED = f"{STORE_FILE}-wal", STEPS_FILE, MARK_FILE
-COMMITS: Mapping[Kind, DiskCalls] = {
-    "write": DiskCalls("pwrite64", COMMITTED, 180),
-    "full": DiskCalls("pwrite64", COMMITTED, 180),
-    "sync": DiskCalls("fdatasync", COMMITTED, 40),
+COMMIT_FILES = f"{STORE_FILE}-wal", WAL_FILE, WATERMARK_FILE
+COMMIT_CALLS: Mapping[FaultKind, DiskCalls] = {
+    "kill-at-write": DiskCalls("pwrite64", COMMIT_FILES, 180),
+    "disk-full": DiskCalls("pwrite64", COMMIT_FILES, 180),
+    "sync-error": DiskCalls("fdatasync", COMMIT_FILES, 40),
 }
-"""What a node writes while it plays."""
+"""For each kind of disk fault, the system calls with which a running node commits records."""
 
 
-def plan_of(seed: int, kills: int = KILLS) -> list[InjectedFault]:
-    """Return what happens in a round, in order."""
-    rng, node = Random(f"torture {seed}"), itertools.cycle(range(SCENARIO.table))
-    plan = [InjectedFault("kill", rng.randrange(SCENARIO.table)) for _ in range(kills)]
+def plan_faults(seed: int, kills: int = KILLS) -> list[InjectedFault]:
+    """Return the faults of the round with this seed, in the order of injection."""
+    rng, nodes = Random(f"torture {seed}"), itertools.cycle(range(SCENARIO.table_size))
+    plan = [InjectedFault("kill", rng.randrange(SCENARIO.table_size)) for _ in range(kills)]
     plan += [
-        InjectedFault(kind, next(node), 1 + rng.randrange(calls))
-        for kind, (_, _, calls) in COMMITS.items()
+        InjectedFault(kind, next(nodes), 1 + rng.randrange(call_count))
+        for kind, (_, _, call_count) in COMMIT_CALLS.items()
     ]
-    once: tuple[Kind, ...] = "cut", "clock", "apart", "all"
-    plan += [InjectedFault(kind, next(node)) for kind in once]
+    other_kinds: tuple[FaultKind, ...] = "power-loss", "clock-jump", "partition", "kill-all"
+    plan += [InjectedFault(kind, next(nodes)) for kind in other_kinds]
     rng.shuffle(plan)
     return plan
 
 
 class CrashRecoveryRun(ProcessTierRun):
-    """A table at which one strike follows the other."""
+    """A process-tier table that goes through a planned sequence of faults."""
 
     def __init__(
         self, seed: int, root: Path, plan: Sequence[InjectedFault], scenario: Scenario = SCENARIO
     ) -> None:
-        """Make nothing yet."""
+        """Store the plan. `run` creates the table under `root` and injects the faults."""
         super().__init__(scenario, seed, root, 0)
-        self.struck: Counter[str] = Counter()
+        self.fault_counts: Counter[str] = Counter()
         self.bets: list[tuple[int, int, PlaceBet]] = []
-        """Those that were called accepted, each behind the node and the height of its block."""
-        self.cuts: list[tuple[TracedDisk, Path]] = []
-        """What was there before a node whose power was cut began, and its calls."""
+        """Each accepted bet, as (index of the accepting node, block height, bet)."""
+        self.power_cuts: list[tuple[TracedDisk, Path]] = []
+        """For each power cut, the node's files before it started, and the path of its strace
+        log.
+        """
         self._votes: dict[tuple[int, int, int, int], bytes] = {}
-        self._warm: trio.Process
+        self._fork_server: trio.Process
         self._plan = plan
         self._rng = Random(f"moments {seed}")
 
-    # As any real table, but that each node has a second process that goes on in its place.
+    # Overrides of the process tier. Here each node has a standby process that takes over after a
+    # kill.
 
-    def _words(self, at: int) -> tuple[str, ...]:
-        return (*super()._words(at), "--standby")
+    def _build_argv(self, index: int) -> tuple[str, ...]:
+        return (*super()._build_argv(index), "--standby")
 
-    def _look_alive(self, node: _Node) -> None:
-        """Whoever has died is seen by `_answers`."""
+    def _check_alive(self, node: ManagedNode) -> None:
+        """Do nothing: processes die on purpose here, and `_wait_for_recovery` checks the nodes."""
 
     @asynccontextmanager
-    async def _ended(self) -> AsyncIterator[None]:
-        self._warm = await trio.lowlevel.open_process(
+    async def _stop_nodes_on_exit(self) -> AsyncIterator[None]:
+        self._fork_server = await trio.lowlevel.open_process(
             [sys.executable, "-m", "netsim.stress.fork_server"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
         try:
-            async with super()._ended():
+            async with super()._stop_nodes_on_exit():
                 yield
                 for node in self._nodes:
                     await self._stop(node)
         finally:
-            self._warm.kill()  # with what it has split off
+            self._fork_server.kill()  # Its forked nodes exit with it.
             with trio.CancelScope(shield=True):
-                await self._warm.wait()
+                await self._fork_server.wait()
             for node in self._nodes:
                 _kill_all(node)
 
-    async def _see_it_end(self) -> None:
+    async def _heal_and_check_liveness(self) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._bet)
-            await self._torture()
+            nursery.start_soon(self._place_bets)
+            await self._inject_planned_faults()
             nursery.cancel_scope.cancel()
         for node in self._nodes:
-            await self._answers(node)
-        await super()._see_it_end()
+            await self._wait_for_recovery(node)
+        await super()._heal_and_check_liveness()
 
-    async def _torture(self) -> None:
-        for strike in self._plan:
-            await self._hit_by(strike)
-            self.struck[strike.kind] += 1
+    async def _inject_planned_faults(self) -> None:
+        for fault in self._plan:
+            await self._inject_planned_fault(fault)
+            self.fault_counts[fault.kind] += 1
 
-    async def _judge(self) -> None:
-        await super()._judge()
+    async def _verify_stores(self) -> None:
+        await super()._verify_stores()
         for node in self._nodes:
-            self._see_bets(node, self.bets)
+            self._check_bets(node, self.bets)
 
-    def _see_bets(self, node: _Node, bets: Sequence[tuple[int, int, PlaceBet]]) -> None:
-        """Look in a node's store for bets, those that it has accepted itself above all."""
-        with closing(open_to_read(node.process.folder.root)) as store:
+    def _check_bets(self, node: ManagedNode, bets: Sequence[tuple[int, int, PlaceBet]]) -> None:
+        """Check that each accepted bet is in its block in a node's store.
+
+        The node may lack the block only if another node accepted the bet.
+        """
+        with closing(open_for_reading(node.process.data_dir.root)) as store:
             for accepted_by, height, bet in bets:
                 final = store.final(height)
                 if (
                     accepted_by == node.index
                     if final is None
-                    else bet not in _operations(final.body)
+                    else bet not in _decode_operations(final.body)
                 ):
                     raise InvariantViolationError(
-                        f"bets: {bet} was accepted in block {height} and is gone at node {node.index}"
+                        f"bets: {bet} was accepted in block {height} but is missing at "
+                        f"node {node.index}"
                     )
 
-    def _see_votes(self, node: _Node) -> None:
-        """See that a node has signed nothing else than before; no vote leaves it that is not stored."""
-        with closing(open_to_read(node.process.folder.root)) as store:
-            for one in store.every(VoteLogged):
-                place = node.index, one.epoch, one.view, one.kind
-                if self._votes.setdefault(place, one.digest) != one.digest:
+    def _check_votes(self, node: ManagedNode) -> None:
+        """Check that a node's stored votes do not conflict with any that it stored earlier.
+
+        This covers all votes that the node sent, because it stores each vote before sending it.
+        """
+        with closing(open_for_reading(node.process.data_dir.root)) as store:
+            for vote in store.all_records(VoteLogged):
+                key = node.index, vote.epoch, vote.view, vote.kind
+                if self._votes.setdefault(key, vote.digest) != vote.digest:
                     raise InvariantViolationError(
-                        f"votes: node {node.index} signed two in {place[1:]}"
+                        f"double-vote: node {node.index} signed two different votes for "
+                        f"(epoch, view, kind) {key[1:]}"
                     )
 
-    async def _bet(self) -> None:
-        """Bet at one node after the other, and note what is accepted."""
+    async def _place_bets(self) -> None:
+        """Place bets at each node in turn until cancelled, and record the accepted ones."""
         for number in itertools.count(1):
             node = self._nodes[number % len(self._nodes)]
             bet = PlaceBet(0, CrapsBet.FIELD, 0, 100 + number)
             with suppress(OperatorError), trio.move_on_after(2):
-                async with await open_control(node.process.folder.root) as client:
+                async with await open_control(node.process.data_dir.root) as client:
                     (answer,) = await client.submit((bet,))
                     if answer.height and not answer.receipt.code:
                         self.bets.append((node.index, answer.height, bet))
             await trio.sleep(0.05)
 
-    # What happens.
+    # Fault injection.
 
-    async def _hit_by(self, strike: InjectedFault) -> None:
-        node = self._nodes[strike.node]
-        match strike.kind:
+    async def _inject_planned_fault(self, fault: InjectedFault) -> None:
+        node = self._nodes[fault.node]
+        match fault.kind:
             case "kill":
                 await trio.sleep(self._rng.uniform(0, PAUSE_SECONDS_MAX))
-                while not (runner := _runner(node)):
-                    await self._answers(node)
-                os.kill(runner, signal.SIGKILL)
-                return  # the next one may die before it answers
-            case "all":
-                for each in self._nodes:
-                    _kill_all(each)
-                for each in self._nodes:
-                    await _end(each)
-                    await each.process.start()
-            case "apart":
+                while not (pid := _find_running_pid(node)):
+                    await self._wait_for_recovery(node)
+                os.kill(pid, signal.SIGKILL)
+                return  # Do not wait for recovery, so that the next kill can overlap with it.
+            case "kill-all":
+                for other in self._nodes:
+                    _kill_all(other)
+                for other in self._nodes:
+                    await _kill_and_wait(other)
+                    await other.process.start()
+            case "partition":
                 pairs = list(itertools.permutations(range(len(self._nodes)), 2))
-                self._proxies.fabric.block(pairs)
+                self._proxies.model.block(pairs)
                 await trio.sleep(self._rng.uniform(0.5, 3))
-                self._proxies.mend(pairs)
-            case "clock":
+                self._proxies.unblock(pairs)
+            case "clock-jump":
                 hours = self._rng.randrange(-9, 9), self._rng.randrange(-9, 9)
                 jumps = f"1:{hours[0]},3:{hours[1]}"
-                under = (sys.executable, "-m", "netsim.stress.clock_skew", jumps)
-                await self._run_under(node, under, 4)
+                wrapper = (sys.executable, "-m", "netsim.stress.clock_skew", jumps)
+                await self._run_wrapped(node, wrapper, 4)
                 await node.process.start()
-            case "cut":
+            case "power-loss":
                 await self._cut_power(node)
-            case "write" | "full" | "sync":
-                await self._let_fail(node, strike.kind, COMMITS[strike.kind], strike.number)
+            case "kill-at-write" | "disk-full" | "sync-error":
+                await self._inject_disk_fault(
+                    node, fault.kind, COMMIT_CALLS[fault.kind], fault.number
+                )
                 await node.process.start()
-        await self._answers(node)
+        await self._wait_for_recovery(node)
 
-    async def _let_fail(self, node: _Node, kind: Kind, calls: DiskCalls, number: int) -> str:
-        """Run a node until one of its calls kills it or fails; it may only end with a sentence.
+    async def _inject_disk_fault(
+        self, node: ManagedNode, kind: FaultKind, calls: DiskCalls, number: int
+    ) -> str:
+        """Run a node under strace, and inject a fault into its `number`th matching system call.
 
-        Returns the file that the call was for, nothing if there are not so many calls.
+        The node must be killed, or exit with a clear message about the disk.
+
+        Returns:
+            The name of the affected file, or "" if the node made fewer than `number` such calls.
         """
-        root, trace, known = node.process.folder.root, self._root / "struck", len(self.bets)
-        newest = max((int(file.stem) for file in ring_files(root / RING_FOLDER)), default=0)
-        when = f"{number}+" if kind == "full" else f"{number}"
+        root, trace, bets_before = (
+            node.process.data_dir.root,
+            self._root / "injection.strace",
+            len(self.bets),
+        )
+        newest = max((int(file.stem) for file in ring_files(root / RING_DIR)), default=0)
+        when = f"{number}+" if kind == "disk-full" else f"{number}"
         options = (
             *("-f", "-qq", "-y", "-s", "0", "-o", str(trace)),
-            *(word for name in calls.files for word in ("-P", str(root / name))),
-            *("-P", str(root / RING_FOLDER / f"{newest + 1:08}.rec")),
-            *("-e", f"trace={calls.name}", "-e", f"inject={calls.name}:{FAULTS[kind]}:when={when}"),
+            *(argument for name in calls.files for argument in ("-P", str(root / name))),
+            *("-P", str(root / RING_DIR / f"{newest + 1:08}.rec")),
+            *(
+                "-e",
+                f"trace={calls.name}",
+                "-e",
+                f"inject={calls.name}:{STRACE_ACTIONS[kind]}:when={when}",
+            ),
         )
-        arguments = [word for word in node.process.arguments if word != "--standby"]
-        async with node.trouble:
-            await _end(node)
+        arguments = [argument for argument in node.process.arguments if argument != "--standby"]
+        async with node.lock:
+            await _kill_and_wait(node)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_kill_later, node, BACK_SECONDS if calls.most else SPARED_SECONDS)
-            code = await self._run_warm(str(node.process.log), options, (*arguments, "--leash"))
+            nursery.start_soon(
+                _kill_later, node, RECOVERY_TIMEOUT_SECONDS if calls.limit else STARTUP_SECONDS
+            )
+            code = await self._run_forked(
+                str(node.process.log), options, (*arguments, "--exit-on-eof")
+            )
             nursery.cancel_scope.cancel()
-        struck, words = _struck_file(trace), _last_line(node.process.log)
-        if calls.most and not struck:
+        file_name, message = _find_injected_file(trace), _read_last_line(node.process.log)
+        if calls.limit and not file_name:
             raise InvariantViolationError(
-                f"liveness: node {node.index} comes to no {calls.name} {number}"
+                f"liveness: node {node.index} never made {calls.name} call {number}"
             )
-        if code != -signal.SIGKILL and not (code == 1 and SAID.match(words)):
+        if code != -signal.SIGKILL and not (code == 1 and DISK_ERROR.match(message)):
             raise InvariantViolationError(
-                f"{kind}: {calls.name} {number} on {struck} ended node {node.index}: {code}: {words}"
+                f"{kind}: after {calls.name} call {number} on {file_name}, node {node.index} "
+                f"exited with code {code}: {message}"
             )
-        async with node.trouble:
-            await self._look(node)
+        async with node.lock:
+            await self._poll_node(node)
         if (root / STORE_FILE).exists():
-            self._see_bets(node, self.bets[known:])
-            self._see_votes(node)
-        return struck
+            self._check_bets(node, self.bets[bets_before:])
+            self._check_votes(node)
+        return file_name
 
-    async def _run_warm(self, *line: str | Sequence[str]) -> int:
-        """Let the process of `netsim/stress/fork_server.py` run a node; return the node's exit code."""
-        assert self._warm.stdin is not None, "it is a pipe"
-        assert self._warm.stdout is not None, "it is a pipe"
-        await self._warm.stdin.send_all(f"{json.dumps(line)}\n".encode())
-        return int(await self._warm.stdout.receive_some())
+    async def _run_forked(self, *request: str | Sequence[str]) -> int:
+        """Send a request to the fork server, and return the exit code of the node that it runs."""
+        assert self._fork_server.stdin is not None, "opened as a pipe"
+        assert self._fork_server.stdout is not None, "opened as a pipe"
+        await self._fork_server.stdin.send_all(f"{json.dumps(request)}\n".encode())
+        return int(await self._fork_server.stdout.receive_some())
 
-    async def _cut_power(self, node: _Node) -> None:
-        """Let a node run for a moment, and lose or tear what it had not synced."""
-        root, trace = node.process.folder.root, self._root / f"calls-{len(self.cuts)}"
-        async with node.trouble:
-            await _end(node)
+    async def _cut_power(self, node: ManagedNode) -> None:
+        """Run a node briefly under strace, kill it, and drop or tear its unsynced writes."""
+        root, trace = node.process.data_dir.root, self._root / f"calls-{len(self.power_cuts)}"
+        async with node.lock:
+            await _kill_and_wait(node)
             disk = TracedDisk(root)
-            self.cuts.append((TracedDisk(root), trace))
-        await self._run_under(node, traced_into(trace), self._rng.uniform(0.5, 2))
-        async with node.trouble:
-            while "+++" not in _end_of(trace):  # noqa: ASYNC110  (strace writes on for a moment)
+            self.power_cuts.append((TracedDisk(root), trace))
+        await self._run_wrapped(node, build_strace_prefix(trace), self._rng.uniform(0.5, 2))
+        async with node.lock:
+            while "+++" not in _read_tail(trace):  # noqa: ASYNC110  (strace is still writing)
                 await trio.sleep(0.01)
-            for _ in disk.follow(trace):
+            for _ in disk.replay(trace):
                 pass
-            disk.put(root, self._rng)
+            disk.write_to(root, self._rng)
             await node.process.start()
 
-    async def _run_under(self, node: _Node, under: tuple[str, ...], seconds: float) -> None:
-        """Run a node without another process, and kill it so long after it has begun to answer."""
-        process, usual = node.process, node.process.arguments
-        async with node.trouble:
-            await _end(node)
-            process.under = under
-            process.arguments = tuple(word for word in usual if word != "--standby")
+    async def _run_wrapped(
+        self, node: ManagedNode, wrapper: tuple[str, ...], seconds: float
+    ) -> None:
+        """Run a node under a wrapper command, and kill it `seconds` after it first responds.
+
+        The node runs without a standby process.
+        """
+        process, original_arguments = node.process, node.process.arguments
+        async with node.lock:
+            await _kill_and_wait(node)
+            process.wrapper = wrapper
+            process.arguments = tuple(
+                argument for argument in original_arguments if argument != "--standby"
+            )
             await process.start()
-            process.under, process.arguments = (), usual
-        ran = process.process
-        assert ran is not None, "it was started"
+            process.wrapper, process.arguments = (), original_arguments
+        child = process.process
+        assert child is not None, "the process was started"
         async with trio.open_nursery() as nursery:
 
             async def kill() -> None:
-                await _lives(node, seconds)
-                ran.kill()  # and not its group: strace writes on for a moment
+                await _wait_after_startup(node, seconds)
+                # Kill only the node, not its process group, so that strace can finish its log.
+                child.kill()
 
             nursery.start_soon(kill)
-            await ran.wait()
+            await child.wait()
             nursery.cancel_scope.cancel()
 
-    async def _answers(self, node: _Node) -> None:
-        """Wait until a node answers; start it anew if a kill has hit both of its processes."""
-        root = node.process.folder.root
-        seen = trio.current_time()
-        with trio.move_on_after(BACK_SECONDS):
+    async def _wait_for_recovery(self, node: ManagedNode) -> None:
+        """Wait until a node responds. Restart it if both it and its standby were killed."""
+        root = node.process.data_dir.root
+        last_alive = trio.current_time()
+        with trio.move_on_after(RECOVERY_TIMEOUT_SECONDS):
             while True:
-                if await _is_answering(node):
+                if await _is_responding(node):
                     return
-                if is_held(root):
-                    seen = trio.current_time()
-                elif trio.current_time() > seen + NOBODY_SECONDS:
-                    await _end(node)
+                if is_locked(root):
+                    last_alive = trio.current_time()
+                elif trio.current_time() > last_alive + TAKEOVER_TIMEOUT_SECONDS:
+                    await _kill_and_wait(node)
                     await node.process.start()
-                    seen = trio.current_time() + BACK_SECONDS
+                    last_alive = trio.current_time() + RECOVERY_TIMEOUT_SECONDS
                 await trio.sleep(0.02)
-        words = node.process.last_words()
+        log_tail = node.process.log_tail()
         raise InvariantViolationError(
-            f"back: node {node.index} is silent for {BACK_SECONDS} s: {words}"
+            f"restart: node {node.index} did not respond within {RECOVERY_TIMEOUT_SECONDS} s: "
+            f"{log_tail}"
         )
 
-    async def _stop(self, node: _Node) -> None:
-        """End whoever runs a node, in good order."""
-        if runner := _runner(node):
-            os.kill(runner, signal.SIGTERM)
-        with trio.move_on_after(STOP_SECONDS):
-            while is_held(node.process.folder.root):  # noqa: ASYNC110  (another process holds it)
+    async def _stop(self, node: ManagedNode) -> None:
+        """Stop the process that currently runs a node with SIGTERM, and wait for it to exit."""
+        if pid := _find_running_pid(node):
+            os.kill(pid, signal.SIGTERM)
+        with trio.move_on_after(STOP_TIMEOUT_SECONDS):
+            while is_locked(node.process.data_dir.root):  # noqa: ASYNC110  (polls a file lock)
                 await trio.sleep(0.01)
 
 
-async def _is_answering(node: _Node) -> bool:
+async def _is_responding(node: ManagedNode) -> bool:
     with suppress(OperatorError):
-        async with await open_control(node.process.folder.root) as client:
+        async with await open_control(node.process.data_dir.root) as client:
             await client.status()
             return True
     return False
 
 
-async def _lives(node: _Node, seconds: float) -> None:
-    """Return so long after a node has begun to answer."""
-    with trio.move_on_after(BACK_SECONDS):
-        while not await _is_answering(node):  # noqa: ASYNC110  (another process does)
+async def _wait_after_startup(node: ManagedNode, seconds: float) -> None:
+    """Wait until a node responds, and then for `seconds` more."""
+    with trio.move_on_after(RECOVERY_TIMEOUT_SECONDS):
+        while not await _is_responding(node):  # noqa: ASYNC110  (polls another process)
             await trio.sleep(0.05)
     await trio.sleep(seconds)
 
 
-async def _kill_later(node: _Node, seconds: float) -> None:
-    """Kill whichever process runs a node, so long after it has begun to answer."""
-    await _lives(node, seconds)
-    os.kill(int((node.process.folder.root / LOCK_FILE).read_text(encoding="ascii")), signal.SIGKILL)
+async def _kill_later(node: ManagedNode, seconds: float) -> None:
+    """Kill the process that runs a node, `seconds` after it first responds."""
+    await _wait_after_startup(node, seconds)
+    os.kill(
+        int((node.process.data_dir.root / LOCK_FILE).read_text(encoding="ascii")), signal.SIGKILL
+    )
 
 
-def _runner(node: _Node) -> int:
-    """Return the process that runs a node now, 0 if there is none of ours."""
-    root, first = node.process.folder.root, node.process.process
+def _find_running_pid(node: ManagedNode) -> int:
+    """Return the PID of the process that holds a node's lock, or 0 if none of ours does."""
+    root, parent = node.process.data_dir.root, node.process.process
     with suppress(ProcessLookupError, ValueError, OSError):
-        runner = int((root / LOCK_FILE).read_text(encoding="ascii"))
-        if first is not None and is_held(root) and os.getpgid(runner) == first.pid:
-            return runner
+        pid = int((root / LOCK_FILE).read_text(encoding="ascii"))
+        if parent is not None and is_locked(root) and os.getpgid(pid) == parent.pid:
+            return pid
     return 0
 
 
-def _kill_all(node: _Node) -> None:
-    """Kill the processes of a node."""
+def _kill_all(node: ManagedNode) -> None:
+    """Kill a node's process and its standby."""
     if node.process.process is not None:
         with suppress(ProcessLookupError):
             os.killpg(node.process.process.pid, signal.SIGKILL)
 
 
-async def _end(node: _Node) -> None:
-    """Kill the processes of a node, and wait until they are gone."""
+async def _kill_and_wait(node: ManagedNode) -> None:
+    """Kill a node's process and its standby, and wait until its lock is released."""
     _kill_all(node)
     if node.process.process is not None:
         await node.process.process.wait()
-    while is_held(node.process.folder.root):  # noqa: ASYNC110  (another process holds it)
+    while is_locked(node.process.data_dir.root):  # noqa: ASYNC110  (polls a file lock)
         await trio.sleep(0.005)
 
 
-def _struck_file(trace: Path) -> str:
-    """Return the file of the first call that strace struck, nothing if there was none."""
+def _find_injected_file(trace: Path) -> str:
+    """Return the file name in the first call that strace injected a fault into, or ""."""
     lines = trace.read_text(encoding="utf-8")
-    if struck := STRUCK.search(lines):
-        return Path(PLACE.findall(lines, 0, struck.start())[-1]).name
+    if match := INJECTED_CALL.search(lines):
+        return Path(FILE_PATH.findall(lines, 0, match.start())[-1]).name
     return ""
 
 
-def _last_line(log: Path) -> str:
+def _read_last_line(log: Path) -> str:
     return log.read_text(encoding="utf-8").rstrip().rpartition("\n")[2]
 
 
-def _end_of(file: Path) -> str:
+def _read_tail(file: Path) -> str:
     with file.open("rb") as stream:
         stream.seek(max(0, file.stat().st_size - 200))
         return stream.read().decode(errors="replace")
 
 
-def _operations(body: bytes) -> Iterator[object]:
+def _decode_operations(body: bytes) -> Iterator[object]:
     for envelope in decode_as(body, Body).actions:
         yield from decode_as(parse_envelope(envelope).payload, ActionBody).operations
 
 
 def run_round(seed: int, root: Path, plan: Sequence[InjectedFault], flips: int) -> Counter[str]:
-    """Go through one round in a folder; return what happened how often.
+    """Run one round of the crash-recovery test, and return counts of what it exercised.
+
+    Args:
+        seed: The number of the round.
+        root: A directory for the nodes' data.
+        plan: The faults to inject, in order.
+        flips: The number of bit flips to test afterwards.
 
     Raises:
-        InvariantViolationError: Something was lost, or contradicts something else.
+        InvariantViolationError: A node lost data, contradicted itself or failed to recover.
     """
     table = CrashRecoveryRun(seed, root, plan)
     trio.run(table.run, None, lambda _ms: None)
@@ -466,72 +527,42 @@ def run_round(seed: int, root: Path, plan: Sequence[InjectedFault], flips: int) 
     if table.missing:
         raise InvariantViolationError("; ".join(table.missing))
     rng = Random(f"bits {seed}")
-    found = Counter(bets=len(table.bets))
+    counts = Counter(bets=len(table.bets))
     if flips:
-        found += flip_bits(trio.run(play_alone, root / "alone", FLIPPED_BLOCKS), flips, rng)
-    for disk, trace in table.cuts:
-        (scratch := root / f"{trace.name}-again").mkdir()
-        found["states"] += try_writes(disk, trace, scratch, rng, COMMITS_APART)
-    return table.struck + found
-
-
-async def play_alone(root: Path, blocks: int) -> Path:
-    """Let somebody play alone in a new folder for so many blocks at least, and return it."""
-    folder = DataDir(root)
-    write_config(folder, "anna", f"{LOOPBACK}:0")
-    with held_port(Address(LOOPBACK, 0)) as here:
-        table = agreed_table(
-            [create_keys(folder.identity)], encode_params(TERMS), addresses=[(str(here),)]
+        counts += flip_bits(
+            trio.run(create_played_data_dir, root / "solo", BIT_FLIP_BLOCKS), flips, rng
         )
-    begin_table(folder, table)
-    process = NodeProcess("anna", folder, ("run", "--data", str(root), "--bot", "pass"))
+    for disk, trace in table.power_cuts:
+        (scratch := root / f"{trace.name}-recovery").mkdir()
+        counts["crash-states"] += check_crash_states(
+            disk, trace, scratch, rng, COMMIT_SAMPLE_INTERVAL
+        )
+    return table.fault_counts + counts
+
+
+async def create_played_data_dir(root: Path, blocks: int) -> Path:
+    """Play a one-node table in a new data directory until it has at least `blocks` blocks.
+
+    Returns `root`, the data directory of the stopped node.
+    """
+    data_dir = DataDir(root)
+    write_config(data_dir, "anna", f"{LOOPBACK}:0")
+    with reserve_port(Address(LOOPBACK, 0)) as address:
+        table = build_signed_table(
+            [create_keys(data_dir.identity)],
+            encode_params(GAME_PARAMS),
+            addresses=[(str(address),)],
+        )
+    store_new_table(data_dir, table)
+    process = NodeProcess("anna", data_dir, ("run", "--data", str(root), "--bot", "pass"))
     await process.start()
-    with trio.fail_after(BACK_SECONDS):
-        while not ((root / STORE_FILE).exists() and _height(root) >= blocks):  # noqa: ASYNC110
+    with trio.fail_after(RECOVERY_TIMEOUT_SECONDS):
+        while not ((root / STORE_FILE).exists() and _read_height(root) >= blocks):  # noqa: ASYNC110
             await trio.sleep(0.05)
     await process.stop()
     return root
 
 
-def _height(root: Path) -> int:
-    with closing(open_to_read(root)) as store:
+def _read_height(root: Path) -> int:
+    with closing(open_for_reading(root)) as store:
         return store.final_height()
-
-
-def main() -> None:
-    """Go through rounds until time is over; exit 1 at the first that fails, and keep its folder."""
-    parser = argparse.ArgumentParser(
-        prog="python -m netsim.stress.crash_recovery", description=__doc__.split("\n", 1)[0]
-    )
-    parser.add_argument("--seconds", type=float, default=600, help="begin no round after so long")
-    parser.add_argument("--seed", type=int, help="only this round, once again")
-    chosen = parser.parse_args()
-    done: dict[str, Any] = {"next": 1, "counts": {}}
-    if FOUND.exists():
-        done = json.loads(FOUND.read_text(encoding="utf-8"))
-    until = time.monotonic() + chosen.seconds
-    while time.monotonic() < until:
-        seed = done["next"] if chosen.seed is None else chosen.seed
-        root = Path(tempfile.mkdtemp(prefix=f"torture-{seed}-"))
-        try:
-            struck = run_round(seed, root, plan_of(seed), FLIPS)
-        except InvariantViolationError as error:
-            print(f"round {seed}: {error}\nits folders: {root}")  # noqa: T201
-            sys.exit(1)
-        shutil.rmtree(root)
-        print(f"round {seed}: {told(struck)}", flush=True)  # noqa: T201
-        if chosen.seed is not None:
-            return
-        done = {"next": seed + 1, "counts": struck + Counter(done["counts"])}
-        FOUND.parent.mkdir(exist_ok=True)
-        FOUND.write_text(json.dumps(done), encoding="utf-8")
-    print(f"all rounds so far: {told(done['counts'])}")  # noqa: T201
-
-
-def told(counts: Mapping[str, int]) -> str:
-    """Return counts in one line."""
-    return ", ".join(f"{name} {count:,}" for name, count in sorted(counts.items()))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,13 +1,12 @@
-"""Three real nodes play while the fourth member says every kind of message to them at full speed.
+"""Flood test: three node processes play while the fourth member floods them with messages.
 
-The besieged are processes that players' own command starts; the besieger has keys, links and no node. It
-says one kind after the other, then all mixed, and links again at once whenever a link ends. The three
-have to keep half the pace that they have beside one who is linked and silent.
+The attacker has a member's keys and authenticated links, but runs no node. It sends each message
+type in turn at full speed, then all types mixed, and reconnects whenever a link closes. The honest
+nodes must finalize blocks at no less than half the rate that they reach while the attacker is
+connected but silent. A second mode floods them with unauthenticated UDP datagrams instead.
 """
 
-import argparse
 import socket
-import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -21,18 +20,18 @@ import trio
 
 from consensus.crypto.signing import verify
 from consensus.protocol.messages import FrameType
-from netsim.byzantine.consensus_attacks import Adversary, Quiet
-from netsim.byzantine.request_flood import KINDS, demand
-from netsim.cluster.counter_cluster import AdversarySeat, Agreeing
+from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
+from netsim.byzantine.request_flood import FLOOD_TYPES, expensive_frame
+from netsim.cluster.counter_cluster import AdversaryContext, ConsensusNode
 from netsim.cluster.event_loop import Network
-from netsim.cluster.genesis import agreed_table
-from netsim.tiers.process import TERMS
+from netsim.cluster.genesis import build_signed_table
+from netsim.tiers.process import GAME_PARAMS
 from node.cli.demo_table import NodeProcess
 from node.errors import OperatorError
 from node.game.params import encode_params
 from node.replica.effects import PeerId
-from node.runtime.startup import begin_table
-from node.storage.config import DataDir, held_port, write_config
+from node.runtime.startup import store_new_table
+from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.keystore import Keys, create_keys, credentials_of
 from node.storage.store import Store
 from node.storage.table_file import Table
@@ -40,79 +39,97 @@ from transport.base import Address, Counters, LinkClosed, LinkRefused
 from transport.endpoint import dial
 from transport.link import Link
 from transport.udp.congestion import DATAGRAM_BYTES_MAX
-from transport.udp.connection import HELLO, TO_CALLED
+from transport.udp.connection import HELLO, TO_SERVER
 
-PLAYERS, BESIEGER = 4, 3
-WARM_BLOCKS = 20
-START_SECONDS = 60
-FRAMES = 20
-"""Sent in one write."""
+PLAYERS, ATTACKER = 4, 3
+WARMUP_BLOCKS = 20
+START_TIMEOUT_SECONDS = 60
+FRAMES_PER_WRITE = 20
+"""Number of frames that the attacker sends per write."""
 FLOOD_MIB_MAX = 64
-TIP_SECONDS = 0.25
-"""How often the besieger looks where the table stands."""
+"""Limit on the growth of a node's resident memory during a datagram flood."""
+_SEED = "siege"
+TIP_POLL_SECONDS = 0.25
+"""Interval at which the attacker reads the current chain tip, to keep its messages relevant."""
 
 
 class FloodRun:
-    """A table of four in the folders of `root`."""
+    """A table of three node processes and one attacker, with data directories under `root`."""
 
     def __init__(self, root: Path) -> None:
-        """Make folders, keys and everybody's consent."""
-        with ExitStack() as held:
+        """Create the data directories, the keys and the signed table parameters."""
+        with ExitStack() as stack:
             listen = Address("127.0.0.1", 0)
-            self._ports = [held.enter_context(held_port(listen)).port for _ in range(PLAYERS)]
-        made: list[tuple[Keys, DataDir]] = []
+            self._ports = [stack.enter_context(reserve_port(listen)).port for _ in range(PLAYERS)]
+        members: list[tuple[Keys, DataDir]] = []
         for number in range(PLAYERS):
-            folder = DataDir(root / f"new-{number}")
-            write_config(folder, f"player {number}", "127.0.0.1:0")
-            made.append((create_keys(folder.identity), folder))
-        made.sort(key=lambda pair: pair[0].consensus.public_key)
-        self._keys = made[BESIEGER][0]
+            data_dir = DataDir(root / f"new-{number}")
+            write_config(data_dir, f"player {number}", "127.0.0.1:0")
+            members.append((create_keys(data_dir.identity), data_dir))
+        members.sort(key=lambda pair: pair[0].consensus.public_key)
+        self._keys = members[ATTACKER][0]
         addresses = tuple((f"127.0.0.1:{port}",) for port in self._ports)
-        self._table: Table = agreed_table(
-            [keys for keys, _ in made], encode_params(TERMS), addresses=addresses
+        self._table: Table = build_signed_table(
+            [keys for keys, _ in members], encode_params(GAME_PARAMS), addresses=addresses
         )
-        self._folders = [folder for _, folder in made[:BESIEGER]]
-        self._words: tuple[FrameType, ...] = ()
-        """The kinds that are said now."""
+        self._data_dirs = [data_dir for _, data_dir in members[:ATTACKER]]
+        self._kinds: tuple[FrameType, ...] = ()
+        """The frame types that the attacker currently sends; empty while it is silent."""
 
-    async def paces(self, seconds: float, kinds: Sequence[FrameType]) -> tuple[float, float]:
-        """Return the blocks a second beside a silent member, and while it says all of that."""
-        async with self._playing(), trio.open_nursery() as nursery:
-            for port in self._ports[:BESIEGER]:
-                nursery.start_soon(self._besiege, Address("127.0.0.1", port))
-            await trio.sleep(1)  # until it is linked
-            quiet = await self._pace([()], seconds)
-            loud = await self._pace([*((kind,) for kind in kinds), tuple(kinds)], seconds)
-            nursery.cancel_scope.cancel()
-        return quiet, loud
+    async def measure_message_flood(
+        self, seconds: float, kinds: Sequence[FrameType]
+    ) -> tuple[float, float]:
+        """Return the block rate with a silent attacker, and while it floods with `kinds`.
 
-    async def flooded(self, seconds: float, datagrams: int) -> tuple[float, float, float]:
-        """Return the blocks a second alone, and while strangers send so many datagrams to each node.
-
-        The last is by how many MiB the greatest of the nodes grew meanwhile.
+        Each measurement lasts `seconds`, and both rates are in blocks per second.
         """
-        async with self._playing() as processes, trio.open_nursery() as nursery:
-            quiet = await self._pace([()], seconds)
-            before = [memory_kib(process) for process in processes]
-            places = [("127.0.0.1", port) for port in self._ports[:BESIEGER]]
-            nursery.start_soon(trio.to_thread.run_sync, throw, places, datagrams, seconds)
-            loud = await self._pace([()], seconds)
-            grown = max(memory_kib(one) - kib for one, kib in zip(processes, before, strict=True))
-        return quiet, loud, grown / 1024
+        async with self._run_nodes(), trio.open_nursery() as nursery:
+            for port in self._ports[:ATTACKER]:
+                nursery.start_soon(self._attack, Address("127.0.0.1", port))
+            await trio.sleep(1)  # Give the attacker time to connect.
+            baseline_rate = await self._measure_rate([()], seconds)
+            flooded_rate = await self._measure_rate(
+                [*((kind,) for kind in kinds), tuple(kinds)], seconds
+            )
+            nursery.cancel_scope.cancel()
+        return baseline_rate, flooded_rate
+
+    async def measure_datagram_flood(
+        self, seconds: float, datagrams: int
+    ) -> tuple[float, float, float]:
+        """Measure the effect of sending `datagrams` unauthenticated datagrams to each node.
+
+        Returns:
+            Blocks per second before the flood and during it, and the largest growth of a node's
+            resident memory in MiB.
+        """
+        async with self._run_nodes() as processes, trio.open_nursery() as nursery:
+            baseline_rate = await self._measure_rate([()], seconds)
+            before = [read_memory_kib(process) for process in processes]
+            addresses = [("127.0.0.1", port) for port in self._ports[:ATTACKER]]
+            nursery.start_soon(
+                trio.to_thread.run_sync, send_junk_datagrams, addresses, datagrams, seconds
+            )
+            flooded_rate = await self._measure_rate([()], seconds)
+            growth_kib = max(
+                read_memory_kib(process) - kib
+                for process, kib in zip(processes, before, strict=True)
+            )
+        return baseline_rate, flooded_rate, growth_kib / 1024
 
     @asynccontextmanager
-    async def _playing(self) -> AsyncIterator[list[NodeProcess]]:
-        """Run the three nodes, from when they have found their pace."""
+    async def _run_nodes(self) -> AsyncIterator[list[NodeProcess]]:
+        """Run the three honest nodes. The context is entered once they have warmed up."""
         processes = []
-        for folder in self._folders:
-            begin_table(folder, self._table)
-            words = ("run", "--data", str(folder.root), "--bot", "pass", "--pace", "0.1")
-            processes.append(NodeProcess(folder.root.name, folder, words))
+        for data_dir in self._data_dirs:
+            store_new_table(data_dir, self._table)
+            argv = ("run", "--data", str(data_dir.root), "--bot", "pass", "--pace", "0.1")
+            processes.append(NodeProcess(data_dir.root.name, data_dir, argv))
         try:
             for process in processes:
                 await process.start()
-            with trio.fail_after(START_SECONDS):
-                while self._tip()[0] < WARM_BLOCKS:  # noqa: ASYNC110  (another process writes)
+            with trio.fail_after(START_TIMEOUT_SECONDS):
+                while self._read_tip()[0] < WARMUP_BLOCKS:  # noqa: ASYNC110  (polls a node's store)
                     await trio.sleep(0.1)
             yield processes
         finally:
@@ -120,23 +137,23 @@ class FloodRun:
                 for process in processes:
                     await process.stop()
 
-    async def _pace(self, phases: Sequence[tuple[FrameType, ...]], seconds: float) -> float:
-        """Say this and that, for `seconds` in all; return the blocks a second meanwhile."""
-        first, started = self._tip()[0], trio.current_time()
-        for self._words in phases:
+    async def _measure_rate(self, phases: Sequence[tuple[FrameType, ...]], seconds: float) -> float:
+        """Send each phase's frame types for an equal part of `seconds`; return blocks/s."""
+        start_height, started = self._read_tip()[0], trio.current_time()
+        for self._kinds in phases:
             await trio.sleep(seconds / len(phases))
-        return (self._tip()[0] - first) / (trio.current_time() - started)
+        return (self._read_tip()[0] - start_height) / (trio.current_time() - started)
 
-    def _tip(self) -> tuple[int, bytes]:
-        """Return height and hash of the newest final block of the first node."""
-        with suppress(OperatorError), closing(Store(self._folders[0].root)) as store:
+    def _read_tip(self) -> tuple[int, bytes]:
+        """Return the height and hash of the first node's latest finalized block."""
+        with suppress(OperatorError), closing(Store(self._data_dirs[0].root)) as store:
             height = store.final_height()
-            found = store.final(height) if height else None
-            return height, found.hash if found is not None else bytes(32)
+            block = store.final(height) if height else None
+            return height, block.hash if block is not None else bytes(32)
         return 0, bytes(32)
 
-    async def _besiege(self, address: Address) -> None:
-        """Link to a node for ever and say what is to be said."""
+    async def _attack(self, address: Address) -> None:
+        """Flood one node until cancelled, and reconnect whenever the link closes."""
         chain_id, credentials = self._table.chain_id, credentials_of(self._keys)
         while True:
             try:
@@ -147,7 +164,7 @@ class FloodRun:
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(link.keep_alive)
-                    nursery.start_soon(self._shout, link)
+                    nursery.start_soon(self._send_flood, link)
                     with suppress(LinkClosed):
                         while True:
                             await link.receive()
@@ -156,96 +173,87 @@ class FloodRun:
                 with trio.CancelScope(shield=True):
                     await link.aclose()
 
-    async def _shout(self, link: Link) -> None:
+    async def _send_flood(self, link: Link) -> None:
         with suppress(LinkClosed):
-            for frames in self._frames():
+            for frames in self._generate_frames():
                 if frames:
                     await link.send(frames)
                 await trio.sleep(0 if frames else 0.01)
 
-    def _frames(self) -> Iterator[list[bytes]]:
-        """Yield what is to be said next, nothing while there is silence."""
-        rng, me, known_until = Random("siege"), self._seated(), 0.0
+    def _generate_frames(self) -> Iterator[list[bytes]]:
+        """Yield batches of flood frames, or empty batches while the attacker is silent."""
+        rng, adversary, refresh_at = Random(_SEED), self._build_adversary(), 0.0
         while True:
-            if not self._words:
+            if not self._kinds:
                 yield []
                 continue
-            if trio.current_time() > known_until:
-                me, known_until = self._seated(), trio.current_time() + TIP_SECONDS
-            yield [demand(me, PeerId(0), rng.choice(self._words)) for _ in range(FRAMES)]
+            if trio.current_time() > refresh_at:
+                adversary, refresh_at = (
+                    self._build_adversary(),
+                    trio.current_time() + TIP_POLL_SECONDS,
+                )
+            yield [
+                expensive_frame(adversary, PeerId(0), rng.choice(self._kinds))
+                for _ in range(FRAMES_PER_WRITE)
+            ]
 
-    def _seated(self) -> Adversary:
-        """Return the besieger as the strategies of the simulator know one, at the newest block."""
-        height, name = self._tip()
-        final = SimpleNamespace(hash=name, view=height)
+    def _build_adversary(self) -> Adversary:
+        """Return an `Adversary` at the current chain tip, as the simulator's attacks require."""
+        height, block_hash = self._read_tip()
+        final = SimpleNamespace(hash=block_hash, view=height)
         node = SimpleNamespace(engine=SimpleNamespace(view=height + 1, final=final))
-        seat = AdversarySeat(
-            index=BESIEGER,
+        seat = AdversaryContext(
+            index=ATTACKER,
             key=self._keys.consensus,
             player_key=self._keys.identity,
             validators=self._table.validators(),
             verify=verify,
-            node=cast("Agreeing", node),  # all that is asked of it is where the table stands
+            # The attack reads only the current view and the finalized block.
+            node=cast("ConsensusNode", node),
             network=cast("Network", None),
             chain_id=self._table.chain_id,
         )
-        return Adversary(seat, Quiet(), Random("siege"))
+        return Adversary(seat, HonestStrategy(), Random(_SEED))
 
 
-def memory_kib(process: NodeProcess) -> int:
-    """Return the memory that a process has now."""
-    assert process.process is not None, "it was started"
+def read_memory_kib(process: NodeProcess) -> int:
+    """Return the resident memory of a running node process in KiB."""
+    assert process.process is not None, "the process was started"
     status = Path(f"/proc/{process.process.pid}/status").read_text(encoding="ascii")
     return int(status.partition("VmRSS:")[2].split()[0])
 
 
-def throw(places: Sequence[tuple[str, int]], datagrams: int, seconds: float) -> None:
-    """Send so many datagrams to each place in so many seconds: hellos, data of no link, and noise."""
+def send_junk_datagrams(
+    addresses: Sequence[tuple[str, int]], datagrams: int, seconds: float
+) -> None:
+    """Send `datagrams` junk UDP datagrams to each address, spread over `seconds`.
+
+    They alternate between handshake hellos, data for an unknown connection, and random bytes.
+    """
     rng = Random("junk")
     junk = [
         kind + rng.randbytes(size)
-        for kind, size in ((HELLO, DATAGRAM_BYTES_MAX - 1), (TO_CALLED, 300), (b"\xff", 60))
+        for kind, size in ((HELLO, DATAGRAM_BYTES_MAX - 1), (TO_SERVER, 300), (b"\xff", 60))
     ]
-    began = time.monotonic()
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as stranger:
+    started = time.monotonic()
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
         for number in range(datagrams):
-            for place in places:
-                stranger.sendto(junk[number % 3], place)
-            ahead = number / datagrams * seconds - (time.monotonic() - began)
+            for address in addresses:
+                sender.sendto(junk[number % 3], address)
+            ahead = number / datagrams * seconds - (time.monotonic() - started)
             if ahead > 0.005:
                 time.sleep(ahead)
 
 
-def besieged(seconds: float, kinds: Sequence[FrameType] = KINDS) -> tuple[float, float]:
-    """Run one siege, `seconds` of silence and as many of noise; return both paces."""
+def measure_message_flood(
+    seconds: float, kinds: Sequence[FrameType] = FLOOD_TYPES
+) -> tuple[float, float]:
+    """Run `FloodRun.measure_message_flood` in a temporary directory and return its result."""
     with tempfile.TemporaryDirectory(prefix="netsim-") as root:
-        return trio.run(FloodRun(Path(root)).paces, seconds, kinds)
+        return trio.run(FloodRun(Path(root)).measure_message_flood, seconds, kinds)
 
 
-def main() -> None:
-    """Parse the arguments, run, print; exit 1 if the pace is less than half."""
-    parser = argparse.ArgumentParser(
-        prog="python -m netsim.stress.flood", description=__doc__.split("\n", 1)[0]
-    )
-    parser.add_argument("--seconds", type=float, default=120, help="of silence, and of noise")
-    parser.add_argument(
-        "--datagrams", type=int, default=0, help="let strangers send so many to each node instead"
-    )
-    chosen = parser.parse_args()
-    if chosen.datagrams:
-        with tempfile.TemporaryDirectory(prefix="netsim-") as root:
-            quiet, loud, mib = trio.run(
-                FloodRun(Path(root)).flooded, chosen.seconds, chosen.datagrams
-            )
-        print(  # noqa: T201
-            f"{quiet:.2f} blocks/s alone, {loud:.2f} while {chosen.datagrams:,} datagrams came to each"
-            f" node, with {mib:.1f} MiB more memory"
-        )
-        sys.exit(2 * loud < quiet or mib > FLOOD_MIB_MAX)
-    quiet, loud = besieged(chosen.seconds)
-    print(f"{quiet:.2f} blocks/s beside a silent member, {loud:.2f} while it says everything")  # noqa: T201
-    sys.exit(2 * loud < quiet)
-
-
-if __name__ == "__main__":
-    main()
+def measure_datagram_flood(seconds: float, datagrams: int) -> tuple[float, float, float]:
+    """Run `FloodRun.measure_datagram_flood` in a temporary directory and return its result."""
+    with tempfile.TemporaryDirectory(prefix="netsim-") as root:
+        return trio.run(FloodRun(Path(root)).measure_datagram_flood, seconds, datagrams)

@@ -1,8 +1,12 @@
-"""Nodes that start in an instant, under strace: `python -m netsim.stress.fork_server`.
+"""Fork server that starts nodes under strace without the cost of interpreter startup.
 
-An interpreter and its imports take a second, and where a node is struck hundreds of times that is nearly all. This
-process has them in memory, and splits off a node for each line that it reads: a JSON list of its log, the options of
-strace and its own arguments. The answer is its exit code. Until then standard input is the node's leash.
+Starting Python and importing the node takes a second, which would dominate a test with hundreds of
+restarts. The crash tests instead run `python -m netsim.stress.fork_server`, which forks a node for
+each input line.
+
+A line is a JSON list of the log file's path, the strace options and the node's arguments. The
+response is a line with the node's exit code. The node inherits standard input, so with
+`--exit-on-eof` it exits when the test closes that pipe.
 """
 
 import json
@@ -13,12 +17,12 @@ import sys
 import time
 from pathlib import Path
 
-import node.cli.lifecycle  # noqa: F401  (what `bitcraps run` imports when it is called)
+import node.cli.lifecycle  # noqa: F401  (preload the lazy imports of `bitcraps run`)
 from node.__main__ import main
 
 
 def serve_forks() -> None:
-    """Run a node for each line; this returns when there are no more."""
+    """Fork and trace one node for each line of standard input, until end of file."""
     while line := sys.stdin.readline():
         log, options, arguments = json.loads(line)
         child = os.fork()
@@ -28,10 +32,10 @@ def serve_forks() -> None:
                 os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600), sys.stderr.fileno()
             )
             sys.argv[1:] = arguments
-            os.kill(os.getpid(), signal.SIGSTOP)  # until it is traced
+            os.kill(os.getpid(), signal.SIGSTOP)  # Wait until strace has attached.
             main()
         os.waitpid(child, os.WUNTRACED)
-        tracer = subprocess.Popen(["strace", *options, "-p", str(child)])  # noqa: S603, S607  (our own words)
+        tracer = subprocess.Popen(["strace", *options, "-p", str(child)])  # noqa: S603, S607  (our own options)
         while "TracerPid:\t0" in Path(f"/proc/{child}/status").read_text(encoding="ascii"):
             time.sleep(0.001)
         os.kill(child, signal.SIGCONT)

@@ -1,7 +1,8 @@
-"""What a power cut leaves of a real node's files: what was written and not synced may be lost or torn.
+"""Simulate power loss for a node process, in which unsynced writes may be lost or torn.
 
-strace writes down each call by which the node changes its files, and each by which it says something.
-From these follows what the disk may hold at any moment, and that nothing was said too early.
+strace logs each system call with which the node changes a file or sends data. Replaying that log
+gives every state in which a power cut could leave the files. It also shows whether the node sent
+anything before its writes were durable.
 """
 
 import re
@@ -13,107 +14,116 @@ from pathlib import Path
 from random import Random
 
 from netsim.checkers.invariants import InvariantViolationError
-from node.recording.ring_buffer import RING_FOLDER
+from node.recording.ring_buffer import RING_DIR
 from node.storage.journal import NodeJournal
 from node.storage.store import STORE_FILE, Store
-from node.storage.wal import SECTOR_BYTES, STEPS_FILE
-from node.storage.watermark import MARK_FILE
+from node.storage.wal import SECTOR_BYTES, WAL_FILE
+from node.storage.watermark import WATERMARK_FILE
 
-CALLS = "pwrite64,write,ftruncate,fsync,fdatasync,sendto,sendmsg"
-STORED = (STORE_FILE, f"{STORE_FILE}-wal", STEPS_FILE, MARK_FILE)
-"""What has to be durable before a word of it leaves the node."""
+TRACED_CALLS = "pwrite64,write,ftruncate,fsync,fdatasync,sendto,sendmsg"
+STORE_FILES = (STORE_FILE, f"{STORE_FILE}-wal", WAL_FILE, WATERMARK_FILE)
+"""Files whose writes must be synced before the node sends anything."""
 _STRING_BYTES_MAX = 1 << 24
 _CALL = re.compile(r'\d+ +(\w+)\(\d+<([^>]*)>(?:, "([^"]*)"[^,]*)?(?:, (.*))?\) += (\d+)')
-"""Name, file or socket, the bytes, the other values, what it returned."""
+"""Parses a line of strace output: call, file or socket, data, other arguments, return value."""
 
 
-def traced_into(trace: Path) -> tuple[str, ...]:
-    """Return the words before a command that let strace write down its calls."""
+def build_strace_prefix(trace: Path) -> tuple[str, ...]:
+    """Return the strace command prefix that logs a process's disk and send calls to `trace`."""
     return (
         *("strace", "-D", "-f", "-z", "--seccomp-bpf", "-qq", "-y", "-xx"),
-        *("-s", str(_STRING_BYTES_MAX), "-e", f"trace={CALLS}", "-o", str(trace)),
+        *("-s", str(_STRING_BYTES_MAX), "-e", f"trace={TRACED_CALLS}", "-o", str(trace)),
     )
 
 
 @dataclass(frozen=True, slots=True)
 class _Write:
-    """Bytes at a place, or the end of the file there."""
+    """A write of `data` at a file offset, or a truncation to that offset if `data` is None."""
 
-    at: int
+    offset: int
     data: bytes | None
 
 
 @dataclass(slots=True)
 class _File:
-    """What is on the disk for sure, and what was written since, in order."""
+    """A file's synced content, and the writes since its last sync in order."""
 
     synced: bytes
     size: int
-    waiting: list[_Write] = field(default_factory=list)
+    unsynced: list[_Write] = field(default_factory=list)
 
-    def write(self, one: _Write) -> None:
-        self.waiting.append(one)
-        self.size = one.at if one.data is None else max(self.size, one.at + len(one.data))
+    def write(self, change: _Write) -> None:
+        self.unsynced.append(change)
+        self.size = (
+            change.offset
+            if change.data is None
+            else max(self.size, change.offset + len(change.data))
+        )
 
     def sync(self) -> None:
-        self.synced, self.waiting = _written(self.synced, self.waiting), []
+        self.synced, self.unsynced = _apply_writes(self.synced, self.unsynced), []
 
 
-def _written(content: bytes, writes: list[_Write]) -> bytes:
+def _apply_writes(content: bytes, writes: list[_Write]) -> bytes:
     file = bytearray(content)
-    for one in writes:
-        file.extend(bytes(max(0, one.at - len(file))))
-        if one.data is None:
-            del file[one.at :]
+    for change in writes:
+        file.extend(bytes(max(0, change.offset - len(file))))
+        if change.data is None:
+            del file[change.offset :]
         else:
-            file[one.at : one.at + len(one.data)] = one.data
+            file[change.offset : change.offset + len(change.data)] = change.data
     return bytes(file)
 
 
 class TracedDisk:
-    """The files of a node's folder, followed through the calls of its process."""
+    """Model of a node's data directory, updated from the strace log of its process."""
 
-    def __init__(self, folder: Path) -> None:
-        """Take what is there before the process starts for synced."""
-        self._folder = folder
-        paths = (*(folder / name for name in STORED), *(folder / RING_FOLDER).glob("*.rec"))
+    def __init__(self, directory: Path) -> None:
+        """Read the current files as synced content. Call this before the traced process starts."""
+        self._directory = directory
+        paths = (
+            *(directory / name for name in STORE_FILES),
+            *(directory / RING_DIR).glob("*.rec"),
+        )
         self._files = {
-            str(path.relative_to(folder)): _File(path.read_bytes(), path.stat().st_size)
+            str(path.relative_to(directory)): _File(path.read_bytes(), path.stat().st_size)
             for path in paths
             if path.exists()
         }
 
-    def follow(self, trace: Path) -> Iterator[None]:
-        """Take one call after the other; yield at each that writes or syncs a file of the store.
+    def replay(self, trace: Path) -> Iterator[None]:
+        """Apply the calls in an strace log in order, yielding after each one on a store file.
 
         Raises:
-            InvariantViolationError: The node said something while a part of its store was not durable.
+            InvariantViolationError: The node sent data while its store had unsynced writes.
         """
         with trace.open(encoding="ascii") as lines:
             for call in filter(None, map(_CALL.match, lines)):
-                name, place, data, values, result = call.groups()
-                content = _bytes_of(data or "")[: int(result)]
+                name, target, data, arguments, result = call.groups()
+                content = _decode_hex(data or "")[: int(result)]
                 if name.startswith("send"):
-                    if self.waits and len(content) > 1:  # one byte wakes the node's own event loop
+                    # A one-byte send only wakes the node's own event loop.
+                    if self.has_unsynced_writes and len(content) > 1:
                         raise InvariantViolationError(
-                            f"early: {len(content)} bytes left with writes unsynced"
+                            f"early-send: the node sent {len(content)} bytes while writes "
+                            "were unsynced"
                         )
                     continue
-                path = Path(_bytes_of(place).decode(errors="replace"))
-                if not path.is_relative_to(self._folder):
+                path = Path(_decode_hex(target).decode(errors="replace"))
+                if not path.is_relative_to(self._directory):
                     continue
-                file = str(path.relative_to(self._folder))
-                if file in STORED or path.suffix == ".rec":
-                    self._take(name, file, content, values)
-                if file in STORED:
+                file = str(path.relative_to(self._directory))
+                if file in STORE_FILES or path.suffix == ".rec":
+                    self._apply_call(name, file, content, arguments)
+                if file in STORE_FILES:
                     yield
 
-    def _take(self, call: str, name: str, content: bytes, values: str) -> None:
+    def _apply_call(self, call: str, name: str, content: bytes, values: str) -> None:
         file = self._files.setdefault(name, _File(b"", 0))
         match call:
             case "pwrite64":
                 file.write(_Write(int(values.rpartition(", ")[2]), content))
-            case "write":  # such files are written from end to end
+            case "write":  # The node uses `write` only to append to files.
                 file.write(_Write(file.size, content))
             case "ftruncate":
                 file.write(_Write(int(values), None))
@@ -121,81 +131,102 @@ class TracedDisk:
                 file.sync()
 
     @property
-    def waits(self) -> bool:
-        """Whether a part of the store was written and not synced."""
+    def has_unsynced_writes(self) -> bool:
+        """True if a store file has writes that have not been synced."""
         return any(
-            one.data is not None
-            for name in STORED
+            change.data is not None
+            for name in STORE_FILES
             if name in self._files
-            for one in self._files[name].waiting
+            for change in self._files[name].unsynced
         )
 
     def contents(self, rng: Random | None = None) -> dict[str, bytes]:
-        """Return the files as the process sees them; with chance, as a power cut may leave them."""
+        """Return each file's content with all writes applied, by relative path.
+
+        With `rng`, unsynced writes are randomly dropped or torn, as by a power cut.
+        """
         return {
-            name: _written(file.synced, file.waiting if rng is None else _survivors(file, rng))
+            name: _apply_writes(
+                file.synced, file.unsynced if rng is None else _choose_surviving_writes(file, rng)
+            )
             for name, file in self._files.items()
         }
 
-    def put(self, folder: Path, rng: Random | None = None) -> None:
-        """Write what `contents` returns into a folder."""
-        (folder / RING_FOLDER).mkdir(exist_ok=True)
+    def write_to(self, directory: Path, rng: Random | None = None) -> None:
+        """Write the files that `contents(rng)` returns into a directory."""
+        (directory / RING_DIR).mkdir(exist_ok=True)
         for name, content in self.contents(rng).items():
-            (folder / name).write_bytes(content)
+            (directory / name).write_bytes(content)
 
 
-def try_writes(disk: TracedDisk, trace: Path, scratch: Path, rng: Random, one_in: int = 1) -> int:
-    """Start from what a kill and what a power cut at each write would leave; return how often.
+def check_crash_states(
+    disk: TracedDisk, trace: Path, scratch: Path, rng: Random, sample_interval: int = 1
+) -> int:
+    """Check that the store recovers from a kill and from a power cut after each write.
 
-    With `one_in` only at the writes of one commit in so many.
+    Args:
+        disk: The node's files before the traced process started.
+        trace: The strace log of the process.
+        scratch: A directory in which each crash state is recreated.
+        rng: Decides which unsynced writes survive a power cut.
+        sample_interval: Test only the writes of one commit in this many.
+
+    Returns:
+        The number of crash states that were tested.
 
     Raises:
-        InvariantViolationError: Something is gone that was durable, or was said before it was.
-        OperatorError: The store does not open, though no disk is at fault.
+        InvariantViolationError: Synced data was lost, or the node sent data too early.
+        OperatorError: The store cannot be opened, although the disk behaved correctly.
     """
-    durable = found = ((0, 0), 0)
+    durable = recovered = ((0, 0), 0)
     tried, is_chosen, commits = 0, False, count()
-    for _ in disk.follow(trace):
-        if not disk.waits:  # one commit is over, another one begins
-            was_chosen, is_chosen = is_chosen, next(commits) % one_in == 0
+    for _ in disk.replay(trace):
+        # This call completed a commit, so decide whether to test the next one.
+        if not disk.has_unsynced_writes:
+            was_chosen, is_chosen = is_chosen, next(commits) % sample_interval == 0
             if not (was_chosen or is_chosen):
                 continue
         elif not is_chosen:
             continue
-        for chance in (None, rng) if disk.waits else (None,):
-            found = _found_from(disk, scratch, chance)
-            if found < durable:
-                raise InvariantViolationError(f"lost: {durable} was durable, a start finds {found}")
+        for power_cut_rng in (None, rng) if disk.has_unsynced_writes else (None,):
+            recovered = _recover(disk, scratch, power_cut_rng)
+            if recovered < durable:
+                raise InvariantViolationError(
+                    f"data-loss: (vote, height) {durable} was durable, "
+                    f"but recovery found {recovered}"
+                )
             tried += 1
-        if not disk.waits:
-            durable = found
+        if not disk.has_unsynced_writes:
+            durable = recovered
     return tried
 
 
-def _found_from(disk: TracedDisk, scratch: Path, rng: Random | None) -> tuple[tuple[int, int], int]:
-    """Return the newest vote and the newest final block that a start finds."""
-    disk.put(scratch, rng)
+def _recover(disk: TracedDisk, scratch: Path, rng: Random | None) -> tuple[tuple[int, int], int]:
+    """Recover the store from a crash state; return its latest vote and finalized height."""
+    disk.write_to(scratch, rng)
     with closing(Store(scratch)) as store:
-        table, owner = store.chain_id, store.owner
-    with closing(NodeJournal(scratch, table, owner)) as journal:
+        chain_id, owner = store.chain_id, store.owner
+    with closing(NodeJournal(scratch, chain_id, owner)) as journal:
         journal.check()
         return journal.newest_vote(), journal.final_height()
 
 
-def _survivors(file: _File, rng: Random) -> list[_Write]:
-    """Return what reaches the disk of the writes that wait: any of them, each whole or torn."""
-    kept: list[_Write] = []
-    for one in file.waiting:
+def _choose_surviving_writes(file: _File, rng: Random) -> list[_Write]:
+    """Return the unsynced writes that survive a power cut: each is kept, torn or lost."""
+    survivors: list[_Write] = []
+    for change in file.unsynced:
         match rng.randrange(3):
             case 0:
-                kept.append(one)
-            case 1 if one.data is not None:
-                sectors = -(-len(one.data) // SECTOR_BYTES)
-                kept.append(_Write(one.at, one.data[: rng.randrange(sectors) * SECTOR_BYTES]))
+                survivors.append(change)
+            case 1 if change.data is not None:
+                sectors = -(-len(change.data) // SECTOR_BYTES)
+                survivors.append(
+                    _Write(change.offset, change.data[: rng.randrange(sectors) * SECTOR_BYTES])
+                )
             case _:
                 pass
-    return kept
+    return survivors
 
 
-def _bytes_of(text: str) -> bytes:
+def _decode_hex(text: str) -> bytes:
     return bytes.fromhex(text.replace("\\x", ""))

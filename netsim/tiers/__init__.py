@@ -1,1 +1,1 @@
-"""The three ways to run a scenario: core, node and process."""
+"""The three simulation tiers: replicas only (core), full nodes (node), and OS processes."""

@@ -1,7 +1,7 @@
-"""Watches one table for cheats that somebody honest could prove, and for what becomes of them.
+"""Check that every offence that an honest node can prove leads to a conviction.
 
-Between the table and its two judges: `overheard` says when a node can prove something, `attribution`
-whether the table named everybody whom it had to.
+This module connects a core-tier table to two checkers. `OffenceTracker` determines when a node has
+received proof of an offence. `AccountabilityChecker` verifies that the chain convicts the offender.
 """
 
 from collections.abc import Sequence
@@ -19,130 +19,158 @@ from consensus.protocol.effects import (
 from consensus.protocol.messages import FrameType
 from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.provable_offences import HearingWindow, OffenceTracker, ProvableOffence
+from netsim.checkers.provable_offences import OffenceTracker, ProvableOffence, ReceiveWindow
 from netsim.cluster.craps_cluster import CrapsCluster
-from node.replica.effects import PeerId, Played
+from node.replica.effects import BlockExecuted, PeerId
 
-_TELLING = frozenset(
+_RELEVANT_FRAMES = frozenset(
     {FrameType.DEAL, FrameType.REVEAL, FrameType.PROPOSAL, FrameType.DRAFT, FrameType.VOTE}
 )
 
 
 class EvidenceMonitor:
-    """Hears what the honest nodes of a table hear of its cheats."""
+    """Tracks the evidence that one table's honest nodes hold against its Byzantine nodes."""
 
-    def __init__(self, game: CrapsCluster, cheats: Sequence[int], damaged: Sequence[int]) -> None:
-        """Judge by the `damaged` no more than by the cheats themselves."""
-        self._game = game
-        self._cheats = frozenset(cheats)
-        self._damaged = frozenset((*cheats, *damaged))
-        self._attribution = AccountabilityChecker()
-        self._overheard = OffenceTracker(
-            game.chain_id, game.verify, game.invariants, sorted(cheats)
+    def __init__(
+        self, cluster: CrapsCluster, byzantine: Sequence[int], faulty: Sequence[int]
+    ) -> None:
+        """Attach to a table.
+
+        Hosts in `byzantine` and `faulty` are not expected to report offences.
+        """
+        self._cluster = cluster
+        self._byzantine = frozenset(byzantine)
+        self._faulty = frozenset((*byzantine, *faulty))
+        self._accountability = AccountabilityChecker()
+        self._tracker = OffenceTracker(
+            cluster.chain_id, cluster.verify, cluster.invariants, sorted(byzantine)
         )
-        self._condemned: dict[int, int] = {}  # dealers, and at which height the dice showed it
-        if cheats:
-            game.network.heard = self._hear
+        # Dealers of an invalid dealing, each with the height of the roll that exposed it.
+        self._false_dealers: dict[int, int] = {}
+        if byzantine:
+            cluster.network.on_receive = self._on_receive
 
-    def _hear(self, host: int, frames: Sequence[tuple[PeerId, bytes]]) -> None:
-        """Look at what an honest node is told, just before it looks itself."""
-        one = self._game.replicas[host]
-        if host in self._damaged or not one.votes:
+    def _on_receive(self, host: int, frames: Sequence[tuple[PeerId, bytes]]) -> None:
+        """Inspect the frames that an honest validator is about to process."""
+        replica = self._cluster.replicas[host]
+        if host in self._faulty or not replica.is_validator:
             return
-        counts = [
+        relevant = [
             (sender, data)
             for sender, data in frames
-            if sender in self._cheats or data[0] == FrameType.CERTIFICATE
+            if sender in self._byzantine or data[0] == FrameType.CERTIFICATE
         ]
-        if not counts:
+        if not relevant:
             return
-        dice, engine = one.final.beacon, one.engine
-        at = HearingWindow(
+        beacon, engine = replica.final.beacon, replica.engine
+        window = ReceiveWindow(
             host=host,
-            boot=self._game.network.hosts[host].boots,
-            epoch=one.final.membership.epoch,
+            boot=self._cluster.network.hosts[host].boots,
+            epoch=replica.final.membership.epoch,
             view=engine.view,
             final_view=engine.final.view,
-            next_batches=[dice.next_batch(dealer) for dealer in range(one.validators.n)],
-            next_roll=dice.next_roll,
-            pending=[roll.roll for roll in dice.pending],
+            next_batches=[beacon.next_batch(dealer) for dealer in range(replica.validators.n)],
+            next_roll=beacon.next_roll,
+            pending=[roll.roll for roll in beacon.pending],
         )
-        for sender, data in counts:
-            for charge in self._overheard.hears(at, sender, data):
-                self._charge(host, at.epoch, charge)
+        for sender, data in relevant:
+            for offence in self._tracker.on_receive(window, sender, data):
+                self._require_conviction(host, window.epoch, offence)
 
-    def watch(self, host: int, effect: object) -> None:
-        """Look at what an honest node says, stores and takes as final, beside what it heard."""
-        if not self._cheats or host in self._damaged:
+    def observe(self, host: int, effect: object) -> None:
+        """Inspect an effect of an honest node: a sent frame, a stored record or a final block."""
+        if not self._byzantine or host in self._faulty:
             return
-        boot = self._game.network.hosts[host].boots
+        boot = self._cluster.network.hosts[host].boots
         match effect:
-            case Send(_, data) if data[0] in _TELLING:
-                for charge in self._overheard.says(host, boot, data):
-                    self._charge(host, self._game.replicas[host].final.membership.epoch, charge)
+            case Send(_, data) if data[0] in _RELEVANT_FRAMES:
+                for offence in self._tracker.on_send(host, boot, data):
+                    self._require_conviction(
+                        host, self._cluster.replicas[host].final.membership.epoch, offence
+                    )
             case Persist(records):
                 for record in records:
                     if isinstance(record, SharesLogged):
-                        self._overheard.keeps(host, record)
+                        self._tracker.on_store(host, record)
                     elif isinstance(record, RollLogged):
-                        self._condemn(record)
+                        self._record_false_dealers(record)
             case Committed(header=header, body=body):
-                for charge in self._overheard.finalizes(host, boot, header.epoch, body):
-                    self._charge(host, header.epoch, charge)
-            case Played(height):
-                self._look_at_condemned(host, height)
+                for offence in self._tracker.on_finalize(host, boot, header.epoch, body):
+                    self._require_conviction(host, header.epoch, offence)
+            case BlockExecuted(height):
+                self._check_false_dealers_convicted(host, height)
             case _:
                 pass
 
-    def _charge(self, host: int, epoch: int, charge: ProvableOffence) -> None:
-        """Hold it against the table once the step is over and the power is still on."""
-        network = self._game.network
+    def _require_conviction(self, host: int, epoch: int, offence: ProvableOffence) -> None:
+        """Require a conviction for an offence, unless the host crashes within a millisecond."""
+        network = self._cluster.network
         boot, node = network.hosts[host].boots, network.hosts[host]
 
-        def owe() -> None:
+        def register() -> None:
             if node.node is not None and node.boots == boot:
-                height = self._game.invariants.height
-                self._attribution.owes(
-                    ExpectedConviction(host, charge.offender, epoch, height, charge.of)
+                height = self._cluster.invariants.height
+                self._accountability.require(
+                    ExpectedConviction(host, offence.offender, epoch, height, offence.kind)
                 )
 
-        network.at(network.now_ms + 1, owe)
+        network.at(network.now_ms + 1, register)
 
-    def _condemn(self, record: RollLogged) -> None:
-        """A roll that opens to no secret of a dealer convicts it at once (PROTOCOL 11.5)."""
-        proof = decode_as(record.proof, RollProof)
-        for one in proof.secrets:
-            if not one.secret:
-                dealer, _ = self._game.invariants.keys_at(proof.epoch)[one.dealer]
-                self._condemned.setdefault(dealer, record.height)
+    def _record_false_dealers(self, record: RollLogged) -> None:
+        """Record each dealer whose secret a roll failed to reconstruct (PROTOCOL 11.5).
 
-    def _look_at_condemned(self, host: int, height: int) -> None:
-        members = self._game.replicas[host].final.membership.members
-        for slot, since in self._condemned.items():
-            if since <= height and not members[slot].cheated:
-                raise InvariantViolationError(
-                    f"attribution: the roll that host {host} settled at {since} has no secret of "
-                    f"host {slot}, which is not convicted"
-                )
-
-    def settle(self, judged: int, up: Sequence[int], *, since: int) -> dict[str, int]:
-        """Return the marks of a table at rest, as host `judged` has it; raises `InvariantViolationError`.
-
-        Of the finders those count that are `up`. Everybody is healthy since height `since`.
+        The block that settles the roll must convict these dealers.
         """
-        state = self._game.replicas[judged].final
-        paid = self._attribution.settle(
-            [slot for slot, member in enumerate(state.membership.members) if member.cheated],
-            [slot for slot in state.membership.voters if slot in up],
+        proof = decode_as(record.proof, RollProof)
+        for entry in proof.secrets:
+            if not entry.secret:
+                dealer, _ = self._cluster.invariants.keys_at(proof.epoch)[entry.dealer]
+                self._false_dealers.setdefault(dealer, record.height)
+
+    def _check_false_dealers_convicted(self, host: int, height: int) -> None:
+        members = self._cluster.replicas[host].final.membership.members
+        for slot, since in self._false_dealers.items():
+            if since <= height and not members[slot].offence:
+                raise InvariantViolationError(
+                    f"attribution: the roll that host {host} settled at height {since} "
+                    f"has no valid secret from host {slot}, but that host is not convicted"
+                )
+
+    def check_convictions(
+        self, reference: int, running: Sequence[int], *, since: int
+    ) -> dict[str, int]:
+        """Check the required convictions of an idle table, and return their coverage counters.
+
+        Args:
+            reference: The host whose finalized state is checked.
+            running: The hosts that are up. Only their evidence has to lead to a conviction.
+            since: The height at which all faults had ended.
+
+        Raises:
+            InvariantViolationError: A provable offence did not lead to a conviction.
+        """
+        state = self._cluster.replicas[reference].final
+        convictions = self._accountability.check(
+            [slot for slot, member in enumerate(state.membership.members) if member.offence],
+            [slot for slot in state.membership.validator_slots if slot in running],
             state.membership.epoch,
             since=since,
             height=state.height,
-            is_held=self._has_proof,
+            is_stored=self._has_proof,
         )
-        marks = {f"owed_{of}": sum(of in kinds for kinds in paid.values()) for of in OFFENCES}
-        marks["owed_false_dealings"] = len(self._condemned)
-        return {"cheats_owed": len(paid), **{name: many for name, many in marks.items() if many}}
+        counters = {
+            f"convicted_for_{kind}": sum(kind in kinds for kinds in convictions.values())
+            for kind in OFFENCES
+        }
+        counters["convicted_for_false_dealings"] = len(self._false_dealers)
+        return {
+            "required_convictions": len(convictions),
+            **{name: count for name, count in counters.items() if count},
+        }
 
-    def _has_proof(self, debt: ExpectedConviction) -> bool:
-        records = self._game.network.hosts[debt.finder].disk.records
-        return any(isinstance(r, EvidenceLogged) and r.slot == debt.offender for r in records)
+    def _has_proof(self, expected: ExpectedConviction) -> bool:
+        records = self._cluster.network.hosts[expected.witness].disk.records
+        return any(
+            isinstance(record, EvidenceLogged) and record.slot == expected.offender
+            for record in records
+        )

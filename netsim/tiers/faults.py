@@ -3,9 +3,14 @@
 from netsim.model.network_model import Links
 from netsim.scenario import schema as s
 
+VERSION_RESTART_MS = 300
+"""Time that a node needs to restart as another protocol version."""
+VERSION_SEED_LABEL = "dialect"
+"""Seeds the random choices of a version fault. Another label would change every such run."""
 
-def links_of(link: s.LinkPart) -> Links:
-    """Return the terms of a scenario's links as the fabric wants them."""
+
+def build_links(link: s.LinkSection) -> Links:
+    """Convert a scenario's `[link]` section to the network model's link settings."""
     return Links(
         latency=link.latency,
         loss=link.loss * 1000,
@@ -17,9 +22,14 @@ def links_of(link: s.LinkPart) -> Links:
     )
 
 
-def describe(fault: s.AnyFault) -> str:
-    """Return a fault as one line for people."""
-    fields = s.plain(fault)
+def describe_fault(fault: s.AnyFault) -> str:
+    """Return a one-line description of a fault.
+
+    The description is hashed into the trace, so changing it changes the digests of replay tokens.
+    """
+    fields = s.to_dict(fault)
     skipped = {"kind", "at", "tables", "every", "until"}
-    said = [f"{k} {v}" for k, v in fields.items() if k not in skipped and v not in (None, [], ())]
-    return f"{fields['kind']} {', '.join(said)}"
+    settings = [
+        f"{k} {v}" for k, v in fields.items() if k not in skipped and v not in (None, [], ())
+    ]
+    return f"{fields['kind']} {', '.join(settings)}"

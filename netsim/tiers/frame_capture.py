@@ -1,11 +1,12 @@
-"""What whole nodes say to each other, in the clear: taken down at both ends of each sealed link.
+"""Capture the plaintext frames of full nodes at both ends of each encrypted link.
 
-A replica hands its frames to the runtime and takes those of others from it. Streams keep their order,
-so a frame that arrives is the oldest on its way that is equal; those before it were lost with a link.
+Frames are captured where they pass between a replica and its runtime. Links preserve order, so a
+received frame matches the oldest equal frame in flight. Any older frames were lost when a link
+closed.
 """
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` requires Python 3.12.
 
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -17,70 +18,74 @@ from node.recording.recorder import RecordedReplica
 from node.replica.effects import PeerId, ReplicaEffect
 
 
-class Wiretap:
-    """Pairs what was sent with what arrived, for the trace of one table."""
+class FrameCapture:
+    """Matches sent frames with received frames, and records them in one table's trace."""
 
     def __init__(self, trace: Trace, hosts: int, now_ms: Callable[[], int]) -> None:
-        """Begin with nothing under way."""
+        """Capture frames between `hosts` nodes. `now_ms` returns the virtual time."""
         self._trace = trace
         self._hosts = hosts
         self._now_ms = now_ms
-        self._under_way: dict[tuple[int, int], deque[tuple[int, bytes]]] = {}
+        self._in_flight: dict[tuple[int, int], deque[tuple[int, bytes]]] = {}
 
-    def sent(self, a: int, effects: Sequence[ReplicaEffect]) -> None:
-        """Take down what a node is about to send; without a link it never arrives."""
+    def on_send(self, sender: int, effects: Sequence[ReplicaEffect]) -> None:
+        """Record the frames in a node's `Send` effects as in flight, even if the link is down."""
         for effect in effects:
             if isinstance(effect, Send):
-                for b in range(self._hosts) if effect.to is None else (effect.to,):
-                    if b != a:
-                        kept = deque[tuple[int, bytes]](maxlen=self._trace.keep)
-                        waiting = self._under_way.setdefault((a, b), kept)
-                        waiting.append((self._now_ms(), effect.frame))
+                for receiver in range(self._hosts) if effect.to is None else (effect.to,):
+                    if receiver != sender:
+                        empty_queue = deque[tuple[int, bytes]](maxlen=self._trace.keep)
+                        queue = self._in_flight.setdefault((sender, receiver), empty_queue)
+                        queue.append((self._now_ms(), effect.frame))
 
-    def arrived(self, a: int, b: int, data: bytes) -> None:
-        """Take down a frame that a node is handed."""
-        waiting = self._under_way.get((a, b), ())
-        while waiting:
-            sent_ms, sent = waiting.popleft()
-            is_it = sent == data
-            self._trace.message(sent_ms, a, b, self._now_ms() if is_it else -1, sent)
-            if is_it:
+    def on_receive(self, sender: int, receiver: int, data: bytes) -> None:
+        """Record a frame's arrival, and record older frames on the same link as lost."""
+        queue = self._in_flight.get((sender, receiver), ())
+        while queue:
+            sent_ms, frame = queue.popleft()
+            is_match = frame == data
+            self._trace.message(
+                sent_ms, sender, receiver, self._now_ms() if is_match else -1, frame
+            )
+            if is_match:
                 return
 
-    def end(self) -> None:
-        """Take down what has not arrived."""
-        for (a, b), waiting in self._under_way.items():
-            for sent_ms, data in waiting:
-                self._trace.message(sent_ms, a, b, -1, data)
-        self._under_way.clear()
+    def flush(self) -> None:
+        """Record all frames that are still in flight as lost."""
+        for (sender, receiver), queue in self._in_flight.items():
+            for sent_ms, data in queue:
+                self._trace.message(sent_ms, sender, receiver, -1, data)
+        self._in_flight.clear()
 
 
-class TappedReplica(RecordedReplica):
-    """A replica whose frames are taken down, and put into other words if it is of another version."""
+class CapturingReplica(RecordedReplica):
+    """A replica that captures its frames, and rewrites them to simulate version skew."""
 
-    tap: Wiretap | None = None
-    """Where to; None takes nothing down."""
+    capture: FrameCapture | None = None
+    """Destination of captured frames; None disables capture."""
     host: int = 0
-    dialect: VersionSkew | None = None
-    """How it speaks, if it is of another version."""
+    skew: VersionSkew | None = None
+    """Rewrites outgoing frames while the node simulates another protocol version."""
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
-        """Take frames as any replica does."""
-        if self.tap is not None:
+        """Capture the received frames, then process them as usual."""
+        if self.capture is not None:
             for sender, data in batch:
-                self.tap.arrived(sender, self.host, data)
+                self.capture.on_receive(sender, self.host, data)
         return super().receive(batch, now)
 
     def _step(self, now: Now) -> list[ReplicaEffect]:
         effects = super()._step(now)
-        if self.dialect is not None:
-            effects = [said for effect in effects for said in _in_words(effect, self.dialect)]
-        if self.tap is not None:
-            self.tap.sent(self.host, effects)
+        if self.skew is not None:
+            effects = [
+                rewritten for effect in effects for rewritten in _apply_skew(effect, self.skew)
+            ]
+        if self.capture is not None:
+            self.capture.on_send(self.host, effects)
         return effects
 
 
-def _in_words(effect: ReplicaEffect, dialect: VersionSkew) -> list[ReplicaEffect]:
+def _apply_skew(effect: ReplicaEffect, skew: VersionSkew) -> list[ReplicaEffect]:
     if not isinstance(effect, Send):
         return [effect]
-    return [Send(effect.to, said) for said in dialect.words(effect.frame)]
+    return [Send(effect.to, rewritten) for rewritten in skew.rewrite(effect.frame)]

@@ -1,8 +1,8 @@
-"""Whole nodes in virtual time: runtime, mesh, handshake, framing and store, from one seed.
+"""The node tier: full nodes in one process, on virtual sockets and in virtual time.
 
-Everything that runs in a node process runs here but the process: trio schedules in one order, its
-clock jumps, the sockets are virtual, and what a node asks the system for at random comes from the
-seed. Two runs of one seed are the same to the last byte on every wire.
+Each node has its real runtime, mesh, handshake, framing and store. Trio's scheduling is
+deterministic, its clock skips idle time, and system randomness comes from the seed. Two runs with
+the same seed therefore send exactly the same bytes on every connection.
 """
 
 import logging
@@ -26,39 +26,42 @@ import trio.testing
 from consensus.crypto.signing import key_id
 from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogged
 from netsim.checkers.invariants import Invariants, InvariantViolationError
-from netsim.cluster.genesis import agreed_table, member_keys
+from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.network_faults import build_network_model, inject_network_fault
 from netsim.cluster.players import Player
 from netsim.cluster.version_skew import VersionSkew
-from netsim.model.determinism import EVERYWHERE, sealed
+from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import WALL_MS_START
 from netsim.model.network_model import pairs_of
 from netsim.model.trace import Trace
 from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
 from netsim.scenario import schema as s
-from netsim.tiers.core import RESTART_MS
-from netsim.tiers.faults import describe
-from netsim.tiers.frame_capture import TappedReplica, Wiretap
-from netsim.tiers.outcome import Run, RunResult, Violation
+from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe_fault
+from netsim.tiers.frame_capture import CapturingReplica, FrameCapture
+from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import RecordingRing
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import setup_of
+from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from transport.base import Address
 
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 
 
 @contextmanager
-def virtual(seed: int) -> Iterator[None]:
-    """Let trio schedule in one order, and chance and clocks come from the seed and virtual time."""
-    import trio._core._run as run  # the only way: trio's own tests of its order do the same
+def deterministic_environment(seed: int) -> Iterator[None]:
+    """Make trio's scheduling, system randomness and the clocks deterministic for `seed`.
+
+    Inside the context, logging is disabled and other sources of nondeterminism raise
+    `NondeterminismError`.
+    """
+    import trio._core._run as run  # Trio has no public API for this; its own tests do the same.
 
     rng = random.Random(f"system {seed}")
 
@@ -67,386 +70,422 @@ def virtual(seed: int) -> Iterator[None]:
 
     thread = threading.get_ident()
 
-    def here(ours: Callable[..., Any], original: Callable[..., Any]) -> Callable[..., Any]:
-        """Replace something for this thread only; the rest of the process is no part of the run."""
+    def for_this_thread(
+        replacement: Callable[..., Any], original: Callable[..., Any]
+    ) -> Callable[..., Any]:
+        """Return a function that calls `replacement` in this thread and `original` in others."""
 
-        def called(*args: object) -> object:
-            return (ours if threading.get_ident() == thread else original)(*args)
+        def dispatch(*args: object) -> object:
+            return (replacement if threading.get_ident() == thread else original)(*args)
 
-        return called
+        return dispatch
 
     def wall_ns() -> int:
         return now_ns() + WALL_MS_START * 1_000_000
 
-    replaced: list[tuple[Any, str, Any]] = [
+    patches: list[tuple[Any, str, Any]] = [
         (run, "_ALLOW_DETERMINISTIC_SCHEDULING", True),
-        (os, "urandom", here(rng.randbytes, os.urandom)),
-        (secrets, "randbelow", here(rng.randrange, secrets.randbelow)),
-        (time, "perf_counter_ns", here(now_ns, time.perf_counter_ns)),
-        (time, "time_ns", here(wall_ns, time.time_ns)),
+        (os, "urandom", for_this_thread(rng.randbytes, os.urandom)),
+        (secrets, "randbelow", for_this_thread(rng.randrange, secrets.randbelow)),
+        (time, "perf_counter_ns", for_this_thread(now_ns, time.perf_counter_ns)),
+        (time, "time_ns", for_this_thread(wall_ns, time.time_ns)),
     ]
-    held = [(owner, name, getattr(owner, name)) for owner, name, _ in replaced]
-    order = run._r.getstate()  # noqa: SLF001  (the same)
-    run._r.seed(seed)  # noqa: SLF001  (the same)
-    logging.disable(logging.CRITICAL)  # a log line carries the time of the day
+    originals = [(owner, name, getattr(owner, name)) for owner, name, _ in patches]
+    scheduler_state = run._r.getstate()  # noqa: SLF001  (no public API)
+    run._r.seed(seed)  # noqa: SLF001  (no public API)
+    logging.disable(logging.CRITICAL)  # Log records read the wall clock.
     try:
-        for owner, name, value in replaced:
+        for owner, name, value in patches:
             setattr(owner, name, value)
-        with sealed(EVERYWHERE):
+        with determinism_guard(FORBIDDEN_IN_NODE_TIER):
             yield
     finally:
-        for owner, name, value in held:
+        for owner, name, value in originals:
             setattr(owner, name, value)
-        run._r.setstate(order)  # noqa: SLF001  (the same)
+        run._r.setstate(scheduler_state)  # noqa: SLF001  (no public API)
         logging.disable(logging.NOTSET)
 
 
-class _WatchedJournal:
-    """A node's real journal with the invariants looking at what becomes durable."""
+class _ObservedJournal:
+    """Wraps a node's journal, and passes records to the invariant checker once durable."""
 
-    def __init__(self, journal: NodeJournal, watch: Callable[[Sequence[LogRecord]], None]) -> None:
+    def __init__(
+        self, journal: NodeJournal, on_durable: Callable[[Sequence[LogRecord]], None]
+    ) -> None:
         self._journal = journal
-        self._watch = watch
+        self._on_durable = on_durable
 
     def append(self, records: Sequence[LogRecord]) -> None:
         self._journal.append(records)
-        self._watch(records)
+        self._on_durable(records)
 
-    def settle(self) -> None:
-        self._journal.settle()
+    def checkpoint(self) -> None:
+        self._journal.checkpoint()
 
 
 @dataclass(slots=True)
 class _Node:
+    """State of one simulated node that survives its crashes."""
+
     index: int
-    folder: Path
+    data_dir: Path
     scope: trio.CancelScope | None = None
-    replica: TappedReplica | None = None
-    dialect: VersionSkew | None = None
+    replica: CapturingReplica | None = None
+    skew: VersionSkew | None = None
     runtime: ProtocolRuntime | None = None
     boots: int = 0
-    down: trio.Event = field(default_factory=trio.Event)
+    restart: trio.Event = field(default_factory=trio.Event)
 
 
 class NodeTierRun:
-    """One table of whole nodes."""
+    """Simulation of one table of full nodes in virtual time."""
 
     def __init__(
-        self, scenario: s.Scenario, seed: int, table: int, root: Path, keep: int = 0
+        self, scenario: s.Scenario, seed: int, table: int, root: Path, trace_limit: int = 0
     ) -> None:
-        """Make keys, consents and folders; `run` does the rest."""
+        """Create the keys, the table parameters and the virtual network. `run` starts the nodes.
+
+        Args:
+            scenario: A resolved scenario.
+            seed: The seed of the run.
+            table: The index of this table in the scenario.
+            root: The parent directory of the nodes' data directories.
+            trace_limit: The number of most recent trace events to retain.
+        """
         self.scenario = scenario
         self.violation: Violation | None = None
         self.done = False
-        """Whether the run came to its end."""
-        self.trace = Trace(keep)
-        self._number = table
-        self._name = f"{seed} {table}"
-        n = scenario.table
+        """True if the run completed, without a violation and without being stopped early."""
+        self.trace = Trace(trace_limit)
+        self._table_index = table
+        self._run_label = f"{seed} {table}"
+        n = scenario.table_size
         self._keys = member_keys(
-            blake2b(f"{self._name} {i}".encode(), digest_size=32).digest() for i in range(n)
+            blake2b(f"{self._run_label} {i}".encode(), digest_size=32).digest() for i in range(n)
         )
-        self.table = agreed_table(
+        self.table = build_signed_table(
             self._keys,
             encode_params(GameParams()),
             name="simulated",
             addresses=[(f"{address_of(i)}:{PORT}",) for i in range(n)],
         )
-        self._fabric = build_network_model(scenario, random.Random(f"wires {self._name}"))
+        self._model = build_network_model(scenario, random.Random(f"wires {self._run_label}"))
         link = scenario.link
-        self.wires = VirtualNetwork(
-            self._fabric, datagrams=link.road == "udp", routers=link.routers
+        self.network = VirtualNetwork(
+            self._model, datagrams=link.transport == "udp", routers=link.nat
         )
         self._nodes = [_Node(i, root / f"{table}-{i}") for i in range(n)]
         self.invariants = Invariants(
-            self.table.validators(), self.table.chain_id, setup_of(self.table, self._keys[0]).verify
+            self.table.validators(),
+            self.table.chain_id,
+            replica_setup(self.table, self._keys[0]).verify,
         )
-        self._playing = True
-        self._tap = Wiretap(self.trace, n, self._now_ms) if keep else None
+        self._is_playing = True
+        self._capture = FrameCapture(self.trace, n, self._now_ms) if trace_limit else None
         self._height = 0
-        self._dialects: list[VersionSkew] = []
+        self._skews: list[VersionSkew] = []
 
     def _now_ms(self) -> int:
-        return self.wires.now_us // US_PER_MS
+        return self.network.now_us // US_PER_MS
 
     async def run(self, until_ms: int | None, progress: Callable[[int], None]) -> None:
-        """Run the table to its rest, or up to `until_ms`."""
-        trio.socket.set_custom_socket_factory(self.wires)
+        """Run until the table is idle after healing, or until `until_ms`.
+
+        `progress` is called every virtual second with the time in milliseconds.
+        """
+        trio.socket.set_custom_socket_factory(self.network)
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self.wires.run)
-                nursery.start_soon(self._tell, progress)
+                nursery.start_soon(self.network.run)
+                nursery.start_soon(self._report_progress, progress)
                 for node in self._nodes:
-                    nursery.start_soon(self._live, node)
+                    nursery.start_soon(self._supervise, node)
                     nursery.start_soon(self._play, node.index)
                 for fault in self.scenario.fault:
-                    if not fault.tables or self._number in fault.tables:
-                        nursery.start_soon(self._strike, fault)
+                    if not fault.tables or self._table_index in fault.tables:
+                        nursery.start_soon(self._inject, fault)
                 with trio.move_on_after(math.inf if until_ms is None else until_ms / 1_000):
-                    await self._see_it_end()
+                    await self._heal_and_check_liveness()
                     self.done = True
                 nursery.cancel_scope.cancel()
         except* InvariantViolationError as group:
             error: BaseException = group
             while isinstance(error, BaseExceptionGroup):
                 error = error.exceptions[0]
-            self._broken(str(error).split(maxsplit=1)[0].rstrip(":"), str(error))
-        except* Exception as group:  # noqa: BLE001  (a node that raises is a finding)
-            self._broken("raised", f"raised {group.exceptions!r}"[:500])
-        if self._tap is not None:
-            self._tap.end()
+            self._record_violation(rule_of(error), str(error))
+        except* Exception as group:  # noqa: BLE001  (any exception in a node is a bug)
+            self._record_violation("raised", f"raised {group.exceptions!r}"[:500])
+        if self._capture is not None:
+            self._capture.flush()
 
-    async def _tell(self, progress: Callable[[int], None]) -> None:
+    async def _report_progress(self, progress: Callable[[int], None]) -> None:
         while True:
             await trio.sleep(1)
             progress(self._now_ms())
 
-    def _broken(self, rule: str, text: str) -> None:
+    def _record_violation(self, rule: str, text: str) -> None:
         if self.violation is None:
-            self.violation = Violation(rule, text, self._number, self._now_ms())
+            self.violation = Violation(rule, text, self._table_index, self._now_ms())
             self.trace.note(self._now_ms(), -1, "violation", text)
 
-    # A node.
+    # Nodes.
 
-    async def _live(self, node: _Node) -> None:
-        """Run a node, and again after every crash."""
+    async def _supervise(self, node: _Node) -> None:
+        """Run a node, and restart it after each crash once its `restart` event is set."""
         HOST.set(node.index)
         while True:
-            self.wires.dead.pop(node.index, None)
+            self.network.dead.pop(node.index, None)
             with trio.CancelScope() as node.scope:
                 await self._run_node(node)
-            self.wires.kill(node.index)
+            self.network.kill(node.index)
             node.replica = node.runtime = None
-            node.down = trio.Event()
-            await node.down.wait()
+            node.restart = trio.Event()
+            await node.restart.wait()
 
     async def _run_node(self, node: _Node) -> None:
         keys = self._keys[node.index]
         node.boots += 1
         self.trace.note(self._now_ms(), node.index, "boot")
-        journal = NodeJournal(node.folder, self.table.chain_id, key_id(keys.identity.public_key))
-        ring = RecordingRing(node.folder)
-        tape = RecordingTape(ring.keep)
-        ring.account = tape.account
+        journal = NodeJournal(node.data_dir, self.table.chain_id, key_id(keys.identity.public_key))
+        ring = RecordingRing(node.data_dir)
+        tape = RecordingTape(ring.append)
+        ring.get_report = tape.encode_reports
         try:
-            setup = setup_of(self.table, keys)
-            resumed = setup, journal.load(), journal.block
-            replica = node.replica = TappedReplica(tape, *resumed)
-            replica.tap, replica.host, replica.dialect = self._tap, node.index, node.dialect
+            setup = replica_setup(self.table, keys)
+            replica_args = setup, journal.load(), journal.block
+            replica = node.replica = CapturingReplica(tape, *replica_args)
+            replica.capture, replica.host, replica.skew = self._capture, node.index, node.skew
             final = replica.final
-            self._note_epoch(replica)
-            self.invariants.restarted(node.index, replica.engine.final.height, final.root)
-            self.invariants.shows(node.index, final.height)
+            self._register_epoch(replica)
+            self.invariants.check_restart(node.index, replica.engine.final.height, final.root)
+            self.invariants.set_reported_height(node.index, final.height)
 
-            def watch(records: Sequence[LogRecord]) -> None:
-                if any(isinstance(one, SealLogged) for one in records):
-                    self._note_epoch(replica)
+            def on_durable(records: Sequence[LogRecord]) -> None:
+                if any(isinstance(record, SealLogged) for record in records):
+                    self._register_epoch(replica)
                 self.invariants.observe(node.index, Persist(tuple(records)))
-                for one in records:
-                    if isinstance(one, FinalLogged) and one.height > self._height:
-                        self._height = one.height
-                        text = f"{one.height} view {one.view} by node {node.index}"
+                for record in records:
+                    if isinstance(record, FinalLogged) and record.height > self._height:
+                        self._height = record.height
+                        text = f"{record.height} view {record.view} by node {node.index}"
                         self.trace.note(self._now_ms(), -1, "final", text)
 
             runtime = node.runtime = ProtocolRuntime(
-                replica, _WatchedJournal(journal, watch), self.table, credentials_of(keys)
+                replica, _ObservedJournal(journal, on_durable), self.table, credentials_of(keys)
             )
             await runtime.run(Address(address_of(node.index), PORT))
         finally:
             ring.close()
             journal.close()
 
-    def _note_epoch(self, replica: Replica) -> None:
+    def _register_epoch(self, replica: Replica) -> None:
         membership = replica.final.membership
-        self.invariants.begins(membership.epoch, replica.validators, membership.voters)
+        self.invariants.enter_epoch(
+            membership.epoch, replica.validators, membership.validator_slots
+        )
 
     async def _play(self, index: int) -> None:
-        rng = random.Random(f"player {self._name} {index}")
+        rng = random.Random(f"player {self._run_label} {index}")
         player = Player(index, rng, self.scenario.workload)
-        think = self.scenario.workload.think.us / 1_000_000
+        think_seconds = self.scenario.workload.think.us / 1_000_000
         while self.scenario.workload.kind != "idle":
-            await trio.sleep(think * (0.5 + rng.random()))
+            await trio.sleep(think_seconds * (0.5 + rng.random()))
             node = self._nodes[index]
-            if self._playing and node.replica is not None and node.runtime is not None:
-                for operation in player.wishes(node.replica):
+            if self._is_playing and node.replica is not None and node.runtime is not None:
+                for operation in player.next_operations(node.replica):
                     with suppress(OperatorError):
                         node.runtime.submit_nowait(operation, lambda _answer: None)
 
     # Faults.
 
-    async def _strike(self, fault: s.AnyFault) -> None:
+    async def _inject(self, fault: s.AnyFault) -> None:
         await trio.sleep(fault.at.first_us / 1_000_000)
-        nodes = s.nodes_named(fault)
+        nodes = s.listed_nodes(fault)
         seconds = fault.duration.mean_us / 1_000_000
         host = nodes[0] if len(nodes) == 1 else -1
-        self.trace.note(self._now_ms(), host, "fault", describe(fault))
+        self.trace.note(self._now_ms(), host, "fault", describe_fault(fault))
         match fault:
             case s.Pause():
-                # A stopped process: its links stand and nothing passes.
-                end_us = self.wires.now_us + fault.duration.mean_us
-                self._fabric.clog(pairs_of(nodes, self._fabric.nodes), end_us)
-                self.trace.mark("pauses")
+                # A suspended process keeps its connections open, but no data flows on them.
+                end_us = self.network.now_us + fault.duration.mean_us
+                self._model.clog(pairs_of(nodes, self._model.nodes), end_us)
+                self.trace.count("pauses")
             case s.Crash():
                 for index in nodes:
                     self._crash(self._nodes[index])
                 await trio.sleep(seconds)
                 for index in nodes:
-                    self._nodes[index].down.set()
-            case s.Version():
-                dialects = [self._make_dialect(index, fault) for index in nodes]
-                await self._restart_as(nodes, dialects)
+                    self._nodes[index].restart.set()
+            case s.VersionChange():
+                skews = [self._create_skew(index, fault) for index in nodes]
+                await self._restart_as(nodes, skews)
                 await trio.sleep(seconds)
-                if all(self._nodes[i].dialect is d for i, d in zip(nodes, dialects, strict=True)):
+                if all(self._nodes[i].skew is skew for i, skew in zip(nodes, skews, strict=True)):
                     await self._restart_as(nodes, [None] * len(nodes))
             case s.Reset():
-                self.trace.mark("resets", self.wires.break_off(nodes))
+                self.trace.count("resets", self.network.reset_connections(nodes))
             case _:
                 if isinstance(fault, s.Partition):
-                    self.trace.mark("partitions")
+                    self.trace.count("partitions")
                 await inject_network_fault(
-                    self._fabric, fault, self.scenario.link, self.wires.now_us,
-                    self.wires.mended,
+                    self._model, fault, self.scenario.link, self.network.now_us,
+                    self.network.heal_links,
                 )  # fmt: skip
 
-    def _make_dialect(self, index: int, fault: s.Version) -> VersionSkew:
-        dialect = VersionSkew(
-            random.Random(f"dialect {self._name} {index} {self._now_ms()}"), fault
+    def _create_skew(self, index: int, fault: s.VersionChange) -> VersionSkew:
+        skew = VersionSkew(
+            random.Random(f"{VERSION_SEED_LABEL} {self._run_label} {index} {self._now_ms()}"), fault
         )
-        self._dialects.append(dialect)
-        return dialect
+        self._skews.append(skew)
+        return skew
 
-    async def _restart_as(
-        self, nodes: Sequence[int], dialects: Sequence[VersionSkew | None]
-    ) -> None:
-        """Stop nodes, and start them again as another version, or as this one."""
-        for index, dialect in zip(nodes, dialects, strict=True):
+    async def _restart_as(self, nodes: Sequence[int], skews: Sequence[VersionSkew | None]) -> None:
+        """Restart nodes as other protocol versions; None selects the current version."""
+        for index, skew in zip(nodes, skews, strict=True):
             self._crash(self._nodes[index])
-            self._nodes[index].dialect = dialect
-        await trio.sleep(RESTART_MS / 1_000)
+            self._nodes[index].skew = skew
+        await trio.sleep(VERSION_RESTART_MS / 1_000)
         for index in nodes:
-            self._nodes[index].down.set()
+            self._nodes[index].restart.set()
 
     def _crash(self, node: _Node) -> None:
-        self.trace.mark("crashes")
+        self.trace.count("crashes")
         self.trace.note(self._now_ms(), node.index, "crash", "power")
-        self.wires.kill(node.index)
+        self.network.kill(node.index)
         if node.scope is not None:
             node.scope.cancel()
 
-    # The end.
+    # Healing and liveness.
 
-    async def _see_it_end(self) -> None:
+    async def _heal_and_check_liveness(self) -> None:
         scenario = self.scenario
         await trio.sleep(scenario.heals_at.us / 1_000_000)
-        held = self._fabric.hindrances(self.wires.now_us)
-        hindered = f"; healed at {self._now_ms()} ms: {held}" if held else ""
-        self.wires.mended(
-            [pair for pair, cuts in self._fabric.blocked.items() for _ in range(cuts)]
+        active_faults = self._model.describe_faults(self.network.now_us)
+        faults_at_heal = (
+            f"; healed at {self._now_ms()} ms: {active_faults}" if active_faults else ""
         )
-        self._fabric.heal()
+        self.network.heal_links(
+            [pair for pair, cuts in self._model.blocked.items() for _ in range(cuts)]
+        )
+        self._model.heal()
         self.trace.note(self._now_ms(), -1, "heal")
         for node in self._nodes:
-            node.down.set()
-            node.dialect = None
+            node.restart.set()
+            node.skew = None
             if node.replica is not None:
-                node.replica.dialect = None
-        limit = trio.current_time() + scenario.liveness.within.us / 1_000_000
-        first = self._rolls()
-        while self._playing or not self._at_rest():
-            await trio.sleep(LOOK_SECONDS)
-            if self._rolls() - first >= scenario.liveness.rolls:
-                self._playing = False
-            if trio.current_time() > limit:
-                raise InvariantViolationError(f"L not at rest: {self._stand()}{hindered}")
-        marks = self.trace.marks
-        marks["rolls"] = self._rolls()
-        marks["foreign"] = sum(dialect.foreign for dialect in self._dialects)
-        marks["swallowed"] = self._fabric.tolls.swallowed
-        marks["restarts"] = sum(node.boots - 1 for node in self._nodes)
+                node.replica.skew = None
+        deadline = trio.current_time() + scenario.liveness.within.us / 1_000_000
+        rolls_at_heal = self._count_rolls()
+        while self._is_playing or not self._is_idle():
+            await trio.sleep(POLL_SECONDS)
+            if self._count_rolls() - rolls_at_heal >= scenario.liveness.rolls:
+                self._is_playing = False
+            if trio.current_time() > deadline:
+                raise InvariantViolationError(
+                    f"L the table is still not idle: {self._describe_nodes()}{faults_at_heal}"
+                )
+        counters = self.trace.counters
+        counters["rolls"] = self._count_rolls()
+        counters["skewed_messages"] = sum(skew.skewed_frames for skew in self._skews)
+        counters["mtu_drops"] = self._model.counters.mtu_drops
+        counters["restarts"] = sum(node.boots - 1 for node in self._nodes)
         replicas = [node.replica for node in self._nodes if node.replica is not None]
-        marks["punched"] = list(self._roads().values()).count("punched") // 2
-        marks["bets_settled"] = sum(one.rolls for one in replicas[0].final.game.accounts)
+        counters["hole_punches"] = list(self._link_paths().values()).count("punched") // 2
+        counters["bets_settled"] = sum(account.rolls for account in replicas[0].final.game.accounts)
 
-    def _rolls(self) -> int:
+    def _count_rolls(self) -> int:
         return max(
             (
-                sum(one.rolls for one in node.replica.final.game.sessions if one is not None)
+                sum(
+                    session.rolls
+                    for session in node.replica.final.game.sessions
+                    if session is not None
+                )
                 for node in self._nodes
                 if node.replica is not None
             ),
             default=0,
         )
 
-    def _at_rest(self) -> bool:
+    def _is_idle(self) -> bool:
         replicas = [node.replica for node in self._nodes if node.replica is not None]
-        states = [one.final for one in replicas]
-        busy = any(one.engine.awake or one.pending or one.final.closed for one in replicas)
-        equal = all(state.root == states[0].root for state in states)
+        states = [replica.final for replica in replicas]
+        is_busy = any(
+            replica.engine.is_active or replica.pending or replica.final.closed
+            for replica in replicas
+        )
+        have_same_state = all(state.root == states[0].root for state in states)
         is_complete = len(replicas) == len(self._nodes)
-        return is_complete and equal and not busy and self._is_well_linked()
+        return is_complete and have_same_state and not is_busy and self._has_expected_nat_paths()
 
-    def _roads(self) -> dict[tuple[int, int], str]:
-        """Return by which road each node reaches each other one."""
+    def _link_paths(self) -> dict[tuple[int, int], str]:
+        """Return the network path type of the link from each node to each other node."""
         return {
-            (node.index, other): peer.road
+            (node.index, other): peer.transport
             for node in self._nodes
             if node.runtime is not None
             for other, peer in enumerate(node.runtime.mesh.statistics())
             if other != node.index
         }
 
-    def _is_well_linked(self) -> bool:
-        """Whether those behind home routers reach each other as well as these allow."""
-        kinds = self.scenario.link.routers
+    def _has_expected_nat_paths(self) -> bool:
+        """Return True if each pair of nodes behind NAT uses the best path that is possible.
+
+        That is a relay if either NAT is symmetric, and a hole-punched path otherwise.
+        """
+        kinds = self.scenario.link.nat
         return all(
-            road == ("relay" if "symmetric" in {kinds[a], kinds[b]} else "punched")
-            for (a, b), road in self._roads().items()
-            if max(a, b) < len(kinds) and "open" not in {kinds[a], kinds[b]}
+            path == ("relay" if "symmetric" in {kinds[a], kinds[b]} else "punched")
+            for (a, b), path in self._link_paths().items()
+            if max(a, b) < len(kinds) and "none" not in {kinds[a], kinds[b]}
         )
 
-    def _stand(self) -> str:
-        stand = "; ".join(
+    def _describe_nodes(self) -> str:
+        status = "; ".join(
             f"{node.index}: down"
             if node.replica is None
             else f"{node.index}: height {node.replica.final.height} view {node.replica.engine.view}"
             for node in self._nodes
         )
-        if self._is_well_linked():
-            return stand
-        return f"{stand}; {' '.join(f'{a}>{b} {road}' for (a, b), road in self._roads().items())}"
+        if self._has_expected_nat_paths():
+            return status
+        paths = " ".join(f"{a}>{b} {path}" for (a, b), path in self._link_paths().items())
+        return f"{status}; {paths}"
 
 
 def run_node_tier(
-    run: Run, *, keep: int, until_ms: int | None, progress: Callable[[int], None]
+    run: Run, *, trace_limit: int, until_ms: int | None, progress: Callable[[int], None]
 ) -> RunResult:
-    """Run a resolved scenario of tier `node`: one table after the other, each in its own time."""
+    """Run a resolved scenario in the node tier, one table at a time, each with its own clock."""
     scenario, seed = run.resolved, run.seed
     tables: list[NodeTierRun] = []
     digest = blake2b(digest_size=16)
     seconds = 0.0
-    marks: dict[str, int] = {}
-    for number in range(scenario.tables):
-        with tempfile.TemporaryDirectory(prefix="netsim-") as root, virtual(seed):
-            table = NodeTierRun(scenario, seed, number, run.folder or Path(root), keep)
+    counters: dict[str, int] = {}
+    for number in range(scenario.table_count):
+        with tempfile.TemporaryDirectory(prefix="netsim-") as root, deterministic_environment(seed):
+            table = NodeTierRun(scenario, seed, number, run.directory or Path(root), trace_limit)
             clock = trio.testing.MockClock(rate=0, autojump_threshold=0)
 
-            async def live(table: NodeTierRun = table) -> float:
+            async def run_table(table: NodeTierRun = table) -> float:
                 started = trio.current_time()
-                with table.wires.instead_of_udp():
+                with table.network.patch_udp():
                     await table.run(until_ms, progress)
                 return trio.current_time() - started
 
-            seconds = max(seconds, trio.run(live, clock=clock))
-        digest.update(table.wires.digest.digest())
+            seconds = max(seconds, trio.run(run_table, clock=clock))
+        digest.update(table.network.digest.digest())
         tables.append(table)
-        run.happenings[number] = table.trace.happenings()
-        for name, count in table.trace.marks.items():
-            marks[name] = marks.get(name, 0) + count
+        run.traces[number] = table.trace.retained_events()
+        for name, count in table.trace.counters.items():
+            counters[name] = counters.get(name, 0) + count
     return RunResult(
-        violations=tuple(one.violation for one in tables if one.violation is not None),
+        violations=tuple(
+            table_run.violation for table_run in tables if table_run.violation is not None
+        ),
         digest=digest.hexdigest(),
-        events=sum(one.wires.segments for one in tables),
+        events=sum(table_run.network.segments for table_run in tables),
         sim_seconds=round(seconds, 3),
-        marks=marks,
-        done=all(one.done or one.violation is not None for one in tables),
+        counters=counters,
+        done=all(table_run.done or table_run.violation is not None for table_run in tables),
     )

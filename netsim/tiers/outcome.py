@@ -1,18 +1,18 @@
-"""What a run is while it is under way, and what it came to, whatever tier ran it."""
+"""State and result types of a simulation run, shared by all three tiers."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from netsim.checkers.house_edge import EVERYBODY, Sums
+from netsim.checkers.house_edge import ALL_TABLES, Sums
 from netsim.model.trace import TraceEvent
 from netsim.scenario.schema import Scenario
 
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A rule that did not hold. `rule` names it, so that a smaller run can be told to be the same."""
+    """A failed check. The shrinker compares `rule` to recognize the same failure again."""
 
     rule: str
     text: str
@@ -20,47 +20,54 @@ class Violation:
     at_ms: int
 
 
+def rule_of(error: BaseException) -> str:
+    """Return the name of the violated rule, which is the first word of a checker's message."""
+    text = str(error)
+    return text.split(maxsplit=1)[0].rstrip(":") if text else "raised"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableResult:
-    """What one table of tier `core` came to. `done` says whether it was not cut short."""
+    """Result of one table in the core tier. `done` is False if the run was stopped early."""
 
     table: int
     digest: str
     events: int
     now_ms: int
-    marks: dict[str, int]
+    counters: dict[str, int]
     violation: Violation | None
     done: bool
     dice: Sums
-    happenings: list[TraceEvent]
+    traces: list[TraceEvent]
 
 
 @dataclass(slots=True)
 class Run:
-    """A run under way: its resolved scenario, and what is kept of each table, by when it began.
+    """A run in progress: its scenario, its seed, and the retained trace events of each table.
 
-    `folder` is the run's own, for tiers that write into it meanwhile.
+    `directory` is set if the tier should write its nodes' files there while it runs.
     """
 
     scenario: Scenario
     resolved: Scenario
     seed: int
-    folder: Path | None = None
-    happenings: dict[int, list[TraceEvent]] = field(default_factory=dict)
+    directory: Path | None = None
+    traces: dict[int, list[TraceEvent]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunResult:
-    """What a run of any tier came to. `done` says whether it was not cut short.
+    """Raw result that a tier returns, before it is compared with the scenario's expectations.
 
-    `missing` is what could not be told, beside what the scenario expects.
+    `done` is False if the run was stopped early. `missing` lists checks that the tier could not
+    complete.
     """
 
     violations: tuple[Violation, ...]
     digest: str
     events: int
     sim_seconds: float
-    marks: Mapping[str, int]
+    counters: Mapping[str, int]
     missing: tuple[str, ...] = ()
     done: bool = True
     note: str = ""
@@ -69,7 +76,7 @@ class RunResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """What a run came to. `token` replays it."""
+    """Final result of a run, with its verdict and the token that replays it."""
 
     name: str
     seed: int
@@ -80,21 +87,23 @@ class Outcome:
     events: int
     sim_seconds: float
     wall_seconds: float
-    marks: Mapping[str, int]
+    counters: Mapping[str, int]
     missing: tuple[str, ...]
-    """What the run should have gone through and did not: then it proves nothing."""
+    """Expected coverage that the run lacks. Without a violation, this makes the verdict
+    `unknown`.
+    """
     note: str = ""
-    """What the digest does not promise, in words; empty where the whole run comes again."""
+    """A caveat about reproducibility; empty if a replay repeats the run exactly."""
     dice: Sums = field(default_factory=dict)
-    """What fell, and what it made of bets, by strategy (`netsim.checkers.dice_fairness`, `netsim.checkers.house_edge`)."""
+    """Roll counts and bet results per Byzantine strategy (see `netsim.checkers.house_edge`)."""
 
     @property
-    def throws(self) -> Sequence[int]:
-        """How often each outcome of the two dice fell, at all tables together."""
-        return self.dice.get(EVERYBODY, {}).get("throws", ())
+    def roll_counts(self) -> Sequence[int]:
+        """How often each of the 36 dice outcomes occurred, summed over all tables."""
+        return self.dice.get(ALL_TABLES, {}).get("rolls", ())
 
-    def plain(self) -> dict[str, Any]:
-        """Return it as plain values, as scripts read them."""
+    def to_dict(self) -> dict[str, Any]:
+        """Return the outcome as a JSON-serializable dict, as printed by `--json`."""
         return {
             "name": self.name,
             "seed": self.seed,
@@ -109,7 +118,7 @@ class Outcome:
             "sim_seconds": self.sim_seconds,
             "wall_seconds": round(self.wall_seconds, 3),
             "events_per_s": round(self.events / max(self.wall_seconds, 1e-6)),
-            "marks": dict(sorted(self.marks.items())),
+            "counters": dict(sorted(self.counters.items())),
             "missing": list(self.missing),
             "note": self.note,
             "dice": self.dice,

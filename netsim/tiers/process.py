@@ -1,9 +1,10 @@
-"""Real nodes: processes that players' own command starts, with proxies for a network.
+"""The process tier: real `bitcraps run` processes, connected through proxies.
 
-Faults are what an operating system and a network do to processes: signals, a folder that is gone,
-connections that are slow, cut, reset or flip a bit. The verdict comes from outside
-(`netsim/checkers/store_consistency.py`). The faults are those of the seed, at its times; what processes make of them
-differs from run to run. Whatever happens to this process, no node outlives it.
+The injected faults are signals, a wiped data directory, and connections that are slow, cut, reset
+or corrupted. The verdict comes from reading the nodes' stores
+(`netsim/checkers/store_consistency.py`). A seed determines the faults and their times, but the
+processes react differently in each run. The nodes always exit with the simulator, even if it is
+killed.
 """
 
 import random
@@ -19,168 +20,183 @@ from pathlib import Path
 import trio
 
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.store_consistency import StoreChecker, read_end, verify_folder
-from netsim.cluster.genesis import agreed_table
+from netsim.checkers.store_consistency import StoreChecker, check_final_state, verify_data_dir
+from netsim.cluster.genesis import build_signed_table
 from netsim.cluster.network_faults import build_network_model, inject_network_fault
 from netsim.model.distributions import US_PER_S
 from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.scenario.schema import scenario_hash
-from netsim.tiers.faults import describe
-from netsim.tiers.outcome import Run, RunResult, Violation
+from netsim.tiers.faults import describe_fault
+from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
 from netsim.tiers.proxies import LOOPBACK, Proxies
 from node.cli.demo_table import NodeProcess
 from node.client.strategies import STRATEGIES
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.game.registry import NUMBERS
-from node.replica.state_sync import BEHIND_BLOCKS
+from node.replica.state_sync import SYNC_LAG_BLOCKS
 from node.runtime.control_socket import open_control
-from node.runtime.startup import begin_table
-from node.storage.config import DataDir, held_port, write_config
+from node.runtime.startup import store_new_table
+from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.keystore import create_keys
 from transport.base import Address
 
-SEATED_SECONDS = 60
-"""For sixteen interpreters to start on a small machine."""
-LOOK_SECONDS = 0.5
-LAG_MAX = 10
-"""Blocks: a node that is no further behind follows the others. One that still fetches blocks may be
-stopped between a block and the certificate of a later one that makes it final."""
-WORDS_CHARS_MAX = 300
-VERIFIED_AT_ONCE = 2
-CANNOT_TELL = 2
-"""What `bitcraps verify` ends with when something is missing."""
-TERMS = GameParams(
+START_TIMEOUT_SECONDS = 60
+"""Time allowed for all nodes to start. Enough for 16 interpreters on a small machine."""
+POLL_SECONDS = 0.5
+LAG_BLOCKS_MAX = 10
+"""Number of blocks by which a node may lag and still count as caught up.
+
+A run waits for this before it stops the nodes. A node that is still fetching blocks could be
+stopped after storing a block, but before receiving the later certificate that finalizes it.
+"""
+ERROR_CHARS_MAX = 300
+VERIFY_JOBS = 2
+EXIT_INCONCLUSIVE = 2
+"""Exit code of `bitcraps verify` when data that it needs is missing."""
+GAME_PARAMS = GameParams(
     buy_in=1_000_000,
     bank=1_000_000_000,
     betting_min_ms=500,
     betting_max_ms=10_000,
-    thrower_ms=2_000,
+    shooter_ms=2_000,
 )
-"""Nobody is ruined in any run, or the table would rest for want of chips; who is away holds up the
-dice for a second or two, not for half a minute."""
-NODES_FOLDER = "nodes"
+"""Table parameters for process tests.
+
+Stacks are so large that play never stops for lack of chips. An absent shooter delays a roll by only
+two seconds.
+"""
+NODES_DIR = "nodes"
 KEPT_BY_WIPE = ("identity.key", "bitcraps.toml", "table.bin", "node.log")
-STYLES = tuple(STRATEGIES[next(iter(NUMBERS.values()))])
-NOTE = (
-    "real processes: a seed gives the same faults at the same times, and not the same run; "
-    "the digest is of the faults"
+BOT_STRATEGIES = tuple(STRATEGIES[next(iter(NUMBERS.values()))])
+REPRODUCIBILITY_NOTE = (
+    "process tier: a seed repeats the same faults at the same times, but not the same "
+    "run; the digest covers only the faults"
 )
 
 
 @dataclass(slots=True)
-class _Node:
+class ManagedNode:
+    """A node process and the faults that currently affect it."""
+
     index: int
     process: NodeProcess
-    seated: bool = False
-    """Its process is to be there."""
-    stopped: int = 0
-    """How many pauses hold it."""
-    holds: int = 0
-    """How many faults keep it down."""
+    should_run: bool = False
+    """True while the process is expected to be running."""
+    pauses: int = 0
+    """Number of active pause faults."""
+    outages: int = 0
+    """Number of active faults that prevent a restart."""
     wiped: bool = False
-    trouble: trio.Lock = field(default_factory=trio.Lock)
-    """Held while its process or its folder changes."""
+    lock: trio.Lock = field(default_factory=trio.Lock)
+    """Held while the process is started or killed, and while its data directory is accessed."""
 
     @property
     def name(self) -> str:
-        """As the report calls it."""
+        """The node's name in violation messages."""
         return f"node {self.index}"
 
     def signal(self, number: signal.Signals) -> None:
-        """Send a signal if there is a process."""
+        """Send a signal to the node's process if it is running."""
         process = self.process.process
         if process is not None and process.poll() is None:
             process.send_signal(number)
 
 
 class ProcessTierRun:
-    """One table of real nodes in the folders of `root`."""
+    """Runs one table of node processes, with their data directories under `root`."""
 
-    def __init__(self, scenario: s.Scenario, seed: int, root: Path, keep: int) -> None:
-        """Make nothing yet; `run` does all of it."""
+    def __init__(self, scenario: s.Scenario, seed: int, root: Path, trace_limit: int) -> None:
+        """Store the settings. `run` creates the data directories and starts the processes."""
         self.scenario = scenario
-        self.trace = Trace(keep)
+        self.trace = Trace(trace_limit)
         self.violation: Violation | None = None
         self.missing: list[str] = []
-        """What could not be told in the end."""
+        """Final checks that could not be completed."""
         self._seed = seed
         self._root = root
-        self._witness = StoreChecker(scenario.table)
-        self._nodes: list[_Node] = []
-        self._down: tuple[int, ...] = ()
-        self._looked = trio.Event()
+        self._checker = StoreChecker(scenario.table_size)
+        self._nodes: list[ManagedNode] = []
+        self._stay_down: tuple[int, ...] = ()
+        self._polled = trio.Event()
         self._proxies: Proxies
 
-    # Making a table.
+    # Setup.
 
-    def _found(self, ports: Sequence[int]) -> None:
-        """Make folders, keys and everybody's consent: what a lobby leaves behind."""
-        fresh = []
-        for number in range(self.scenario.table):
-            folder = DataDir(self._root / f"new-{number}")
-            write_config(folder, f"player {number}", f"{LOOPBACK}:0")
-            fresh.append((create_keys(folder.identity), folder))
-        fresh.sort(key=lambda pair: pair[0].consensus.public_key)
-        agreed = agreed_table(
-            [keys for keys, _ in fresh],
-            encode_params(TERMS),
+    def _create_table(self, ports: Sequence[int]) -> None:
+        """Create each node's data directory, keys and signed table file, as a lobby would."""
+        members = []
+        for number in range(self.scenario.table_size):
+            data_dir = DataDir(self._root / f"new-{number}")
+            write_config(data_dir, f"player {number}", f"{LOOPBACK}:0")
+            members.append((create_keys(data_dir.identity), data_dir))
+        members.sort(key=lambda pair: pair[0].consensus.public_key)
+        genesis = build_signed_table(
+            [keys for keys, _ in members],
+            encode_params(GAME_PARAMS),
             name="real",
             nonce=random.Random(f"nonce {self._seed}").randbytes(16),
         )
-        everybody = range(len(ports))
-        for at, (_, made) in enumerate(fresh):
-            folder = DataDir(made.root.rename(self._root / f"node-{at}"))
-            addresses = tuple((self._proxies.address(at, other),) for other in everybody)
-            self._table = replace(agreed, addresses=addresses)
-            begin_table(folder, self._table)
-            self._nodes.append(_Node(at, NodeProcess(f"node-{at}", folder, self._words(at))))
+        indexes = range(len(ports))
+        for index, (_, initial_dir) in enumerate(members):
+            data_dir = DataDir(initial_dir.root.rename(self._root / f"node-{index}"))
+            addresses = tuple((self._proxies.address(index, other),) for other in indexes)
+            self._table = replace(genesis, addresses=addresses)
+            store_new_table(data_dir, self._table)
+            self._nodes.append(
+                ManagedNode(index, NodeProcess(f"node-{index}", data_dir, self._build_argv(index)))
+            )
 
-    def _words(self, at: int) -> tuple[str, ...]:
-        words = ("run", "--data", str(self._root / f"node-{at}"))
+    def _build_argv(self, index: int) -> tuple[str, ...]:
+        argv = ("run", "--data", str(self._root / f"node-{index}"))
         pace = str(self.scenario.workload.think.us / US_PER_S)
-        return (*words, "--bot", STYLES[at % len(STYLES)], "--pace", pace)
+        return (*argv, "--bot", BOT_STRATEGIES[index % len(BOT_STRATEGIES)], "--pace", pace)
 
-    # Running it.
+    # Running.
 
     async def run(self, until_ms: int | None, progress: Callable[[int], None]) -> None:
-        """Run the table to its verdict; a check that fails is its violation."""
+        """Run the table, and store the first failed check in `violation`.
+
+        Args:
+            until_ms: If set, stop at this time and skip the final verification.
+            progress: Called periodically with the elapsed time in milliseconds.
+        """
         try:
-            with ExitStack() as held:
+            with ExitStack() as stack:
                 listen = Address(LOOPBACK, 0)
                 ports = [
-                    held.enter_context(held_port(listen)).port for _ in range(self.scenario.table)
+                    stack.enter_context(reserve_port(listen)).port
+                    for _ in range(self.scenario.table_size)
                 ]
-            fabric = build_network_model(self.scenario, random.Random(f"wires {self._seed}"))
-            self._proxies = Proxies(fabric, self.trace, ports)
-            self._proxies.deceived = self._deceived
+            model = build_network_model(self.scenario, random.Random(f"wires {self._seed}"))
+            self._proxies = Proxies(model, self.trace, ports)
+            self._proxies.on_undetected_corruption = self._on_undetected_corruption
             await self._proxies.listen()
-            self._found(ports)
-            async with self._ended():
-                await self._play(until_ms, progress)
+            self._create_table(ports)
+            async with self._stop_nodes_on_exit():
+                await self._run_nodes(until_ms, progress)
             if until_ms is None:
-                await self._judge()
+                await self._verify_stores()
         except* InvariantViolationError as group:
             error: BaseException = group
             while isinstance(error, BaseExceptionGroup):
                 error = error.exceptions[0]
-            rule = str(error).split(maxsplit=1)[0].rstrip(":")
-            self.violation = Violation(rule, str(error), 0, self._proxies.now_ms)
+            self.violation = Violation(rule_of(error), str(error), 0, self._proxies.now_ms)
             self.trace.note(self._proxies.now_ms, -1, "violation", str(error))
-        marks, tolls = self.trace.marks, self._proxies.fabric.tolls
-        marks["rolls"] = len(self._witness.rolls)
-        marks["resets"], marks["corruptions"] = self._proxies.resets, tolls.corrupted
-        marks["swallowed"] = tolls.swallowed
+        counters, network_counts = self.trace.counters, self._proxies.model.counters
+        counters["rolls"] = len(self._checker.rolls)
+        counters["resets"], counters["corruptions"] = self._proxies.resets, network_counts.corrupted
+        counters["mtu_drops"] = network_counts.mtu_drops
 
-    def _deceived(self, a: int, b: int) -> None:
+    def _on_undetected_corruption(self, a: int, b: int) -> None:
         raise InvariantViolationError(
-            f"corruption: node {b} reads on behind a bit flipped on its link to {a}"
+            f"corruption: node {b} kept reading after a bit was flipped on its link to node {a}"
         )
 
     @asynccontextmanager
-    async def _ended(self) -> AsyncIterator[None]:
-        """End every process, in good order if all is well and else by force."""
+    async def _stop_nodes_on_exit(self) -> AsyncIterator[None]:
+        """Stop all node processes on exit: gracefully, or with SIGKILL after an exception."""
         gracefully = False
         try:
             yield
@@ -194,113 +210,117 @@ class ProcessTierRun:
                             node.signal(signal.SIGKILL)
                         nursery.start_soon(node.process.stop)
 
-    async def _play(self, until_ms: int | None, progress: Callable[[int], None]) -> None:
+    async def _run_nodes(self, until_ms: int | None, progress: Callable[[int], None]) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._proxies.run)
             for node in self._nodes:
                 await self._boot(node)
-            with trio.move_on_after(SEATED_SECONDS) as patience:
+            with trio.move_on_after(START_TIMEOUT_SECONDS) as timeout:
                 for node in self._nodes:
-                    await self._seated(node)
-            if patience.cancelled_caught:
+                    await self._wait_until_started(node)
+            if timeout.cancelled_caught:
                 raise InvariantViolationError(
-                    f"start: not all nodes answer within {SEATED_SECONDS} s"
+                    f"start: not all nodes responded within {START_TIMEOUT_SECONDS} s"
                 )
-            self._proxies.begin()
-            nursery.start_soon(self._watch, progress)
+            self._proxies.reset_clock()
+            nursery.start_soon(self._monitor, progress)
             for fault in self.scenario.fault:
-                nursery.start_soon(self._strike, fault)
+                nursery.start_soon(self._inject, fault)
             with trio.move_on_after(float("inf") if until_ms is None else until_ms / 1000):
-                await self._see_it_end()
+                await self._heal_and_check_liveness()
             nursery.cancel_scope.cancel()
 
-    async def _seated(self, node: _Node) -> None:
+    async def _wait_until_started(self, node: ManagedNode) -> None:
         while True:
-            self._look_alive(node)
+            self._check_alive(node)
             try:
-                async with await open_control(node.process.folder.root) as client:
+                async with await open_control(node.process.data_dir.root) as client:
                     await client.status()
                     return
             except OperatorError:
                 await trio.sleep(0.1)
 
-    def _look_alive(self, node: _Node) -> None:
-        """Raise `InvariantViolationError` if a process ended that nobody has ended."""
+    def _check_alive(self, node: ManagedNode) -> None:
+        """Raise `InvariantViolationError` if a node's process exited unexpectedly."""
         process = node.process.process
-        if node.seated and process is not None and process.poll() is not None:
-            words = node.process.last_words().rpartition("bitcraps: ")[2][-WORDS_CHARS_MAX:]
+        if node.should_run and process is not None and process.poll() is not None:
+            message = node.process.log_tail().rpartition("bitcraps: ")[2][-ERROR_CHARS_MAX:]
             raise InvariantViolationError(
-                f"ended: {node.name} ended by itself, exit {process.returncode}: {words}"
+                f"exited: {node.name} exited unexpectedly with code {process.returncode}: {message}"
             )
 
-    async def _boot(self, node: _Node) -> None:
+    async def _boot(self, node: ManagedNode) -> None:
         self.trace.note(self._proxies.now_ms, node.index, "boot")
         await node.process.start()
-        node.seated = True
+        node.should_run = True
 
     # Faults.
 
-    async def _strike(self, fault: s.AnyFault) -> None:
+    async def _inject(self, fault: s.AnyFault) -> None:
         await trio.sleep(fault.at.first_us / US_PER_S)
-        nodes = s.nodes_named(fault)
+        nodes = s.listed_nodes(fault)
         seconds = fault.duration.mean_us / US_PER_S
         host = nodes[0] if len(nodes) == 1 else -1
-        self.trace.note(self._proxies.now_ms, host, "fault", describe(fault))
+        self.trace.note(self._proxies.now_ms, host, "fault", describe_fault(fault))
         match fault:
             case s.Crash() | s.Wipe() | s.Pause():
                 async with trio.open_nursery() as nursery:
                     for index in nodes:
-                        nursery.start_soon(self._hit, self._nodes[index], fault, seconds)
+                        nursery.start_soon(
+                            self._inject_host_fault, self._nodes[index], fault, seconds
+                        )
             case s.Reset():
-                self._proxies.break_off(nodes)
+                self._proxies.reset_connections(nodes)
             case _:
                 if isinstance(fault, s.Partition):
-                    self.trace.mark("partitions")
+                    self.trace.count("partitions")
                 await inject_network_fault(
-                    self._proxies.fabric, fault, self.scenario.link, self._proxies.now_us,
-                    self._proxies.mend,
+                    self._proxies.model, fault, self.scenario.link, self._proxies.now_us,
+                    self._proxies.unblock,
                 )  # fmt: skip
 
-    async def _hit(self, node: _Node, fault: s.AnyFault, seconds: float) -> None:
+    async def _inject_host_fault(
+        self, node: ManagedNode, fault: s.AnyFault, seconds: float
+    ) -> None:
         if isinstance(fault, s.Pause):
-            self.trace.mark("pauses")
-            node.stopped += 1
+            self.trace.count("pauses")
+            node.pauses += 1
             node.signal(signal.SIGSTOP)
             await trio.sleep(seconds)
-            node.stopped -= 1
-            if not node.stopped:
+            node.pauses -= 1
+            if not node.pauses:
                 node.signal(signal.SIGCONT)
             return
         await self._kill(node)
         if isinstance(fault, s.Wipe):
-            async with node.trouble:
+            async with node.lock:
                 self._wipe(node)
         await trio.sleep(seconds)
-        await self._back(node)
+        await self._restart(node)
 
-    async def _kill(self, node: _Node) -> None:
-        """End a process as a power cut would, as far as a process can tell."""
-        node.holds += 1
-        async with node.trouble:
-            if node.seated:
-                self.trace.mark("crashes")
+    async def _kill(self, node: ManagedNode) -> None:
+        """Kill a node with SIGKILL, and keep it down until a matching call to `_restart`."""
+        node.outages += 1
+        async with node.lock:
+            if node.should_run:
+                self.trace.count("crashes")
                 self.trace.note(self._proxies.now_ms, node.index, "crash", "SIGKILL")
-                node.seated = False
-                assert node.process.process is not None, "it was seated"
+                node.should_run = False
+                assert node.process.process is not None, "a running node has a process"
                 node.signal(signal.SIGKILL)
                 await node.process.process.wait()
 
-    async def _back(self, node: _Node) -> None:
-        node.holds -= 1
-        async with node.trouble:
-            if not (node.holds or node.seated or node.index in self._down):
-                self.trace.mark("restarts")
+    async def _restart(self, node: ManagedNode) -> None:
+        node.outages -= 1
+        async with node.lock:
+            if not (node.outages or node.should_run or node.index in self._stay_down):
+                self.trace.count("restarts")
                 await self._boot(node)
-                if node.stopped:
+                if node.pauses:
                     node.signal(signal.SIGSTOP)
 
-    def _wipe(self, node: _Node) -> None:
-        for entry in node.process.folder.root.iterdir():
+    def _wipe(self, node: ManagedNode) -> None:
+        for entry in node.process.data_dir.root.iterdir():
             if entry.name in KEPT_BY_WIPE:
                 continue
             if entry.is_dir():
@@ -308,139 +328,148 @@ class ProcessTierRun:
             else:
                 entry.unlink()
         node.wiped = True
-        self._witness.forget(node.index)
-        self.trace.mark("wipes")
-        self.trace.note(self._proxies.now_ms, node.index, "crash", "the folder is wiped")
+        self._checker.reset_node(node.index)
+        self.trace.count("wipes")
+        self.trace.note(self._proxies.now_ms, node.index, "crash", "data directory wiped")
 
-    # Watching.
+    # Monitoring.
 
-    async def _watch(self, progress: Callable[[int], None]) -> None:
-        """Look at every process and store again and again."""
+    async def _monitor(self, progress: Callable[[int], None]) -> None:
+        """Check every node's process and store periodically, until cancelled."""
         while True:
             for node in self._nodes:
-                async with node.trouble:
-                    if not node.stopped:  # it may hold its file alone
-                        await self._look(node)
-            looked, self._looked = self._looked, trio.Event()
-            looked.set()
+                async with node.lock:
+                    # A suspended process may hold an exclusive lock on its store.
+                    if not node.pauses:
+                        await self._poll_node(node)
+            polled, self._polled = self._polled, trio.Event()
+            polled.set()
             progress(self._proxies.now_ms)
-            await trio.sleep(LOOK_SECONDS)
+            await trio.sleep(POLL_SECONDS)
 
-    async def _look(self, node: _Node) -> None:
-        self._look_alive(node)
-        root = node.process.folder.root
-        found = await trio.to_thread.run_sync(self._witness.look, node.index, root)
-        for height in found:
+    async def _poll_node(self, node: ManagedNode) -> None:
+        self._check_alive(node)
+        root = node.process.data_dir.root
+        heights = await trio.to_thread.run_sync(self._checker.poll, node.index, root)
+        for height in heights:
             self.trace.note(self._proxies.now_ms, -1, "final", f"{height} by node {node.index}")
 
-    async def _see_it_end(self) -> None:
-        """Heal everything when it is time, and wait until the table has shown that it lives."""
-        scenario, witness = self.scenario, self._witness
+    async def _heal_and_check_liveness(self) -> None:
+        """Heal all faults at the scheduled time, then wait for the required rolls."""
+        scenario, checker = self.scenario, self._checker
         await trio.sleep(scenario.heals_at.us / US_PER_S)
         await self._heal()
-        rolls, height = len(witness.rolls), max(witness.newest)
+        rolls, height = len(checker.rolls), max(checker.newest)
         with trio.move_on_after(scenario.liveness.within.us / US_PER_S):
-            while not self._is_done(rolls, height):
-                await self._looked.wait()
+            while not self._has_recovered(rolls, height):
+                await self._polled.wait()
             return
         raise InvariantViolationError(
-            f"liveness: within {scenario.liveness.within} of the end of all faults "
-            f"{len(witness.rolls) - rolls} rolls of {scenario.liveness.rolls}, {self._stand()}"
+            f"liveness: {len(checker.rolls) - rolls} of {scenario.liveness.rolls} rolls "
+            f"within {scenario.liveness.within} after healing: {self._describe_nodes()}"
         )
 
-    def _is_done(self, rolls: int, height: int) -> bool:
-        newest = self._witness.newest
-        follows = max(height, max(newest) - LAG_MAX)
-        return len(self._witness.rolls) - rolls >= self.scenario.liveness.rolls and all(
-            newest[node.index] > follows for node in self._nodes if node.index not in self._down
+    def _has_recovered(self, rolls: int, height: int) -> bool:
+        newest = self._checker.newest
+        lowest_height = max(height, max(newest) - LAG_BLOCKS_MAX)
+        return len(self._checker.rolls) - rolls >= self.scenario.liveness.rolls and all(
+            newest[node.index] > lowest_height
+            for node in self._nodes
+            if node.index not in self._stay_down
         )
 
     async def _heal(self) -> None:
         scenario = self.scenario
-        damaged = {
-            node for fault in scenario.fault if fault.damages for node in s.nodes_named(fault)
+        faulty = {
+            node
+            for fault in scenario.fault
+            if fault.counts_as_faulty
+            for node in s.listed_nodes(fault)
         }
-        healthy = [at for at in range(scenario.table) if at not in damaged]
-        down = min(scenario.number(scenario.liveness.down), len(healthy))
-        self._down = tuple(random.Random(f"down {self._seed}").sample(healthy, down))
-        text = f"down {self._down}" if self._down else ""
+        healthy = [index for index in range(scenario.table_size) if index not in faulty]
+        down_count = min(scenario.resolve_count(scenario.liveness.down), len(healthy))
+        self._stay_down = tuple(random.Random(f"down {self._seed}").sample(healthy, down_count))
+        text = f"down {self._stay_down}" if self._stay_down else ""
         self.trace.note(self._proxies.now_ms, -1, "heal", text)
         self._proxies.heal()
-        for index in self._down:
+        for index in self._stay_down:
             await self._kill(self._nodes[index])
 
-    def _stand(self) -> str:
+    def _describe_nodes(self) -> str:
         return "; ".join(
-            f"{node.name} at block {self._witness.newest[node.index]}"
-            + ("" if node.seated else ", down")
+            f"{node.name} at block {self._checker.newest[node.index]}"
+            + ("" if node.should_run else ", down")
             for node in self._nodes
         )
 
-    # The verdict.
+    # Final verification.
 
-    async def _judge(self) -> None:
-        """Look at the folders that the processes left, every block of them."""
+    async def _verify_stores(self) -> None:
+        """Check every block in the stopped nodes' stores, and run `bitcraps verify` on each."""
         for node in self._nodes:
-            root = node.process.folder.root
-            while self._witness.look(node.index, root) or self._is_behind(node):
+            root = node.process.data_dir.root
+            while self._checker.poll(node.index, root) or self._has_unchecked_blocks(node):
                 continue
-            read_end(node.index, root)
-        limit = trio.CapacityLimiter(VERIFIED_AT_ONCE)
+            check_final_state(node.index, root)
+        limiter = trio.CapacityLimiter(VERIFY_JOBS)
         bets = dict.fromkeys(range(len(self._nodes)), 0)
 
-        async def check(node: _Node) -> None:
-            async with limit:
-                code, told = await verify_folder(node.process.folder.root, self._table.chain_id)
-            is_far = node.wiped and self._witness.newest[node.index] > BEHIND_BLOCKS
-            if code == CANNOT_TELL:
-                if not is_far:  # else it has fetched the state as a whole
-                    self.missing.append(f"proof of {node.name}: {told.get('why', '')}")
+        async def check(node: ManagedNode) -> None:
+            async with limiter:
+                code, result = await verify_data_dir(
+                    node.process.data_dir.root, self._table.chain_id
+                )
+            used_state_sync = node.wiped and self._checker.newest[node.index] > SYNC_LAG_BLOCKS
+            if code == EXIT_INCONCLUSIVE:
+                # After a state sync, a node is expected to lack the early blocks.
+                if not used_state_sync:
+                    self.missing.append(f"verification of {node.name}: {result.get('reason', '')}")
             elif code:
                 raise InvariantViolationError(
-                    f"verify: {node.name}: exit {code}: {told.get('why', '')}"
+                    f"verify: {node.name}: exit {code}: {result.get('reason', '')}"
                 )
-            bets[node.index] = int(told.get("payouts", 0))
+            bets[node.index] = int(result.get("payouts", 0))
 
         async with trio.open_nursery() as nursery:
             for node in self._nodes:
                 nursery.start_soon(check, node)
-        self.trace.marks["bets_settled"] = max(bets.values())
+        self.trace.counters["bets_settled"] = max(bets.values())
 
-    def _is_behind(self, node: _Node) -> bool:
-        return self._witness.heights[node.index] < self._witness.newest[node.index]
+    def _has_unchecked_blocks(self, node: ManagedNode) -> bool:
+        return self._checker.heights[node.index] < self._checker.newest[node.index]
 
 
 def run_process_tier(
-    run: Run, *, keep: int, until_ms: int | None, progress: Callable[[int], None]
+    run: Run, *, trace_limit: int, until_ms: int | None, progress: Callable[[int], None]
 ) -> RunResult:
-    """Run a resolved scenario of tier `real`.
+    """Run a resolved scenario in the process tier.
 
     Raises:
-        SystemExit: On SIGTERM or Ctrl-C, with 128 and the number of the signal, when all processes
-            have ended.
+        SystemExit: SIGTERM or SIGINT was received. It is raised after all nodes have exited, with
+            code 128 plus the signal number.
     """
-    with ExitStack() as held:
-        if run.folder is None:
-            root = Path(held.enter_context(tempfile.TemporaryDirectory(prefix="netsim-")))
+    with ExitStack() as stack:
+        if run.directory is None:
+            root = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="netsim-")))
         else:
-            root = run.folder / NODES_FOLDER
+            root = run.directory / NODES_DIR
             root.mkdir(parents=True)
-        table = ProcessTierRun(run.resolved, run.seed, root, keep)
-        seconds = trio.run(_until_signalled, table, until_ms, progress)
-        run.happenings[0] = table.trace.happenings()
+        table = ProcessTierRun(run.resolved, run.seed, root, trace_limit)
+        seconds = trio.run(_run_until_signal, table, until_ms, progress)
+        run.traces[0] = table.trace.retained_events()
     return RunResult(
         violations=() if table.violation is None else (table.violation,),
         digest=scenario_hash(run.resolved),
         events=table.trace.events,
         sim_seconds=round(seconds, 3),
-        marks=table.trace.marks,
+        counters=table.trace.counters,
         missing=tuple(table.missing),
         done=until_ms is None,
-        note=NOTE,
+        note=REPRODUCIBILITY_NOTE,
     )
 
 
-async def _until_signalled(
+async def _run_until_signal(
     table: ProcessTierRun, until_ms: int | None, progress: Callable[[int], None]
 ) -> float:
     interrupted = 0

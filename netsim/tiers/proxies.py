@@ -1,9 +1,9 @@
-"""The network between real nodes: a proxy on loopback for each direction in which one dials another.
+"""Fault-injecting TCP proxies on loopback, one for each ordered pair of node processes.
 
-Node processes know each other by their proxies' addresses alone. What one end writes is cut into
-segments, and the fabric says when each reaches the other end, and in which state. A segment on a cut
-link waits for it to be mended, as TCP repeats it; a flipped bit arrives flipped, and the cipher of
-the nodes must find it. Loss is a delay here: TCP repeats what is lost. Connections are broken off
+Nodes have only the proxies' addresses for their peers. A proxy splits each stream into segments,
+and the network model decides when each segment arrives and whether it is corrupted. As with TCP
+retransmission, a lost segment is only delayed, and a segment on a cut link waits until the link
+heals. A flipped bit is delivered, so the nodes' encryption must detect it. Connections are reset
 with RST.
 """
 
@@ -17,34 +17,37 @@ from dataclasses import dataclass, field
 import trio
 
 from netsim.model.distributions import US_PER_MS, US_PER_S
-from netsim.model.network_model import Mutation, NetworkModel
+from netsim.model.network_model import Integrity, NetworkModel
 from netsim.model.trace import Trace
 
 LOOPBACK = "127.0.0.1"
 SEGMENT_BYTES = 16 << 10
 SEGMENTS_MAX = 16
-"""Under way in one direction of a connection; beyond them its proxy reads no more."""
-DECEIVED_BYTES_MAX = 256 << 10
-"""A node that takes so much behind a flipped bit has not noticed: longer than any record."""
+"""Limit on segments in flight per direction of a connection. At the limit, reading pauses."""
+UNDETECTED_BYTES_MAX = 256 << 10
+"""A node that accepts this many bytes after a flipped bit has failed to detect it.
+
+The limit is larger than any encrypted record.
+"""
 _Segment = tuple[float, bytes, bool]
-"""When it arrives, its bytes, and whether one was flipped."""
+"""Arrival time on trio's clock, the data, and whether a bit was flipped."""
 _RESET = struct.pack("ii", 1, 0)
-"""SO_LINGER of no time: closing sends RST (socket(7))."""
+"""SO_LINGER with a zero timeout, which makes closing a socket send RST (see socket(7))."""
 
 
 @dataclass(slots=True, eq=False)
 class _Connection:
-    """One connection that `a` dialled. `passed` counts what `b` or `a` took behind a flipped bit."""
+    """A proxied connection that node `a` dialed to node `b`."""
 
     a: int
     b: int
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     sockets: list[trio.SocketStream] = field(default_factory=list)
-    corrupt: bool = False
-    passed: int = 0
+    is_corrupted: bool = False
+    bytes_after_corruption: int = 0
 
-    def break_off(self) -> None:
-        """Reset both ends, from any task."""
+    def reset(self) -> None:
+        """Reset both ends of the connection. Any task may call this."""
         for stream in self.sockets:
             with suppress(OSError):
                 stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
@@ -52,52 +55,54 @@ class _Connection:
 
 
 class Proxies:
-    """All links of a table; see the module's text. Call `listen`, then start `run`."""
+    """The proxies between all node processes of one table. Call `listen`, then `run`."""
 
-    def __init__(self, fabric: NetworkModel, trace: Trace, ports: Sequence[int]) -> None:
-        """`ports` are where the nodes listen; virtual time begins now."""
-        self.fabric = fabric
+    def __init__(self, model: NetworkModel, trace: Trace, ports: Sequence[int]) -> None:
+        """Start the clock. `ports` are the loopback ports on which the nodes listen."""
+        self.model = model
         self.resets = 0
-        self.deceived: Callable[[int, int], None] = lambda _a, _b: None
-        """Called when a node goes on reading a connection on which a bit was flipped."""
+        self.on_undetected_corruption: Callable[[int, int], None] = lambda _a, _b: None
+        """Called with the sender and the receiver if a node keeps reading a corrupted
+        connection.
+        """
         self._trace = trace
         self._ports = ports
-        self._began = trio.current_time()
+        self._started = trio.current_time()
         self._listeners: dict[tuple[int, int], trio.SocketListener] = {}
-        self._open: list[_Connection] = []
-        self._mended = trio.Event()
+        self._connections: list[_Connection] = []
+        self._unblocked = trio.Event()
 
     @property
     def now_us(self) -> int:
-        """Microseconds since the beginning."""
-        return round((trio.current_time() - self._began) * US_PER_S)
+        """Microseconds since the clock was started or reset."""
+        return round((trio.current_time() - self._started) * US_PER_S)
 
     @property
     def now_ms(self) -> int:
-        """Milliseconds since the beginning."""
+        """Milliseconds since the clock was started or reset."""
         return self.now_us // US_PER_MS
 
-    def begin(self) -> None:
-        """Let time begin again: what was before was no part of the run."""
-        self._began = trio.current_time()
+    def reset_clock(self) -> None:
+        """Reset the clock and the links' state, so that node startup is not part of the run."""
+        self._started = trio.current_time()
         for node in range(len(self._ports)):
-            self.fabric.forget(node)
+            self.model.reset_node(node)
 
     async def listen(self) -> None:
-        """Take a port for each ordered pair of nodes."""
+        """Open a listener for each ordered pair of nodes."""
         for a in range(len(self._ports)):
             for b in range(len(self._ports)):
                 if a != b:
-                    [one] = await trio.open_tcp_listeners(0, host=LOOPBACK)
-                    self._listeners[a, b] = one
+                    [listener] = await trio.open_tcp_listeners(0, host=LOOPBACK)
+                    self._listeners[a, b] = listener
 
     def address(self, a: int, b: int) -> str:
-        """Return where `a` reaches `b`: itself directly, others through their proxy."""
+        """Return the address at which node `a` reaches node `b`: a proxy, unless they are equal."""
         port = self._ports[b] if a == b else self._listeners[a, b].socket.getsockname()[1]
         return f"{LOOPBACK}:{port}"
 
     async def run(self) -> None:
-        """Carry until cancelled."""
+        """Accept and forward connections until cancelled."""
         async with trio.open_nursery() as nursery:
             for (a, b), listener in self._listeners.items():
                 nursery.start_soon(self._accept, a, b, listener)
@@ -108,95 +113,102 @@ class Proxies:
 
         await trio.serve_listeners(handle, [listener])
 
-    def mend(self, pairs: Sequence[tuple[int, int]]) -> None:
-        """Undo one cut of each link; what waits goes on its way."""
-        self.fabric.unblock(pairs)
-        self._let_go()
+    def unblock(self, pairs: Sequence[tuple[int, int]]) -> None:
+        """Remove one cut from each of these links, and retry the segments that were waiting."""
+        self.model.unblock(pairs)
+        self._wake_waiters()
 
     def heal(self) -> None:
-        """Let the network be as at the start."""
-        self.fabric.heal()
-        self._let_go()
+        """End all network faults, and retry the segments that were waiting."""
+        self.model.heal()
+        self._wake_waiters()
 
-    def _let_go(self) -> None:
-        mended, self._mended = self._mended, trio.Event()
-        mended.set()
+    def _wake_waiters(self) -> None:
+        unblocked, self._unblocked = self._unblocked, trio.Event()
+        unblocked.set()
 
-    def break_off(self, nodes: Iterable[int]) -> None:
-        """Reset every connection of these nodes."""
-        some = tuple(nodes)
-        for one in [one for one in self._open if one.a in some or one.b in some]:
+    def reset_connections(self, nodes: Iterable[int]) -> None:
+        """Reset every connection to or from these nodes."""
+        targets = tuple(nodes)
+        for connection in [
+            connection
+            for connection in self._connections
+            if connection.a in targets or connection.b in targets
+        ]:
             self.resets += 1
-            one.break_off()
+            connection.reset()
 
-    async def _connect(self, a: int, b: int, near: trio.SocketStream) -> None:
-        """Carry one connection to its end."""
-        one = _Connection(a, b, sockets=[near])
-        self._open.append(one)
+    async def _connect(self, a: int, b: int, client: trio.SocketStream) -> None:
+        """Connect to node `b`, and forward data in both directions until the connection ends."""
+        connection = _Connection(a, b, sockets=[client])
+        self._connections.append(connection)
         try:
-            with one.scope:
-                when, _ = await self._through(a, b, b"")
-                await trio.sleep_until(when)
-                far = await trio.open_tcp_stream(LOOPBACK, self._ports[b])
-                one.sockets.append(far)
-                async with far, trio.open_nursery() as nursery:
-                    nursery.start_soon(self._carry, one, near, far, a, b)
-                    nursery.start_soon(self._carry, one, far, near, b, a)
+            with connection.scope:
+                arrival, _ = await self._schedule_segment(a, b, b"")
+                await trio.sleep_until(arrival)
+                server = await trio.open_tcp_stream(LOOPBACK, self._ports[b])
+                connection.sockets.append(server)
+                async with server, trio.open_nursery() as nursery:
+                    nursery.start_soon(self._forward, connection, client, server, a, b)
+                    nursery.start_soon(self._forward, connection, server, client, b, a)
         except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
-            one.break_off()  # one end is gone, or nobody listens there
+            connection.reset()  # One end closed, or node `b` is not listening.
         finally:
-            self._open.remove(one)
+            self._connections.remove(connection)
 
-    async def _carry(
+    async def _forward(
         self,
-        one: _Connection,
+        connection: _Connection,
         source: trio.SocketStream,
         sink: trio.SocketStream,
         a: int,
         b: int,
     ) -> None:
-        """Carry one direction until its end has arrived."""
-        into, out = trio.open_memory_channel[_Segment](SEGMENTS_MAX)
+        """Forward one direction of a connection until end of stream."""
+        send_channel, receive_channel = trio.open_memory_channel[_Segment](SEGMENTS_MAX)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._arrive, one, sink, out, (a, b))
-            async with into:
+            nursery.start_soon(self._deliver, connection, sink, receive_channel, (a, b))
+            async with send_channel:
                 while data := await source.receive_some(SEGMENT_BYTES):
-                    when, state = await self._through(a, b, data)
-                    flipped = state is Mutation.CORRUPT
+                    arrival, mutation = await self._schedule_segment(a, b, data)
+                    flipped = mutation is Integrity.CORRUPT
                     if flipped:
                         middle = len(data) // 2
                         data = data[:middle] + bytes((data[middle] ^ 1,)) + data[middle + 1 :]
-                    await into.send((when, data, flipped))
+                    await send_channel.send((arrival, data, flipped))
 
-    async def _arrive(
+    async def _deliver(
         self,
-        one: _Connection,
+        connection: _Connection,
         sink: trio.SocketStream,
-        out: "trio.MemoryReceiveChannel[_Segment]",
-        way: tuple[int, int],
+        segments: "trio.MemoryReceiveChannel[_Segment]",
+        direction: tuple[int, int],
     ) -> None:
-        async for when, data, flipped in out:
-            await trio.sleep_until(when)
+        async for arrival, data, flipped in segments:
+            await trio.sleep_until(arrival)
             await sink.send_all(data)
-            one.corrupt = one.corrupt or flipped
-            one.passed += len(data) if one.corrupt else 0
-            if one.passed > DECEIVED_BYTES_MAX:
-                self.deceived(*way)
+            connection.is_corrupted = connection.is_corrupted or flipped
+            connection.bytes_after_corruption += len(data) if connection.is_corrupted else 0
+            if connection.bytes_after_corruption > UNDETECTED_BYTES_MAX:
+                self.on_undetected_corruption(*direction)
         await sink.send_eof()
 
-    async def _through(self, a: int, b: int, data: bytes) -> tuple[float, Mutation]:
-        """Return when a segment arrives, on trio's clock, and how; waits while the link is cut."""
-        first = True
+    async def _schedule_segment(self, a: int, b: int, data: bytes) -> tuple[float, Integrity]:
+        """Return a segment's arrival time on trio's clock, and whether it arrives corrupted.
+
+        This waits while the link is cut, and retries a segment that the network model refuses.
+        """
+        is_first_attempt = True
         while True:
-            cut = (a, b) in self.fabric.blocked
-            deliveries = self.fabric.submit(self.now_us, a, b, len(data))
+            is_cut = (a, b) in self.model.blocked
+            deliveries = self.model.submit(self.now_us, a, b, len(data))
             if deliveries:
-                [(at_us, state)] = deliveries
+                [(at_us, mutation)] = deliveries
                 if data:
-                    self._trace.piece(self.now_ms, a, b, at_us // US_PER_MS, len(data))
-                return self._began + at_us / US_PER_S, state if data else Mutation.INTACT
-            if first and data:
-                self._trace.piece(self.now_ms, a, b, -1, len(data))
-            first = False
-            with trio.move_on_after(math.inf if cut else self.fabric.retry_us() / US_PER_S):
-                await self._mended.wait()
+                    self._trace.segment(self.now_ms, a, b, at_us // US_PER_MS, len(data))
+                return self._started + at_us / US_PER_S, mutation if data else Integrity.INTACT
+            if is_first_attempt and data:
+                self._trace.segment(self.now_ms, a, b, -1, len(data))
+            is_first_attempt = False
+            with trio.move_on_after(math.inf if is_cut else self.model.retry_us() / US_PER_S):
+                await self._unblocked.wait()

@@ -1,7 +1,7 @@
-"""The life of one bet, in sentences: asked for, signed, final, closed, thrown and paid.
+"""Timeline of one bet for `bitcraps log explain`: submitted, finalized, rolled and paid.
 
-What the table agreed on is what `bitcraps prove --bet` proves to a stranger; the times at which things came to
-a node are that node's own.
+The agreed facts are the same ones that `bitcraps prove --bet` proves to a third party. The times
+are those of the recording node's own clock.
 """
 
 from contextlib import suppress
@@ -11,132 +11,141 @@ from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Certificate, FrameType
 from consensus.vss.reveal import RevealPayload
-from node.analysis.sources import Recording, Step, play
-from node.analysis.time_format import clock, day
+from node.analysis.sources import Recording, Step, replay_entries
+from node.analysis.time_format import format_date, format_time
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import RollResult, describe
 from node.game.registry import rules_of_table
 from node.game.rules import BetKey, GameRules
-from node.proofs.bet_outcome import BetName, BetTrail, ProvedGame, ProvedRoll
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
 from node.proofs.receipt import operation_text
-from node.recording.entries import Kind
+from node.recording.entries import InputKind
 from node.recording.playback import submission_of
 from node.recording.ring_buffer import read_entries
-from node.replica.effects import Played
+from node.replica.effects import BlockExecuted
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.replica import Replica
 
 
-def explain_bet(source: Recording, name: BetName) -> list[str]:
-    """Return the life of a bet as a node saw it, a sentence a line.
+def explain_bet(source: Recording, bet_id: BetId) -> list[str]:
+    """Return the timeline of a bet as one node observed it, one event per line.
 
     Raises:
-        OperatorError: There is no such bet in the recording.
+        OperatorError: The recording does not contain the bet.
     """
-    life = _Life(name)
-    for told in play(read_entries(source.files)):
-        if isinstance(told, Step):
-            life.take(told)
-            if life.is_over:
+    timeline = _BetTimeline(bet_id)
+    for item in replay_entries(read_entries(source.files)):
+        if isinstance(item, Step):
+            timeline.process(item)
+            if timeline.is_complete:
                 break
-    if life.lines and not life.is_over:
-        life.lines.append("it still lies on the layout where the recording ends")
-    if not life.lines:
+    if timeline.lines and not timeline.is_complete:
+        timeline.lines.append("the bet is still on the layout at the end of the recording")
+    if not timeline.lines:
         raise OperatorError(
-            f"block {name.height} is not in this recording: `bitcraps prove --list` names the bets"
+            f"block {bet_id.height} is not in this recording: `bitcraps prove --list` shows "
+            "the bet ids"
         )
-    return [f"{day(life.final_ms)}:", *life.lines]
+    return [f"{format_date(timeline.final_ms)}:", *timeline.lines]
 
 
-class _Life:
-    """Goes along with a recording and takes down what concerns the bet."""
+class _BetTimeline:
+    """Consumes the steps of a replay and collects the lines that concern one bet."""
 
-    def __init__(self, name: BetName) -> None:
+    def __init__(self, bet_id: BetId) -> None:
         self.lines: list[str] = []
-        self.is_over = False
+        self.is_complete = False
         self.final_ms = 0
-        """When the block that placed it was final here."""
-        self._name = name
+        """Wall-clock time at which this node finalized the block that placed the bet."""
+        self._bet_id = bet_id
         self._ms = 0
-        self._asked: dict[AnyOperation, int] = {}  # when the player here asked for it last
-        self._seen: dict[bytes, int] = {}  # when this node had an action first
+        # When the local player last submitted each operation.
+        self._submitted_ms: dict[AnyOperation, int] = {}
+        self._first_seen_ms: dict[bytes, int] = {}  # When this node first saw each action.
         self._block: Committed | None = None
-        self._trail: BetTrail | None = None
+        self._tracker: BetTracker | None = None
         self._player = self._slot = 0
-        self._before: ProvedGame | None = None  # the game behind the last block
-        self._rolls: dict[int, None] = {}  # the joint rolls in which it is thrown for
-        self._told: list[str] = []  # of the roll under way: of no use if it decides nothing
+        self._previous_game: ProvedGame | None = None  # The session after the previous block.
+        # Numbers of the pending beacon rolls for the bet's session.
+        self._pending_rolls: dict[int, None] = {}
+        # Lines about the pending roll. They are discarded if it does not affect the bet.
+        self._pending_lines: list[str] = []
 
-    def take(self, step: Step) -> None:
-        """Take an input and what it led to."""
-        replica, given = step.played.replica, step.given
-        self._ms = given.wall_ms
-        for ticket, operation in given.given if given.kind == Kind.SUBMIT else ():
-            self._asked[submission_of(ticket, operation).operation] = self._ms
-        for _, frame in given.given if given.kind == Kind.RECEIVE else ():
-            self._see(frame)
-        for number, message in step.heard if self._rolls else ():
-            if number is FrameType.REVEAL and isinstance(message, Envelope):
-                with suppress(DecodeError):  # a peer may say anything
-                    self._note_share(message, replica)
+    def process(self, step: Step) -> None:
+        """Process one replayed input and its effects."""
+        replica, entry = step.playback.replica, step.entry
+        self._ms = entry.wall_ms
+        for ticket, operation in entry.arguments if entry.kind == InputKind.SUBMIT else ():
+            self._submitted_ms[submission_of(ticket, operation).operation] = self._ms
+        for _, frame in entry.arguments if entry.kind == InputKind.RECEIVE else ():
+            self._record_action(frame)
+        for frame_type, message in step.messages if self._pending_rolls else ():
+            if frame_type is FrameType.REVEAL and isinstance(message, Envelope):
+                with suppress(DecodeError):  # A peer may send malformed messages.
+                    self._record_reveal(message, replica)
         for effect in step.effects:
             match effect:
                 case Send(_, frame):
-                    self._see(frame)
+                    self._record_action(frame)
                 case Committed():
                     self._block = effect
-                case Played(height) if height == self._name.height:
-                    self._place(effect, replica)
-                case Played() if self._trail is not None and not self.is_over:
-                    self._follow(effect, replica, self._trail)
+                case BlockExecuted(height) if height == self._bet_id.height:
+                    self._on_bet_block(effect, replica)
+                case BlockExecuted() if self._tracker is not None and not self.is_complete:
+                    self._on_later_block(effect, replica, self._tracker)
                 case _:
                     pass
 
-    def _see(self, frame: bytes) -> None:
-        if self._trail is None and frame[0] == FrameType.ACTION:
-            self._seen.setdefault(frame[1:], self._ms)
+    def _record_action(self, frame: bytes) -> None:
+        if self._tracker is None and frame[0] == FrameType.ACTION:
+            self._first_seen_ms.setdefault(frame[1:], self._ms)
 
-    def _line(self, text: str) -> str:
-        return f"{clock(self._ms)}.{self._ms % 1_000:03}  {text}"
+    def _format_line(self, text: str) -> str:
+        return f"{format_time(self._ms)}.{self._ms % 1_000:03}  {text}"
 
-    def _say(self, text: str) -> None:
-        self.lines.append(self._line(text))
+    def _add_line(self, text: str) -> None:
+        self.lines.append(self._format_line(text))
 
-    def _note_share(self, message: Envelope, replica: Replica) -> None:
-        who = replica.validators.index_of_kid.get(message.kid)
+    def _record_reveal(self, message: Envelope, replica: Replica) -> None:
+        validator = replica.validators.index_of_kid.get(message.kid)
         roll = decode_as(message.payload, RevealPayload).roll
-        if who is not None and roll in self._rolls:
+        if validator is not None and roll in self._pending_rolls:
             membership = replica.final.membership
-            name = membership.members[membership.voters[who]].nickname
-            self._told.append(self._line(f"{name}'s shares of the dice were here"))
+            name = membership.members[membership.validator_slots[validator]].nickname
+            self._pending_lines.append(self._format_line(f"received {name}'s dice shares"))
 
-    # The beginning.
+    # Placing the bet.
 
-    def _place(self, played: Played, replica: Replica) -> None:
-        """Find the operation in its block, and say how it got there."""
-        assert self._block is not None, "a block is final before it is played"
+    def _on_bet_block(self, executed: BlockExecuted, replica: Replica) -> None:
+        """Find the bet's operation in its block and describe how it got there."""
+        assert self._block is not None, "a block is finalized before it is executed"
         self.final_ms = self._ms
-        index, wanted = 0, self._name.index
+        index, wanted_index = 0, self._bet_id.index
         for envelope, (player, _, receipts) in zip(
-            self._block.body.actions, played.result.actions, strict=True
+            self._block.body.actions, executed.result.actions, strict=True
         ):
             operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
-            if wanted < index + len(operations):
-                operation, receipt = operations[wanted - index], receipts[wanted - index]
+            if wanted_index < index + len(operations):
+                operation, receipt = (
+                    operations[wanted_index - index],
+                    receipts[wanted_index - index],
+                )
                 rules = rules_of_table(replica.setup.params.rules)
                 assert not isinstance(rules, str), rules
-                self._tell_beginning(operation, envelope, player, replica, rules)
+                self._describe_submission(operation, envelope, player, replica, rules)
                 if receipt.code:
-                    self._say(f"the table refused it: {describe(receipt, rules)}")
-                    self.is_over = True
+                    self._add_line(f"the table refused it: {describe(receipt, rules)}")
+                    self.is_complete = True
                 else:
-                    self._begin(operation, player, replica)
+                    self._start_tracking(operation, player, replica)
                 return
             index += len(operations)
-        raise OperatorError(f"block {self._name.height} has {index} operations and no {wanted}")
+        raise OperatorError(
+            f"block {self._bet_id.height} has no operation {wanted_index}: it has only {index}"
+        )
 
-    def _tell_beginning(
+    def _describe_submission(
         self,
         operation: AnyOperation,
         envelope: bytes,
@@ -145,38 +154,39 @@ class _Life:
         rules: GameRules,
     ) -> None:
         block, membership, now_ms = self._block, replica.final.membership, self._ms
-        assert block is not None, "a block is final before it is played"
+        assert block is not None, "a block is finalized before it is executed"
         name = membership.members[player].nickname
-        asked_ms = self._asked.get(operation) if player == replica.player else None
-        if asked_ms is not None:
-            self._ms = asked_ms
-            self._say(f"{name} asked here to {operation_text(operation, rules)}")
-        self._ms = self._seen.get(envelope, now_ms)
-        asks = "" if asked_ms is not None else f", to {operation_text(operation, rules)}"
-        self._say(f"{name}'s signed action was here{asks}")
+        submitted_ms = self._submitted_ms.get(operation) if player == replica.player else None
+        if submitted_ms is not None:
+            self._ms = submitted_ms
+            self._add_line(f"{name} submitted a request to {operation_text(operation, rules)}")
+        self._ms = self._first_seen_ms.get(envelope, now_ms)
+        request = "" if submitted_ms is not None else f" to {operation_text(operation, rules)}"
+        self._add_line(f"this node first saw {name}'s signed action{request}")
         self._ms = now_ms
-        leader = membership.members[membership.voters[block.header.proposer]].nickname
+        leader = membership.members[membership.validator_slots[block.header.proposer]].nickname
         votes = ""
         if block.certificate:
             signers = decode_as(block.certificate, Certificate).signers
-            votes = f" and {sum(byte.bit_count() for byte in signers)} of {len(membership.voters)} finalized"
-        self._say(f"block {block.height} with it was final, which {leader} proposed{votes}")
+            signer_count = sum(byte.bit_count() for byte in signers)
+            votes = f" and finalized by {signer_count} of {len(membership.validator_slots)}"
+        self._add_line(f"it became final in block {block.height}, proposed by {leader}{votes}")
 
-    def _begin(self, operation: AnyOperation, player: int, replica: Replica) -> None:
-        """Begin to follow the bet, if it is one."""
+    def _start_tracking(self, operation: AnyOperation, player: int, replica: Replica) -> None:
+        """Start tracking the bet, or end the timeline if the operation is not a bet."""
         bets = bets_of(operation)
-        if len(bets) > 1 and (self._name.part is None or self._name.part >= len(bets)):
-            names = ", ".join(f"{self._name.text}.{part}" for part in range(len(bets)))
-            raise OperatorError(f"{self._name.text} placed several bets: name one of {names}")
+        if len(bets) > 1 and (self._bet_id.part is None or self._bet_id.part >= len(bets)):
+            names = ", ".join(f"{self._bet_id.text}.{part}" for part in range(len(bets)))
+            raise OperatorError(f"{self._bet_id.text} placed several bets: choose one of {names}")
         if not bets:
-            self.is_over = True
+            self.is_complete = True
             return
-        placed: PlaceBet = bets[self._name.part or 0]
+        placed: PlaceBet = bets[self._bet_id.part or 0]
         self._player, self._slot = player, placed.session
-        self._trail = BetTrail(player, placed, self._name)
-        self._before = self._game(replica)
+        self._tracker = BetTracker(player, placed, self._bet_id)
+        self._previous_game = self._game(replica)
 
-    # The way to its end.
+    # Following the bet to its end.
 
     def _game(self, replica: Replica) -> ProvedGame:
         state = replica.final
@@ -184,65 +194,75 @@ class _Life:
             height=state.height, slot=self._slot, session=state.game.sessions[self._slot]
         )
 
-    def _follow(self, played: Played, replica: Replica, trail: BetTrail) -> None:
-        """Go on behind one more block."""
-        result, before = played.result, self._before
-        assert before is not None, "a bet lies in a game"
+    def _on_later_block(
+        self, executed: BlockExecuted, replica: Replica, tracker: BetTracker
+    ) -> None:
+        """Describe the effect of the next executed block on the bet."""
+        result, before = executed.result, self._previous_game
+        assert before is not None, "the session was recorded when the bet was placed"
         for roll in result.rolls:
             if roll.session == self._slot:
-                self._rolls.clear()
-                if trail.row_of(roll) is None:
-                    self._told.clear()
-                    news = _news(roll, before)
-                    self._say(f"the dice were {_dice(roll)}{news}, which decided nothing for it")
+                self._pending_rolls.clear()
+                if tracker.row_of(roll) is None:
+                    self._pending_lines.clear()
+                    board_change = _board_change_text(roll, before)
+                    self._add_line(
+                        f"rolled {_dice_text(roll)}{board_change}, which did not affect the bet"
+                    )
                 else:
-                    self.lines += self._told
-                    self._told.clear()
-                    trail.follow(ProvedRoll(height=played.height, result=roll, game=before))
-                    self._pay(trail, roll, replica)
+                    self.lines += self._pending_lines
+                    self._pending_lines.clear()
+                    tracker.apply_roll(ProvedRoll(height=executed.height, result=roll, game=before))
+                    self._describe_payout(tracker, roll, replica)
         if self._slot in result.closed:
-            self._rolls = {
+            self._pending_rolls = {
                 number: None
                 for number, slots in replica.final.closed.items()
                 if self._slot in slots
             }
-            self._told.append(self._line(f"betting closed with block {played.height}"))
-        self._before = self._game(replica)
-        if not self.is_over and trail.find(self._before) is None:
-            self._say(f"it came down with block {played.height}, before a roll decided it")
-            self.is_over = True
+            self._pending_lines.append(
+                self._format_line(f"betting closed in block {executed.height}")
+            )
+        self._previous_game = self._game(replica)
+        if not self.is_complete and tracker.find(self._previous_game) is None:
+            self._add_line(
+                f"the bet was taken down in block {executed.height}, before a roll decided it"
+            )
+            self.is_complete = True
 
-    def _pay(self, trail: BetTrail, roll: RollResult, replica: Replica) -> None:
-        row, rules = trail.rows[-1], rules_of_table(replica.setup.params.rules)
+    def _describe_payout(self, tracker: BetTracker, roll: RollResult, replica: Replica) -> None:
+        row, rules = tracker.rows[-1], rules_of_table(replica.setup.params.rules)
         assert not isinstance(rules, str), rules
         if row.lost:
-            became = f"it lost {row.lost:,}"
+            outcome = f"the bet lost {row.lost:,}"
         elif row.profit:
-            became = f"it won {row.profit:,}"
+            outcome = f"the bet won {row.profit:,}"
         elif row.returned:
-            became = f"its {row.returned:,} chips came back"
+            outcome = f"the bet's {row.returned:,} chips were returned"
         else:
-            became = f"it moved to {rules.bet_name(BetKey(row.new_kind, row.new_number))}"
-        rack = f"{replica.final.game.accounts[self._player].chips:,} behind block {trail.height}"
+            outcome = f"the bet moved to {rules.bet_name(BetKey(row.new_kind, row.new_number))}"
+        stack = f"{replica.final.game.accounts[self._player].chips:,} after block {tracker.height}"
         if row.returned:
-            rack = f"{row.returned:,} chips went to the rack, which holds {rack}"
+            stack = f"{row.returned:,} chips went to the player's stack, which is {stack}"
         else:
-            rack = f"the rack holds {rack}"
-        self._say(f"the dice were {_dice(roll)}: {became}; {rack}")
-        if trail.is_decided:
-            self.is_over = True
-            name = self._name.text
+            stack = f"the player's stack is {stack}"
+        self._add_line(f"rolled {_dice_text(roll)}: {outcome}; {stack}")
+        if tracker.is_decided:
+            self.is_complete = True
+            bet_id = self._bet_id.text
             self.lines.append(
-                f"proof: bitcraps prove --bet {name} > bet.proof; bitcraps verify bet.proof"
+                f"proof: bitcraps prove --bet {bet_id} > bet.proof; bitcraps verify bet.proof"
             )
 
 
-def _news(roll: RollResult, game: ProvedGame) -> str:
-    """Return what a roll has changed of the game, such as the point that a bet waits for from now on."""
-    assert game.session is not None, "dice are thrown in a game"
-    was, now = (game.session.rules.board_texts(one)[:1] for one in (roll.board_before, roll.board))
-    return f" ({now[0]})" if now and now != was else ""
+def _board_change_text(roll: RollResult, game: ProvedGame) -> str:
+    """Return the board's new label in parentheses if the roll changed it, such as the point."""
+    assert game.session is not None, "a roll belongs to a session"
+    old_label, new_label = (
+        game.session.rules.board_labels(board)[:1] for board in (roll.board_before, roll.board)
+    )
+    return f" ({new_label[0]})" if new_label and new_label != old_label else ""
 
 
-def _dice(roll: RollResult) -> str:
+def _dice_text(roll: RollResult) -> str:
     return " ".join(map(str, roll.dice))

@@ -1,7 +1,7 @@
-"""Recordings in one file, to send to whoever helps.
+"""Pack the recordings of several nodes into one ZIP file for a bug report.
 
-A recording has no secret. Who has it sees what the players of the table saw, with other names unless the true ones are
-wanted.
+A recording contains no secrets. It shows what the players saw at the table, with pseudonyms unless
+the user asks for real names.
 """
 
 import atexit
@@ -14,34 +14,39 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from node.errors import OperatorError
-from node.recording.ring_buffer import RING_BYTES_MAX, RING_FOLDER, Gap, ring_of
+from node.recording.ring_buffer import RING_BYTES_MAX, RING_DIR, Gap, build_ring_files
 
 NODES_MAX = 16
-_BAD = zipfile.BadZipFile, zlib.error, EOFError, RuntimeError  # the last one if it is encrypted
-_NAME = re.compile(rf"\d{{1,2}}/{RING_FOLDER}/\d{{8}}\.rec")
+# `zipfile` raises `RuntimeError` for an encrypted archive.
+_ZIP_ERRORS = zipfile.BadZipFile, zlib.error, EOFError, RuntimeError
+_ENTRY_NAME = re.compile(rf"\d{{1,2}}/{RING_DIR}/\d{{8}}\.rec")
 
 
 def write_bundle(path: Path, nodes: Iterable[Iterable[bytes | Gap]]) -> None:
-    """Write the pieces of each node's recording to a new file; raises `OperatorError`."""
+    """Write the segments of each node's recording to a new bundle file.
+
+    Raises:
+        OperatorError: The file already exists or cannot be written.
+    """
     try:
         with zipfile.ZipFile(path, "x", zipfile.ZIP_DEFLATED) as bundle:
-            for number, pieces in enumerate(nodes):
-                for name, content in ring_of(pieces):
-                    bundle.writestr(f"{number}/{RING_FOLDER}/{name}", content)
+            for number, segments in enumerate(nodes):
+                for name, content in build_ring_files(segments):
+                    bundle.writestr(f"{number}/{RING_DIR}/{name}", content)
     except FileExistsError:
-        raise OperatorError(f"{path} exists already and is not overwritten") from None
+        raise OperatorError(f"{path} already exists; choose another file name") from None
     except BaseException as error:
-        path.unlink(missing_ok=True)  # half of it
+        path.unlink(missing_ok=True)  # Do not leave a partial file.
         if isinstance(error, OSError):
             raise OperatorError(f"cannot write {path}: {error.strerror}") from None
         raise
 
 
 def open_bundle(path: Path) -> Path:
-    """Return a folder with what a bundle holds, which is gone when the program ends.
+    """Extract a bundle into a temporary directory, which is deleted when the program exits.
 
     Raises:
-        OperatorError: It is no bundle, or holds more than nodes keep.
+        OperatorError: The file is unreadable, not a bundle, or larger than real recordings can be.
     """
     try:
         with zipfile.ZipFile(path) as bundle:
@@ -49,18 +54,19 @@ def open_bundle(path: Path) -> Path:
             size = sum(file.file_size for file in files)
             if size > NODES_MAX * RING_BYTES_MAX:
                 raise OperatorError(
-                    f"{path} holds {size:,} bytes, more than {NODES_MAX} nodes keep"
+                    f"{path} expands to {size:,} bytes, more than the recordings of "
+                    f"{NODES_MAX} nodes"
                 )
             if not all(
-                _NAME.fullmatch(file.filename) and file.file_size <= RING_BYTES_MAX
+                _ENTRY_NAME.fullmatch(file.filename) and file.file_size <= RING_BYTES_MAX
                 for file in files
             ):
-                raise OperatorError(f"{path} is no bundle of recordings")
-            folder = Path(tempfile.mkdtemp(prefix="bitcraps-"))
-            atexit.register(shutil.rmtree, folder, ignore_errors=True)
-            bundle.extractall(folder)
-    except _BAD:
-        raise OperatorError(f"{path} is no bundle of recordings, or damaged") from None
+                raise OperatorError(f"{path} is not a bundle of recordings")
+            directory = Path(tempfile.mkdtemp(prefix="bitcraps-"))
+            atexit.register(shutil.rmtree, directory, ignore_errors=True)
+            bundle.extractall(directory)
+    except _ZIP_ERRORS:
+        raise OperatorError(f"{path} is not a bundle of recordings, or it is corrupt") from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
-    return folder
+    return directory

@@ -1,6 +1,6 @@
-"""A node as it was at any moment of its evening, forwards and backwards.
+"""Replay debugger: inspect a node's state after any input of its recording.
 
-Backwards is forwards again from the beginning of the run, which takes a moment.
+Stepping backward replays the run from its start, which may take a few seconds.
 """
 
 import operator
@@ -9,10 +9,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from node.analysis.sources import Recording, Step
-from node.analysis.time_format import clock
-from node.analysis.timeline import TimelineBuilder, line_of
+from node.analysis.time_format import format_time
+from node.analysis.timeline import TimelineBuilder, format_event
 from node.errors import OperatorError
-from node.recording.entries import Input, RunBegins
+from node.recording.entries import Input, RunStart
 from node.recording.playback import Playback
 from node.recording.ring_buffer import read_entries
 from node.replica.effects import ReplicaEffect
@@ -23,112 +23,129 @@ _COMPARE: Mapping[str, Callable[[int, int], bool]] = {
     "==": operator.eq, "!=": operator.ne, ">=": operator.ge, "<=": operator.le,
     ">": operator.gt, "<": operator.lt,
 }  # fmt: skip
-FIELDS: Mapping[str, Callable[[Replica], int]] = {
-    "view": lambda one: one.engine.view,
-    "block": lambda one: one.final.height,
-    "epoch": lambda one: one.final.membership.epoch,
-    "waiting": lambda one: len(one.final.closed),
-    "pending": lambda one: len(one.pending),
-    "awake": lambda one: int(one.engine.awake),
+BREAKPOINT_VARIABLES: Mapping[str, Callable[[Replica], int]] = {
+    "view": lambda replica: replica.engine.view,
+    "block": lambda replica: replica.final.height,
+    "epoch": lambda replica: replica.final.membership.epoch,
+    "pending_rolls": lambda replica: len(replica.final.closed),
+    "pending_operations": lambda replica: len(replica.pending),
+    "active": lambda replica: int(replica.engine.is_active),
 }
-"""What a break may ask for: `waiting` are rolls that were called and not paid, `pending` own operations."""
-_TERM = re.compile(rf"\s*({'|'.join(FIELDS)})\s*({'|'.join(_COMPARE)})\s*(\d+)\s*")
+"""Variables that a breakpoint condition can use.
+
+`pending_rolls` counts rolls for which betting has closed but which are not settled.
+`pending_operations` counts the local player's operations that are not yet final.
+"""
+_COMPARISON = re.compile(
+    rf"\s*({'|'.join(BREAKPOINT_VARIABLES)})\s*({'|'.join(_COMPARE)})\s*(\d+)\s*"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Breakpoint:
-    """Where to stop: all of some comparisons hold."""
+    """A stop condition: a list of comparisons that must all be true."""
 
-    terms: tuple[tuple[str, str, int], ...]
+    comparisons: tuple[tuple[str, str, int], ...]
 
     @classmethod
     def parse(cls, text: str) -> "Breakpoint":
-        """Read `view > 40 and epoch == 1`; raises `ValueError` with the reason."""
-        found = [_TERM.fullmatch(part) for part in re.split(r"\band\b", text)]
-        terms = tuple((one[1], one[2], int(one[3])) for one in found if one is not None)
-        if len(terms) != len(found):
+        """Parse a condition such as `view > 40 and epoch == 1`; raise `ValueError` if invalid."""
+        matches = [_COMPARISON.fullmatch(part) for part in re.split(r"\band\b", text)]
+        comparisons = tuple(
+            (match[1], match[2], int(match[3])) for match in matches if match is not None
+        )
+        if len(comparisons) != len(matches):
             raise ValueError(
-                f"{text!r} is no place to stop: compare {', '.join(FIELDS)} with numbers, as in "
-                "'view > 40 and epoch == 1'"
+                f"{text!r} is not a valid condition: compare {', '.join(BREAKPOINT_VARIABLES)} "
+                "with numbers, as in 'view > 40 and epoch == 1'"
             )
-        return cls(terms)
+        return cls(comparisons)
 
-    def holds(self, replica: Replica) -> bool:
-        """Say whether to stop here."""
-        return all(_COMPARE[how](FIELDS[name](replica), value) for name, how, value in self.terms)
+    def matches(self, replica: Replica) -> bool:
+        """Return True if all comparisons are true for `replica`."""
+        return all(
+            _COMPARE[symbol](BREAKPOINT_VARIABLES[name](replica), value)
+            for name, symbol, value in self.comparisons
+        )
 
 
 class ReplayDebugger:
-    """One recording, and the node in it behind one of its inputs."""
+    """Cursor over the inputs of one recording, with the replica's state after that input."""
 
     def __init__(self, source: Recording) -> None:
-        """Stand at the first input; raises `OperatorError` if there is none that can be played."""
-        self._runs: list[RunBegins] = []
-        self._inputs: list[tuple[int, Input]] = []  # each behind the number of its run
+        """Load a recording and replay its first input; raise `OperatorError` if it has none."""
+        self._runs: list[RunStart] = []
+        self._inputs: list[tuple[int, Input]] = []  # (index of the run, input)
         for entry in read_entries(source.files):
-            if isinstance(entry, RunBegins):
+            if isinstance(entry, RunStart):
                 self._runs.append(entry)
             elif isinstance(entry, Input) and self._runs:
                 self._inputs.append((len(self._runs) - 1, entry))
         if not self._inputs:
-            raise OperatorError(f"{source.where} has no run to go through")
+            raise OperatorError(f"{source.data_dir} has no run that can be replayed")
         self.effects: Sequence[ReplicaEffect] = ()
-        """What the input led to."""
-        self.at = -1
-        """Which input it is, from 0 on."""
-        self._played: Playback
-        self.go(0)
+        """The effects of the current input."""
+        self.index = -1
+        """Zero-based index of the current input."""
+        self._playback: Playback
+        self.seek(0)
 
     def __len__(self) -> int:
         return len(self._inputs)
 
     @property
     def replica(self) -> Replica:
-        """The node, alive: whoever changes it changes this playback alone."""
-        return self._played.replica
+        """The live replica. Modifying it affects only this replay."""
+        return self._playback.replica
 
     @property
-    def given(self) -> Input:
-        """The input behind which the node stands."""
-        return self._inputs[self.at][1]
+    def current_input(self) -> Input:
+        """The input that the replica processed last."""
+        return self._inputs[self.index][1]
 
-    def go(self, to: int) -> None:
-        """Go to an input, or as near to it as there is one."""
-        to = min(max(to, 0), len(self._inputs) - 1)
-        run = self._inputs[to][0]
-        if to < self.at or self.at < 0 or self._inputs[self.at][0] != run:
-            self._played = Playback(self._runs[run])
-            self.at = next(at for at, (of, _) in enumerate(self._inputs) if of == run) - 1
-        while self.at < to:
-            self.at += 1
-            self.effects = self._played.play(self._inputs[self.at][1])
+    def seek(self, target: int) -> None:
+        """Move to the input with index `target`, clamped to the recording."""
+        target = min(max(target, 0), len(self._inputs) - 1)
+        run = self._inputs[target][0]
+        if target < self.index or self.index < 0 or self._inputs[self.index][0] != run:
+            self._playback = Playback(self._runs[run])
+            self.index = (
+                next(index for index, (run_index, _) in enumerate(self._inputs) if run_index == run)
+                - 1
+            )
+        while self.index < target:
+            self.index += 1
+            self.effects = self._playback.play(self._inputs[self.index][1])
 
-    def find(self, where: Breakpoint) -> bool:
-        """Go on to the next input behind which a break holds; say whether there is one."""
-        while self.at + 1 < len(self._inputs):
-            self.go(self.at + 1)
-            if where.holds(self.replica):
+    def run_until(self, condition: Breakpoint) -> bool:
+        """Advance until `condition` is true after an input; return False if it never is."""
+        while self.index + 1 < len(self._inputs):
+            self.seek(self.index + 1)
+            if condition.matches(self.replica):
                 return True
         return False
 
-    def find_time(self, ms: int) -> None:
-        """Go to the last input before a time of the day."""
-        before = [at for at, (_, given) in enumerate(self._inputs) if given.wall_ms <= ms]
-        self.go(before[-1] if before else 0)
+    def seek_time(self, ms: int) -> None:
+        """Move to the last input at or before the wall-clock time `ms`."""
+        earlier = [index for index, (_, entry) in enumerate(self._inputs) if entry.wall_ms <= ms]
+        self.seek(earlier[-1] if earlier else 0)
 
     def text(self) -> str:
-        """Return the node as it stands, for people."""
-        replica, given = self.replica, self.given
-        values = ", ".join(f"{name} {value(replica)}" for name, value in FIELDS.items())
-        why = explain(replica.situation())
-        narrator = TimelineBuilder()
-        step = Step(self._played, given, self.effects, ())
-        happened = [line_of(one, narrator.names) for one in narrator.moments(step)]
+        """Format the node's current state and the events of the current input."""
+        replica, entry = self.replica, self.current_input
+        values = ", ".join(
+            f"{name} {value(replica)}" for name, value in BREAKPOINT_VARIABLES.items()
+        )
+        diagnosis = explain(replica.status())
+        builder = TimelineBuilder()
+        step = Step(self._playback, entry, self.effects, ())
+        event_lines = [format_event(event, builder.names) for event in builder.events(step)]
         return "\n".join(
             (
-                f"input {self.at + 1:,} of {len(self):,}, {clock(given.wall_ms)}: {values}",
-                why.player,
-                why.developer,
-                *(f"  {line}" for line in happened),
+                f"input {self.index + 1:,} of {len(self):,}, "
+                f"{format_time(entry.wall_ms)}: {values}",
+                diagnosis.player,
+                diagnosis.developer,
+                *(f"  {line}" for line in event_lines),
             )
         )

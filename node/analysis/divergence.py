@@ -1,7 +1,8 @@
-"""Where nodes part: the first decision or state that differs, and what led there at each.
+"""Find the first decision or state at which nodes diverge, and the events before it.
 
-A decision is what a node signed. This program plays each recording again, so it finds where a node signed
-something else than it would have done here; that names a changed rule at once, before any state differs.
+A decision is a message that a node signed. Each recording is replayed with this version of
+BitCraps, which finds the first point at which the node signed something that this version would
+not. That reveals a changed rule immediately, before any state differs.
 """
 
 from collections import deque
@@ -12,119 +13,156 @@ from consensus.crypto.signing import Domain
 from consensus.encoding import DecodeError
 from consensus.protocol.effects import Committed
 from consensus.protocol.messages import VoteKind, parse_vote
-from node.analysis.sources import Divergence, Recording, Step, play, within
-from node.analysis.summary import listed
-from node.analysis.time_format import clock
-from node.analysis.timeline import TimelineBuilder, TimelineEvent, line_of
+from node.analysis.sources import Divergence, Recording, Step, entries_in_range, replay_entries
+from node.analysis.summary import join_names
+from node.analysis.time_format import format_time
+from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.errors import OperatorError
 from node.recording.ring_buffer import Gap, read_entries
 from node.recording.tape import DivergenceError
 
-LED_THERE = 8
-"""Moments before the parting that are shown."""
+CONTEXT_EVENTS = 8
+"""Number of events shown before a divergence."""
 
 
 @dataclass(slots=True)
-class _Path:
-    """What one node's recording says of its way."""
+class _NodeHistory:
+    """The result of replaying one node's recording."""
 
     source: Recording
     name: str = "?"
     names: Sequence[str] = ()
     blocks: dict[int, tuple[str, str]] = field(default_factory=dict)
-    """Block and state root by height."""
-    parted: str = ""
-    """Where it decided otherwise than this program, if it did."""
-    parted_ms: int = 0
-    last: list[TimelineEvent] = field(default_factory=list)
-    """What led to that."""
+    """Block hash and state root by height, in hexadecimal."""
+    divergence: str = ""
+    """Description of the first decision that differs from this version's, or ""."""
+    divergence_ms: int = 0
+    last_events: list[TimelineEvent] = field(default_factory=list)
+    """The last events before the replay stopped."""
     gaps: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """Whether nodes went the same way, and the lines that say so or not."""
+    """Result of comparing nodes: whether they agree, and the report to print."""
 
     is_same: bool
     lines: tuple[str, ...]
 
 
 def compare(sources: Sequence[Recording]) -> Comparison:
-    """Compare two or more nodes of one table.
+    """Compare the recordings of two or more nodes of one table.
 
     Raises:
-        OperatorError: None differs, and one has no block in common with the longest.
+        OperatorError: No divergence was found, but one recording shares no block with the longest
+            one.
     """
-    ways = [_follow(source) for source in sources]
-    if parted := [way for way in ways if way.parted]:
-        first = min(parted, key=lambda way: way.parted_ms)
-        others = [_follow(way.source, until_ms=first.parted_ms) for way in ways if way is not first]
-        led = [line_of(one, way.names) for way in (first, *others) for one in way.last]
-        return Comparison(False, (first.parted, *led))
-    for height in sorted({height for way in ways for height in way.blocks}):
-        there = [way for way in ways if height in way.blocks]
-        if len({way.blocks[height] for way in there}) > 1:
-            return Comparison(False, tuple(_differ(height, there)))
-    return Comparison(True, _agreed(ways))
+    histories = [_replay_history(source) for source in sources]
+    if diverged := [history for history in histories if history.divergence]:
+        first = min(diverged, key=lambda history: history.divergence_ms)
+        others = [
+            _replay_history(history.source, until_ms=first.divergence_ms)
+            for history in histories
+            if history is not first
+        ]
+        event_lines = [
+            format_event(event, history.names)
+            for history in (first, *others)
+            for event in history.last_events
+        ]
+        return Comparison(False, (first.divergence, *event_lines))
+    for height in sorted({height for history in histories for height in history.blocks}):
+        with_block = [history for history in histories if height in history.blocks]
+        if len({history.blocks[height] for history in with_block}) > 1:
+            return Comparison(False, tuple(_difference_lines(height, with_block)))
+    return Comparison(True, _agreement_lines(histories))
 
 
-def _agreed(ways: Sequence[_Path]) -> tuple[str, ...]:
-    """Say up to where all are known to agree: each with the one that has most blocks."""
-    most = max(ways, key=lambda way: len(way.blocks))
-    unread = [f"unread of {way.name}: {gap}" for way in ways for gap in way.gaps]
+def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
+    """Report up to which height every node agrees with the node that has the most blocks."""
+    longest = max(histories, key=lambda history: len(history.blocks))
+    gap_lines = [
+        f"gap in {history.name}'s recording: {gap}" for history in histories for gap in history.gaps
+    ]
     heights = []
-    for way in ways:
-        both = way.blocks.keys() & most.blocks.keys()
-        if not both:
-            apart = f"{way.source.where} and {most.source.where} tell of no block in common"
-            raise OperatorError("; ".join((apart, *unread)))
-        heights.append(max(both))
-    who = listed([way.name for way in ways])
-    behind = "; ".join(f"{way.name} is at block {max(way.blocks)}" for way in ways)
-    return f"{who} decided the same up to block {min(heights)}, to the byte", behind, *unread
+    for history in histories:
+        common_heights = history.blocks.keys() & longest.blocks.keys()
+        if not common_heights:
+            problem = (
+                f"{history.source.data_dir} and {longest.source.data_dir} have no block in common"
+            )
+            raise OperatorError("; ".join((problem, *gap_lines)))
+        heights.append(max(common_heights))
+    node_names = join_names([history.name for history in histories])
+    heights_line = "; ".join(
+        f"{history.name} is at block {max(history.blocks)}" for history in histories
+    )
+    return (
+        f"{node_names} made identical decisions up to block {min(heights)}",
+        heights_line,
+        *gap_lines,
+    )
 
 
-def _follow(source: Recording, until: int | None = None, until_ms: int | None = None) -> _Path:
-    """Play a recording again, up to a height or a time of the day if one is given."""
-    way, narrator = _Path(source), TimelineBuilder()
-    last: deque[TimelineEvent] = deque(maxlen=LED_THERE)
-    for told in play(within(read_entries(source.files), None, until_ms)):
-        last.extend(narrator.moments(told))
-        if isinstance(told, Divergence):
-            way.parted, way.parted_ms = _describe(told, narrator.name), told.given.wall_ms
+def _replay_history(
+    source: Recording, until_height: int | None = None, until_ms: int | None = None
+) -> _NodeHistory:
+    """Replay a recording, stopping at a divergence or at the given height or time."""
+    history, builder = _NodeHistory(source), TimelineBuilder()
+    last_events: deque[TimelineEvent] = deque(maxlen=CONTEXT_EVENTS)
+    for item in replay_entries(entries_in_range(read_entries(source.files), None, until_ms)):
+        last_events.extend(builder.events(item))
+        if isinstance(item, Divergence):
+            history.divergence, history.divergence_ms = (
+                _describe_divergence(item, builder.name),
+                item.entry.wall_ms,
+            )
             break
-        if isinstance(told, Gap):
-            way.gaps.append(f"{told.where}: {told.why}")
-        if isinstance(told, Step):
-            for effect in told.effects:
+        if isinstance(item, Gap):
+            history.gaps.append(f"{item.location}: {item.reason}")
+        if isinstance(item, Step):
+            for effect in item.effects:
                 if isinstance(effect, Committed):
-                    way.blocks[effect.height] = effect.hash.hex(), effect.header.state_root.hex()
-            if until in way.blocks:
+                    history.blocks[effect.height] = (
+                        effect.hash.hex(),
+                        effect.header.state_root.hex(),
+                    )
+            if until_height in history.blocks:
                 break
-    way.name, way.names, way.last = narrator.name, narrator.names, list(last)
-    return way
+    history.name, history.names, history.last_events = (
+        builder.name,
+        builder.names,
+        list(last_events),
+    )
+    return history
 
 
-def _differ(height: int, ways: Sequence[_Path]) -> list[str]:
-    """Return what each has at a height, and what led there."""
+def _difference_lines(height: int, histories: Sequence[_NodeHistory]) -> list[str]:
+    """Report each node's block at `height` and the events that led to it."""
     lines = [f"the first block that differs is {height}"]
-    for way in ways:
-        name, root = way.blocks[height]
-        lines.append(f"{way.name}: block {name[:16]}, state root {root[:16]}")
-        lines += [line_of(one, way.names) for one in _follow(way.source, height).last]
+    for history in histories:
+        block_hash, root = history.blocks[height]
+        lines.append(f"{history.name}: block {block_hash[:16]}, state root {root[:16]}")
+        lines += [
+            format_event(event, history.names)
+            for event in _replay_history(history.source, height).last_events
+        ]
     return lines
 
 
-def _describe(parted: Divergence, name: str) -> str:
-    when = f"{clock(parted.given.wall_ms)}.{parted.given.wall_ms % 1_000:03}"
-    if not isinstance(parted.error, DivergenceError):
-        return f"{when}: {name}'s node went on where this program fails: {parted.error}"
-    then, here = signed_text(parted.error.then), signed_text(parted.error.here)
-    return f"{when}: {name}'s node signed {then}; this program signs {here}"
+def _describe_divergence(divergence: Divergence, name: str) -> str:
+    timestamp = f"{format_time(divergence.entry.wall_ms)}.{divergence.entry.wall_ms % 1_000:03}"
+    if not isinstance(divergence.error, DivergenceError):
+        return f"{timestamp}: {name}'s node continued where this version fails: {divergence.error}"
+    recorded, replayed = (
+        signed_text(divergence.error.recorded),
+        signed_text(divergence.error.replayed),
+    )
+    return f"{timestamp}: {name}'s node signed {recorded}; this version signs {replayed}"
 
 
 def signed_text(data: bytes) -> str:
-    """Return what somebody signs, given as a payload behind the number of its domain."""
+    """Describe a signed message, given as its domain number followed by its payload."""
     if not data:
         return "nothing"
     domain, payload = Domain(data[0]), data[1:]
@@ -134,5 +172,5 @@ def signed_text(data: bytes) -> str:
         vote = parse_vote(payload)
     except DecodeError:
         return "a malformed vote"
-    about = "" if vote.kind == VoteKind.NULLIFY else f" for block {vote.digest.hex()[:8]}"
-    return f"{VoteKind(vote.kind).name} in view {vote.view}{about}"
+    subject = "" if vote.kind == VoteKind.NULLIFY else f" for block {vote.digest.hex()[:8]}"
+    return f"{VoteKind(vote.kind).name} in view {vote.view}{subject}"

@@ -1,7 +1,8 @@
-"""The moments of one or several nodes in one order: what was sent stands before what came of it.
+"""Merge the events of one or more nodes in causal order: each send precedes its receipt.
 
-Clocks of computers differ. By how much is estimated from the fastest messages each way, as if both ways
-took the same time; where that is not enough, what came waits for what was sent.
+The nodes' clocks differ. Each offset is estimated from the fastest message in each direction,
+assuming that both directions have the same delay. If the corrected times still place a receipt
+before its send, the receipt is held back.
 """
 
 import heapq
@@ -12,132 +13,155 @@ from dataclasses import replace
 from msgspec.msgpack import decode
 
 from node.analysis.run_cache import map_runs_cached
-from node.analysis.sources import Recording, follow, play
+from node.analysis.sources import Recording, replay_entries, tail_entries
 from node.analysis.timeline import (
-    Filter,
-    RunMoments,
+    EventFilter,
+    RunEvents,
     TimelineBuilder,
     TimelineEvent,
-    moments_of_run,
+    encode_run_events,
 )
 from node.errors import OperatorError
 
 
-def moments_of(
-    sources: Sequence[Recording], chosen: Filter, *, follows: bool = False
+def merged_events(
+    sources: Sequence[Recording], event_filter: EventFilter, *, tail: bool = False
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
-    """Yield the chosen moments, each with the names of the members.
+    """Yield the events that match a filter, each with the members' names by slot.
 
-    One recording may be followed, as a node writes it.
+    If `tail` is set, this reads only the first recording and keeps waiting for new events.
 
     Raises:
-        OperatorError: The chosen peer is no member; while following, it may yet become one.
+        OperatorError: The filter's peer is not a member. This is not checked with `tail`, because
+            the peer may still join.
     """
-    if follows:
-        yield from _followed(sources[0], chosen)
+    if tail:
+        yield from _tail_events(sources[0], event_filter)
         return
     nodes: dict[int, list[TimelineEvent]] = {}
-    ends: dict[int, RunMoments] = {}
+    last_runs: dict[int, RunEvents] = {}
     names: tuple[str, ...] = ()
-    runs = [[run.of for run in one.runs(chosen.since_ms, chosen.until_ms)] for one in sources]
-    found = map_runs_cached(
-        "moments", moments_of_run, [run for some in runs for run in some], plays=True
+    runs = [
+        [run.recorded for run in source.runs(event_filter.since_ms, event_filter.until_ms)]
+        for source in sources
+    ]
+    encoded_runs = map_runs_cached(
+        "events", encode_run_events, [run for node_runs in runs for run in node_runs], parallel=True
     )
-    for at, some in enumerate(runs):
-        slot, moments, last = -at - 1, list[TimelineEvent](), None
-        for told in (decode(next(found), type=RunMoments) for _ in some):
-            names = max(names, told.names, key=len)
-            if told.slot is not None:
-                slot = told.slot
+    for index, node_runs in enumerate(runs):
+        slot, events, last = -index - 1, list[TimelineEvent](), None
+        for run_events in (decode(next(encoded_runs), type=RunEvents) for _ in node_runs):
+            names = max(names, run_events.names, key=len)
+            if run_events.slot is not None:
+                slot = run_events.slot
             if len(sources) == 1:
-                yield from ((one, names) for one in told.chosen(chosen))
+                yield from ((event, names) for event in run_events.select(event_filter))
             else:
-                moments += told.chosen(chosen)
-                last = told
-        nodes[slot] = _united(nodes[slot], moments) if slot in nodes else moments
+                events += run_events.select(event_filter)
+                last = run_events
+        nodes[slot] = _merge_duplicates(nodes[slot], events) if slot in nodes else events
         if len(sources) > 1 and last is not None:
-            ends[slot] = last
-    if names and chosen.peer not in {"", *names}:
-        raise OperatorError(f"nobody here is called {chosen.peer!r}; there are {', '.join(names)}")
+            last_runs[slot] = last
+    if names and event_filter.peer not in {"", *names}:
+        raise OperatorError(
+            f"no player is named {event_filter.peer!r}; the players are {', '.join(names)}"
+        )
     if len(sources) > 1:
-        # All send votes to all, and often: some that all of them still had tell how their clocks go.
-        view = min((end.last_view for end in ends.values()), default=0)
-        votes = {slot: end.votes_about(view) for slot, end in ends.items()}
-        for one in merge(nodes, clock_offsets(votes)):
-            yield one, names
+        # Votes are frequent and go to every node, so estimate the clock offsets from the votes
+        # around the last view that all recordings contain.
+        view = min((last_run.last_view for last_run in last_runs.values()), default=0)
+        votes = {slot: last_run.votes_near(view) for slot, last_run in last_runs.items()}
+        for event in merge(nodes, clock_offsets(votes)):
+            yield event, names
 
 
-def _united(some: Sequence[TimelineEvent], more: Sequence[TimelineEvent]) -> list[TimelineEvent]:
-    """Return the moments of one seat in two folders, each once: it has moved, or one is a copy."""
-    known = set(some)
-    return [*heapq.merge(some, (one for one in more if one not in known), key=lambda one: one.ms)]
+def _merge_duplicates(
+    events: Sequence[TimelineEvent], other_events: Sequence[TimelineEvent]
+) -> list[TimelineEvent]:
+    """Merge two recordings of one member without duplicates: a moved seat, or a copy."""
+    seen = set(events)
+    return [
+        *heapq.merge(
+            events,
+            (event for event in other_events if event not in seen),
+            key=lambda event: event.ms,
+        )
+    ]
 
 
-def _followed(source: Recording, chosen: Filter) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
-    narrator = TimelineBuilder()
-    for told in play(follow(source)):
-        for one in narrator.moments(told):
-            if chosen.takes(one, narrator.names):
-                yield one, narrator.names
+def _tail_events(
+    source: Recording, event_filter: EventFilter
+) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
+    builder = TimelineBuilder()
+    for item in replay_entries(tail_entries(source)):
+        for event in builder.events(item):
+            if event_filter.matches(event, builder.names):
+                yield event, builder.names
 
 
-Parcel = tuple[int, int, bytes]
-"""Who sent what to whom: slots and the frame."""
+Transmission = tuple[int, int, bytes]
+"""One message between two nodes: (sender slot, receiver slot, frame hash)."""
 
 
 def merge(
     nodes: Mapping[int, Sequence[TimelineEvent]], offsets: Mapping[int, int]
 ) -> Iterator[TimelineEvent]:
-    """Yield moments of nodes, by slot, in causal order and by the clock of the first one."""
-    waiting = {
-        slot: deque(replace(one, ms=one.ms - offsets.get(slot, 0)) for one in moments)
-        for slot, moments in nodes.items()
+    """Yield the events of all nodes in causal order, with times on the first node's clock.
+
+    Both `nodes` and the clock `offsets` in milliseconds are keyed by slot.
+    """
+    queues = {
+        slot: deque(replace(event, ms=event.ms - offsets.get(slot, 0)) for event in events)
+        for slot, events in nodes.items()
     }
-    unsent = Counter(parcel for slot in nodes for parcel in _sent(slot, nodes[slot], nodes))
-    under_way: Counter[Parcel] = Counter()
-    while heads := [(moments[0].ms, slot) for slot, moments in waiting.items() if moments]:
-        free = [
+    unsent = Counter(
+        transmission for slot in nodes for transmission in _sent_by(slot, nodes[slot], nodes)
+    )
+    in_flight: Counter[Transmission] = Counter()
+    while heads := [(events[0].ms, slot) for slot, events in queues.items() if events]:
+        ready = [
             (ms, slot)
             for ms, slot in heads
-            if not unsent[parcel := _came(slot, waiting[slot][0])] or under_way[parcel] > 0
+            if not unsent[transmission := _received_by(slot, queues[slot][0])]
+            or in_flight[transmission] > 0
         ]
-        _, slot = min(free or heads)
-        moment = waiting[slot].popleft()
-        for parcel in _sent(slot, (moment,), nodes):
-            unsent[parcel] -= 1
-            under_way[parcel] += 1
-        under_way[_came(slot, moment)] -= 1
-        yield moment
+        _, slot = min(ready or heads)
+        next_event = queues[slot].popleft()
+        for transmission in _sent_by(slot, (next_event,), nodes):
+            unsent[transmission] -= 1
+            in_flight[transmission] += 1
+        in_flight[_received_by(slot, next_event)] -= 1
+        yield next_event
 
 
-def _sent(
-    slot: int, moments: Sequence[TimelineEvent], nodes: Mapping[int, object]
-) -> Iterator[Parcel]:
-    for one in moments:
-        if one.way == ">":
-            for peer in nodes if one.peer < 0 else (one.peer,):
+def _sent_by(
+    slot: int, events: Sequence[TimelineEvent], nodes: Mapping[int, object]
+) -> Iterator[Transmission]:
+    for event in events:
+        if event.direction == ">":
+            for peer in nodes if event.peer < 0 else (event.peer,):
                 if peer != slot:
-                    yield slot, peer, one.frame
+                    yield slot, peer, event.frame_hash
 
 
-def _came(slot: int, one: TimelineEvent) -> Parcel:
-    return (one.peer, slot, one.frame) if one.way == "<" else (-1, -1, b"")
+def _received_by(slot: int, event: TimelineEvent) -> Transmission:
+    return (event.peer, slot, event.frame_hash) if event.direction == "<" else (-1, -1, b"")
 
 
 def clock_offsets(nodes: Mapping[int, Sequence[TimelineEvent]]) -> dict[int, int]:
-    """Return by how many milliseconds each clock is ahead of the first node's, 0 where unknown."""
-    sent: dict[Parcel, int] = {}
-    for slot, moments in nodes.items():
-        for one in moments:
-            for parcel in _sent(slot, (one,), nodes):
-                sent.setdefault(parcel, one.ms)
+    """Return how far each node's clock is ahead of the first node's, in ms; 0 if unknown."""
+    sent: dict[Transmission, int] = {}
+    for slot, events in nodes.items():
+        for event in events:
+            for transmission in _sent_by(slot, (event,), nodes):
+                sent.setdefault(transmission, event.ms)
     fastest: dict[tuple[int, int], int] = {}
-    for slot, moments in nodes.items():
-        for one in moments:
-            sent_ms = sent.pop(_came(slot, one), None)
+    for slot, events in nodes.items():
+        for event in events:
+            sent_ms = sent.pop(_received_by(slot, event), None)
             if sent_ms is not None:
-                way = one.peer, slot
-                fastest[way] = min(one.ms - sent_ms, fastest.get(way, one.ms - sent_ms))
+                route = event.peer, slot
+                fastest[route] = min(event.ms - sent_ms, fastest.get(route, event.ms - sent_ms))
     offsets = dict.fromkeys(nodes, 0)
     first, *others = nodes
     for slot in others:

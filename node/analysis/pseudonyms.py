@@ -1,8 +1,9 @@
-"""Other names for the players in a recording that is given away.
+"""Replace player names with pseudonyms in a recording that is shared with others.
 
-A name stands beside the identity key of its player, and the table's hashes cover both. So each gets another one of its
-length, and the recording brings the hashes of what stood there: it is played again as before. Whoever knows none of those
-keys cannot check a guess at a name, for it would have to guess a key as well.
+Each name is stored next to its player's identity key, and the table's hashes cover both. Both are
+replaced by values of the same length, and the recording includes the original hashes so that it
+replays as before. A reader who knows none of the identity keys cannot confirm a guessed name from
+the hashes, because that would require guessing the key too.
 """
 
 import re
@@ -17,131 +18,151 @@ from msgspec.msgpack import decode, encode
 from consensus.crypto.signing import SigningKey
 from consensus.encoding import encode as encode_value
 from node.analysis.run_cache import RecordedRun, map_runs_cached
-from node.analysis.sources import play
-from node.recording.entries import INPUT, RUN_BEGINS, RUN_TOLD
-from node.recording.hash_substitution import heard, install_recorded_hashes
+from node.analysis.sources import replay_entries
+from node.recording.entries import INPUT, RUN_REPORT, RUN_START
+from node.recording.hash_substitution import observe_hashes, substituting_sha256
 from node.recording.ring_buffer import Gap, RingSegment
-from node.recording.run_summary import RunReport, decode_account
+from node.recording.run_summary import RunReport, decode_reports
 from node.replica.names import NAME_CHARS_MAX, validate_name
 
-# How a key, a text and an array begin.
+# CBOR prefixes of a 32-byte key, a short text, a long text and an array.
 _KEY, _TEXT, _LONG_TEXT, _ARRAY = b"\x58\x20", 0x60, 0x78, 0x80
 _KEY_SIZE = len(_KEY) + 32
-_PLACES = re.compile(r"\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
-"""From the first word that looks like a place to the last one: a folder may have spaces in its name."""
-_FACES = 0x1F600
-"""The first of many pictures of faces."""
+_PATH_OR_ADDRESS = re.compile(r"\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
+"""Matches from the first to the last word that looks like a path or address, because a path may
+contain spaces.
+"""
+_FIRST_EMOTICON = 0x1F600
+"""First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
 
 @dataclass(frozen=True)
 class Pseudonyms:
-    """What takes the place of what, each of the same length, the longest first; and names by name."""
+    """The substitutions that hide the players of a recording.
 
-    changes: tuple[tuple[bytes, bytes], ...]
+    Attributes:
+        replacements: Pairs of original and replacement bytes of equal length, longest first.
+        names: The pseudonym for each real name.
+    """
+
+    replacements: tuple[tuple[bytes, bytes], ...]
     names: Mapping[str, str]
 
-    def put_into(self, content: bytes) -> bytes:
-        """Return content without the names, identities and addresses of players."""
-        for true, other in self.changes:
-            content = content.replace(true, other)
+    def apply(self, content: bytes) -> bytes:
+        """Return `content` with the players' names, identities and addresses replaced."""
+        for original, replacement in self.replacements:
+            content = content.replace(original, replacement)
         return content
 
-    def piece(self, piece: RingSegment, hashes: bytes) -> bytes | None:
-        """Return a piece of a run with the other names; its start brings the `hashes`, encoded.
+    def rewrite_segment(self, segment: RingSegment, hashes: bytes) -> bytes | None:
+        """Return a segment's content with pseudonyms; add the encoded `hashes` to a run start.
 
-        None stands for what a node said of a time when it waited for others: such sentences name them. Whoever reads the
-        run plays it again for that.
+        Returns None for a run report that cannot be rewritten, for example because its stall
+        explanations mention players. A reader then replays the run to rebuild the report.
         """
-        if piece.kind == RUN_TOLD:
-            ((_, told),) = decode(piece.content())
-            return self._retold(told)
-        entries = decode(self.put_into(piece.content()))
+        if segment.kind == RUN_REPORT:
+            ((_, encoded_reports),) = decode(segment.content())
+            return self._rewrite_reports(encoded_reports)
+        entries = decode(self.apply(segment.content()))
         for entry in entries:
-            if entry[0] == RUN_BEGINS:
+            if entry[0] == RUN_START:
                 entry[-1] = decode(hashes)
-                entry[-2] = self._retell(entry[-2])
+                entry[-2] = self._redact_error(entry[-2])
             elif entry[0] == INPUT:
-                entry[-1] = self._retell(entry[-1])
+                entry[-1] = self._redact_error(entry[-1])
         return encode(entries)
 
-    def _retold(self, told: bytes) -> bytes | None:
-        accounts = decode_account(told, list[RunReport])
-        for account in (one.account for one in accounts):
-            named = (has_names for stall in account.stalls for _, has_names in stall.reasons)
-            if any(named) or not self.names.keys() >= {*account.names}:
+    def _rewrite_reports(self, encoded_reports: bytes) -> bytes | None:
+        run_reports = decode_reports(encoded_reports, list[RunReport])
+        for report in (run_report.report for run_report in run_reports):
+            mentions_names = (
+                has_names for stall in report.stalls for _, has_names in stall.reasons
+            )
+            if any(mentions_names) or not self.names.keys() >= {*report.names}:
                 return None
-            account.names = tuple(self.names[name] for name in account.names)
-            account.halted = self._retell(account.halted)
-            for run in account.runs:
-                run.end = run.end and self._retell(run.end)
-        return encode([(RUN_TOLD, encode(accounts))])
+            report.names = tuple(self.names[name] for name in report.names)
+            report.halt_reason = self._redact_error(report.halt_reason)
+            for run in report.runs:
+                run.end = run.end and self._redact_error(run.end)
+        return encode([(RUN_REPORT, encode(run_reports))])
 
-    def _retell(self, error: str) -> str:
-        """Return why a node ended, without what may be an address or a folder, or a name."""
-        return self._names.sub(lambda found: self.names[found[0]], _PLACES.sub("...", error))
+    def _redact_error(self, error: str) -> str:
+        """Remove paths and addresses from an error message, and replace the names in it."""
+        return self._name_pattern.sub(
+            lambda match: self.names[match[0]], _PATH_OR_ADDRESS.sub("...", error)
+        )
 
     @cached_property
-    def _names(self) -> re.Pattern[str]:
+    def _name_pattern(self) -> re.Pattern[str]:
         longest_first = sorted(self.names, key=len, reverse=True)
         return re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, longest_first)) or '(?!)'})(?!\w)")
 
     @property
-    def mark(self) -> str:
-        """Return what tells them from others."""
-        return blake2b(encode(self.changes), digest_size=8).hexdigest()
+    def fingerprint(self) -> str:
+        """A short hash that identifies this set of pseudonyms."""
+        return blake2b(encode(self.replacements), digest_size=8).hexdigest()
 
 
-def as_written(nodes: Sequence[Sequence[RecordedRun]]) -> Iterator[Iterator[bytes | Gap]]:
-    """Yield the pieces of each node's runs."""
-    for some in nodes:
+def original_segments(nodes: Sequence[Sequence[RecordedRun]]) -> Iterator[Iterator[bytes | Gap]]:
+    """Yield the unmodified segments of each node's runs."""
+    for node_runs in nodes:
         yield (
-            part if isinstance(part, Gap) else part.content() for run in some for part in run.parts
+            part if isinstance(part, Gap) else part.content()
+            for run in node_runs
+            for part in run.parts
         )
 
 
 def pseudonyms_for(nodes: Sequence[Sequence[RecordedRun]]) -> Pseudonyms:
-    """Return other names for all players in the runs of some nodes."""
-    runs = [run for some in nodes for run in some]
-    pieces = [part for run in runs for part in run.parts if isinstance(part, RingSegment)]
-    told = (one for run in runs for one in run.told() or ())
-    return invent(
-        (piece.content() for piece in pieces), {name for one in told for name in one.account.names}
+    """Create pseudonyms for all players who appear in the nodes' runs."""
+    runs = [run for node_runs in nodes for run in node_runs]
+    segments = [part for run in runs for part in run.parts if isinstance(part, RingSegment)]
+    run_reports = (run_report for run in runs for run_report in run.saved_reports() or ())
+    return generate_pseudonyms(
+        (segment.content() for segment in segments),
+        {name for run_report in run_reports for name in run_report.report.names},
     )
 
 
 def with_pseudonyms(
-    nodes: Sequence[Sequence[RecordedRun]], others: Pseudonyms
+    nodes: Sequence[Sequence[RecordedRun]], pseudonyms: Pseudonyms
 ) -> Iterator[Iterator[bytes | Gap]]:
-    """Yield the pieces of each node's runs with other names; the runs are played again for that."""
-    runs = [run for some in nodes for run in some]
+    """Yield each node's segments with pseudonyms. This replays the runs to collect hashes."""
+    runs = [run for node_runs in nodes for run in node_runs]
     hashes = map_runs_cached(
-        f"hashes-{others.mark}", partial(hashes_of_run, others), runs, plays=True
+        f"hashes-{pseudonyms.fingerprint}", partial(hashes_of_run, pseudonyms), runs, parallel=True
     )
-    for some in nodes:
+    for node_runs in nodes:
         yield (
-            given
-            for run, known in zip(some, hashes, strict=False)
+            content
+            for run, run_hashes in zip(node_runs, hashes, strict=False)
             for part in run.parts
-            if (given := part if isinstance(part, Gap) else others.piece(part, known)) is not None
+            if (
+                content := part
+                if isinstance(part, Gap)
+                else pseudonyms.rewrite_segment(part, run_hashes)
+            )
+            is not None
         )
 
 
-def hashes_of_run(others: Pseudonyms, run: RecordedRun) -> bytes:
-    """Return what it takes to play a run with other names again: pairs of hashes, encoded.
+def hashes_of_run(pseudonyms: Pseudonyms, run: RecordedRun) -> bytes:
+    """Return the encoded hash substitutions needed to replay a run with pseudonyms.
 
-    The first of each comes out then, the second one came out before.
+    Each pair is the hash of the pseudonymized data and the hash of the original data.
     """
-    # The core remembers who has which key, so it may not hash the keys again.
+    # The consensus code caches key ids, so the replay below may not hash the keys again.
     hashes = {
-        _sha256(other): install_recorded_hashes(true).digest() for true, other in others.changes
+        _sha256(replacement): substituting_sha256(original).digest()
+        for original, replacement in pseudonyms.replacements
     }
 
-    def hear(data: bytes, found: bytes) -> None:
-        if (other := others.put_into(data)) != data:
-            hashes[_sha256(other)] = found
+    def record_hash(data: bytes, original_hash: bytes) -> None:
+        if (replacement := pseudonyms.apply(data)) != data:
+            hashes[_sha256(replacement)] = original_hash
 
-    with heard(hear):
-        for _ in play(run.read()):
+    with observe_hashes(record_hash):
+        for _ in replay_entries(run.read()):
             pass
     return encode(list(hashes.items()))
 
@@ -150,78 +171,87 @@ def _sha256(data: bytes) -> bytes:
     return sha256(data).digest()
 
 
-def invent(contents: Iterable[bytes], told: Iterable[str] = ()) -> Pseudonyms:
-    """Return pseudonyms for all players in the pieces of recordings, and for those that were `told` of."""
-    changes: dict[bytes, bytes] = {}
+def generate_pseudonyms(contents: Iterable[bytes], report_names: Iterable[str] = ()) -> Pseudonyms:
+    """Create pseudonyms for the players found in segment `contents` and in `report_names`."""
+    replacements: dict[bytes, bytes] = {}
     names: dict[str, str] = {}
     numbers: dict[str, int] = {}
-    for player in {one: None for content in contents for one in _players_in(content)}:
+    for player in {candidate: None for content in contents for candidate in _players_in(content)}:
         number = numbers.setdefault(player.name.casefold(), len(numbers))
-        other = names[player.name] = _invented(number, len(player.name.encode()))
-        for key in (player.identity, player.key):  # who joins is written down with another one
-            changes[_behind(key, player.name)] = _behind(key, other)
+        replacement = names[player.name] = _pseudonym(number, len(player.name.encode()))
+        # A join request stores the name after a different key than a member record does.
+        for key in (player.identity, player.key):
+            replacements[_key_followed_by(key, player.name)] = _key_followed_by(key, replacement)
         if player.addresses:
-            nowhere = ["0" * len(address) for address in player.addresses]
-            known = _behind(player.key, player.name, player.addresses)
-            changes[known] = _behind(player.key, other, nowhere)
-        changes[player.identity] = SigningKey(_sha256(player.identity)).public_key
-    for name in sorted({*told} - names.keys()):  # what names them otherwise cannot be read
-        names[name] = _invented(len(names), len(name.encode()))
-    # A name is looked for behind its key, so a key alone comes last.
-    longest_first = sorted(changes.items(), key=lambda change: -len(change[0]))
+            blank_addresses = ["0" * len(address) for address in player.addresses]
+            original = _key_followed_by(player.key, player.name, player.addresses)
+            replacements[original] = _key_followed_by(player.key, replacement, blank_addresses)
+        replacements[player.identity] = SigningKey(_sha256(player.identity)).public_key
+    # Players whose member records are in an unreadable part of the recording.
+    for name in sorted({*report_names} - names.keys()):
+        names[name] = _pseudonym(len(names), len(name.encode()))
+    # Names are matched together with the preceding key, so replace bare keys last.
+    longest_first = sorted(replacements.items(), key=lambda pair: -len(pair[0]))
     return Pseudonyms(tuple(longest_first), names)
 
 
-def _behind(key: bytes, *values: object) -> bytes:
+def _key_followed_by(key: bytes, *values: object) -> bytes:
     return key + b"".join(map(encode_value, values))
 
 
-def _invented(number: int, size: int) -> str:
-    """Return the pseudonym of this number with so many bytes: Aaaa, Bbbb, ...; a long one has few characters."""
+def _pseudonym(number: int, size: int) -> str:
+    """Return pseudonym `number`, exactly `size` bytes long: Aaaa, Bbbb and so on.
+
+    A long pseudonym uses four-byte characters to stay within the limit on name length.
+    """
     if size > NAME_CHARS_MAX:
-        return chr(_FACES + number) * (size // 4) + ("", "e", "é", "€")[size % 4]
+        return chr(_FIRST_EMOTICON + number) * (size // 4) + ("", "e", "é", "€")[size % 4]
     first = chr(ord("A") + number % 26)
     return (first * (number // 26 + 1)).ljust(size, first.lower())[:size]
 
 
 class _Player(NamedTuple):
-    """Somebody named in a recording: as a member of the table, or in a request to join it."""
+    """A player found in a recording, either in a member record or in a join request."""
 
     identity: bytes
     key: bytes
-    """That one of its keys that stands before its name."""
+    """The key that directly precedes the name in the encoding."""
     name: str
     addresses: tuple[str, ...]
 
 
 def _players_in(content: bytes) -> Iterator[_Player]:
-    at = -1
-    while (at := content.find(_KEY, at + 1)) >= 0:
-        key = content[at + len(_KEY) : at + _KEY_SIZE]
-        names, end = _texts_at(content, at + _KEY_SIZE, 1)
+    offset = -1
+    while (offset := content.find(_KEY, offset + 1)) >= 0:
+        key = content[offset + len(_KEY) : offset + _KEY_SIZE]
+        names, end = _texts_at(content, offset + _KEY_SIZE, 1)
         if not names or validate_name("nickname", names[0]):
             continue
-        if content.startswith(_KEY, end):  # a `Member`, which begins with its identity
+        if content.startswith(_KEY, end):  # A `Member`, which starts with its identity key.
             yield _Player(key, key, names[0], ())
-        elif at >= 2 * _KEY_SIZE and content.startswith(_KEY, at - 2 * _KEY_SIZE):  # of a `Join`
-            identity = content[at - 2 * _KEY_SIZE + len(_KEY) : at - _KEY_SIZE]
+        # A `Join` request.
+        elif offset >= 2 * _KEY_SIZE and content.startswith(_KEY, offset - 2 * _KEY_SIZE):
+            identity = content[offset - 2 * _KEY_SIZE + len(_KEY) : offset - _KEY_SIZE]
             addresses, _ = _texts_at(content, end + 1, content[end] - _ARRAY)
             yield _Player(identity, key, names[0], addresses)
 
 
-def _texts_at(content: bytes, at: int, count: int) -> tuple[tuple[str, ...], int]:
-    """Return so many texts that are encoded at a place, and where they end; none if others are there."""
+def _texts_at(content: bytes, offset: int, count: int) -> tuple[tuple[str, ...], int]:
+    """Decode `count` CBOR texts at `offset`; return them and the offset after them.
+
+    Returns an empty tuple if the data there is not `count` texts.
+    """
     texts = []
     for _ in range(count):
-        head = content[at : at + 2]
+        head = content[offset : offset + 2]
         if len(head) < 2 or not _TEXT < head[0] <= _LONG_TEXT:
-            return (), at
+            return (), offset
         is_long = head[0] == _LONG_TEXT
         size = head[1] if is_long else head[0] - _TEXT
-        at += 1 + is_long
+        offset += 1 + is_long
         try:
-            texts.append(content[at : at + size].decode())
+            texts.append(content[offset : offset + size].decode())
         except UnicodeDecodeError:
-            return (), at
-        at += size
-    return tuple(texts), at
+            return (), offset
+        offset += size
+    return tuple(texts), offset

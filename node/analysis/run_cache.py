@@ -1,7 +1,8 @@
-"""The runs of a recording, and what was worked out of each before.
+"""Split a recording into runs, and cache the results of analyzing each run.
 
-A run can be played alone, so all processors share them out. What comes of one is kept in the user's cache, under a hash
-over the run and this program: it is no second truth, for whatever has changed is played again.
+Runs can be replayed independently, so they are distributed over all processors. Results are stored
+in the user's cache directory under a hash of the run and of this program's source files. A change
+to either causes a new replay, so a cached result cannot be stale.
 """
 
 import os
@@ -16,125 +17,141 @@ from pathlib import Path
 
 import msgspec
 
-from node.recording.entries import RUN_BEGINS, RUN_TOLD, Entry, RunReportEntry
+from node.recording.entries import RUN_REPORT, RUN_START, Entry, RunReportEntry
 from node.recording.ring_buffer import Gap, RingReader, RingSegment
-from node.recording.run_summary import RunReport, decode_account, is_sound
+from node.recording.run_summary import RunReport, decode_reports, is_valid_report
 
 CACHE_BYTES_MAX = 128 << 20
-"""The oldest files go beyond that: some ten full recordings."""
-SUM_BYTES = 16
-SHARED_BYTES = 2 << 20
-"""Less is played sooner than further processes have begun."""
+"""Cache size beyond which the oldest files are deleted. It holds about ten full recordings."""
+CHECKSUM_BYTES = 16
+PARALLEL_BYTES_MIN = 2 << 20
+"""Below this total size, replaying in one process is faster than starting worker processes."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordedRun:
-    """A part of a recording that can be played alone."""
+    """One run of a recording: the segments and gaps that can be replayed on their own."""
 
     parts: tuple[RingSegment | Gap, ...]
 
     @property
     def size(self) -> int:
-        """Its bytes."""
+        """Total size of the run's segments in bytes."""
         return sum(part.size for part in self.parts if isinstance(part, RingSegment))
 
     def read(self) -> Iterator[Entry | Gap]:
-        """Yield its entries."""
+        """Yield the run's entries and gaps in order."""
         for part in self.parts:
             if isinstance(part, Gap):
                 yield part
             else:
                 yield from part.read()
 
-    def told(self) -> list[RunReport] | None:
-        """Return what the node itself said of the whole run, None if it did not or some of it is missing."""
+    def saved_reports(self) -> list[RunReport] | None:
+        """Return the reports that the node saved for the whole run.
+
+        Returns None if the run is incomplete or does not end with valid reports.
+        """
         first, last = self.parts[0], self.parts[-1]
         if (
             any(isinstance(part, Gap) for part in self.parts)
-            or (isinstance(first, RingSegment) and first.kind != RUN_BEGINS)
-            or not (isinstance(last, RingSegment) and last.kind == RUN_TOLD)
+            or (isinstance(first, RingSegment) and first.kind != RUN_START)
+            or not (isinstance(last, RingSegment) and last.kind == RUN_REPORT)
         ):
             return None
         try:
-            (said,) = msgspec.msgpack.decode(last.content(), type=tuple[RunReportEntry])
-            accounts = decode_account(said.accounts, list[RunReport])
-        except msgspec.DecodeError:  # another version wrote it
+            (entry,) = msgspec.msgpack.decode(last.content(), type=tuple[RunReportEntry])
+            reports = decode_reports(entry.reports, list[RunReport])
+        except msgspec.DecodeError:  # Written by another version.
             return None
-        # Whoever made a bundle may have put anything there; then the run is played.
-        return accounts if all(is_sound(one.account) for one in accounts) else None
+        # A bundle is untrusted input. If a report is invalid, the caller replays the run instead.
+        return (
+            reports if all(is_valid_report(run_report.report) for run_report in reports) else None
+        )
 
 
 def runs_of(files: Sequence[Path]) -> list[RecordedRun]:
-    """Return the runs in the files of a recording, oldest first."""
+    """Return the runs in a recording's files, oldest first."""
     runs: list[list[RingSegment | Gap]] = [[]]
-    for found in RingReader(lambda: files).scan():
-        part = found if isinstance(found, Gap) else found[0]
-        if isinstance(part, RingSegment) and part.kind == RUN_BEGINS and runs[-1]:
+    for item in RingReader(lambda: files).scan():
+        part = item if isinstance(item, Gap) else item[0]
+        if isinstance(part, RingSegment) and part.kind == RUN_START and runs[-1]:
             runs.append([])
         runs[-1].append(part)
     return [RecordedRun(tuple(parts)) for parts in runs if parts]
 
 
 def map_runs_cached(
-    what: str, work: Callable[[RecordedRun], bytes], runs: Sequence[RecordedRun], *, plays: bool
+    result_name: str,
+    compute: Callable[[RecordedRun], bytes],
+    runs: Sequence[RecordedRun],
+    *,
+    parallel: bool,
 ) -> Iterator[bytes]:
-    """Yield what `work`, a function of a module, makes of each run; `what` names it among what is kept.
+    """Yield `compute(run)` for each run, using cached results where they exist.
 
-    One that `plays` takes long, so several processes share it out.
+    Args:
+        result_name: Identifies this kind of result in the cache.
+        compute: A module-level function, so that it can be sent to a worker process.
+        runs: The runs to process.
+        parallel: Use several processes for large inputs. Set this if `compute` replays the run.
     """
-    kept = [_folder() / f"{_name_of(run)}.{what}" for run in runs]
-    was_there = [path.exists() for path in kept]
-    missing = [run for run, is_there in zip(runs, was_there, strict=True) if not is_there]
-    with ExitStack() as held:
-        made: Iterator[bytes] = map(work, missing)
-        if plays and len(missing) > 1 and sum(run.size for run in missing) > SHARED_BYTES:
-            players = ProcessPoolExecutor(mp_context=get_context("spawn"))
-            made = held.enter_context(players).map(work, missing)
-        for run, path, is_there in zip(runs, kept, was_there, strict=True):
-            found = _kept(path) if is_there else None
-            if found is None:  # or it is damaged, or somebody else has tidied up
-                found = work(run) if is_there else next(made)
-                _keep(path, found)
-            yield found
+    paths = [_cache_dir() / f"{_cache_key(run)}.{result_name}" for run in runs]
+    cached_flags = [path.exists() for path in paths]
+    missing = [run for run, is_cached in zip(runs, cached_flags, strict=True) if not is_cached]
+    with ExitStack() as stack:
+        computed: Iterator[bytes] = map(compute, missing)
+        if parallel and len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
+            pool = ProcessPoolExecutor(mp_context=get_context("spawn"))
+            computed = stack.enter_context(pool).map(compute, missing)
+        for run, path, is_cached in zip(runs, paths, cached_flags, strict=True):
+            result = _load(path) if is_cached else None
+            # Not cached, corrupt, or evicted by another process in the meantime.
+            if result is None:
+                result = compute(run) if is_cached else next(computed)
+                _store(path, result)
+            yield result
 
 
-def _keep(path: Path, found: bytes) -> None:
-    beside = path.with_suffix(f".{os.getpid()}")
-    with suppress(OSError):  # then it is played again the next time
+def _store(path: Path, result: bytes) -> None:
+    temporary = path.with_suffix(f".{os.getpid()}")
+    with suppress(OSError):  # If caching fails, the run is replayed again next time.
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        beside.write_bytes(_sum(found) + found)
-        beside.replace(path)
-    _tidy()
+        temporary.write_bytes(_checksum(result) + result)
+        temporary.replace(path)
+    _evict_oldest()
 
 
-def _kept(path: Path) -> bytes | None:
+def _load(path: Path) -> bytes | None:
     try:
         content = path.read_bytes()
     except OSError:
         return None
-    found = content[SUM_BYTES:]
-    return found if content[:SUM_BYTES] == _sum(found) else None
+    result = content[CHECKSUM_BYTES:]
+    return result if content[:CHECKSUM_BYTES] == _checksum(result) else None
 
 
-def _sum(content: bytes) -> bytes:
-    return blake2b(content, digest_size=SUM_BYTES).digest()
+def _checksum(content: bytes) -> bytes:
+    return blake2b(content, digest_size=CHECKSUM_BYTES).digest()
 
 
-def _folder() -> Path:
+def _cache_dir() -> Path:
     return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "bitcraps"
 
 
-def _name_of(run: RecordedRun) -> str:
+def _cache_key(run: RecordedRun) -> str:
     content = b"".join(
-        part.link if isinstance(part, RingSegment) else f"{part.where}{part.why}".encode()
+        part.chain_hash
+        if isinstance(part, RingSegment)
+        else f"{part.location}{part.reason}".encode()
         for part in run.parts
     )
-    return blake2b(_program() + content, digest_size=16).hexdigest()
+    return blake2b(_source_fingerprint() + content, digest_size=16).hexdigest()
 
 
 @cache
-def _program() -> bytes:
-    """Return a hash over the files of this program: another one may play otherwise."""
+def _source_fingerprint() -> bytes:
+    """Return a hash of the source files' metadata; changed code may replay differently."""
     root = Path(__file__).parent.parent.parent
     stamps = sorted(
         (str(path), path.stat().st_size, path.stat().st_mtime_ns)
@@ -144,10 +161,10 @@ def _program() -> bytes:
     return blake2b(repr(stamps).encode(), digest_size=16).digest()
 
 
-def _tidy() -> None:
-    """Remove what was kept longest where it is too much."""
+def _evict_oldest() -> None:
+    """Delete the oldest cache files until the cache fits in `CACHE_BYTES_MAX`."""
     with suppress(OSError):
-        files = sorted(_folder().iterdir(), key=lambda path: path.stat().st_mtime, reverse=True)
+        files = sorted(_cache_dir().iterdir(), key=lambda path: path.stat().st_mtime, reverse=True)
         size = 0
         for path in files:
             size += path.stat().st_size

@@ -1,7 +1,7 @@
-"""What nodes went through in an evening: what each said of its runs, or its runs played again.
+"""Build one report per node, from the reports that it saved or by replaying its runs.
 
-A node that was killed said it too, but for a moment. What it said is no second truth: the same observer sees
-a run that is played again, and must come to the same.
+A node saves its report continuously, so even a killed node's report lacks only its final inputs. A
+replay uses the same `RunObserver` as the running node and must produce the same report.
 """
 
 from collections.abc import Iterable, Sequence
@@ -9,124 +9,151 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from node.analysis.run_cache import RecordedRun, map_runs_cached
-from node.analysis.sources import Divergence, Recording, RunStarts, Step, play, within
+from node.analysis.sources import (
+    Divergence,
+    Recording,
+    RunStarted,
+    Step,
+    entries_in_range,
+    replay_entries,
+)
 from node.recording.entries import Entry, Input
 from node.recording.playback import Playback
 from node.recording.ring_buffer import Gap
-from node.recording.run_summary import STILL_MS, NodeReport, Observer, RunReport, decode_account
+from node.recording.run_summary import (
+    CLOCK_JUMP_MS_MIN,
+    NodeReport,
+    RunObserver,
+    RunReport,
+    decode_reports,
+)
 
 LOST = "lost"
-"""How a run ends where the rest of it cannot be read or played again."""
-LATE_BLOCKS_MIN = 5
-"""Who is late less often is nobody's trouble."""
+"""Value of `NodeRun.end` if the rest of the run cannot be read or replayed."""
+SLOW_BLOCKS_MIN = 5
+"""A validator is reported as slow only if it was slow for at least this many blocks."""
 
 
-def account_of(
+def node_report(
     source: Recording, since_ms: int | None = None, until_ms: int | None = None
 ) -> NodeReport:
-    """Return what the node of a recording went through in some time of the day."""
-    (account,) = accounts_of([source], since_ms, until_ms)
-    return account
+    """Return the report of one recording for a range of wall-clock times."""
+    (report,) = node_reports([source], since_ms, until_ms)
+    return report
 
 
-def accounts_of(
+def node_reports(
     sources: Sequence[Recording],
     since_ms: int | None = None,
     until_ms: int | None = None,
     *,
-    replays: bool = False,
+    force_replay: bool = False,
 ) -> list[NodeReport]:
-    """Return the account of each node.
+    """Return one report per recording for a range of wall-clock times.
 
-    Runs of which it said nothing are played again, evenings of which only a part is asked for, and all if this `replays`.
+    A run is replayed if the node saved no report for it, if the range covers only part of one of
+    its play sessions, or if `force_replay` is set.
     """
     nodes = [
-        [(run, None if replays else run.of.told()) for run in source.runs(since_ms, until_ms)]
+        [
+            (run, None if force_replay else run.recorded.saved_reports())
+            for run in source.runs(since_ms, until_ms)
+        ]
         for source in sources
     ]
-    unknown = [run.of for runs in nodes for run, told in runs if not run.is_cut and told is None]
-    found = map_runs_cached("account", account_of_run, unknown, plays=True)
-    accounts = []
+    runs_to_replay = [
+        run.recorded
+        for runs in nodes
+        for run, saved in runs
+        if not run.is_partial and saved is None
+    ]
+    encoded_reports = map_runs_cached(
+        "report", encode_replayed_reports, runs_to_replay, parallel=True
+    )
+    reports = []
     for runs in nodes:
-        account, last = NodeReport(), None
-        for run, told in runs:
-            if run.is_cut:
-                played = _observed(run.of.read(), since_ms, until_ms)
-            elif told is None:
-                played = decode_account(next(found), ReplayedReports)
+        report, last = NodeReport(), None
+        for run, saved in runs:
+            if run.is_partial:
+                replayed = _replay_reports(run.recorded.read(), since_ms, until_ms)
+            elif saved is None:
+                replayed = decode_reports(next(encoded_reports), ReplayedReports)
             else:
-                played = ReplayedReports(told, [])
-            for one in played.evenings:
-                if (since_ms is None or one.first[1] >= since_ms) and (
-                    until_ms is None or one.last[1] <= until_ms
+                replayed = ReplayedReports(saved, [])
+            for run_report in replayed.run_reports:
+                if (since_ms is None or run_report.first[1] >= since_ms) and (
+                    until_ms is None or run_report.last[1] <= until_ms
                 ):
-                    _go_on(account, one, last)
-                    last = one.last
-            account.gaps += played.gaps
-        accounts.append(account)
-    return accounts
+                    _append_run(report, run_report, last)
+                    last = run_report.last
+            report.gaps += replayed.gaps
+        reports.append(report)
+    return reports
 
 
-def _go_on(account: NodeReport, later: RunReport, last: tuple[int, int] | None) -> None:
-    """Add what came next at a node; `last` are both clocks at the end of what was before."""
-    account.go_on(later.account, same_process=later.goes_on)
-    if later.goes_on and last is not None:
+def _append_run(report: NodeReport, later: RunReport, last: tuple[int, int] | None) -> None:
+    """Append a run's report to a node's report, and record any clock jump between them.
+
+    `last` is the (monotonic, wall-clock) time of the last input of the previous run.
+    """
+    report.extend(later.report, same_process=later.same_process)
+    if later.same_process and last is not None:
         jump_ms = (later.first[1] - last[1]) - (later.first[0] - last[0])
-        if abs(jump_ms) >= STILL_MS:
-            account.still.append((last[1], jump_ms))
+        if abs(jump_ms) >= CLOCK_JUMP_MS_MIN:
+            report.clock_jumps.append((last[1], jump_ms))
 
 
 class ReplayedReports(msgspec.Struct, array_like=True):
-    """What comes out when a run is played again, and what of it could not be."""
+    """The reports produced by replaying a run, and the gaps that could not be replayed."""
 
-    evenings: list[RunReport]
+    run_reports: list[RunReport]
     gaps: list[str]
 
 
-def account_of_run(run: RecordedRun) -> bytes:
-    """Return the encoded `ReplayedReports` of a run."""
-    return msgspec.msgpack.encode(_observed(run.read()))
+def encode_replayed_reports(run: RecordedRun) -> bytes:
+    """Replay a run and return its encoded `ReplayedReports`."""
+    return msgspec.msgpack.encode(_replay_reports(run.read()))
 
 
-def _observed(
+def _replay_reports(
     entries: Iterable[Entry | Gap], since_ms: int | None = None, until_ms: int | None = None
 ) -> ReplayedReports:
-    """Play a run again, and tell of some time of it."""
-    observer: Observer | None = None
+    """Replay a run and return its reports for a range of wall-clock times."""
+    observer: RunObserver | None = None
     gaps = []
 
-    def look(_played: Playback, given: Input) -> None:
-        if observer is not None and given.mono_ms >= observer.look_ms:
-            observer.look(given.mono_ms)
+    def sample_stall(_playback: Playback, entry: Input) -> None:
+        if observer is not None and entry.mono_ms >= observer.next_sample_ms:
+            observer.sample_stall(entry.mono_ms)
 
-    for told in play(within(entries, since_ms, until_ms), look):
-        match told:
-            case RunStarts(begun, played):
-                observer = Observer(played.replica, goes_on=bool(begun.goes_on))
-            case Step(_, given, effects) if observer is not None:
-                if since_ms is not None and given.wall_ms >= since_ms:
+    for item in replay_entries(entries_in_range(entries, since_ms, until_ms), sample_stall):
+        match item:
+            case RunStarted(start, playback):
+                observer = RunObserver(playback.replica, same_process=bool(start.same_process))
+            case Step(_, entry, effects) if observer is not None:
+                if since_ms is not None and entry.wall_ms >= since_ms:
                     since_ms = None
-                    observer.forget()
-                observer.take(
-                    given.kind, given.mono_ms, given.wall_ms, given.given, effects, given.error
+                    observer.reset()
+                observer.observe(
+                    entry.kind, entry.mono_ms, entry.wall_ms, entry.arguments, effects, entry.error
                 )
             case Divergence(_, error):
                 gaps.append(str(error))
-            case Gap(where, why):
-                gaps.append(f"{where}: {why}")
+            case Gap(location, reason):
+                gaps.append(f"{location}: {reason}")
             case _:
                 pass
-    evenings = [] if observer is None else observer.end()
-    if gaps and evenings and evenings[-1].account.runs[-1].end is None:
-        evenings[-1].account.runs[-1].end = LOST
-    return ReplayedReports(evenings, gaps)
+    run_reports = [] if observer is None else observer.reports()
+    if gaps and run_reports and run_reports[-1].report.runs[-1].end is None:
+        run_reports[-1].report.runs[-1].end = LOST
+    return ReplayedReports(run_reports, gaps)
 
 
-def slow_voters(accounts: Sequence[NodeReport]) -> dict[int, list[int]]:
-    """Return who answered late while others did not, and in milliseconds how late at each such block."""
+def slow_validators(reports: Sequence[NodeReport]) -> dict[int, list[int]]:
+    """Return each slow validator's round-trip times in ms, one per slow block, by slot."""
     slow: dict[int, list[int]] = {}
-    for account in accounts:
-        for slot, late_ms in account.late_ms.items():
-            if late_ms.total() >= max(LATE_BLOCKS_MIN, len(slow.get(slot, ()))):
+    for report in reports:
+        for slot, late_ms in report.late_ms.items():
+            if late_ms.total() >= max(SLOW_BLOCKS_MIN, len(slow.get(slot, ()))):
                 slow[slot] = sorted(late_ms.elements())
     return dict(sorted(slow.items()))

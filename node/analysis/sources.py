@@ -1,4 +1,4 @@
-"""Where recordings are, and their runs played again one after the other."""
+"""Locate recordings and replay their runs in order."""
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -12,194 +12,200 @@ from msgspec.msgpack import decode, encode
 from consensus.protocol.messages import FrameType, Message, parse_frame
 from node.analysis.bundle import open_bundle
 from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
-from node.analysis.time_format import clock
+from node.analysis.time_format import format_time
 from node.errors import OperatorError
-from node.recording.entries import Entry, Input, RunBegins
+from node.recording.entries import Entry, Input, RunStart
 from node.recording.playback import Playback
-from node.recording.ring_buffer import RING_FOLDER, Gap, RingReader, ring_files
-from node.recording.run_summary import EVENINGS_APART_MS
+from node.recording.ring_buffer import RING_DIR, Gap, RingReader, ring_files
+from node.recording.run_summary import PLAY_SESSION_GAP_MS
 from node.replica.effects import ReplicaEffect
 
-FOLLOW_SECONDS = 0.2
+TAIL_POLL_SECONDS = 0.2
 
 
 @dataclass(frozen=True, slots=True)
 class TimedRun:
-    """A run with its evenings, each from its first to its last input, in milliseconds of the day."""
+    """A run with the first and last wall-clock time, in ms, of each play session in it."""
 
-    of: RecordedRun
-    evenings: Sequence[tuple[int, int]]
-    is_cut: bool = False
-    """Whether only a part of one of them lies in the time that was asked for."""
+    recorded: RecordedRun
+    play_sessions: Sequence[tuple[int, int]]
+    is_partial: bool = False
+    """True if the requested time range covers only part of one of the play sessions."""
 
 
 @dataclass(frozen=True)
 class Recording:
-    """The recording of one node, as it is when its runs are first asked for."""
+    """The recording in one node's data directory. Its runs are read once, on first use."""
 
-    where: Path
+    data_dir: Path
 
     @property
     def files(self) -> list[Path]:
-        """Its files by now, oldest first."""
-        return ring_files(self.where / RING_FOLDER)
+        """The recording's current files, oldest first."""
+        return ring_files(self.data_dir / RING_DIR)
 
     @cached_property
     def _runs(self) -> list[TimedRun]:
         runs = runs_of(self.files)
-        told = [run.told() for run in runs]
-        untold = [run for run, said in zip(runs, told, strict=True) if said is None]
-        found = map_runs_cached("times", evenings_of_run, untold, plays=False)
+        saved_by_run = [run.saved_reports() for run in runs]
+        runs_without_report = [
+            run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None
+        ]
+        encoded_times = map_runs_cached(
+            "times", encode_play_session_times, runs_without_report, parallel=False
+        )
         return [
             TimedRun(
                 run,
-                decode(next(found), type=list[tuple[int, int]])
-                if said is None
-                else [(one.first[1], one.last[1]) for one in said],
+                decode(next(encoded_times), type=list[tuple[int, int]])
+                if saved is None
+                else [(run_report.first[1], run_report.last[1]) for run_report in saved],
             )
-            for run, said in zip(runs, told, strict=True)
+            for run, saved in zip(runs, saved_by_run, strict=True)
         ]
 
     def runs(self, since_ms: int | None = None, until_ms: int | None = None) -> Iterator[TimedRun]:
-        """Yield the runs that were going on in a time of the day, and what cannot be told of."""
+        """Yield the runs that overlap a wall-clock range, and those whose times are unknown."""
         for run in self._runs:
-            if not run.evenings:
+            if not run.play_sessions:
                 yield run
                 continue
-            first_ms, last_ms = run.evenings[0][0], run.evenings[-1][1]
-            is_cut = any(
+            first_ms, last_ms = run.play_sessions[0][0], run.play_sessions[-1][1]
+            is_partial = any(
                 (since_ms is not None and begin_ms < since_ms <= end_ms)
                 or (until_ms is not None and begin_ms <= until_ms < end_ms)
-                for begin_ms, end_ms in run.evenings
+                for begin_ms, end_ms in run.play_sessions
             )
             if (since_ms is None or last_ms >= since_ms) and (
                 until_ms is None or first_ms <= until_ms
             ):
-                yield replace(run, is_cut=is_cut)
+                yield replace(run, is_partial=is_partial)
 
 
-def evenings_of_run(run: RecordedRun) -> bytes:
-    """Return its evenings, encoded."""
-    evenings: list[tuple[int, int]] = []
+def encode_play_session_times(run: RecordedRun) -> bytes:
+    """Return the encoded (first, last) wall-clock times of each play session in a run."""
+    play_sessions: list[tuple[int, int]] = []
     for entry in run.read():
         if isinstance(entry, Input):
             ms = entry.wall_ms
-            if not evenings or ms > evenings[-1][1] + EVENINGS_APART_MS:
-                evenings.append((ms, ms))
-            evenings[-1] = evenings[-1][0], ms
-    return encode(evenings)
+            if not play_sessions or ms > play_sessions[-1][1] + PLAY_SESSION_GAP_MS:
+                play_sessions.append((ms, ms))
+            play_sessions[-1] = play_sessions[-1][0], ms
+    return encode(play_sessions)
 
 
-def find_sources(places: Sequence[Path]) -> list[Recording]:
-    """Return the recordings in folders of nodes, in folders of such folders, and in bundles.
+def find_sources(paths: Sequence[Path]) -> list[Recording]:
+    """Return the recordings in data directories, their parent directories or bundles.
 
     Raises:
-        OperatorError: There is none in one of the places.
+        OperatorError: One of the paths contains no recording.
     """
-    return [source for place in places for source in _sources_at(place)]
+    return [source for path in paths for source in _sources_at(path)]
 
 
-def _sources_at(place: Path) -> list[Recording]:
-    if place.is_file():
-        place = open_bundle(place)
-    found = [
+def _sources_at(path: Path) -> list[Recording]:
+    if path.is_file():
+        path = open_bundle(path)
+    sources = [
         source
-        for folder in (place, *sorted(place.glob("*/")))
-        if (source := Recording(folder)).files
+        for directory in (path, *sorted(path.glob("*/")))
+        if (source := Recording(directory)).files
     ]
-    if not found:
-        raise OperatorError(f"{place} has no recording: a node makes one while it runs")
-    return found
+    if not sources:
+        raise OperatorError(f"{path} contains no recording; a node creates one while it runs")
+    return sources
 
 
 @dataclass(frozen=True, slots=True)
-class RunStarts:
-    """A run begins that can be played again."""
+class RunStarted:
+    """Replay item: a run has started and can be replayed."""
 
-    begun: RunBegins
-    played: Playback
+    start: RunStart
+    playback: Playback
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """An input, what it led to, and the messages that were read meanwhile."""
+    """Replay item: one input, its effects, and the messages parsed while processing it."""
 
-    played: Playback
-    given: Input
+    playback: Playback
+    entry: Input
     effects: Sequence[ReplicaEffect]
-    heard: Sequence[tuple[FrameType, Message]]
+    messages: Sequence[tuple[FrameType, Message]]
 
 
 @dataclass(frozen=True, slots=True)
 class Divergence:
-    """Here this program does something else than the one that wrote the recording."""
+    """Replay item: at this input, this version behaves differently from the recorded one."""
 
-    given: Input
+    entry: Input
     error: Exception
 
 
-Told: TypeAlias = RunStarts | Step | Divergence | Gap
-"""What playing a recording again tells."""
+ReplayItem: TypeAlias = RunStarted | Step | Divergence | Gap
+"""An item yielded by `replay_entries`."""
 
 
 @dataclass(slots=True)
-class _Ear:
-    """Keeps the messages of one input."""
+class _MessageCollector:
+    """Frame parser that also collects the messages parsed during one input."""
 
-    heard: list[tuple[FrameType, Message]] = field(default_factory=list)
+    messages: list[tuple[FrameType, Message]] = field(default_factory=list)
 
     def parse(self, data: bytes) -> tuple[FrameType, Message]:
-        found = parse_frame(data)
-        self.heard.append(found)
-        return found
+        parsed = parse_frame(data)
+        self.messages.append(parsed)
+        return parsed
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """Of when recordings tell: from the first input, the last evening, and its end."""
+    """Time range of recordings in wall-clock ms, with the start of the last play session."""
 
     first_ms: int
-    evening_ms: int
+    last_session_ms: int
     last_ms: int
 
 
 def span_of(sources: Sequence[Recording]) -> Span:
-    """Return of when recordings tell; the last evening is that of the newest one."""
+    """Return the time range of recordings; the newest one determines the last play session."""
     spans = []
     for source in sources:
-        first_ms = evening_ms = last_ms = 0
-        for since_ms, until_ms in (one for run in source.runs() for one in run.evenings):
+        first_ms = last_session_ms = last_ms = 0
+        for since_ms, until_ms in (times for run in source.runs() for times in run.play_sessions):
             first_ms = first_ms or since_ms
-            if since_ms > last_ms + EVENINGS_APART_MS:
-                evening_ms = since_ms
+            if since_ms > last_ms + PLAY_SESSION_GAP_MS:
+                last_session_ms = since_ms
             last_ms = until_ms
-        spans.append(Span(first_ms, evening_ms, last_ms))
+        spans.append(Span(first_ms, last_session_ms, last_ms))
     newest = max(spans, key=lambda span: span.last_ms)
-    evening_ms = min(
-        span.evening_ms for span in spans if span.last_ms > newest.last_ms - EVENINGS_APART_MS
+    last_session_ms = min(
+        span.last_session_ms
+        for span in spans
+        if span.last_ms > newest.last_ms - PLAY_SESSION_GAP_MS
     )
-    return Span(min(span.first_ms for span in spans), evening_ms, newest.last_ms)
+    return Span(min(span.first_ms for span in spans), last_session_ms, newest.last_ms)
 
 
-def follow(source: Recording) -> Iterator[Entry | Gap]:
-    """Yield what a recording holds, and what is added to it from now on, without end."""
+def tail_entries(source: Recording) -> Iterator[Entry | Gap]:
+    """Yield a recording's entries, then poll for new entries indefinitely."""
     reader = RingReader(lambda: source.files)
     while True:
         yield from reader.read()
-        time.sleep(FOLLOW_SECONDS)
+        time.sleep(TAIL_POLL_SECONDS)
 
 
-def within(
+def entries_in_range(
     entries: Iterable[Entry | Gap], since_ms: int | None, until_ms: int | None
 ) -> Iterator[Entry | Gap]:
-    """Yield only runs that were going on in a time of the day, up to its end.
+    """Yield the entries of the runs that overlap a wall-clock range, up to its end.
 
-    A run is played from its beginning, but what came before or after need not be.
+    An overlapping run is yielded from its start, because a replay must begin there.
     """
     run: list[Entry | Gap] = []
     last_ms = 0
     for entry in entries:
-        if isinstance(entry, RunBegins):
+        if isinstance(entry, RunStart):
             if since_ms is None or last_ms >= since_ms:
                 yield from run
             run = []
@@ -212,63 +218,68 @@ def within(
         yield from run
 
 
-def play(
+def replay_entries(
     entries: Iterable[Entry | Gap],
-    before: Callable[[Playback, Input], None] = lambda _played, _given: None,
-) -> Iterator[Told]:
-    """Play all runs of a recording again; what is behind a gap waits for the next run.
+    before_input: Callable[[Playback, Input], None] = lambda _playback, _entry: None,
+) -> Iterator[ReplayItem]:
+    """Replay all runs of a recording. After a gap or divergence, skip to the next run.
 
-    `before` is shown the replica as it was when an input came.
+    `before_input` is called before each input, while the replica is still in its previous state.
     """
-    played: Playback | None = None
-    ear, unplayed = _Ear(), _Unplayed()
+    playback: Playback | None = None
+    collector, skipped = _MessageCollector(), _SkippedInputs()
     for entry in entries:
         if not isinstance(entry, Input):
-            yield from unplayed.take()
+            yield from skipped.flush()
         match entry:
             case Gap():
-                played = None
+                playback = None
                 yield entry
-            case RunBegins():
+            case RunStart():
                 try:
-                    played = Playback(entry, ear.parse)
-                except Exception:  # noqa: BLE001  (whatever another version may lead to, or a liar)
-                    played, unplayed.why = None, f"BitCraps {entry.program} plays by other rules"
+                    playback = Playback(entry, collector.parse)
+                # Another version or a forged recording can cause any exception.
+                except Exception:  # noqa: BLE001
+                    playback, skipped.reason = (
+                        None,
+                        f"this version cannot restore a run of BitCraps {entry.version}",
+                    )
                 else:
-                    yield RunStarts(entry, played)
-            case Input() if played is not None:
-                ear.heard = []
-                before(played, entry)
+                    yield RunStarted(entry, playback)
+            case Input() if playback is not None:
+                collector.messages = []
+                before_input(playback, entry)
                 try:
-                    effects = played.play(entry)
-                except Exception as error:  # noqa: BLE001  (whatever another version may lead to, or a liar)
+                    effects = playback.play(entry)
+                # Another version or a forged recording can cause any exception.
+                except Exception as error:  # noqa: BLE001
                     yield Divergence(entry, error)
-                    played, unplayed.why = None, "this program decided otherwise before"
+                    playback, skipped.reason = None, "the replay diverged earlier in this run"
                 else:
-                    yield Step(played, entry, effects, ear.heard)
+                    yield Step(playback, entry, effects, collector.messages)
             case Input():
-                unplayed.add(entry)
-    yield from unplayed.take()
+                skipped.add(entry)
+    yield from skipped.flush()
 
 
 @dataclass(slots=True)
-class _Unplayed:
-    """Inputs that are there and cannot be played again."""
+class _SkippedInputs:
+    """Counts consecutive inputs that cannot be replayed."""
 
-    why: str = ""
+    reason: str = ""
     count: int = 0
     since_ms: int = 0
     until_ms: int = 0
 
-    def add(self, given: Input) -> None:
+    def add(self, entry: Input) -> None:
         if not self.count:
-            self.since_ms = given.wall_ms
+            self.since_ms = entry.wall_ms
         self.count += 1
-        self.until_ms = given.wall_ms
+        self.until_ms = entry.wall_ms
 
-    def take(self) -> Iterator[Gap]:
-        """Yield them as one gap, if there are any that no other gap speaks of."""
-        if self.count and self.why:
-            times = f"{clock(self.since_ms)} to {clock(self.until_ms)}"
-            yield Gap(times, f"{self.count:,} inputs cannot be played again: {self.why}")
-        self.why, self.count = "", 0
+    def flush(self) -> Iterator[Gap]:
+        """Yield the skipped inputs as one gap, unless another gap already explains them."""
+        if self.count and self.reason:
+            times = f"{format_time(self.since_ms)} to {format_time(self.until_ms)}"
+            yield Gap(times, f"{self.count:,} inputs cannot be replayed: {self.reason}")
+        self.reason, self.count = "", 0

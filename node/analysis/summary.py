@@ -1,25 +1,28 @@
-"""The evening in a few lines, for a person: what stood still and why, who was away, what was slow."""
+"""Short summary of a play session: stalls and their causes, restarts, and slow nodes."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from statistics import median
 
-from node.analysis.run_summaries import LOST, slow_voters
-from node.analysis.time_format import clock, lasted, local_time
+from node.analysis.run_summaries import LOST, slow_validators
+from node.analysis.time_format import format_duration, format_time, local_time
 from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
 
-AWAY_MS_MIN = 2_000
-"""A link that is back sooner has hindered nobody."""
-END_MS = 60_000
-"""Whoever leaves in the last minute leaves with the others."""
-BACK_MS = 1_000
-"""Stalls that begin so close together are one."""
+OFFLINE_MS_MIN = 2_000
+"""Shorter disconnections are not reported, because they did not disturb play."""
+SESSION_END_WINDOW_MS = 60_000
+"""A node that stops within this time of the end is assumed to have stopped with the others."""
+STALL_OVERLAP_MS = 1_000
+"""Stalls that overlap within this tolerance are reported as one."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Incident:
-    """Something with its time of the day, and the end of it if it lasted: 0 if it has none yet."""
+    """An event in the summary, with its wall-clock time in ms.
+
+    `until_ms` is None for an instantaneous event and 0 for one that has not ended.
+    """
 
     ms: int
     text: str
@@ -27,173 +30,190 @@ class Incident:
 
     @property
     def line(self) -> str:
-        """As people read it."""
+        """The incident as a line of the summary."""
         until = (
             ""
             if self.until_ms is None
-            else f" to {clock(self.until_ms)}"
+            else f" to {format_time(self.until_ms)}"
             if self.until_ms
-            else " on"
+            else " onward"
         )
-        return f"{clock(self.ms)}{until:12}  {self.text}"
+        return f"{format_time(self.ms)}{until:12}  {self.text}"
 
 
 @dataclass(frozen=True, slots=True)
 class RecordingSummary:
-    """What to tell: the head, what happened by the time of the day, what holds for all of it."""
+    """Summary of recordings: a header, timed incidents, and notes about the whole period."""
 
-    head: tuple[str, ...]
-    happened: tuple["Incident", ...]
-    overall: tuple[str, ...]
-    unread: tuple[str, ...]
-    """What could not be read."""
-    is_wrong: bool
-    """Whether anything went wrong that was nobody's wish."""
+    header: tuple[str, ...]
+    incidents: tuple["Incident", ...]
+    notes: tuple[str, ...]
+    gaps: tuple[str, ...]
+    """Lines that describe the parts of the recordings that could not be read."""
+    has_problems: bool
+    """True if there was a stall, crash, peer fault, halt or clock warning."""
 
     @property
     def text(self) -> str:
-        """All of it, a line each."""
-        times = [one.line for one in self.happened]
-        fine = () if self.is_wrong or self.happened else ("nothing went wrong",)
-        if self.unread and fine:
-            fine = ("nothing went wrong in what can be read",)
-        return "\n".join((*self.head, *times, *self.overall, *self.unread, *fine))
+        """The whole summary as text."""
+        incident_lines = [incident.line for incident in self.incidents]
+        all_clear = () if self.has_problems or self.incidents else ("no problems found",)
+        if self.gaps and all_clear:
+            all_clear = ("no problems found in the readable parts",)
+        return "\n".join((*self.header, *incident_lines, *self.notes, *self.gaps, *all_clear))
 
 
-def tell(accounts: Sequence[NodeReport], live: Sequence[bool]) -> RecordingSummary:
-    """Return the story of one or several nodes' accounts; `live` says which of them still run."""
-    names = max((account.names for account in accounts), key=len)
-    happened: list[Incident] = []
-    end_ms = max(account.runs[-1].until_ms for account in accounts)
-    # The evening was not ending yet where a stall ended later, or a node started.
+def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingSummary:
+    """Summarize the reports of one or more nodes; `live[i]` is True if node i still runs."""
+    names = max((report.names for report in reports), key=len)
+    incidents: list[Incident] = []
+    end_ms = max(report.runs[-1].until_ms for report in reports)
+    # The play session cannot have been ending before the last stall ended or the last node started.
     ending_ms = max(
-        end_ms - END_MS,
-        *(account.runs[-1].since_ms - 1 for account in accounts),
-        *(stall.until_ms - 1 for account in accounts for stall in account.stalls if stall.until_ms),
+        end_ms - SESSION_END_WINDOW_MS,
+        *(report.runs[-1].since_ms - 1 for report in reports),
+        *(stall.until_ms - 1 for report in reports for stall in report.stalls if stall.until_ms),
     )
-    for account, runs_on in zip(accounts, live, strict=True):
-        last_ms = end_ms - END_MS if runs_on else ending_ms
-        happened += _of_node(account, _name(names, account.me), last_ms, runs_on=runs_on)
-    happened += _stalls(accounts)
-    told = {account.me for account in accounts}
-    happened += _absences(accounts, names, told)
-    overall = (*_slowness(accounts, names), *_faults(accounts, names), *_clocks(accounts, names))
-    gaps = tuple(f"unread    {gap}" for account in accounts for gap in account.gaps)
-    is_wrong = bool(
+    for report, is_running in zip(reports, live, strict=True):
+        last_ms = end_ms - SESSION_END_WINDOW_MS if is_running else ending_ms
+        incidents += _node_incidents(
+            report, _name(names, report.me), last_ms, is_running=is_running
+        )
+    incidents += _stall_incidents(reports)
+    recorded_slots = {report.me for report in reports}
+    incidents += _offline_incidents(reports, names, recorded_slots)
+    notes = (
+        *_slow_notes(reports, names),
+        *_fault_notes(reports, names),
+        *_clock_notes(reports, names),
+    )
+    gaps = tuple(f"gap       {gap}" for report in reports for gap in report.gaps)
+    has_problems = bool(
         any(
-            account.stalls or account.faults or account.halted or account.clock
-            for account in accounts
+            report.stalls or report.faults or report.halt_reason or report.clock_warning
+            for report in reports
         )
         or any(
-            _is_bad(run, is_last=run is account.runs[-1], runs_on=runs_on)
-            for account, runs_on in zip(accounts, live, strict=True)
-            for run in account.runs
+            _ended_abnormally(run, is_last=run is report.runs[-1], is_running=is_running)
+            for report, is_running in zip(reports, live, strict=True)
+            for run in report.runs
         )
     )
     return RecordingSummary(
-        _head(accounts, names), tuple(sorted(happened)), overall, gaps, is_wrong
+        _header_lines(reports, names), tuple(sorted(incidents)), notes, gaps, has_problems
     )
 
 
 def _name(names: Sequence[str], slot: int | None) -> str:
-    return names[slot] if slot is not None and slot < len(names) else "a newcomer"
+    return names[slot] if slot is not None and slot < len(names) else "a new player"
 
 
-def listed(names: Sequence[str]) -> str:
-    """Return names as a sentence has them: a, b and c."""
+def join_names(names: Sequence[str]) -> str:
+    """Join names in the form "a, b and c"."""
     return " and ".join((", ".join(names[:-1]), names[-1])) if len(names) > 1 else "".join(names)
 
 
-def _head(accounts: Sequence[NodeReport], names: Sequence[str]) -> tuple[str, ...]:
-    newest = max(accounts, key=lambda account: account.height)
-    runs = [run for account in accounts for run in account.runs]
+def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[str, ...]:
+    newest = max(reports, key=lambda report: report.height)
+    runs = [run for report in reports for run in report.runs]
     since, until = (
         local_time(min(run.since_ms for run in runs)),
         local_time(max(run.until_ms for run in runs)),
     )
-    seen = sorted({_name(names, account.me) for account in accounts})
-    voters = listed([names[slot] for slot in newest.voters])
+    recorded_names = sorted({_name(names, report.me) for report in reports})
+    validator_names = join_names([names[slot] for slot in newest.validators])
     return (
-        f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, as the node{'s' * (len(seen) > 1)} "
-        f"of {listed(seen)} saw it",
-        f"{_rolls(accounts):,} rolls, up to block {newest.height:,}; {newest.needed} of "
-        f"{len(newest.voters)} have to agree: {voters}",
+        f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, recorded by the "
+        f"node{'s' * (len(recorded_names) > 1)} of {join_names(recorded_names)}",
+        f"{_count_rolls(reports):,} rolls, up to block {newest.height:,}; quorum is "
+        f"{newest.quorum} of {len(newest.validators)} validators: {validator_names}",
     )
 
 
-def _rolls(accounts: Sequence[NodeReport]) -> int:
-    """Return the most rolls seen one after the other from a seat: it may have moved to another folder."""
-    seen: list[tuple[NodeReport, int]] = []
-    for one in sorted(accounts, key=lambda account: account.runs[0].since_ms):
-        before = [
-            rolls
-            for other, rolls in seen
-            if other.me == one.me and other.runs[-1].until_ms <= one.runs[0].since_ms
-        ]
-        seen.append((one, one.rolls + max(before, default=0)))
-    return max(rolls for _, rolls in seen)
+def _count_rolls(reports: Sequence[NodeReport]) -> int:
+    """Return the largest number of rolls that one member observed.
 
-
-def _is_bad(run: NodeRun, *, is_last: bool, runs_on: bool) -> bool:
-    return run.end not in {STOPPED, LOST} and not (is_last and runs_on and run.end is None)
-
-
-def _of_node(
-    account: NodeReport, name: str, ending_ms: int, *, runs_on: bool
-) -> Iterator[Incident]:
-    """Yield how a node's runs ended, and when its computer stood still.
-
-    That a node was stopped as the evening ended is no news.
+    A seat may have moved to another data directory, so consecutive reports of a member are added
+    up.
     """
-    for run, later in zip(account.runs, (*account.runs[1:], None), strict=True):
-        is_last = later is None and run.until_ms > ending_ms
-        if is_last and (run.end == STOPPED or (run.end is None and runs_on)):
+    totals: list[tuple[NodeReport, int]] = []
+    for report in sorted(reports, key=lambda report: report.runs[0].since_ms):
+        earlier_totals = [
+            rolls
+            for other, rolls in totals
+            if other.me == report.me and other.runs[-1].until_ms <= report.runs[0].since_ms
+        ]
+        totals.append((report, report.rolls + max(earlier_totals, default=0)))
+    return max(rolls for _, rolls in totals)
+
+
+def _ended_abnormally(run: NodeRun, *, is_last: bool, is_running: bool) -> bool:
+    return run.end not in {STOPPED, LOST} and not (is_last and is_running and run.end is None)
+
+
+def _node_incidents(
+    report: NodeReport, name: str, ending_ms: int, *, is_running: bool
+) -> Iterator[Incident]:
+    """Yield the stops, crashes, clock jumps and halts of one node.
+
+    A clean stop at the end of the play session is not reported.
+    """
+    for run, next_run in zip(report.runs, (*report.runs[1:], None), strict=True):
+        is_last = next_run is None and run.until_ms > ending_ms
+        if is_last and (run.end == STOPPED or (run.end is None and is_running)):
             break
         match run.end:
             case end if end == LOST:
                 continue
             case None:
-                how = "was killed, or its computer lost power, then or later"
+                outcome = "was killed or lost power at or after this time"
             case end if end == STOPPED:
-                how = "was stopped"
+                outcome = "was stopped"
             case end:
-                how = f"ended by a fault ({end})"
-        back = (
-            "" if later is None else f"; it was back after {lasted(later.since_ms - run.until_ms)}"
+                outcome = f"stopped with an error ({end})"
+        restart_text = (
+            ""
+            if next_run is None
+            else f"; it was back after {format_duration(next_run.since_ms - run.until_ms)}"
         )
-        if back and run.end is None:  # all that is known is when it last recorded something
-            back += " at most"
-        yield Incident(run.until_ms, f"{name}'s node {how}{back}")
-    for since_ms, jump_ms in account.still:
+        if restart_text and run.end is None:  # Only the time of the last recorded input is known.
+            restart_text += " at most"
+        yield Incident(run.until_ms, f"{name}'s node {outcome}{restart_text}")
+    for since_ms, jump_ms in report.clock_jumps:
         if jump_ms < 0:
-            yield Incident(since_ms, f"{name}'s clock was set back by {lasted(-jump_ms)}")
-        elif account.clock:  # it is wrong by what the others' say
-            yield Incident(since_ms, f"{name}'s clock was set ahead by {lasted(jump_ms)}")
-        else:
-            still = (
-                f"{name}'s computer slept, or its node was held up, for {lasted(jump_ms)} or more"
+            yield Incident(since_ms, f"{name}'s clock was set back by {format_duration(-jump_ms)}")
+        elif report.clock_warning:  # The other nodes' clocks show that this one is wrong.
+            yield Incident(
+                since_ms, f"{name}'s clock was set forward by {format_duration(jump_ms)}"
             )
-            yield Incident(since_ms, still)
-    if account.halted:
-        yield Incident(account.runs[-1].until_ms, f"{name}'s node halted: {account.halted}")
+        else:
+            sleep_text = (
+                f"{name}'s computer slept, or its node was paused, for {format_duration(jump_ms)} "
+                "or more"
+            )
+            yield Incident(since_ms, sleep_text)
+    if report.halt_reason:
+        yield Incident(report.runs[-1].until_ms, f"{name}'s node halted: {report.halt_reason}")
 
 
-def _stalls(accounts: Sequence[NodeReport]) -> Iterator[Incident]:
-    """Yield each time without a block once, by the node that knows best whom it waited for.
+def _stall_incidents(reports: Sequence[NodeReport]) -> Iterator[Incident]:
+    """Yield each stall once, as reported by the node with the best explanation.
 
-    That is none that stood still itself meanwhile.
+    Nodes that were not asleep during the stall are preferred, then those that name the members they
+    waited for.
     """
     groups: list[list[tuple[Stall, int, bool]]] = []
-    for account in accounts:
-        for stall in account.stalls:
-            end_ms = stall.until_ms or account.runs[-1].until_ms
+    for report in reports:
+        for stall in report.stalls:
+            end_ms = stall.until_ms or report.runs[-1].until_ms
             was_awake = not any(
-                since_ms < end_ms and stall.since_ms < since_ms + jump_ms + BACK_MS
-                for since_ms, jump_ms in account.still
+                since_ms < end_ms and stall.since_ms < since_ms + jump_ms + STALL_OVERLAP_MS
+                for since_ms, jump_ms in report.clock_jumps
             )
             for group in groups:
                 if any(
-                    stall.since_ms < other_end_ms + BACK_MS and other.since_ms < end_ms + BACK_MS
+                    stall.since_ms < other_end_ms + STALL_OVERLAP_MS
+                    and other.since_ms < end_ms + STALL_OVERLAP_MS
                     for other, other_end_ms, _ in group
                 ):
                     group.append((stall, end_ms, was_awake))
@@ -203,69 +223,81 @@ def _stalls(accounts: Sequence[NodeReport]) -> Iterator[Incident]:
     for group in groups:
         stall, end_ms, _ = max(
             group,
-            key=lambda one: (
-                one[2],
-                one[0].reasons.most_common(1)[0][0][1],
-                one[1] - one[0].since_ms,
+            key=lambda candidate: (
+                candidate[2],
+                candidate[0].reasons.most_common(1)[0][0][1],
+                candidate[1] - candidate[0].since_ms,
             ),
         )
         ((text, _), _) = stall.reasons.most_common(1)[0]
         until_ms = 0 if stall.until_ms is None else end_ms
-        yield Incident(stall.since_ms, f"nothing became final: {text}", until_ms)
+        yield Incident(stall.since_ms, f"stalled: {text}", until_ms)
 
 
-def _absences(
-    accounts: Sequence[NodeReport], names: Sequence[str], told: set[int | None]
+def _offline_incidents(
+    reports: Sequence[NodeReport], names: Sequence[str], recorded_slots: set[int | None]
 ) -> Iterator[Incident]:
-    """Yield when somebody was away of whom there is no recording here."""
-    end_ms = max(account.runs[-1].until_ms for account in accounts)
+    """Yield the offline periods of members whose own recordings are not available."""
+    end_ms = max(report.runs[-1].until_ms for report in reports)
     for slot in range(len(names)):
-        if slot in told:
+        if slot in recorded_slots:
             continue
-        seen = max((account.away.get(slot, []) for account in accounts), key=len)
-        for since_ms, until_ms in seen:
-            if until_ms is None and since_ms < end_ms - AWAY_MS_MIN:  # not only as all stopped
-                yield Incident(since_ms, f"{names[slot]} went, and was not back by the end")
-            elif until_ms is not None and until_ms - since_ms >= AWAY_MS_MIN:
-                # Who falls silent is missed only after some seconds.
-                away = f"{names[slot]} was away for {lasted(until_ms - since_ms)} or more"
-                yield Incident(since_ms, away)
+        periods = max((report.offline.get(slot, []) for report in reports), key=len)
+        for since_ms, until_ms in periods:
+            # Ignore disconnections caused by everyone stopping at the end.
+            if until_ms is None and since_ms < end_ms - OFFLINE_MS_MIN:
+                yield Incident(since_ms, f"{names[slot]} went offline and did not return")
+            elif until_ms is not None and until_ms - since_ms >= OFFLINE_MS_MIN:
+                # A silent peer is detected only after a timeout of several seconds.
+                text = (
+                    f"{names[slot]} was offline for {format_duration(until_ms - since_ms)} or more"
+                )
+                yield Incident(since_ms, text)
 
 
-def _slowness(accounts: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
-    slowest = max(accounts, key=lambda account: account.slow_rounds)
+def _slow_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
+    slowest = max(reports, key=lambda report: report.slow_rounds)
     if slowest.slow_rounds:
-        waits = [f"{many} for {names[slot]}" for slot, many in slowest.slow.most_common()]
-        whom = f", {listed(waits)}" if waits else ""
-        yield f"slow      {slowest.slow_rounds} {'round' if slowest.slow_rounds == 1 else 'rounds'} took more than a second{whom}"
-    for slot, late_ms in slow_voters(accounts).items():
-        after = lasted(int(median(late_ms)))
-        yield f"slow      {names[slot]}'s node answered after {after}, at {len(late_ms)} blocks"
+        waits = [
+            f"{count} waiting for {names[slot]}"
+            for slot, count in slowest.slow_rounds_by_slot.most_common()
+        ]
+        detail = f", {join_names(waits)}" if waits else ""
+        noun = "round" if slowest.slow_rounds == 1 else "rounds"
+        yield f"slow      {slowest.slow_rounds} {noun} took more than a second{detail}"
+    for slot, late_ms in slow_validators(reports).items():
+        delay = format_duration(int(median(late_ms)))
+        yield f"slow      {names[slot]}'s node took {delay} to respond, in {len(late_ms)} blocks"
 
 
-def _faults(accounts: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
+def _fault_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
     counts: Counter[tuple[int, str]] = Counter()
-    for account in accounts:
-        counts |= account.faults
+    for report in reports:
+        counts |= report.faults
     for slot in sorted({slot for slot, _ in counts}):
-        own = Counter({fault: many for (peer, fault), many in counts.items() if peer == slot})
-        ((most, _),) = own.most_common(1)
-        often = "once" if own.total() == 1 else f"{own.total()} times"
-        mostly = "" if len(own) == 1 else "mostly "
-        yield f"fault     {_name(names, slot)}'s node broke a rule {often}: {mostly}{most}"
+        peer_faults = Counter(
+            {fault: count for (peer, fault), count in counts.items() if peer == slot}
+        )
+        ((commonest, _),) = peer_faults.most_common(1)
+        frequency = "once" if peer_faults.total() == 1 else f"{peer_faults.total()} times"
+        mostly = "" if len(peer_faults) == 1 else "mostly "
+        yield (
+            f"fault     {_name(names, slot)}'s node violated the protocol {frequency}: "
+            f"{mostly}{commonest}"
+        )
 
 
-def _clocks(accounts: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
-    for account in accounts:
-        if account.clock:
-            yield f"clock     {_name(names, account.me)}: {account.clock}"
+def _clock_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:
+    for report in reports:
+        if report.clock_warning:
+            yield f"clock     {_name(names, report.me)}: {report.clock_warning}"
 
 
-def plain(story: RecordingSummary) -> Mapping[str, object]:
-    """Return the story as JSON holds it."""
+def summary_to_dict(summary: RecordingSummary) -> Mapping[str, object]:
+    """Return the summary as a JSON object."""
     return {
-        "head": list(story.head),
-        "happened": [asdict(one) for one in story.happened],
-        "overall": [*story.overall, *story.unread],
-        "is_wrong": story.is_wrong,
+        "header": list(summary.header),
+        "incidents": [asdict(incident) for incident in summary.incidents],
+        "notes": [*summary.notes, *summary.gaps],
+        "has_problems": summary.has_problems,
     }

@@ -1,40 +1,42 @@
-"""Times as people read them: of the day, on the clock of this computer."""
+"""Format and parse times in this computer's local time zone. Times are Unix milliseconds."""
 
 from datetime import UTC, datetime, time, timedelta
 
 
-def clock(ms: int) -> str:
-    """Return the time of the day here."""
+def format_time(ms: int) -> str:
+    """Format a Unix time in milliseconds as local HH:MM:SS."""
     return f"{local_time(ms):%H:%M:%S}"
 
 
 def local_time(ms: int) -> datetime:
-    """Return a time of the day here."""
+    """Convert a Unix time in milliseconds to a local `datetime`."""
     return datetime.fromtimestamp(ms / 1_000, UTC).astimezone()
 
 
-def moment_of(text: str, end_ms: int) -> int:
-    """Return when it was last a time of the day, before the end of a recording; or a date and time.
+def parse_time(text: str, end_ms: int) -> int:
+    """Parse an ISO date and time, or a time of day, into Unix milliseconds.
+
+    A time without a date means its last occurrence at or before `end_ms`.
 
     Raises:
-        ValueError: It is none.
+        ValueError: The text is not a valid time.
     """
     if len(text) > len("22:14:02.123"):
         return int(datetime.fromisoformat(text).astimezone().timestamp() * 1_000)
     end = local_time(end_ms)
-    at = datetime.combine(end.date(), time.fromisoformat(text), end.tzinfo)
-    if at > end:
-        at -= timedelta(days=1)
-    return int(at.timestamp() * 1_000)
+    parsed = datetime.combine(end.date(), time.fromisoformat(text), end.tzinfo)
+    if parsed > end:
+        parsed -= timedelta(days=1)
+    return int(parsed.timestamp() * 1_000)
 
 
-def day(ms: int) -> str:
-    """Return the date here."""
+def format_date(ms: int) -> str:
+    """Format a Unix time in milliseconds as a local date."""
     return f"{local_time(ms):%a %d %b %Y}"
 
 
-def lasted(ms: int) -> str:
-    """Return how long that is, as people say it."""
+def format_duration(ms: int) -> str:
+    """Format a duration in rounded seconds, minutes or hours, such as "1.5 s" or "3 min"."""
     seconds = (ms + 500) // 1_000
     if seconds < 100:
         return f"{ms / 1_000:.1f} s" if ms < 10_000 else f"{seconds} s"

@@ -1,4 +1,4 @@
-"""Every message, vote, deadline and decision of a node, one line each."""
+"""Turn a replay into timeline events: every message, vote, deadline and decision of a node."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -33,55 +33,61 @@ from consensus.protocol.messages import (
 from consensus.vss.dealing import AckPayload, DealHeader
 from consensus.vss.reveal import RevealPayload
 from node.analysis.run_cache import RecordedRun
-from node.analysis.sources import Divergence, RunStarts, Step, Told, play
-from node.analysis.time_format import clock
+from node.analysis.sources import Divergence, ReplayItem, RunStarted, Step, replay_entries
+from node.analysis.time_format import format_time
 from node.game.receipts import describe
 from node.game.registry import rules_of_table
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text
-from node.recording.entries import Kind
+from node.recording.entries import InputKind
 from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap
-from node.replica.effects import Answer, Played, Rebased, ReplicaEffect
+from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
 
 HASH_CHARS = 8
-"""Of a block's name: enough to tell those of an evening apart."""
-FRAME_NAME_BYTES = 8
-PACKED_MOMENTS = 1_000
-"""Read together: few enough that a block or a view is found at once."""
-KINDS = (
+"""Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
+FRAME_HASH_BYTES = 8
+CHUNK_EVENTS = 1_000
+"""Events per compressed chunk: few enough that looking up one block or view is fast."""
+EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
-    "junk", "start", "link", "submit", "relay", "entropy", "deadline", "end", "error",
-    "final", "roll", "answer", "fault", "halt", "leap", "gap", "parted",
+    "malformed", "start", "link", "submit", "relay", "entropy", "deadline", "end", "error",
+    "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence",
 )  # fmt: skip
-"""Of moments: messages, what else a node is told, and what comes of it."""
+"""All event kinds: message types, other inputs of a node, and their results."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TimelineEvent:
-    """Something that happened at a node. `ms` is the time of its day.
+    """One event in a node's timeline.
 
-    `kind` is the name of a message, or what happened here; `way` is `<` for what came, `>` for what was
-    sent, else empty. `peer` is a slot, -1 for all or nobody. `view` and `block` are 0 where none is meant.
+    Attributes:
+        ms: The wall-clock time on that node.
+        node: The name of the node's player.
+        kind: A message type or another value from `EVENT_KINDS`.
+        direction: "<" for a received message, ">" for a sent one, otherwise "".
+        peer: The other member's slot, or -1 for a broadcast or no peer.
+        view: The view that the event concerns, or 0.
+        block: The block height that the event concerns, or 0.
     """
 
     ms: int
     node: str
     kind: str
-    way: str = ""
+    direction: str = ""
     peer: int = -1
     view: int = 0
     block: int = 0
     text: str = ""
-    frame: bytes = b""
-    """A hash that names the message, to find it again at who sent it."""
+    frame_hash: bytes = b""
+    """Hash of the message's frame, which matches a receipt to its send."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Said:
-    """What a message is about."""
+class _MessageInfo:
+    """Description of a message, with the view and block that it refers to."""
 
     text: str
     view: int = 0
@@ -90,180 +96,193 @@ class _Said:
 
 
 class TimelineBuilder:
-    """Turns what a recording tells into moments."""
+    """Converts the items of a replay to timeline events."""
 
     def __init__(self) -> None:
-        """Begin before the first run."""
+        """Start before the first run, with no members known."""
         self.name = "?"
-        """Whose node it is, once that is known."""
+        """Name of the recording node's player, or "?" until it is known."""
         self.slot: int | None = None
         self.names: tuple[str, ...] = ()
-        self._heights: dict[bytes, int] = {}  # of proposed blocks: a vote has the hash alone
-        self._resumed = 0
+        # Height of each proposed block by hash, because a vote contains only the hash.
+        self._heights: dict[bytes, int] = {}
+        self._recovered_count = 0
         self._ms = 0
 
-    def moments(self, told: Told) -> Iterator[TimelineEvent]:
-        """Yield the moments of one input, in their order."""
-        match told:
-            case RunStarts(begun, _):
-                self._resumed = len(begun.recovered)
-            case Gap(where, why):
-                yield self._moment("gap", f"{where}: {why}")
-            case Divergence(given, error):
-                self._ms = given.wall_ms
-                yield self._moment("parted", str(error))
+    def events(self, item: ReplayItem) -> Iterator[TimelineEvent]:
+        """Yield the events of one replay item in order."""
+        match item:
+            case RunStarted(start, _):
+                self._recovered_count = len(start.recovered)
+            case Gap(location, reason):
+                yield self._event("gap", f"{location}: {reason}")
+            case Divergence(entry, error):
+                self._ms = entry.wall_ms
+                yield self._event("divergence", str(error))
             case Step():
-                yield from self._of_step(told)
+                yield from self._step_events(item)
 
-    def _moment(
+    def _event(
         self, kind: str, text: str, *, peer: int = -1, view: int = 0, block: int = 0
     ) -> TimelineEvent:
-        assert kind in KINDS, f"nobody could ask for {kind}"
+        assert kind in EVENT_KINDS, f"{kind} is missing from EVENT_KINDS"
         return TimelineEvent(
             ms=self._ms, node=self.name, kind=kind, text=text, peer=peer, view=view, block=block
         )
 
-    def _of_step(self, step: Step) -> Iterator[TimelineEvent]:
-        replica, given = step.played.replica, step.given
-        self._ms = given.wall_ms
+    def _step_events(self, step: Step) -> Iterator[TimelineEvent]:
+        replica, entry = step.playback.replica, step.entry
+        self._ms = entry.wall_ms
         members = replica.final.membership.members
         if len(members) != len(self.names) or self.slot is None:
-            self.names, self.slot = tuple(one.nickname for one in members), replica.player
+            self.names, self.slot = tuple(member.nickname for member in members), replica.player
             self.name = "?" if self.slot is None else self.names[self.slot]
         rules = rules_of_table(replica.setup.params.rules)
         assert not isinstance(rules, str), rules
-        match Kind(given.kind):
-            case Kind.RECEIVE:
-                for peer, frame in given.given:
-                    yield self._message("<", peer, frame, replica)
-            case Kind.SUBMIT:
-                for ticket, operation in given.given:
-                    asked = submission_of(ticket, operation).operation
-                    yield self._moment("submit", operation_text(asked, rules))
-            case Kind.PEER_UP | Kind.PEER_DOWN as change:
-                is_up = change is Kind.PEER_UP
-                yield self._moment("link", "up" if is_up else "gone", peer=given.given[0][0])
-            case Kind.END:
-                yield self._moment("end", given.error or "stopped")
-            case Kind.START:
-                yield self._moment("start", f"with {_count(self._resumed, 'record')}")
+        match InputKind(entry.kind):
+            case InputKind.RECEIVE:
+                for peer, frame in entry.arguments:
+                    yield self._message_event("<", peer, frame, replica)
+            case InputKind.SUBMIT:
+                for ticket, operation in entry.arguments:
+                    submitted = submission_of(ticket, operation).operation
+                    yield self._event("submit", operation_text(submitted, rules))
+            case InputKind.PEER_UP | InputKind.PEER_DOWN as change:
+                is_up = change is InputKind.PEER_UP
+                yield self._event("link", "up" if is_up else "down", peer=entry.arguments[0][0])
+            case InputKind.END:
+                yield self._event("end", entry.error or "stopped")
+            case InputKind.START:
+                yield self._event("start", f"with {_plural(self._recovered_count, 'record')}")
             case kind:
-                yield self._moment(kind.name.lower(), "")
-        if given.error and given.kind != Kind.END:
-            yield self._moment("error", given.error)
+                yield self._event(kind.name.lower(), "")
+        if entry.error and entry.kind != InputKind.END:
+            yield self._event("error", entry.error)
         for effect in step.effects:
-            yield from self._effect(effect, replica, rules)
+            yield from self._effect_events(effect, replica, rules)
 
-    def _message(self, way: str, peer: int, frame: bytes, replica: Replica) -> TimelineEvent:
+    def _message_event(
+        self, direction: str, peer: int, frame: bytes, replica: Replica
+    ) -> TimelineEvent:
         try:
-            number, message = parse_frame(frame)
-            said = _said_in(number, message, replica)
-            kind = (FrameType.PROPOSAL if number is FrameType.DRAFT else number).name.lower()
+            frame_type, message = parse_frame(frame)
+            info = _describe_message(frame_type, message, replica)
+            kind = (
+                FrameType.PROPOSAL if frame_type is FrameType.DRAFT else frame_type
+            ).name.lower()
         except DecodeError as error:
-            kind, said = "junk", _Said(str(error))
-        if said.hash and said.block:
-            self._heights[said.hash] = said.block
+            kind, info = "malformed", _MessageInfo(str(error))
+        if info.hash and info.block:
+            self._heights[info.hash] = info.block
         return TimelineEvent(
-            ms=self._ms, node=self.name, kind=kind, way=way, peer=peer,
-            view=said.view, block=self._heights.get(said.hash, said.block), text=said.text,
-            frame=blake2b(frame, digest_size=FRAME_NAME_BYTES).digest(),
+            ms=self._ms, node=self.name, kind=kind, direction=direction, peer=peer,
+            view=info.view, block=self._heights.get(info.hash, info.block), text=info.text,
+            frame_hash=blake2b(frame, digest_size=FRAME_HASH_BYTES).digest(),
         )  # fmt: skip
 
-    def _effect(
+    def _effect_events(
         self, effect: ReplicaEffect, replica: Replica, rules: GameRules
     ) -> Iterator[TimelineEvent]:
         match effect:
             case Send(to, frame):
-                yield self._message(">", -1 if to is None else to, frame, replica)
-            case Committed(height, name, header, body):
-                text = f"{_short(name)} with {_count(len(body.actions), 'action')}"
-                yield self._moment("final", text, view=header.view, block=height)
-            case Played(height, result):
+                yield self._message_event(">", -1 if to is None else to, frame, replica)
+            case Committed(height, block_digest, header, body):
+                text = f"{_short_hash(block_digest)} with {_plural(len(body.actions), 'action')}"
+                yield self._event("final", text, view=header.view, block=height)
+            case BlockExecuted(height, result):
                 for roll in result.rolls:
                     dice = " ".join(map(str, roll.dice)) or roll.failure
-                    yield self._moment("roll", f"{roll.number} is {dice}", block=height)
-            case Answer(_, height, receipt):
-                yield self._moment("answer", describe(receipt, rules), block=height)
+                    yield self._event("roll", f"{roll.number} is {dice}", block=height)
+            case SubmissionResult(_, height, receipt):
+                yield self._event("receipt", describe(receipt, rules), block=height)
             case PeerFault(peer, fault):
-                yield self._moment("fault", fault, peer=peer)
+                yield self._event("fault", fault, peer=peer)
             case Halt(reason):
-                yield self._moment("halt", reason)
-            case Rebased(height):
-                yield self._moment("leap", "goes on from a state that was fetched", block=height)
+                yield self._event("halt", reason)
+            case StateSyncCompleted(height):
+                yield self._event("state-sync", "resumed from a downloaded snapshot", block=height)
             case _:
-                pass  # what is stored is sent, or follows from what came
+                pass  # Other effects, such as writes, follow from the messages already shown.
 
 
-def _short(name: bytes) -> str:
-    return name.hex()[:HASH_CHARS]
+def _short_hash(block_digest: bytes) -> str:
+    return block_digest.hex()[:HASH_CHARS]
 
 
-def _count(many: int, what: str) -> str:
-    return f"{many} {what}{'' if many == 1 else 's'}"
+def _plural(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
 
 
-def _said_in(number: FrameType, message: Message, replica: Replica) -> _Said:
-    """Return what a message says; raises `DecodeError` if its inner part is malformed."""
+def _describe_message(frame_type: FrameType, message: Message, replica: Replica) -> _MessageInfo:
+    """Describe a message; raise `DecodeError` if a nested part of it is malformed."""
     match message:
         case Envelope():
-            return _signed_in(number, message, replica)
+            return _describe_envelope(frame_type, message, replica)
         case Proposal(header, body, _) | Draft(header, body):
             block, items = decode_as(header, Header), decode_as(body, Body)
-            counts = f"{_count(len(items.actions), 'action')}, {_count(len(items.system), 'item')}"
-            name = block_hash(header)
+            counts = (
+                f"{_plural(len(items.actions), 'action')}, {_plural(len(items.system), 'item')}"
+            )
+            block_digest = block_hash(header)
             if isinstance(message, Draft):
-                counts += ", ahead of its vote"
-            return _Said(f"{_short(name)} with {counts}", block.view, block.height, name)
+                counts += ", as a draft"
+            return _MessageInfo(
+                f"{_short_hash(block_digest)} with {counts}", block.view, block.height, block_digest
+            )
         case Certificate(kind, _, view, digest, signers):
-            many = sum(byte.bit_count() for byte in signers)
-            return _Said(f"{_vote(kind, digest)} by {many}", view, hash=digest)
+            signer_count = sum(byte.bit_count() for byte in signers)
+            return _MessageInfo(f"{_vote_text(kind, digest)} by {signer_count}", view, hash=digest)
         case Status(ask=ask, view=view, final_height=height):
-            return _Said("asks, and stands here" if ask else "stands here", view, height)
+            return _MessageInfo("progress, reply requested" if ask else "progress", view, height)
         case DealMessage(deal):
-            dealt = decode_as(parse_envelope(deal).payload, DealHeader)
-            return _Said(f"batch {dealt.batch} of {_voter(dealt.dealer, replica)}")
+            deal_header = decode_as(parse_envelope(deal).payload, DealHeader)
+            return _MessageInfo(
+                f"batch {deal_header.batch} of {_validator_name(deal_header.dealer, replica)}"
+            )
         case GetBlocks(wanted, count):
-            return _Said(f"{_count(count, 'block')} up to {_short(wanted)}")
+            return _MessageInfo(f"{_plural(count, 'block')} up to {_short_hash(wanted)}")
         case Blocks(blocks=blocks):
-            return _Said(_count(len(blocks), "block"))
+            return _MessageInfo(_plural(len(blocks), "block"))
         case _:
-            return _Said("")
+            return _MessageInfo("")
 
 
-def _signed_in(number: FrameType, message: Envelope, replica: Replica) -> _Said:
-    match number:
+def _describe_envelope(frame_type: FrameType, message: Envelope, replica: Replica) -> _MessageInfo:
+    match frame_type:
         case FrameType.VOTE:
             vote = parse_vote(message.payload)
-            return _Said(_vote(vote.kind, vote.digest), vote.view, hash=vote.digest)
+            return _MessageInfo(_vote_text(vote.kind, vote.digest), vote.view, hash=vote.digest)
         case FrameType.ACTION:
             rules = rules_of_table(replica.setup.params.rules)
             assert not isinstance(rules, str), rules
             operations = decode_as(message.payload, ActionBody).operations
-            return _Said(", ".join(operation_text(one, rules) for one in operations))
+            return _MessageInfo(
+                ", ".join(operation_text(operation, rules) for operation in operations)
+            )
         case FrameType.ACK:
             acked = decode_as(message.payload, AckPayload)
-            return _Said(f"batch {acked.batch} of {_voter(acked.dealer, replica)}")
+            return _MessageInfo(f"batch {acked.batch} of {_validator_name(acked.dealer, replica)}")
         case FrameType.REVEAL:
-            return _Said(f"shares of roll {decode_as(message.payload, RevealPayload).roll}")
+            return _MessageInfo(f"shares of roll {decode_as(message.payload, RevealPayload).roll}")
         case _:
-            return _Said("")
+            return _MessageInfo("")
 
 
-def _vote(kind: int, about: bytes) -> str:
+def _vote_text(kind: int, block_digest: bytes) -> str:
     name = VoteKind(kind).name.lower()
-    return name if kind == VoteKind.NULLIFY else f"{name} {_short(about)}"
+    return name if kind == VoteKind.NULLIFY else f"{name} {_short_hash(block_digest)}"
 
 
-def _voter(index: int, replica: Replica) -> str:
+def _validator_name(index: int, replica: Replica) -> str:
     membership = replica.final.membership
-    if index >= len(membership.voters):  # a peer may say anything
-        return f"voter {index}"
-    return membership.members[membership.voters[index]].nickname
+    if index >= len(membership.validator_slots):  # A peer may send an invalid index.
+        return f"validator {index}"
+    return membership.members[membership.validator_slots[index]].nickname
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Filter:
-    """Which moments to show; what is not set lets all pass. Times are those of the day in milliseconds."""
+class EventFilter:
+    """Selects timeline events. An unset field matches all; times are wall-clock ms."""
 
     since_ms: int | None = None
     until_ms: int | None = None
@@ -272,26 +291,30 @@ class Filter:
     block: int | None = None
     view: int | None = None
 
-    def is_in_time(self, one: TimelineEvent) -> bool:
-        """Say whether a moment is of the chosen time."""
-        return (self.since_ms is None or one.ms >= self.since_ms) and (
-            self.until_ms is None or one.ms <= self.until_ms
+    def is_in_time(self, event: TimelineEvent) -> bool:
+        """Return True if the event is within the selected time range."""
+        return (self.since_ms is None or event.ms >= self.since_ms) and (
+            self.until_ms is None or event.ms <= self.until_ms
         )
 
-    def takes(self, one: TimelineEvent, names: Sequence[str]) -> bool:
-        """Say whether to show a moment; `names` are the members' by slot."""
+    def matches(self, event: TimelineEvent, names: Sequence[str]) -> bool:
+        """Return True if the event passes the filter; `names` are the members' names by slot."""
         return (
-            self.is_in_time(one)
-            and (not self.peer or (one.peer >= 0 and names[one.peer] == self.peer))
-            and (not self.kinds or one.kind in self.kinds)
-            and self.block in {None, one.block}
-            and self.view in {None, one.view}
+            self.is_in_time(event)
+            and (not self.peer or (event.peer >= 0 and names[event.peer] == self.peer))
+            and (not self.kinds or event.kind in self.kinds)
+            and self.block in {None, event.block}
+            and self.view in {None, event.view}
         )
 
 
 @dataclass(frozen=True, slots=True)
-class PackedMoments:
-    """Some moments of one kind, each with its place among all; and their least and greatest numbers."""
+class EventChunk:
+    """Compressed events of one kind, each with its sequence number within the run.
+
+    The (minimum, maximum) time, height and view let a query skip the chunk without decompressing
+    it.
+    """
 
     ms: tuple[int, int]
     blocks: tuple[int, int]
@@ -299,108 +322,117 @@ class PackedMoments:
     packed: bytes
 
     @classmethod
-    def of(cls, some: Sequence[tuple[int, TimelineEvent]]) -> "PackedMoments":
-        """Pack them."""
+    def compress_events(cls, events: Sequence[tuple[int, TimelineEvent]]) -> "EventChunk":
+        """Compress (sequence number, event) pairs into a chunk."""
         ms, blocks, views = (
-            sorted(getattr(one, name) for _, one in some) for name in ("ms", "block", "view")
+            sorted(getattr(event, name) for _, event in events) for name in ("ms", "block", "view")
         )
         return cls(
             (ms[0], ms[-1]),
             (blocks[0], blocks[-1]),
             (views[0], views[-1]),
-            compress(encode(some), level=1),
+            compress(encode(events), level=1),
         )
 
     def read(self) -> list[tuple[int, TimelineEvent]]:
-        """Unpack them."""
+        """Decompress the chunk into (sequence number, event) pairs."""
         return decode(decompress(self.packed), type=list[tuple[int, TimelineEvent]])
 
-    def may_have(self, chosen: Filter) -> bool:
-        """Say whether any of them may be chosen."""
+    def may_match(self, event_filter: EventFilter) -> bool:
+        """Return True if the chunk's ranges overlap those of the filter."""
         return (
-            (chosen.since_ms is None or self.ms[1] >= chosen.since_ms)
-            and (chosen.until_ms is None or self.ms[0] <= chosen.until_ms)
-            and (chosen.block is None or self.blocks[0] <= chosen.block <= self.blocks[1])
-            and (chosen.view is None or self.views[0] <= chosen.view <= self.views[1])
+            (event_filter.since_ms is None or self.ms[1] >= event_filter.since_ms)
+            and (event_filter.until_ms is None or self.ms[0] <= event_filter.until_ms)
+            and (
+                event_filter.block is None or self.blocks[0] <= event_filter.block <= self.blocks[1]
+            )
+            and (event_filter.view is None or self.views[0] <= event_filter.view <= self.views[1])
         )
 
 
 @dataclass(frozen=True, slots=True)
-class RunMoments:
-    """All moments of a run by their kind."""
+class RunEvents:
+    """All timeline events of one run, in compressed chunks by event kind."""
 
     slot: int | None
     names: tuple[str, ...]
-    kinds: Mapping[str, Sequence[PackedMoments]]
+    kinds: Mapping[str, Sequence[EventChunk]]
 
-    def chosen(self, chosen: Filter) -> list[TimelineEvent]:
-        """Return the moments that a filter takes, in their order."""
-        found = [
-            (place, one)
-            for kind, packs in self.kinds.items()
-            if not chosen.kinds or kind in chosen.kinds
-            for pack in packs
-            if pack.may_have(chosen)
-            for place, one in pack.read()
-            if chosen.takes(one, self.names)
+    def select(self, event_filter: EventFilter) -> list[TimelineEvent]:
+        """Return the events that match the filter, in their original order."""
+        matching = [
+            (sequence, event)
+            for kind, chunks in self.kinds.items()
+            if not event_filter.kinds or kind in event_filter.kinds
+            for chunk in chunks
+            if chunk.may_match(event_filter)
+            for sequence, event in chunk.read()
+            if event_filter.matches(event, self.names)
         ]
-        return [one for _, one in sorted(found, key=itemgetter(0))]
+        return [event for _, event in sorted(matching, key=itemgetter(0))]
 
-    def votes_about(self, view: int) -> list[TimelineEvent]:
-        """Return the votes that are packed with those in a view: of some hundred views."""
+    def votes_near(self, view: int) -> list[TimelineEvent]:
+        """Return the votes in the chunks that cover `view`, which span a few hundred views."""
         return [
-            one
-            for pack in self.kinds.get("vote", ())
-            if pack.views[0] <= view <= pack.views[1]
-            for _, one in pack.read()
+            event
+            for chunk in self.kinds.get("vote", ())
+            if chunk.views[0] <= view <= chunk.views[1]
+            for _, event in chunk.read()
         ]
 
     @property
     def last_view(self) -> int:
-        """The greatest view with a vote, 0 without any."""
-        return max((pack.views[1] for pack in self.kinds.get("vote", ())), default=0)
+        """The highest view with a vote, or 0 if there are no votes."""
+        return max((chunk.views[1] for chunk in self.kinds.get("vote", ())), default=0)
 
 
-def moments_of_run(run: RecordedRun) -> bytes:
-    """Return the encoded `RunMoments` of a run."""
-    narrator = TimelineBuilder()
+def encode_run_events(run: RecordedRun) -> bytes:
+    """Replay a run and return its encoded `RunEvents`."""
+    builder = TimelineBuilder()
     kinds: defaultdict[str, list[tuple[int, TimelineEvent]]] = defaultdict(list)
-    place = count()
-    for told in play(run.read()):
-        for one in narrator.moments(told):
-            kinds[one.kind].append((next(place), one))
+    sequence = count()
+    for item in replay_entries(run.read()):
+        for event in builder.events(item):
+            kinds[event.kind].append((next(sequence), event))
     packed = {
         kind: [
-            PackedMoments.of(moments[at : at + PACKED_MOMENTS])
-            for at in range(0, len(moments), PACKED_MOMENTS)
+            EventChunk.compress_events(events[first : first + CHUNK_EVENTS])
+            for first in range(0, len(events), CHUNK_EVENTS)
         ]
-        for kind, moments in kinds.items()
+        for kind, events in kinds.items()
     }
-    return encode(RunMoments(narrator.slot, narrator.names, packed))
+    return encode(RunEvents(builder.slot, builder.names, packed))
 
 
-def line_of(one: TimelineEvent, names: Sequence[str]) -> str:
-    """Return a moment as a line for people."""
-    whom = "all" if one.way and one.peer < 0 else names[one.peer] if one.peer >= 0 else ""
+def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
+    """Format an event as one line of `bitcraps log show`."""
+    peer_name = (
+        "all"
+        if event.direction and event.peer < 0
+        else names[event.peer]
+        if event.peer >= 0
+        else ""
+    )
     width = max(map(len, names), default=1)
-    about = " ".join(
-        [f"view {one.view}"] * bool(one.view) + [f"block {one.block}"] * bool(one.block)
+    position = " ".join(
+        [f"view {event.view}"] * bool(event.view) + [f"block {event.block}"] * bool(event.block)
     )
     return (
-        f"{clock(one.ms)}.{one.ms % 1_000:03} {one.node:{width}} {one.way or ' '} {whom:{width}} "
-        f"{one.kind:12} {about:18} {one.text}"
+        f"{format_time(event.ms)}.{event.ms % 1_000:03} {event.node:{width}} "
+        f"{event.direction or ' '} {peer_name:{width}} "
+        f"{event.kind:12} {position:18} {event.text}"
     ).rstrip()
 
 
-def facts_of_moment(one: TimelineEvent, names: Sequence[str]) -> dict[str, object]:
-    """Return a moment as JSON holds it."""
+def event_to_dict(event: TimelineEvent, names: Sequence[str]) -> dict[str, object]:
+    """Return an event as a JSON object."""
     return {
-        "ms": one.ms,
-        "node": one.node,
-        "way": one.way,
-        "peer": names[one.peer] if one.peer >= 0 else "",
-        "kind": one.kind,
-        "view": one.view,
-        "block": one.block,
-        "text": one.text,
+        "ms": event.ms,
+        "node": event.node,
+        "direction": event.direction,
+        "peer": names[event.peer] if event.peer >= 0 else "",
+        "kind": event.kind,
+        "view": event.view,
+        "block": event.block,
+        "text": event.text,
     }

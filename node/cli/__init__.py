@@ -1,1 +1,1 @@
-"""The subcommands of `bitcraps`, one module for each group of them."""
+"""The `bitcraps` command-line interface, with one module for each group of related commands."""

@@ -1,4 +1,4 @@
-"""`--bluetooth`: to be at a table with those who are near, without any network."""
+"""The `--bluetooth` option, which connects to nearby players without a network."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -9,7 +9,7 @@ import click
 
 from node.errors import OperatorError
 from node.network.mdns import DiscoveredTable
-from node.network.mesh import ByBluetooth
+from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
 
 if TYPE_CHECKING:
@@ -19,39 +19,43 @@ C = TypeVar("C", bound=Callable[..., object])
 
 
 def bluetooth_option(command: C) -> C:
-    """Add `--bluetooth`."""
+    """Add the `--bluetooth` flag to a command."""
     return click.option(
         "--bluetooth", is_flag=True,
-        help="Reach those who are near by Bluetooth as well: you need no network for that.",
+        help="Also connect to nearby players over Bluetooth, which needs no network.",
     )(command)  # fmt: skip
 
 
 @asynccontextmanager
-async def by_bluetooth(keys: Keys, *, wanted: bool) -> AsyncIterator[ByBluetooth | None]:
-    """Yield how this computer reaches others by Bluetooth, None unless that is `wanted`.
+async def open_bluetooth(keys: Keys, *, enabled: bool) -> AsyncIterator[LocalLinkFactory | None]:
+    """Yield a factory for Bluetooth links, or None if `enabled` is false.
 
     Raises:
-        OperatorError: Says what to install or switch on.
+        OperatorError: Bluetooth is unavailable. The message names what to install or turn on.
     """
-    if not wanted:
+    if not enabled:
         yield None
         return
-    async with _adapter() as bluetooth:
+    async with _open_adapter() as bluetooth:
         from node.network.bluetooth import BleLinks
 
         yield partial(BleLinks, bluetooth, credentials_of(keys))
 
 
-async def look_by_bluetooth() -> tuple[DiscoveredTable, ...]:
-    """Return the tables that are told of by Bluetooth; raises as `by_bluetooth` does."""
-    async with _adapter() as bluetooth:
+async def scan_bluetooth_tables() -> tuple[DiscoveredTable, ...]:
+    """Scan for tables that are advertised over Bluetooth.
+
+    Raises:
+        OperatorError: Bluetooth is unavailable.
+    """
+    async with _open_adapter() as bluetooth:
         from node.network.bluetooth import scan_tables
 
         return await scan_tables(bluetooth)
 
 
 @asynccontextmanager
-async def _adapter() -> AsyncIterator["Bluetooth"]:
+async def _open_adapter() -> AsyncIterator["Bluetooth"]:
     try:
         from transport.ble.adapter import Bluetooth, NoBluetoothError
         from transport.ble.asyncio_bridge import asyncio_thread
@@ -64,5 +68,5 @@ async def _adapter() -> AsyncIterator["Bluetooth"]:
         try:
             await bluetooth.check()
         except NoBluetoothError as error:
-            raise OperatorError(f"no Bluetooth: {error}") from None
+            raise OperatorError(f"Bluetooth is unavailable: {error}") from None
         yield bluetooth

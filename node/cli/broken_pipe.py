@@ -1,4 +1,4 @@
-"""What a command does when nobody reads its output any more, as behind `| head`."""
+"""Exit cleanly when the reader of standard output closes the pipe, as `| head` does."""
 
 import os
 import sys
@@ -6,19 +6,22 @@ from typing import Any
 
 import click
 
-UNREAD = 141
-"""What shells report for a program that a closed pipe ended: 128 and the number of SIGPIPE."""
+EXIT_BROKEN_PIPE = 141
+"""Exit code that shells report for a program killed by a closed pipe: 128 + SIGPIPE."""
 
 
-class PipedGroup(click.Group):
-    """A group whose commands end with `UNREAD` then: click's own 1 would be a verdict."""
+class BrokenPipeGroup(click.Group):
+    """Click group whose commands exit with `EXIT_BROKEN_PIPE` when their output pipe closes.
 
-    # `typing.override` came with Python 3.12.
+    Click would exit with 1, which commands such as `verify` use to report a failed check.
+    """
+
+    # `typing.override` requires Python 3.12.
     def invoke(self, ctx: click.Context) -> Any:  # type: ignore[explicit-override]  # noqa: ANN401
-        """Run the command and return what it returns."""
+        """Run the command and return its result, or `EXIT_BROKEN_PIPE` on a closed pipe."""
         try:
             return super().invoke(ctx)
         except BrokenPipeError:
-            # What is left in the buffer would be written, and fail again, as Python ends.
+            # Python flushes standard output at exit, which would raise the same error again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-            return UNREAD
+            return EXIT_BROKEN_PIPE

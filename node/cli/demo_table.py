@@ -1,7 +1,8 @@
-"""A table of real node processes on this machine, through the real lobby, on a leash.
+"""Start, watch and stop a table of node processes on this computer.
 
-Every node is its own process with its own folder, started by the same commands that people type. The
-leash is their standard input: it ends with the process that holds it, however that one ends.
+Each node has its own data directory and is started with the ordinary `host` or `join` command. The
+nodes run with `--exit-on-eof` and a pipe as standard input, so they exit with the parent process
+even if it is killed.
 """
 
 import subprocess
@@ -21,7 +22,7 @@ from node.errors import OperatorError
 from node.game.registry import NUMBERS
 from node.replica.membership import SetVote
 from node.runtime.control_socket import open_control
-from node.runtime.inspection import NodeSummary, disagreement, read_node_summary
+from node.runtime.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.table import TableView
@@ -32,75 +33,81 @@ NAMES = (
 )  # fmt: skip
 LISTEN = "127.0.0.1:0"
 GAME = next(iter(NUMBERS))
-STYLES = 4
-"""Of the strategies of a game, the first ones, which the bots play in turn."""
-START_SECONDS = 60
-"""For sixteen interpreters to start on a small machine, and their lobby to end."""
-STOP_SECONDS = 10
-STALL_SECONDS = 120
-"""So long without a roll is a stall."""
-REST_SECONDS = 10
-LOOK_SECONDS = 0.1
+DEMO_STRATEGIES = 4
+"""The demo's bots cycle through the first `DEMO_STRATEGIES` strategies of the game."""
+START_TIMEOUT_SECONDS = 60
+"""Time for 16 Python processes to start and fill the lobby on a small machine."""
+STOP_TIMEOUT_SECONDS = 10
+STALL_TIMEOUT_SECONDS = 120
+"""The demo fails if no roll is settled for this long."""
+SYNC_TIMEOUT_SECONDS = 10
+POLL_SECONDS = 0.1
 LOG_TAIL_BYTES = 2048
 
 
 @dataclass(slots=True)
 class NodeProcess:
-    """One node: the command that starts it, and comes back with it after any end."""
+    """A node's subprocess, with the command line that starts or restarts it."""
 
     name: str
-    folder: DataDir
+    data_dir: DataDir
     arguments: tuple[str, ...]
     process: trio.Process | None = field(default=None, init=False)
-    under: tuple[str, ...] = field(default=(), init=False)
-    """Another program that runs the command, as a tracer does."""
+    wrapper: tuple[str, ...] = field(default=(), init=False)
+    """Command prefix of a program that runs the node, such as `strace`."""
 
     @property
     def log(self) -> Path:
-        """Where its standard error goes."""
-        return self.folder.root / "node.log"
+        """Path of the file that receives the process's standard error."""
+        return self.data_dir.root / "node.log"
 
-    async def start(self, typed: str = "") -> None:
-        """Start the process, or start it again; `typed` goes to its standard input."""
+    async def start(self, stdin_text: str = "") -> None:
+        """Start or restart the process, and write `stdin_text` to its standard input."""
         with self.log.open("ab") as log:
             self.process = await trio.lowlevel.open_process(
-                [*self.under, sys.executable, "-m", "node", *self.arguments, "--leash"],
+                [*self.wrapper, sys.executable, "-m", "node", *self.arguments, "--exit-on-eof"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,
-                # Ctrl-C is for whoever started it, which then ends it. A group of its own, not a
-                # session: whoever it is that dies, the system wakes what that one had stopped.
+                # A separate process group keeps Ctrl-C from reaching the node; the parent stops it.
+                # The node stays in the same session, so that if the parent dies, the kernel resumes
+                # a node that the parent had suspended.
                 process_group=0,
             )
-        if typed:
-            assert self.process.stdin is not None, "its input is a pipe"
-            # Whoever waits for the node finds out that it has ended, and why.
+        if stdin_text:
+            assert self.process.stdin is not None, "standard input is a pipe"
+            # If the node has already exited, the caller that waits for it reports the reason.
             with suppress(trio.BrokenResourceError):
-                await self.process.stdin.send_all(typed.encode())
+                await self.process.stdin.send_all(stdin_text.encode())
 
     async def stop(self) -> None:
-        """End the process in good order, within 10 s, else by force."""
+        """Stop the process with SIGTERM, and kill it if it has not exited after 10 seconds."""
         if self.process is None or self.process.poll() is not None:
             return
         self.process.terminate()
-        with trio.move_on_after(STOP_SECONDS):
+        with trio.move_on_after(STOP_TIMEOUT_SECONDS):
             await self.process.wait()
             return
         self.process.kill()
         await self.process.wait()
 
-    def last_words(self) -> str:
-        """Return the end of its log, as one line."""
+    def log_tail(self) -> str:
+        """Return the end of the node's log as a single line, for error messages."""
         text = self.log.read_bytes()[-LOG_TAIL_BYTES:].decode(errors="replace")
-        return " ".join(text.split()) or "it said nothing"
+        return " ".join(text.split()) or "its log is empty"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoPlan:
-    """What table to make: bots play `rolls` rolls each of their style, `you` has no bot.
+    """Configuration of a demo table.
 
-    Member i of `names` has the folder `root/NAME`; the first one is the host. Those of `joining`
-    come to the running table after its first roll, one after the other, and ask for a vote.
+    Attributes:
+        root: The parent directory. Each node has the data directory `root/NAME`.
+        names: The nicknames of the genesis members. The first one hosts the table.
+        you: The nickname of the human player, whose node runs no bot, or None.
+        rolls: The number of rolls after which the bots stop, or None for no limit.
+        rules: Table rules in the form `NAME=VALUE`.
+        joining: Nodes that join one at a time after the first roll and become validators.
     """
 
     root: Path
@@ -115,13 +122,17 @@ class DemoPlan:
 
 
 def prepare(plan: DemoPlan) -> list[NodeProcess]:
-    """Make a folder for each node; raises `OperatorError` if one is in use."""
+    """Create a data directory with keys for each node, and return the unstarted nodes.
+
+    Raises:
+        OperatorError: One of the directories is already in use.
+    """
     nodes = []
     for index, name in enumerate((*plan.names, *plan.joining)):
-        folder = DataDir(plan.root / name)
-        write_config(folder, name, LISTEN)
-        create_keys(folder.identity)
-        nodes.append(NodeProcess(name, folder, _seat_arguments(plan, index)))
+        data_dir = DataDir(plan.root / name)
+        write_config(data_dir, name, LISTEN)
+        create_keys(data_dir.identity)
+        nodes.append(NodeProcess(name, data_dir, _seat_arguments(plan, index)))
     return nodes
 
 
@@ -130,18 +141,18 @@ def _seat_arguments(plan: DemoPlan, index: int) -> tuple[str, ...]:
     data = ("--data", str(plan.root / name))
     if name == plan.you:
         return data
-    styles = tuple(STRATEGIES[NUMBERS[plan.game]])[:STYLES]
+    strategies = tuple(STRATEGIES[NUMBERS[plan.game]])[:DEMO_STRATEGIES]
     limit = () if plan.rolls is None else ("--rolls", str(plan.rolls))
     pace = ("--pace", str(plan.pace_seconds)) if plan.pace_seconds else ()
-    return (*data, "--bot", styles[index % len(styles)], *limit, *pace)
+    return (*data, "--bot", strategies[index % len(strategies)], *limit, *pace)
 
 
 @asynccontextmanager
 async def open_table(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> AsyncIterator[None]:
-    """Start the nodes of the founders and seat them through a lobby; end all nodes at the end.
+    """Start the genesis members and wait until the table runs; stop all nodes on exit.
 
     Raises:
-        OperatorError: A node ended or was not at the table in time, with its last words.
+        OperatorError: A node exited or did not join in time. The message quotes the end of its log.
     """
     try:
         await _start(plan, nodes[: len(plan.names)])
@@ -154,81 +165,90 @@ async def open_table(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> AsyncItera
 
 
 async def _start(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> None:
-    host, *guests = nodes
-    rules = [word for rule in plan.rules for word in ("--rule", rule)]
+    host, *joiners = nodes
+    rules = [argument for rule in plan.rules for argument in ("--rule", rule)]
     seats = str(len(nodes))
     table = ("--name", plan.table, "--seats", seats, "--game", plan.game)
     host.arguments = ("host", *table, *rules, *host.arguments)
-    with trio.move_on_after(START_SECONDS):
+    with trio.move_on_after(START_TIMEOUT_SECONDS):
         await host.start()
-        invite = await _read_invite(host) if guests else ""  # for one seat there is none
-        for guest in guests:
-            guest.arguments = ("join", "-", *guest.arguments)
-            await guest.start(f"{invite}\n")
-        await _all_seated(nodes)
+        invite = await _read_invite(host) if joiners else ""  # A one-seat table prints no invite.
+        for joiner in joiners:
+            joiner.arguments = ("join", "-", *joiner.arguments)
+            await joiner.start(f"{invite}\n")
+        await _wait_until_seated(nodes)
         return
-    late = next((node for node in nodes if not node.folder.table.exists()), host)
-    words = late.last_words() if late.process else "not started"
-    raise OperatorError(f"no table of {len(nodes)} in {START_SECONDS} s; {late.name}: {words}")
+    late = next((node for node in nodes if not node.data_dir.table.exists()), host)
+    log_tail = late.log_tail() if late.process else "not started"
+    raise OperatorError(
+        f"the table of {len(nodes)} did not start within {START_TIMEOUT_SECONDS} s; "
+        f"{late.name}: {log_tail}"
+    )
 
 
 async def _read_invite(host: NodeProcess) -> str:
-    """Return the one line that a host writes to its standard output."""
+    """Return the invite, which is the only line that a host writes to standard output."""
     assert host.process is not None, "the host was started"
-    assert host.process.stdout is not None, "its output is a pipe"
+    assert host.process.stdout is not None, "standard output is a pipe"
     received = b""
     while b"\n" not in received:
-        piece = await host.process.stdout.receive_some(4096)
-        if not piece:
+        chunk = await host.process.stdout.receive_some(4096)
+        if not chunk:
             await host.process.wait()
-            raise OperatorError(f"the host ended: {host.last_words()}")
-        received += piece
+            raise OperatorError(f"the host exited: {host.log_tail()}")
+        received += chunk
     return received.split(b"\n")[0].decode()
 
 
-async def _all_seated(nodes: Sequence[NodeProcess]) -> None:
-    """Wait until every node is at the table and answers."""
+async def _wait_until_seated(nodes: Sequence[NodeProcess]) -> None:
+    """Wait until every node has joined the table and responds on its control socket."""
     for node in nodes:
         while await _status(node) is None:
-            for each in nodes:
-                assert each.process is not None, "every node was started"
-                if each.process.poll() is not None:
-                    raise OperatorError(f"{each.name} ended: {each.last_words()}")
-            await trio.sleep(LOOK_SECONDS)
+            for other in nodes:
+                assert other.process is not None, "every node was started"
+                if other.process.poll() is not None:
+                    raise OperatorError(f"{other.name} exited: {other.log_tail()}")
+            await trio.sleep(POLL_SECONDS)
 
 
-async def _grow(nodes: Sequence[NodeProcess], newcomers: Sequence[NodeProcess]) -> None:
-    """Let newcomers join the running table after its first roll and become voters, one by one.
+async def _add_validators(nodes: Sequence[NodeProcess], newcomers: Sequence[NodeProcess]) -> None:
+    """After the first roll, add the newcomers to the table as validators, one at a time.
 
     Raises:
-        OperatorError: One of them was refused, or did not get so far in time.
+        OperatorError: A newcomer was rejected or did not become a validator in time.
     """
-    await _view_behind(nodes, 0)
+    await _wait_for_roll_after(nodes, 0)
     for newcomer in newcomers:
-        with trio.move_on_after(START_SECONDS):
-            async with await open_control(nodes[0].folder.root) as client:
+        with trio.move_on_after(START_TIMEOUT_SECONDS):
+            async with await open_control(nodes[0].data_dir.root) as client:
                 invite = await client.invite()
             newcomer.arguments = ("join", "-", *newcomer.arguments)
             await newcomer.start(f"{invite}\n")
-            await _all_seated([newcomer])
-            async with await open_control(newcomer.folder.root) as client:
-                await client.see(lambda view: view.me >= 0)
+            await _wait_until_seated([newcomer])
+            async with await open_control(newcomer.data_dir.root) as client:
+                await client.wait_for_view(lambda view: view.me >= 0)
                 await client.submit((SetVote(1),))
-                await client.see(lambda view: view.own.votes)
+                await client.wait_for_view(lambda view: view.own.votes)
             continue
-        raise OperatorError(f"{newcomer.name} does not vote after {START_SECONDS} s")
+        raise OperatorError(
+            f"{newcomer.name} did not become a validator within {START_TIMEOUT_SECONDS} s"
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DemoReport:
-    """What a table of bots came to. `difference` says where its nodes differ; None: nowhere.
+    """Result of a bots-only demo.
 
-    The latencies are from a submitted operation to its final block: the middle of the nodes'
-    medians, the worst of their 99th percentiles. `standings` are of the nodes whose store was read.
+    Attributes:
+        difference: A description of how the nodes disagree, or None if they agree.
+        summaries: The final state of each node whose database could be read, by nickname.
+        seconds: The time from starting the nodes to the last roll.
+        p50_ms: The median of the nodes' median latencies from submission to finalization.
+        p99_ms: The highest of the nodes' 99th-percentile latencies.
     """
 
     difference: str | None
-    standings: Mapping[str, NodeSummary]
+    summaries: Mapping[str, NodeSummary]
     seconds: float
     p50_ms: float
     p99_ms: float
@@ -237,70 +257,74 @@ class DemoReport:
 async def play_rolls(
     plan: DemoPlan, nodes: Sequence[NodeProcess], show: Callable[[str], None]
 ) -> DemoReport:
-    """Let bots play the plan's rolls, show each, end the nodes, and compare their stores.
+    """Let the bots play `plan.rolls` rolls, then stop the nodes and compare their databases.
+
+    `show` is called with the text of each roll.
 
     Raises:
-        OperatorError: No roll was settled for two minutes; the text says who stands where.
+        OperatorError: No roll was settled for two minutes. The message gives each node's height.
     """
-    assert plan.rolls is not None, "a plan of bots has a number of rolls"
+    assert plan.rolls is not None, "a bots-only plan has a number of rolls"
     started = trio.current_time()
     async with open_table(plan, nodes):
-        founders, newcomers = nodes[: len(plan.names)], nodes[len(plan.names) :]
+        genesis_nodes, newcomers = nodes[: len(plan.names)], nodes[len(plan.names) :]
         async with trio.open_nursery() as nursery:
             if newcomers:
-                nursery.start_soon(_grow, founders, newcomers)
-            await _watch(founders, plan.rolls, show)
+                nursery.start_soon(_add_validators, genesis_nodes, newcomers)
+            await _show_rolls(genesis_nodes, plan.rolls, show)
         seconds = trio.current_time() - started
-        latencies = await _come_to_rest(nodes)
-    standings: dict[str, NodeSummary] = {}
+        latencies = await _wait_for_equal_heights(nodes)
+    summaries: dict[str, NodeSummary] = {}
     difference = None
     for node in nodes:
         try:
-            standings[node.name] = read_node_summary(node.folder)
+            summaries[node.name] = read_node_summary(node.data_dir)
         except OperatorError as error:
             difference = difference or f"{node.name}: {error}"
     return DemoReport(
-        difference=difference or disagreement(standings, plan.rolls),
-        standings=standings,
+        difference=difference or find_inconsistency(summaries, plan.rolls),
+        summaries=summaries,
         seconds=seconds,
         p50_ms=median(p50 for p50, _ in latencies),
         p99_ms=max(p99 for _, p99 in latencies),
     )
 
 
-async def _watch(nodes: Sequence[NodeProcess], rolls: int, show: Callable[[str], None]) -> None:
-    """Show every roll as some node sees it, until `rolls` are settled."""
+async def _show_rolls(
+    nodes: Sequence[NodeProcess], rolls: int, show: Callable[[str], None]
+) -> None:
+    """Pass the text of each settled roll to `show` until there are `rolls` of them."""
     shown = 0
     while shown < rolls:
-        with trio.move_on_after(STALL_SECONDS) as patience:
-            view = await _view_behind(nodes, shown)
-        if patience.cancelled_caught:
-            places = "; ".join(await _places(nodes))
-            raise OperatorError(f"no roll in {STALL_SECONDS} s: {places}")
-        for roll in view.last:
+        with trio.move_on_after(STALL_TIMEOUT_SECONDS) as timeout:
+            view = await _wait_for_roll_after(nodes, shown)
+        if timeout.cancelled_caught:
+            node_states = "; ".join(await _describe_nodes(nodes))
+            raise OperatorError(f"no roll in {STALL_TIMEOUT_SECONDS} s: {node_states}")
+        for roll in view.recent_rolls:
             if shown < roll.number <= rolls:
                 show("\n".join(render_roll(roll, [p.name for p in view.players])))
         shown = view.rolls
 
 
-async def _view_behind(nodes: Sequence[NodeProcess], rolls: int) -> TableView:
-    """Wait for more than `rolls` settled rolls at the first node that runs; return them in its view."""
+async def _wait_for_roll_after(nodes: Sequence[NodeProcess], rolls: int) -> TableView:
+    """Return the first running node's table view once it has more than `rolls` rolls."""
     while True:
         for node in nodes:
             with suppress(OperatorError):
-                async with await open_control(node.folder.root) as client:
-                    await client.see(lambda view: view.rolls > rolls)
+                async with await open_control(node.data_dir.root) as client:
+                    await client.wait_for_view(lambda view: view.rolls > rolls)
                     return await client.view(since=rolls)
-        await trio.sleep(LOOK_SECONDS)
+        await trio.sleep(POLL_SECONDS)
 
 
-async def _come_to_rest(nodes: Sequence[NodeProcess]) -> list[tuple[float, float]]:
-    """Wait until all nodes stand at one height, at most 10 s; return each one's latencies in ms."""
+async def _wait_for_equal_heights(nodes: Sequence[NodeProcess]) -> list[tuple[float, float]]:
+    """Wait up to 10 s for all nodes to reach one height; return each node's p50 and p99 in ms."""
     statuses: list[Mapping[str, Any]] = []
-    with trio.move_on_after(REST_SECONDS):
+    with trio.move_on_after(SYNC_TIMEOUT_SECONDS):
         heights: set[int] = set()
         while len(heights) != 1 or len(statuses) < len(nodes):
-            await trio.sleep(LOOK_SECONDS)
+            await trio.sleep(POLL_SECONDS)
             statuses = [status for node in nodes if (status := await _status(node))]
             heights = {status["height"] for status in statuses}
     return [
@@ -308,22 +332,22 @@ async def _come_to_rest(nodes: Sequence[NodeProcess]) -> list[tuple[float, float
     ] or [(0.0, 0.0)]
 
 
-async def _places(nodes: Sequence[NodeProcess]) -> list[str]:
-    """Say of each node where it stands, or how it ended."""
-    places = []
+async def _describe_nodes(nodes: Sequence[NodeProcess]) -> list[str]:
+    """Return one line for each node: its block height, or the end of its log if it exited."""
+    lines = []
     for node in nodes:
         status = await _status(node)
         if status is None:
-            places.append(f"{node.name} does not run ({node.last_words()})")
+            lines.append(f"{node.name} is not running ({node.log_tail()})")
         else:
-            places.append(f"{node.name} at block {status['height']}")
-    return places
+            lines.append(f"{node.name} at block {status['height']}")
+    return lines
 
 
 async def _status(node: NodeProcess) -> Mapping[str, Any] | None:
-    """Return what the node says of itself, None if it does not run."""
+    """Return the node's status from its control socket, or None if it is not running."""
     try:
-        async with await open_control(node.folder.root) as client:
+        async with await open_control(node.data_dir.root) as client:
             return await client.status()
     except OperatorError:
         return None

@@ -1,4 +1,4 @@
-"""`bitcraps doctor`: what this computer can do to play with others, and what to do about the rest."""
+"""`bitcraps doctor`: test this computer's connectivity and suggest fixes."""
 
 import json
 import textwrap
@@ -10,10 +10,10 @@ from typing import Any
 import click
 import trio
 
-from node.cli.options import checking_input, data_option
-from node.cli.status import live_facts
+from node.cli.options import data_option, input_validation
+from node.cli.status import query_status
 from node.client.status_text import as_sentence
-from node.network.address_book import load_book
+from node.network.address_book import load_address_book
 from node.network.diagnostics import DiagnosticResult, run_diagnostics
 from node.storage.config import Config, DataDir, parse_config, read_config
 from node.storage.table_file import load_table
@@ -24,43 +24,56 @@ COLUMNS = 100
 
 @click.command()
 @data_option
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object a line.")
-def doctor(folder: DataDir, as_json: bool) -> int:
-    """Say how this computer reaches other players.
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per check.")
+def doctor(data_dir: DataDir, as_json: bool) -> int:
+    """Check whether other players can reach this computer.
 
-    It tries each way, asks the node if it runs, and says what to do about the ways that are shut. No
-    folder is needed. Exit code 1 if nobody else could play with this computer.
+    Tests each connection method, queries the node if it is running, and suggests a fix for each
+    failure. Works without a data directory. The exit code is 1 if no other player could connect to
+    this computer.
     """
-    with checking_input():
-        is_made = folder.config.exists()
-        config = read_config(folder) if is_made else parse_config({"nickname": "you"})
-    return trio.run(_examine, folder, config, as_json)
+    with input_validation():
+        is_initialized = data_dir.config.exists()
+        config = read_config(data_dir) if is_initialized else parse_config({"nickname": "you"})
+    return trio.run(_run_checks, data_dir, config, as_json)
 
 
-async def _examine(folder: DataDir, config: Config, as_json: bool) -> int:
-    live = await live_facts(folder)
-    seen_as = None if live is None else live["seen_as"]
-    is_reached = False
-    async with aclosing(run_diagnostics(config, _port(folder, config, live), seen_as)) as abilities:
-        async for ability in abilities:
-            click.echo(json.dumps(asdict(ability)) if as_json else _text(ability))
-            is_reached |= ability.way and ability.works
-    return int(not is_reached)
+async def _run_checks(data_dir: DataDir, config: Config, as_json: bool) -> int:
+    live = await query_status(data_dir)
+    observed_addresses = None if live is None else live["observed_addresses"]
+    is_reachable = False
+    async with aclosing(
+        run_diagnostics(config, _listen_port(data_dir, config, live), observed_addresses)
+    ) as results:
+        async for result in results:
+            click.echo(json.dumps(asdict(result)) if as_json else _result_text(result))
+            is_reachable |= result.is_sufficient and result.works
+    return int(not is_reachable)
 
 
-def _port(folder: DataDir, config: Config, live: Mapping[str, Any] | None) -> int:
-    """Return the port that the node has, or had at its table; 0 if it has had none yet."""
+def _listen_port(data_dir: DataDir, config: Config, live: Mapping[str, Any] | None) -> int:
+    """Return the node's current or last used port, else the configured one (possibly 0)."""
     if live is not None:
         return parse_address(live["listening"][0]).port
-    if not folder.table.exists():
+    if not data_dir.table.exists():
         return config.listen.port
-    book = load_book(folder.book, load_table(folder.table))
-    own = [book.addresses_of(who) for who, name in book.members if name == config.nickname]
-    return parse_address(own[0][0]).port if own and own[0] else config.listen.port
+    book = load_address_book(data_dir.address_book, load_table(data_dir.table))
+    own_addresses = [
+        book.addresses_of(key) for key, name in book.members if name == config.nickname
+    ]
+    return (
+        parse_address(own_addresses[0][0]).port
+        if own_addresses and own_addresses[0]
+        else config.listen.port
+    )
 
 
-def _text(ability: DiagnosticResult) -> str:
-    sign = "yes" if ability.works else "no"
-    said = as_sentence(ability.told) + (f" {as_sentence(ability.todo)}" if ability.todo else "")
-    head = f"{ability.what:11}{sign:5}"
-    return textwrap.fill(said, COLUMNS, initial_indent=head, subsequent_indent=" " * len(head))
+def _result_text(result: DiagnosticResult) -> str:
+    answer = "yes" if result.works else "no"
+    message = as_sentence(result.message) + (
+        f" {as_sentence(result.advice)}" if result.advice else ""
+    )
+    prefix = f"{result.name:11}{answer:5}"
+    return textwrap.fill(
+        message, COLUMNS, initial_indent=prefix, subsequent_indent=" " * len(prefix)
+    )

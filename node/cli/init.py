@@ -1,8 +1,8 @@
-"""`bitcraps init`: a folder with an identity and settings."""
+"""`bitcraps init`: create a data directory with an identity key and settings."""
 
 import click
 
-from node.cli.options import ask_new_passphrase, checking_input, data_option
+from node.cli.options import ask_new_passphrase, data_option, input_validation
 from node.errors import OperatorError
 from node.storage.config import DEFAULT_LISTEN, DataDir, parse_config, write_config
 from node.storage.keystore import create_keys
@@ -10,28 +10,32 @@ from node.storage.keystore import create_keys
 
 @click.command()
 @data_option
-@click.option("--nickname", required=True, help="The name that others see: 1 to 24 characters.")
+@click.option("--nickname", required=True, help="Your name at the table, 1 to 24 characters.")
 @click.option(
     "--listen",
     default=DEFAULT_LISTEN,
     show_default=True,
     metavar="HOST:PORT",
-    help="Where to listen; port 0 takes a free one.",
+    help="Address to listen on. Port 0 picks a free port.",
 )
 @click.option(
     "--passphrase",
-    "sealed",
+    "encrypted",
     is_flag=True,
-    help="Seal the keys: asks for a passphrase, or takes it from BITCRAPS_PASSPHRASE.",
+    help="Encrypt your keys with a passphrase, typed at a prompt or set in BITCRAPS_PASSPHRASE.",
 )
-def init(folder: DataDir, nickname: str, listen: str, sealed: bool) -> None:
-    """Make this node's folder: its keys (mode 0600) and its settings."""
-    with checking_input():
+def init(data_dir: DataDir, nickname: str, listen: str, encrypted: bool) -> None:
+    """Create your player: a data directory with keys and settings.
+
+    Only your user account can read the key file (mode 0600).
+    """
+    with input_validation():
         parse_config({"nickname": nickname, "listen": listen})
-        if folder.identity.exists():
-            raise OperatorError(f"{folder.identity} exists already and is not overwritten")
-        passphrase = ask_new_passphrase() if sealed else ""
-    # The key comes last: while there is none, `init` may be run again.
-    write_config(folder, nickname, listen)
-    keys = create_keys(folder.identity, passphrase)
-    click.echo(f"{nickname} is {keys.identity.public_key.hex()[:16]}, in {folder.root}")
+        if data_dir.identity.exists():
+            raise OperatorError(f"{data_dir.identity} already exists and will not be overwritten")
+        passphrase = ask_new_passphrase() if encrypted else ""
+    # Write the key last: `init` can be repeated as long as no key exists.
+    write_config(data_dir, nickname, listen)
+    keys = create_keys(data_dir.identity, passphrase)
+    key_prefix = keys.identity.public_key.hex()[:16]
+    click.echo(f'Created player "{nickname}" in {data_dir.root} (key {key_prefix}).')

@@ -1,4 +1,4 @@
-"""How a command runs until something ends it: its own end, a signal, or the end of its starter."""
+"""Run a command's async main function until it returns, a signal arrives or stdin closes."""
 
 import os
 import signal
@@ -15,28 +15,33 @@ from node.runtime.clock import RunningClock
 T = TypeVar("T")
 
 _READ_BYTES = 4096
-INTERRUPTED = 130
-"""What shells report for a program that Ctrl-C ended: 128 and the number of SIGINT."""
-UNUSABLE = 64
-"""For words that cannot be used, where 2 is a verdict (EX_USAGE of sysexits.h)."""
+EXIT_INTERRUPTED = 130
+"""Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
+EXIT_USAGE = 64
+"""Usage error (EX_USAGE in sysexits.h) of commands whose exit code 2 means "inconclusive"."""
 
 
-def run_until_ended(main: Callable[[], Awaitable[T]], *, leash: bool = False) -> T | None:
-    """Run `main` in trio and return its result, or None if SIGTERM or the leash ended it.
+def run_until_ended(main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = False) -> T | None:
+    """Run `main` under trio until it returns or the process is asked to stop.
 
-    Its time-outs do not count the time in which this process stood still.
+    Timeouts inside `main` do not count time during which the process was suspended.
 
-    `leash` ends it when standard input ends: whoever starts nodes holds the other end, so that they
-    end with it even if it is killed.
+    Args:
+        main: The command's async body.
+        exit_on_eof: Also stop when standard input closes. A parent process that holds the other end
+            of the pipe thereby takes its nodes down with it, even if it is killed.
+
+    Returns:
+        The result of `main`, or None if SIGTERM or the end of standard input stopped it.
 
     Raises:
-        OperatorError: As `main` raises it, alone, whatever nursery it came out of.
+        OperatorError: Raised by `main`, and unwrapped from any exception group.
         KeyboardInterrupt: On Ctrl-C, after `main` has cleaned up.
     """
-    return trio.run(_run, main, leash, clock=RunningClock())
+    return trio.run(_run, main, exit_on_eof, clock=RunningClock())
 
 
-async def _run(main: Callable[[], Awaitable[T]], leash: bool) -> T | None:
+async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
     interrupted = False
     result: T | None = None
 
@@ -48,35 +53,35 @@ async def _run(main: Callable[[], Awaitable[T]], leash: bool) -> T | None:
                 interrupted = number == signal.SIGINT
                 nursery.cancel_scope.cancel()
 
-    async def watch_leash() -> None:
-        while await trio.to_thread.run_sync(_read_some, abandon_on_cancel=True):
+    async def watch_stdin() -> None:
+        while await trio.to_thread.run_sync(_read_stdin, abandon_on_cancel=True):
             pass
         nursery.cancel_scope.cancel()
 
     try:
         async with trio.open_nursery() as nursery:
             await nursery.start(watch_signals)
-            if leash:
-                nursery.start_soon(watch_leash)
+            if exit_on_eof:
+                nursery.start_soon(watch_stdin)
             result = await main()
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
-        raise _operator_error(group) from None
+        raise _unwrap_operator_error(group) from None
     if interrupted:
         raise KeyboardInterrupt
     return result
 
 
-def _read_some() -> bytes:
+def _read_stdin() -> bytes:
     return os.read(sys.stdin.fileno(), _READ_BYTES)
 
 
-def _operator_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    """Return the operator's error in a group that holds nothing worse, else the group itself."""
-    ours, others = group.split((OperatorError, click.UsageError))
-    if others is not None or ours is None:
+def _unwrap_operator_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return the first operator or usage error in `group`, or `group` if it has other errors."""
+    expected, unexpected = group.split((OperatorError, click.UsageError))
+    if unexpected is not None or expected is None:
         return group
-    error: BaseException = ours
+    error: BaseException = expected
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error

@@ -1,21 +1,21 @@
-"""`bitcraps limits`: what a player allows themselves; their own node keeps them to it."""
+"""`bitcraps limits`: personal loss and time limits, enforced by the player's own node."""
 
 import json
 
 import click
 
-from node.cli.options import checking_input, data_option
+from node.cli.options import data_option, input_validation
 from node.errors import OperatorError
 from node.game.params import CHIPS_MAX
+from node.runtime.clock import wall_clock_ms
 from node.runtime.personal_limits import (
     MINUTES_MAX,
-    NONE,
+    UNLIMITED,
     LimitSettings,
     limits_text,
     read_limits,
     write_limits,
 )
-from node.runtime.runtime import wall_clock_ms
 from node.storage.config import DataDir, read_config
 
 NO_LIMIT = "none"
@@ -23,45 +23,48 @@ NO_LIMIT = "none"
 
 @click.command()
 @data_option
-@click.option("--loss", metavar="CHIPS", help="Chips to lose at most in 24 hours, or `none`.")
-@click.option("--minutes", metavar="N", help="Minutes to bet at most in 24 hours, or `none`.")
+@click.option("--loss", metavar="CHIPS", help="Most chips you may lose in 24 hours, or `none`.")
+@click.option("--minutes", metavar="N", help="Most minutes you may play in 24 hours, or `none`.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def limits(folder: DataDir, loss: str | None, minutes: str | None, as_json: bool) -> None:
-    """Show or set your own limits to losses and time, at any time.
+def limits(data_dir: DataDir, loss: str | None, minutes: str | None, as_json: bool) -> None:
+    """Show or set your personal loss and time limits.
 
-    Both count from the first bet of a day of play, which is over 24 hours later. A lower limit holds
-    at once, a higher one or none after 24 hours. No other node knows of them.
+    Both limits apply to a 24-hour period that starts with your first bet. You can change them at
+    any time. Lowering a limit takes effect immediately; raising or removing one takes effect after
+    24 hours. Other players cannot see your limits.
     """
     now_ms = wall_clock_ms()
-    with checking_input():
-        read_config(folder)  # a folder of ours
-        known = read_limits(folder.root)
-        wanted = LimitSettings(
-            loss=known.loss
+    with input_validation():
+        read_config(data_dir)  # Fails unless `init` has created this directory.
+        current = read_limits(data_dir.root)
+        updated = LimitSettings(
+            loss=current.loss
             if loss is None
-            else known.loss.changed(_number("loss", loss, CHIPS_MAX), now_ms),
-            minutes=known.minutes
+            else current.loss.with_value(_parse_limit("loss", loss, CHIPS_MAX), now_ms),
+            minutes=current.minutes
             if minutes is None
-            else known.minutes.changed(_number("minutes", minutes, MINUTES_MAX), now_ms),
+            else current.minutes.with_value(_parse_limit("minutes", minutes, MINUTES_MAX), now_ms),
         )
-    if wanted != known:
-        write_limits(folder.root, wanted)
-    click.echo(json.dumps(_facts(wanted, now_ms)) if as_json else limits_text(wanted, now_ms))
+    if updated != current:
+        write_limits(data_dir.root, updated)
+    click.echo(
+        json.dumps(_limits_to_dict(updated, now_ms)) if as_json else limits_text(updated, now_ms)
+    )
 
 
-def _number(name: str, text: str, most: int) -> int:
+def _parse_limit(name: str, text: str, maximum: int) -> int:
     if text == NO_LIMIT:
-        return NONE
-    if text.isascii() and text.isdigit() and 1 <= int(text[:20]) <= most:
+        return UNLIMITED
+    if text.isascii() and text.isdigit() and 1 <= int(text[:20]) <= maximum:
         return int(text)
-    raise OperatorError(f"--{name} {text[:40]!r} is not a number from 1 to {most}, nor `none`")
+    raise OperatorError(f"--{name} {text[:40]!r} is not a number from 1 to {maximum} or `none`")
 
 
-def _facts(limits: LimitSettings, now_ms: int) -> dict[str, object]:
-    facts: dict[str, object] = {}
+def _limits_to_dict(limits: LimitSettings, now_ms: int) -> dict[str, object]:
+    result: dict[str, object] = {}
     for name, limit in (("loss", limits.loss), ("minutes", limits.minutes)):
-        waits = limit.from_ms > now_ms
-        facts[name] = limit.at(now_ms) or None
-        facts[f"{name}_later"] = (limit.later or None) if waits else None
-        facts[f"{name}_later_from_ms"] = limit.from_ms if waits else None
-    return facts
+        change_is_pending = limit.from_ms > now_ms
+        result[name] = limit.at(now_ms) or None
+        result[f"{name}_later"] = (limit.later or None) if change_is_pending else None
+        result[f"{name}_later_from_ms"] = limit.from_ms if change_is_pending else None
+    return result

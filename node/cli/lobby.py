@@ -1,7 +1,7 @@
-"""`bitcraps host` and `bitcraps join`: from an invite to a table, and back to it later.
+"""`bitcraps host` and `bitcraps join`: create or join a table, then run its node.
 
-Both go on as a node of the table when its seats are taken. In a folder that holds the table already
-the same command skips the lobby: that is how a player comes back.
+Both commands wait in the lobby until all seats are filled. If the data directory already has the
+table, they skip the lobby, so a player rejoins by repeating the original command.
 """
 
 import math
@@ -15,138 +15,152 @@ import click
 import trio
 
 from consensus.protocol.validators import faults_tolerated
-from node.cli.bluetooth import by_bluetooth
+from node.cli.bluetooth import open_bluetooth
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import (
-    checking_input,
-    code_option,
     data_option,
     discover_tables,
+    input_validation,
     print_invite,
+    qr_option,
     read_invite,
     unlock,
 )
-from node.cli.play import ReadLine, SeatOptions, check_style, keyboard, run_seat, seat_options
-from node.cli.table_options import TermOptions, house_rules, terms_options, validate_terms
-from node.client.terminal import absence_text
+from node.cli.play import ReadLine, SeatOptions, check_strategy, keyboard, run_seat, seat_options
+from node.cli.table_options import (
+    TableArguments,
+    house_rules,
+    table_options,
+    validate_offered_params,
+)
+from node.client.terminal import fault_tolerance_text
 from node.errors import OperatorError
-from node.network.address_book import AddressBook, load_book
+from node.network.address_book import AddressBook, load_address_book
 from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite
-from node.network.join import Admitted, ask_to_join, join as join_lobby
+from node.network.join import Admitted, join as join_lobby, join_running_table
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import AwaitingApproval, LobbyView
-from node.network.mesh import ByBluetooth
+from node.network.mesh import LocalLinkFactory
 from node.network.upnp import add_port_mapping, unreachable_warning
 from node.replica.genesis import lobby_id_of
-from node.replica.names import typed_name, validate_name
-from node.runtime.runtime import wall_clock_ms
-from node.runtime.startup import begin_table
+from node.replica.names import normalize_name, validate_name
+from node.runtime.clock import wall_clock_ms
+from node.runtime.startup import store_new_table
 from node.storage.config import (
     Config,
     DataDir,
-    held_port,
+    announced_addresses,
     parse_listen,
     parse_public,
-    reachable,
     read_config,
+    reserve_port,
 )
-from node.storage.files import lock_data_dir, posting
+from node.storage.files import lock_data_dir, status_file
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, load_table
 from transport.base import Address
 
-ROUTER_SECONDS = 2.5
-"""How long a table waits to open for a home router that may let others in."""
+UPNP_TIMEOUT_SECONDS = 2.5
+"""How long `host` waits for a UPnP port mapping before it opens the lobby."""
 
 
 def listen_options(command: Callable[..., object]) -> Callable[..., object]:
-    """Add `--listen` and `--public`, which override the folder's settings."""
+    """Add `--listen` and `--public`, which override the settings in the data directory."""
     command = click.option(
-        "--listen", metavar="HOST:PORT", help="Where to listen, instead of the folder's setting."
+        "--listen", metavar="HOST:PORT", help="Address to listen on, instead of the saved setting."
     )(command)
     return click.option(
         "--public",
         multiple=True,
         metavar="HOST",
-        help="A host under which others reach this node; may be given 8 times.",
+        help="Host name or IP address at which others can reach you; repeatable up to 8 times.",
     )(command)
 
 
 @click.command()
 @data_option
-@click.option("--name", required=True, help="The table's name: 1 to 24 characters.")
-@click.option("--seats", required=True, type=click.IntRange(1, 16), help="Players, you included.")
+@click.option("--name", required=True, help="Name of the table, 1 to 24 characters.")
 @click.option(
-    "--voters", type=click.IntRange(1, 16), metavar="M",
-    help="How many vote, those who come first; the others only play. Usually all.",
+    "--seats", required=True, type=click.IntRange(1, 16), help="Number of players, including you."
+)
+@click.option(
+    "--validators", type=click.IntRange(1, 16), metavar="M",
+    help="Only the first M players vote on blocks; the others just play. Default: all.",
 )  # fmt: skip
-@code_option
-@terms_options
+@qr_option
+@table_options
 @listen_options
 @seat_options
-def host(  # noqa: PLR0917  (click passes all by name)
-    folder: DataDir,
+def host(  # noqa: PLR0917  # click passes every option by keyword
+    data_dir: DataDir,
     name: str,
     seats: int,
-    voters: int | None,
+    validators: int | None,
     qr: bool,
-    terms: TermOptions,
+    table_args: TableArguments,
     listen: str | None,
     public: tuple[str, ...],
     seat: SeatOptions,
 ) -> int | None:
-    """Open a table and play: prints an invite for the others.
+    """Open a new table and print an invite for the other players.
 
-    It starts when all seats are taken. The invite goes to standard output, alone on its line. From
-    the start of the table on no node is special, the host's neither. On a folder that holds this
-    table already, the node comes back to it.
+    The game starts when all seats are filled. From then on, the host has no special role. The
+    invite is printed on a line of its own on standard output. If the data directory already has
+    this table, the command rejoins it.
+
+    Run `bitcraps rules` for the limits, timers and house rules that --rule can change.
     """
-    name = typed_name(name)
-    with checking_input():
+    name = normalize_name(name)
+    with input_validation():
         if problem := validate_name("table name", name):
             raise OperatorError(problem)
-        if voters is not None and voters > seats:
-            raise OperatorError(f"--voters {voters} of --seats {seats}: at most all of them vote")
-        params = terms.encoded(seats)
-        check_style(house_rules(terms.game, terms.house), seat.bot)
-        config = _overridden(read_config(folder), listen, public)
-        table = _saved_table(folder)
+        if validators is not None and validators > seats:
+            raise OperatorError(f"--validators {validators} is more than --seats {seats}")
+        params = table_args.encode(seats)
+        check_strategy(house_rules(table_args.game, table_args.rules), seat.bot)
+        config = _override_config(read_config(data_dir), listen, public)
+        table = _saved_table(data_dir)
         if table is None:
-            terms.check_sound()
+            table_args.check_sound()
         else:
-            _check_same_terms(folder, table, name, seats, params)
-            if voters is not None and len(table.descriptor.validators) != voters:
+            _check_same_params(data_dir, table, name, seats, params)
+            if validators is not None and len(table.descriptor.validators) != validators:
                 raise OperatorError(
-                    f"{folder.root} holds the table {name!r} already, "
-                    f"with {len(table.descriptor.validators)} voters and not {voters}"
+                    f"{data_dir.root} already has the table {name!r}, with "
+                    f"{len(table.descriptor.validators)} validators instead of "
+                    f"{validators}"
                 )
-        keys = unlock(folder)
+        keys = unlock(data_dir)
 
     async def play(read: ReadLine | None = None) -> int:
-        at = table
-        if at is None:
-            with held_port(config.listen) as held:
-                address = held
-            hosts = await _hosts_of(address, config.public, seats)
-            with _begun_here(folder) as post:
-                announcer = _Announcer(post, qr=qr, admits_all=seat.admit_all and not seat.bot)
-                async with by_bluetooth(keys, wanted=seat.bluetooth) as bluetooth:
-                    at = await host_lobby(
+        joined_table = table
+        if joined_table is None:
+            with reserve_port(config.listen) as reserved:
+                address = reserved
+            hosts = await _invite_hosts(address, config.public, seats)
+            with _lock_for_lobby(data_dir) as set_status:
+                printer = _LobbyPrinter(
+                    set_status, qr=qr, admits_all=seat.admit_all and not seat.bot
+                )
+                async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
+                    joined_table = await host_lobby(
                         keys, config.nickname, name, params, seats, address,
-                        on_change=announcer.show, save=partial(begin_table, folder),
-                        public_hosts=hosts, voters=voters, bluetooth=bluetooth,
-                        next_let_in=announcer.who_lets_in(read),
+                        on_change=printer.show, save=partial(store_new_table, data_dir),
+                        public_hosts=hosts, validators=validators, bluetooth=bluetooth,
+                        next_approval=printer.admission_source(read),
                     )  # fmt: skip
-            _say_absence(at)
-        return await run_seat(folder, at, keys, config, seat, read=read)
+            _print_fault_tolerance(joined_table)
+        return await run_seat(data_dir, joined_table, keys, config, seat, read=read)
 
-    async def play_and_type() -> int:
+    async def play_interactively() -> int:
         async with keyboard() as read:
             return await play(read)
-        raise AssertionError("the keyboard hides no error")
+        raise AssertionError("`keyboard` does not suppress exceptions")
 
-    is_typed = sys.stdin.isatty() and not (seat.leash or seat.bot)
-    return run_until_ended(play_and_type if is_typed else play, leash=seat.leash)
+    is_interactive = sys.stdin.isatty() and not (seat.exit_on_eof or seat.bot)
+    return run_until_ended(
+        play_interactively if is_interactive else play, exit_on_eof=seat.exit_on_eof
+    )
 
 
 @click.command()
@@ -155,99 +169,113 @@ def host(  # noqa: PLR0917  (click passes all by name)
 @listen_options
 @seat_options
 def join(
-    folder: DataDir,
+    data_dir: DataDir,
     invite: tuple[str, ...],
     listen: str | None,
     public: tuple[str, ...],
     seat: SeatOptions,
 ) -> int | None:
-    """Take a seat with an INVITE, wait for the others, then play.
+    """Join a table with an INVITE, or find one nearby.
 
-    Without INVITE it lists the tables on the same network, and with --bluetooth those in the same room.
-    Their players decide whether you may join, and a terminal asks for one of them or for an invite. `-`
-    reads it from standard input, as others on this computer can see the words of a command. Words around
-    it do no harm. It may be to a table that plays already: then its voters decide.
+    Without INVITE, lists the tables on your network (with --bluetooth, also those in Bluetooth
+    range) and asks you to pick one or paste an invite. The players at a table that you pick must
+    approve you. If a game is already running, its validators must approve you even with an invite.
 
-    On a folder that holds a table already, the node comes back to it and asks no lobby; an INVITE
-    then only tells it where that member is by now.
+    Use `-` to read the invite from standard input, because other users of this computer can see
+    command-line arguments. Text around the invite is ignored.
+
+    If the data directory already has a table, the command rejoins it. An INVITE then only updates
+    the address of the member who made it.
     """
-    with checking_input():
-        config = _overridden(read_config(folder), listen, public)
-        table = _saved_table(folder)
-        named = invite not in {(), ("-",)}
-        is_asked = not invite and table is None
-        near = discover_tables(config.listen, bluetooth=seat.bluetooth) if is_asked else ()
-        parsed = read_invite(invite, near) if named or table is None else None
+    with input_validation():
+        config = _override_config(read_config(data_dir), listen, public)
+        table = _saved_table(data_dir)
+        invite_in_argv = invite not in {(), ("-",)}
+        should_discover = not invite and table is None
+        nearby = discover_tables(config.listen, bluetooth=seat.bluetooth) if should_discover else ()
+        parsed = read_invite(invite, nearby) if invite_in_argv or table is None else None
         if parsed is not None:
-            _check_usable(folder, table, parsed)
-        keys = unlock(folder)
+            _check_invite(data_dir, table, parsed)
+        keys = unlock(data_dir)
 
     async def play() -> int:
-        at = table
-        if at is None:
-            assert parsed is not None, "without a table there is an invite"
-            with _begun_here(folder) as post, held_port(config.listen) as address:
-                places = reachable(address, config.public)
-                async with by_bluetooth(keys, wanted=seat.bluetooth) as bluetooth:
+        joined_table = table
+        if joined_table is None:
+            assert parsed is not None, "an invite is required when there is no table"
+            with _lock_for_lobby(data_dir) as set_status, reserve_port(config.listen) as address:
+                addresses = announced_addresses(address, config.public)
+                async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
                     if parsed.version == TABLE_INVITE:
-                        at = await _ask_to_join(
-                            folder, keys, config.nickname, parsed, places, bluetooth, post
+                        joined_table = await _ask_to_join(
+                            data_dir,
+                            keys,
+                            config.nickname,
+                            parsed,
+                            addresses,
+                            bluetooth,
+                            set_status,
                         )
                     else:
-                        at = await join_lobby(
-                            keys, config.nickname, format_invite(parsed), places,
-                            on_change=_Announcer(post).show, save=partial(begin_table, folder),
-                            validate_params=validate_terms, bluetooth=bluetooth,
+                        joined_table = await join_lobby(
+                            keys, config.nickname, format_invite(parsed), addresses,
+                            on_change=_LobbyPrinter(set_status).show,
+                            save=partial(store_new_table, data_dir),
+                            validate_params=validate_offered_params, bluetooth=bluetooth,
                         )  # fmt: skip
-                        _say_absence(at)
+                        _print_fault_tolerance(joined_table)
         elif parsed is not None and parsed.host != keys.identity.public_key:
-            with lock_data_dir(folder.root):
-                load_book(folder.book, at).meet(parsed.host, parsed.addresses)
-        return await run_seat(folder, at, keys, config, seat)
+            with lock_data_dir(data_dir.root):
+                load_address_book(data_dir.address_book, joined_table).prefer_addresses(
+                    parsed.host, parsed.addresses
+                )
+        return await run_seat(data_dir, joined_table, keys, config, seat)
 
-    return run_until_ended(play, leash=seat.leash)
+    return run_until_ended(play, exit_on_eof=seat.exit_on_eof)
 
 
-async def _ask_to_join(  # noqa: PLR0917  (who asks whom, and by which ways)
-    folder: DataDir,
+async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` through
+    data_dir: DataDir,
     keys: Keys,
     nickname: str,
     invite: Invite,
-    places: Sequence[Address],
-    bluetooth: ByBluetooth | None,
-    post: Callable[[str], None],
+    addresses: Sequence[Address],
+    bluetooth: LocalLinkFactory | None,
+    set_status: Callable[[str], None],
 ) -> Table:
     def show(waiting: AwaitingApproval) -> None:
-        votes = f"{waiting.approvals} of {waiting.needed} votes"
-        click.echo(f"Waiting to be let in: {votes}.", err=True)
-        post(f"this node still asks to be let in at the table: it has {votes}")
+        approvals = f"{waiting.approvals} of {waiting.needed} approvals"
+        click.echo(f"Waiting to be admitted: {approvals}.", err=True)
+        set_status(f"this node is still waiting to be admitted to the table: it has {approvals}")
 
     def save(admitted: Admitted) -> None:
-        # The table comes last: it is what makes this folder one of a member.
-        AddressBook(admitted.table.chain_id, admitted.known, folder.book).save()
-        begin_table(folder, admitted.table)
+        # Save the table last, because its file marks the directory as a member's.
+        AddressBook(admitted.table.chain_id, admitted.entries, data_dir.address_book).save()
+        store_new_table(data_dir, admitted.table)
 
-    admitted = await ask_to_join(
-        keys, nickname, invite, tuple(map(str, places)),
-        on_wait=show, save=save, validate_params=validate_terms, bluetooth=bluetooth,
+    admitted = await join_running_table(
+        keys, nickname, invite, tuple(map(str, addresses)),
+        on_wait=show, save=save, validate_params=validate_offered_params, bluetooth=bluetooth,
     )  # fmt: skip
     return admitted.table
 
 
-async def _hosts_of(listen: Address, public: Sequence[str], seats: int) -> list[str]:
-    """Return under which hosts others reach a table here; say what to do if those elsewhere cannot."""
-    places = reachable(listen, public)
-    hosts = [place.host for place in places]
-    if public or seats == 1 or not (told := unreachable_warning(places, "open the table")):
+async def _invite_hosts(listen: Address, public: Sequence[str], seats: int) -> list[str]:
+    """Return the hosts to put in the invite, trying UPnP if none is publicly reachable.
+
+    Prints a port-forwarding hint if remote players will be unable to connect.
+    """
+    addresses = announced_addresses(listen, public)
+    hosts = [address.host for address in addresses]
+    if public or seats == 1 or not (warning := unreachable_warning(addresses, "open the table")):
         return hosts
-    with trio.move_on_after(ROUTER_SECONDS):
-        if (outside := await add_port_mapping(listen.port)) is not None:
-            return [*hosts, outside.host]
-    click.echo(told, err=True)
+    with trio.move_on_after(UPNP_TIMEOUT_SECONDS):
+        if (external := await add_port_mapping(listen.port)) is not None:
+            return [*hosts, external.host]
+    click.echo(warning, err=True)
     return hosts
 
 
-def _overridden(config: Config, listen: str | None, public: tuple[str, ...]) -> Config:
+def _override_config(config: Config, listen: str | None, public: tuple[str, ...]) -> Config:
     return Config(
         nickname=config.nickname,
         listen=parse_listen(listen) if listen else config.listen,
@@ -255,136 +283,149 @@ def _overridden(config: Config, listen: str | None, public: tuple[str, ...]) -> 
     )
 
 
-def _say_absence(table: Table) -> None:
-    """Tell a person what absences the new table stands."""
-    members, voters = len(table.descriptor.members), len(table.descriptor.validators)
-    click.echo(absence_text(members, faults_tolerated(voters), voters), err=True)
+def _print_fault_tolerance(table: Table) -> None:
+    """Print how many players can go offline before the new table pauses."""
+    members, validators = len(table.descriptor.members), len(table.descriptor.validators)
+    click.echo(fault_tolerance_text(members, faults_tolerated(validators), validators), err=True)
 
 
 @contextmanager
-def _begun_here(folder: DataDir) -> Iterator[Callable[[str], None]]:
-    """Let one command alone make a table in a folder: a second one would replace the first.
+def _lock_for_lobby(data_dir: DataDir) -> Iterator[Callable[[str], None]]:
+    """Lock the data directory while in a lobby, so that no second command replaces the table.
 
-    Yields how to tell other commands meanwhile why there is none yet.
+    Yields a function that sets the status message that other commands show meanwhile.
     """
-    with lock_data_dir(folder.root) as lock:
-        if folder.table.exists():
+    with lock_data_dir(data_dir.root) as lock:
+        if data_dir.table.exists():
             raise OperatorError(
-                f"{folder.root} has got a table meanwhile: start this command again"
+                f"another command has just created a table in {data_dir.root}: run this "
+                "command again"
             )
         try:
-            with posting(folder.lobby) as post:
-                yield post
+            with status_file(data_dir.lobby) as set_status:
+                yield set_status
         finally:
-            if not folder.table.exists():
-                Path(lock.name).unlink(missing_ok=True)  # nothing has happened here
+            if not data_dir.table.exists():
+                Path(lock.name).unlink(missing_ok=True)  # Leave the directory as it was.
 
 
-def _saved_table(folder: DataDir) -> Table | None:
-    return load_table(folder.table) if folder.table.exists() else None
+def _saved_table(data_dir: DataDir) -> Table | None:
+    return load_table(data_dir.table) if data_dir.table.exists() else None
 
 
-def _check_same_terms(folder: DataDir, table: Table, name: str, seats: int, params: bytes) -> None:
-    there = table.descriptor
-    if (there.name, len(there.members)) != (name, seats):
+def _check_same_params(
+    data_dir: DataDir, table: Table, name: str, seats: int, params: bytes
+) -> None:
+    descriptor = table.descriptor
+    if (descriptor.name, len(descriptor.members)) != (name, seats):
         raise OperatorError(
-            f"{folder.root} holds the table {there.name!r} of {len(there.members)} seats already; "
-            f"take another folder for {name!r} of {seats}"
+            f"{data_dir.root} already has the table {descriptor.name!r} with "
+            f"{len(descriptor.members)} seats; use another --data directory for {name!r} "
+            f"with {seats}"
         )
-    if there.params != params:
+    if descriptor.params != params:
         raise OperatorError(
-            f"{folder.root} holds the table {name!r} already, with other terms: come back to it "
-            "with the same command as before, or with `play` or `run`"
+            f"{data_dir.root} already has the table {name!r}, with different rules: "
+            "rejoin it with the original command, or with `play` or `run`"
         )
 
 
-def _check_usable(folder: DataDir, table: Table | None, invite: Invite) -> None:
-    """Check that an invite has not expired, or is to the table that the folder holds already."""
+def _check_invite(data_dir: DataDir, table: Table | None, invite: Invite) -> None:
+    """Check that the invite is for the saved table or, without one, that it has not expired."""
     if table is None:
         if invite.version == TABLE_INVITE and 1000 * invite.expires_s < wall_clock_ms():
             raise OperatorError("the invite has expired: ask for a new one")
         return
-    there = table.descriptor
+    descriptor = table.descriptor
     lobby_id = table.chain_id
     if invite.version == LOBBY_INVITE:
         lobby_id = lobby_id_of(
-            invite.host, there.name, there.nonce, len(there.members), there.params,
-            len(there.validators),
+            invite.host, descriptor.name, descriptor.nonce, len(descriptor.members),
+            descriptor.params, len(descriptor.validators),
         )  # fmt: skip
     if lobby_id != invite.lobby_id:
         raise OperatorError(
-            f"{folder.root} holds the table {there.name!r} already, and this invite is to another "
-            "one; take another folder for it"
+            f"{data_dir.root} already has the table {descriptor.name!r}, and this invite "
+            "is for another table; use another --data directory"
         )
 
 
-class _Announcer:
-    """Tells a person of a lobby's invite, once, of who comes and goes, and of who asks to be let in."""
+class _LobbyPrinter:
+    """Prints lobby progress: the invite, the players who joined, and requests to join."""
 
     def __init__(
-        self, post: Callable[[str], None], *, qr: bool = False, admits_all: bool = False
+        self, set_status: Callable[[str], None], *, qr: bool = False, admits_all: bool = False
     ) -> None:
-        self._invited = False
+        self._invite_printed = False
         self._qr = qr
-        self._post = post
+        self._set_status = set_status
         self._admits_all = admits_all
-        self._asking: tuple[str, ...] = ()
-        self._named, self._names = trio.open_memory_channel[str](math.inf)
+        self._requests: tuple[str, ...] = ()
+        self._send_name, self._receive_name = trio.open_memory_channel[str](math.inf)
 
-    def who_lets_in(self, read: ReadLine | None) -> ReadLine | None:
-        """Return what gives the next name to let in; None if there is nobody to decide."""
+    def admission_source(self, read: ReadLine | None) -> ReadLine | None:
+        """Return an async function that returns the next name to admit, or None if there is none.
+
+        With `--admit-all`, every name that requests a seat is returned. Otherwise the names come
+        from `admit NAME` lines on the host's terminal, if there is a terminal.
+        """
         if self._admits_all:
-            return self._names.receive
+            return self._receive_name.receive
         return None if read is None else partial(_next_admitted, read)
 
-    def show(self, room: LobbyView) -> None:
-        """Print what is new: the invite to standard output, the rest to standard error."""
-        if room.invite and room.seats > 1 and not self._invited:
-            self._invited = True
-            print_invite(room.invite, qr=self._qr)
+    def show(self, lobby: LobbyView) -> None:
+        """Print lobby changes: the invite to standard output, the rest to standard error."""
+        if lobby.invite and lobby.seats > 1 and not self._invite_printed:
+            self._invite_printed = True
+            print_invite(lobby.invite, qr=self._qr)
             click.echo(
-                "Send this line to the others; who has it may take a seat: `bitcraps join`.",
+                "Share this invite. Anyone who has it can join with `bitcraps join`.",
                 err=True,
             )
-        asking, self._asking = self._asking, room.asking
-        if room.invite and asking != room.asking:
-            self._show_asking([name for name in room.asking if name not in asking])
+        previous, self._requests = self._requests, lobby.awaiting_approval
+        if lobby.invite and previous != lobby.awaiting_approval:
+            self._show_requests([name for name in lobby.awaiting_approval if name not in previous])
             return
-        if room.asking and not room.invite:
-            click.echo("Asked for a seat: the host decides whether to let you in.", err=True)
-            self._post("the table has not begun, and its host has not let this node in yet")
+        if lobby.awaiting_approval and not lobby.invite:
+            click.echo("Seat requested. Waiting for the host to let you in.", err=True)
+            self._set_status(
+                "the table has not started, and the host has not admitted this node yet"
+            )
             return
-        if not room.seats:
-            click.echo("The host does not answer; this node goes on trying for a while.", err=True)
-            self._post("the table has not begun, and its host does not answer")
+        if not lobby.seats:
+            click.echo("The host is not responding. Retrying...", err=True)
+            self._set_status("the table has not started, and the host is not responding")
             return
-        names = ", ".join(room.nicknames)
-        click.echo(f"{len(room.nicknames)} of {room.seats} seats taken: {names}", err=True)
-        missing = room.seats - len(room.nicknames)
-        more = "1 more has" if missing == 1 else f"{missing} more have"
-        self._post(
-            f"the table has not begun: {more} to `join` with the invite; there by now: {names}"
+        names = ", ".join(lobby.nicknames)
+        click.echo(f"{len(lobby.nicknames)} of {lobby.seats} seats taken: {names}", err=True)
+        missing = lobby.seats - len(lobby.nicknames)
+        needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
+        self._set_status(
+            f"the table has not started: {needed} to `join` with the invite; joined so far: {names}"
             if missing
-            else "the table begins in a moment: all seats are taken, and everybody signs its terms"
+            else "the table is about to start: all seats are filled and the players are "
+            "signing its rules"
         )
 
-    def _show_asking(self, names: Sequence[str]) -> None:
+    def _show_requests(self, names: Sequence[str]) -> None:
         for name in names:
             if self._admits_all:
-                self._named.send_nowait(name)
+                self._send_name.send_nowait(name)
             else:
-                click.echo(f"{name} is near by and asks for a seat: type `admit {name}`.", err=True)
+                click.echo(f"{name} is nearby and wants a seat: type `admit {name}`.", err=True)
 
 
 async def _next_admitted(read: ReadLine) -> str:
-    """Return the next name that the host types behind `admit`."""
+    """Read terminal lines until the host types `admit NAME`, and return the name."""
     while line := await read():
-        word, _, name = line.strip().partition(" ")
-        if word == "admit" and name:
+        command, _, name = line.strip().partition(" ")
+        if command == "admit" and name:
             return name.strip()
-        if word:
+        if command:
             click.echo(
-                "The table has not begun yet. `admit NAME` lets in who asks, Ctrl-C ends.", err=True
+                "The table has not started yet. Type `admit NAME` to let a player in, or "
+                "press Ctrl-C to quit.",
+                err=True,
             )
     await trio.sleep_forever()
     raise AssertionError

@@ -1,6 +1,6 @@
-"""`bitcraps log`: what happened at the table, from what its nodes were told.
+"""`bitcraps log`: analyze the recordings that nodes keep of their inputs.
 
-Exit codes are verdicts: 0 fine, 1 something went wrong, 2 it cannot be told, 64 usage.
+Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 """
 
 import code
@@ -17,143 +17,160 @@ from node.analysis.bet_timeline import explain_bet
 from node.analysis.bundle import write_bundle
 from node.analysis.debugger import Breakpoint, ReplayDebugger
 from node.analysis.divergence import compare
-from node.analysis.merge import moments_of
+from node.analysis.merge import merged_events
 from node.analysis.perfetto import trace_events
-from node.analysis.pseudonyms import as_written, pseudonyms_for, with_pseudonyms
-from node.analysis.run_summaries import accounts_of
+from node.analysis.pseudonyms import original_segments, pseudonyms_for, with_pseudonyms
+from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording, find_sources, span_of
-from node.analysis.summary import plain, tell
-from node.analysis.time_format import day, moment_of
-from node.analysis.timeline import KINDS, Filter, facts_of_moment, line_of
-from node.cli.broken_pipe import PipedGroup
+from node.analysis.summary import summarize, summary_to_dict
+from node.analysis.time_format import format_date, parse_time
+from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
+from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
-from node.cli.proofs import VerdictUsageError, to_bet_id
+from node.cli.proofs import CheckUsageError, to_bet_id
 from node.errors import OperatorError
-from node.proofs.bet_outcome import BetName
+from node.proofs.bet_outcome import BetId
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
-from node.storage.files import is_held
+from node.storage.files import is_locked
 
-FINE, WRONG, UNKNOWN = 0, 1, 2
-NAMES_INSIDE = "the names and addresses of the players are in it"
+EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
+REAL_NAMES_WARNING = "the bundle contains the players' real names and addresses"
 
 
 class InconclusiveError(click.ClickException):
-    """Nothing can be told; the sentence says why."""
+    """The recordings cannot answer the question. The message gives the reason."""
 
-    exit_code = UNKNOWN
+    exit_code = EXIT_INCONCLUSIVE
 
 
 @contextmanager
-def _judging() -> Iterator[None]:
+def _inconclusive_on_error() -> Iterator[None]:
+    """Convert errors from reading or replaying a recording to `InconclusiveError`."""
     try:
         yield
     except (OperatorError, DivergenceError, DecodeError) as error:
         raise InconclusiveError(str(error)) from None
 
 
-def _say(text: str) -> None:
-    """Print lines in which others have had a say: nothing of it reaches the terminal as a command."""
+def _print_sanitized(text: str) -> None:
+    """Print text that may come from peers, replacing terminal control characters."""
     click.echo(
         "".join(c if c.isprintable() or c == "\n" else "\N{REPLACEMENT CHARACTER}" for c in text)
     )
 
 
-class _Log(PipedGroup):
-    """A group that tells the evening unless a word of its own comes first."""
+class _LogGroup(BrokenPipeGroup):
+    """Click group for `log` that runs `summary` when no subcommand is given."""
 
-    # `typing.override` came with Python 3.12.
+    # `typing.override` requires Python 3.12.
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:  # type: ignore[explicit-override]
-        """Put the word in that is left out."""
+        """Insert `summary` before the arguments unless they start with a subcommand or `--help`."""
         if not args or (args[0] not in self.commands and args[0] not in {"-h", "--help"}):
-            args = ["evening", *args]
+            args = ["summary", *args]
         return super().parse_args(ctx, args)
 
 
-@click.group(cls=_Log)
+@click.group(cls=_LogGroup)
 def log() -> None:
-    """Say what happened at the table, and why it stood still.
+    """Analyze recordings: what happened, and why play stalled.
 
-    That comes from what nodes were told, which each keeps in its folder. PLACES are folders of nodes, or bundles; this
-    node's own folder unless there are any. Exit code 0: all was fine, 1: something went wrong, 2: cannot tell.
+    Every node records its inputs in its data directory. Each PATH is a data directory or a file
+    made by `log bundle`; the default is this node's directory. Without a subcommand, runs
+    `summary`.
+
+    Exit code: 0 no problem found, 1 problem found, 2 inconclusive.
     """
 
 
-_places = click.argument("places", nargs=-1, type=click.Path(path_type=Path))
+_paths_argument = click.argument(
+    "paths", nargs=-1, metavar="[PATH]...", type=click.Path(path_type=Path)
+)
 
 
-_since = click.option(
+_since_option = click.option(
     "--since", metavar="TIME",
-    help="From then on: 22:14, or 2026-12-24T22:14; the last evening unless given.",
+    help="Start time, such as 22:14 or 2026-12-24T22:14. Default: start of the last play session.",
 )  # fmt: skip
-_until = click.option("--until", metavar="TIME", help="Up to then.")
+_until_option = click.option("--until", metavar="TIME", help="End time, in the same form.")
 
 
-def _sources(places: tuple[Path, ...], folder: DataDir) -> list[Recording]:
-    return find_sources(places or (folder.root,))
+def _sources(paths: tuple[Path, ...], data_dir: DataDir) -> list[Recording]:
+    return find_sources(paths or (data_dir.root,))
 
 
 @log.command()
-@_places
+@_paths_argument
 @data_option
-@_since
-@_until
+@_since_option
+@_until_option
 @click.option(
-    "--replay", is_flag=True, help="Play all of it again, whatever the nodes themselves said of it."
+    "--replay",
+    is_flag=True,
+    help="Replay the recordings instead of using the summaries that the nodes saved.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def evening(
-    places: tuple[Path, ...],
-    folder: DataDir,
+def summary(
+    paths: tuple[Path, ...],
+    data_dir: DataDir,
     since: str | None,
     until: str | None,
     *,
     replay: bool,
     as_json: bool,
 ) -> int:
-    """Tell the last evening in a few lines."""
-    with _judging():
-        sources = _sources(places, folder)
+    """Summarize the last play session."""
+    with _inconclusive_on_error():
+        sources = _sources(paths, data_dir)
     span = span_of(sources)
     since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
     _check_times(since_ms, until_ms)
     if since_ms is None:
-        since_ms = span.evening_ms
-    accounts = accounts_of(sources, since_ms, until_ms, replays=replay)
-    told = list(zip(sources, accounts, strict=True))
-    known = [(source, account) for source, account in told if account.runs]
-    if not known:
-        gaps = [gap for _, account in told for gap in account.gaps]
-        raise InconclusiveError("; ".join(gaps) or "nothing was recorded then")
-    # What comes behind the chosen time is no end.
-    live = [until_ms is not None or is_held(source.where) for source, _ in known]
-    story = tell([account for _, account in known], live)
-    _say(json.dumps(plain(story)) if as_json else story.text)
+        since_ms = span.last_session_ms
+    summaries = node_reports(sources, since_ms, until_ms, force_replay=replay)
+    pairs = list(zip(sources, summaries, strict=True))
+    recorded = [(source, node_summary) for source, node_summary in pairs if node_summary.runs]
+    if not recorded:
+        gaps = [gap for _, node_summary in pairs for gap in node_summary.gaps]
+        raise InconclusiveError("; ".join(gaps) or "nothing was recorded in that period")
+    # A recording that is cut off by `--until` has not ended abnormally.
+    live = [until_ms is not None or is_locked(source.data_dir) for source, _ in recorded]
+    report = summarize([node_summary for _, node_summary in recorded], live)
+    _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else report.text)
     if since is None and not as_json and span.first_ms < since_ms:
-        click.echo(f"before    it is recorded since {day(span.first_ms)}: choose with --since")
-    if story.is_wrong:
-        return WRONG
-    return UNKNOWN if any(account.gaps for _, account in told) else FINE
+        click.echo(f"earlier   recordings go back to {format_date(span.first_ms)}; see --since")
+    if report.has_problems:
+        return EXIT_PROBLEM
+    return EXIT_INCONCLUSIVE if any(node_summary.gaps for _, node_summary in pairs) else EXIT_OK
 
 
 @log.command()
-@_places
+@_paths_argument
 @data_option
-@_since
-@_until
+@_since_option
+@_until_option
 @click.option(
-    "--peer", default="", metavar="NAME", help="Only what came from a player, or went there."
+    "--peer", default="", metavar="NAME", help="Show only messages from or to this player."
 )
-@click.option("--kind", "kinds", multiple=True, metavar="KIND",
-              help="Only vote, proposal, final, roll, ...; may be repeated.")  # fmt: skip
-@click.option("--block", type=click.IntRange(min=1), metavar="N", help="Only what is about it.")
-@click.option("--view", type=click.IntRange(min=1), metavar="N", help="Only what is about it.")
-@click.option("--follow", is_flag=True, help="Go on as the node does, until Ctrl-C.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object a line.")
-def show(  # noqa: PLR0917  (its options)
-    places: tuple[Path, ...],
-    folder: DataDir,
+@click.option(
+    "--kind",
+    "kinds",
+    multiple=True,
+    metavar="KIND",
+    help="Show only this kind of event (vote, proposal, final, roll, ...); repeatable.",
+)
+@click.option(
+    "--block", type=click.IntRange(min=1), metavar="N", help="Show only events for block N."
+)
+@click.option(
+    "--view", type=click.IntRange(min=1), metavar="N", help="Show only events for view N."
+)
+@click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per event.")
+def show(  # noqa: PLR0917  # click passes every option by keyword
+    paths: tuple[Path, ...],
+    data_dir: DataDir,
     since: str | None,
     until: str | None,
     peer: str,
@@ -164,168 +181,194 @@ def show(  # noqa: PLR0917  (its options)
     follow: bool,
     as_json: bool,
 ) -> int:
-    """Show every message, vote, deadline and decision.
+    """Show every message, vote, timeout and decision.
 
-    Those of several nodes come in one order: what was sent stands before what came of it.
+    The events of several nodes are merged in causal order: a message is sent before it is received.
     """
-    if unknown := [kind for kind in kinds if kind not in KINDS]:
-        raise VerdictUsageError(f"{unknown[0]!r} is no kind; there are {', '.join(sorted(KINDS))}")
-    with _judging():
-        sources = _sources(places, folder)
+    if unknown := [kind for kind in kinds if kind not in EVENT_KINDS]:
+        raise CheckUsageError(
+            f"unknown event kind {unknown[0]!r}; choose from {', '.join(sorted(EVENT_KINDS))}"
+        )
+    with _inconclusive_on_error():
+        sources = _sources(paths, data_dir)
         if follow and len(sources) > 1:
-            raise VerdictUsageError("--follow goes with the folder of one node")
+            raise CheckUsageError("--follow needs the data directory of a single node")
         span = span_of(sources)
         since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
         _check_times(since_ms, until_ms)
         if since_ms is None:
-            since_ms = span.evening_ms
+            since_ms = span.last_session_ms
         is_empty = True
-        chosen = Filter(
+        event_filter = EventFilter(
             since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, block=block, view=view
         )
-        for one, names in moments_of(sources, chosen, follows=follow):
-            _say(json.dumps(facts_of_moment(one, names)) if as_json else line_of(one, names))
+        for event, names in merged_events(sources, event_filter, tail=follow):
+            _print_sanitized(
+                json.dumps(event_to_dict(event, names)) if as_json else format_event(event, names)
+            )
             is_empty = False
     if is_empty:
-        runs = (run.of for source in sources for run in source.runs(since_ms, until_ms))
+        runs = (run.recorded for source in sources for run in source.runs(since_ms, until_ms))
         for gap in (part for run in runs for part in run.parts if isinstance(part, Gap)):
-            raise InconclusiveError(
-                f"nothing that can be read fits this choice; {gap.where}: {gap.why}"
-            )
-        click.echo("nothing that was recorded then fits this choice", err=True)
-    return FINE
+            raise InconclusiveError(f"no readable events match; {gap.location}: {gap.reason}")
+        click.echo("no recorded events match", err=True)
+    return EXIT_OK
 
 
 def _check_times(since_ms: int | None, until_ms: int | None) -> None:
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
-        raise VerdictUsageError("--since is later than --until")
+        raise CheckUsageError("--since is later than --until")
 
 
 def _to_ms(text: str | None, end_ms: int) -> int | None:
     try:
-        return None if text is None else moment_of(text, end_ms)
+        return None if text is None else parse_time(text, end_ms)
     except ValueError:
-        raise VerdictUsageError(f"{text!r} is no time, such as 22:14 or 2026-12-24T22:14") from None
+        raise CheckUsageError(f"{text!r} is not a time such as 22:14 or 2026-12-24T22:14") from None
 
 
 @log.command()
-@_places
-def diff(places: tuple[Path, ...]) -> int:
-    """Find where nodes part: the first decision or state that differs.
+@_paths_argument
+def diff(paths: tuple[Path, ...]) -> int:
+    """Find the first decision or state at which nodes diverge.
 
-    PLACES are the folders of two or more, or a bundle of them. What a node signed is held against what this program would have
-    signed, so a node with another rule is found as well.
+    Give the data directories of two or more nodes, or a bundle of them. Each node's votes are also
+    compared with the votes that this version would cast, which finds a node that follows different
+    rules.
     """
-    with _judging():
-        sources = find_sources(places)
+    with _inconclusive_on_error():
+        sources = find_sources(paths)
         if len(sources) < 2:
-            raise VerdictUsageError("name the folders of two or more nodes, or a bundle of them")
-        found = compare(sources)
-    _say("\n".join(found.lines))
-    return FINE if found.is_same else WRONG
+            raise CheckUsageError(
+                "give the data directories of two or more nodes, or a bundle of them"
+            )
+        comparison = compare(sources)
+    _print_sanitized("\n".join(comparison.lines))
+    return EXIT_OK if comparison.is_same else EXIT_PROBLEM
 
 
 @log.command()
 @click.argument("bet", metavar="HEIGHT.INDEX", callback=to_bet_id)
-@_places
+@_paths_argument
 @data_option
-def explain(bet: BetName, places: tuple[Path, ...], folder: DataDir) -> int:
-    """Tell the life of a bet, from the request to the payout.
+def explain(bet: BetId, paths: tuple[Path, ...], data_dir: DataDir) -> int:
+    """Trace one bet from submission to payout.
 
-    `prove --list` names the bets.
+    `prove --list` shows the HEIGHT.INDEX of each bet.
     """
-    with _judging():
-        (source, *_) = _sources(places, folder)
-        _say("\n".join(explain_bet(source, bet)))
-    return FINE
+    with _inconclusive_on_error():
+        (source, *_) = _sources(paths, data_dir)
+        _print_sanitized("\n".join(explain_bet(source, bet)))
+    return EXIT_OK
 
 
 @log.command()
-@_places
+@_paths_argument
 @data_option
-@click.option("--at", metavar="TIME", help="Begin at this time of the day.")
-@click.option("--break", "where", metavar="PLACE", help="Stop where this holds, as 'view > 40'.")
-def step(places: tuple[Path, ...], folder: DataDir, at: str | None, where: str | None) -> int:
-    """Look at a node as it was at any moment.
+@click.option("--at", metavar="TIME", help="Start at this time.")
+@click.option(
+    "--break",
+    "condition",
+    metavar="CONDITION",
+    help="Stop when a condition such as 'view > 40' is true.",
+)
+def step(paths: tuple[Path, ...], data_dir: DataDir, at: str | None, condition: str | None) -> int:
+    """Step through a node's recording and inspect its state.
 
-    Commands come from standard input: `next`, `back` (each with a number if you like), `go` to the next place where
-    the break holds, `python` for a prompt with the live objects, `quit`.
+    Reads commands from standard input: `next [N]` and `back [N]` move by N inputs, `go` runs until
+    the --break condition is true, `python` opens a prompt with the replayed objects, and `quit`
+    exits.
     """
-    with _judging():
-        (source, *_) = _sources(places, folder)
-        stepper = ReplayDebugger(source)
+    with _inconclusive_on_error():
+        (source, *_) = _sources(paths, data_dir)
+        debugger = ReplayDebugger(source)
         if at is not None:
-            stepper.find_time(_to_ms(at, span_of([source]).last_ms) or 0)
+            debugger.seek_time(_to_ms(at, span_of([source]).last_ms) or 0)
         try:
-            stop = None if where is None else Breakpoint.parse(where)
+            break_at = None if condition is None else Breakpoint.parse(condition)
         except ValueError as error:
-            raise VerdictUsageError(str(error)) from None
-        if stop is not None and not stepper.find(stop):
-            raise InconclusiveError(f"{where} holds nowhere in this recording")
-        _say(stepper.text())
-        while (line := _ask()) not in {"quit", ""}:
-            _do(line, stepper, stop)
-            _say(stepper.text())
-    return FINE
+            raise CheckUsageError(str(error)) from None
+        if break_at is not None and not debugger.run_until(break_at):
+            raise InconclusiveError(f"{condition} is never true in this recording")
+        _print_sanitized(debugger.text())
+        while (line := _read_command()) not in {"quit", ""}:
+            _run_debugger_command(line, debugger, break_at)
+            _print_sanitized(debugger.text())
+    return EXIT_OK
 
 
-def _ask() -> str:
+def _read_command() -> str:
     if sys.stdin.isatty():
         click.echo("> ", nl=False)
     return sys.stdin.readline().strip()
 
 
-def _do(line: str, stepper: ReplayDebugger, stop: Breakpoint | None) -> None:
-    word, _, number = line.partition(" ")
+def _run_debugger_command(line: str, debugger: ReplayDebugger, break_at: Breakpoint | None) -> None:
+    command, _, number = line.partition(" ")
     count = int(number) if number.isdecimal() else 1
-    match word:
+    match command:
         case "next":
-            stepper.go(stepper.at + count)
+            debugger.seek(debugger.index + count)
         case "back":
-            stepper.go(stepper.at - count)
-        case "go" if stop is not None:
-            stepper.find(stop)
+            debugger.seek(debugger.index - count)
+        case "go" if break_at is not None:
+            debugger.run_until(break_at)
         case "python":
-            here = {"replica": stepper.replica, "effects": stepper.effects, "given": stepper.given}
-            code.interact("replica, effects and given are here; Ctrl-D leads back", local=here)
+            variables = {
+                "replica": debugger.replica,
+                "effects": debugger.effects,
+                "input": debugger.current_input,
+            }
+            code.interact(
+                "Variables: replica, effects, input. Press Ctrl-D to return.", local=variables
+            )
         case _:
-            click.echo("next, back, go, python or quit", err=True)
+            click.echo("commands: next, back, go, python, quit", err=True)
 
 
 @log.command()
 @click.argument("file", type=click.Path(path_type=Path))
-@_places
+@_paths_argument
 @data_option
-@click.option("--names", is_flag=True, help="Leave the names and addresses of the players in it.")
-def bundle(file: Path, places: tuple[Path, ...], folder: DataDir, *, names: bool) -> int:
-    """Write recordings to one FILE, for whoever helps you.
+@click.option("--names", is_flag=True, help="Keep the players' real names and addresses.")
+def bundle(file: Path, paths: tuple[Path, ...], data_dir: DataDir, *, names: bool) -> int:
+    """Pack recordings into one FILE for a bug report.
 
-    It holds no key, no passphrase, no invite and no dice to come, but what the players of the table saw. They have other
-    names in it.
+    The file contains what the players saw at the table, with their names replaced by pseudonyms. It
+    contains no keys, passphrases, invites or future rolls.
     """
-    with _judging():
-        nodes = [[run.of for run in source.runs()] for source in _sources(places, folder)]
-        others = None if names else pseudonyms_for(nodes)
-        write_bundle(file, as_written(nodes) if others is None else with_pseudonyms(nodes, others))
-    if others is None:
-        click.echo(NAMES_INSIDE, err=True)
-    elif others.names:
-        who = ", ".join(f"{true} is {other}" for true, other in sorted(others.names.items()))
-        click.echo(f"in it {who}", err=True)
-    return FINE
+    with _inconclusive_on_error():
+        nodes = [[run.recorded for run in source.runs()] for source in _sources(paths, data_dir)]
+        pseudonyms = None if names else pseudonyms_for(nodes)
+        write_bundle(
+            file,
+            original_segments(nodes) if pseudonyms is None else with_pseudonyms(nodes, pseudonyms),
+        )
+    if pseudonyms is None:
+        click.echo(REAL_NAMES_WARNING, err=True)
+    elif pseudonyms.names:
+        mapping = ", ".join(
+            f"{real_name} is {pseudonym}"
+            for real_name, pseudonym in sorted(pseudonyms.names.items())
+        )
+        click.echo(f"pseudonyms: {mapping}", err=True)
+    return EXIT_OK
 
 
 @log.command()
-@_places
+@_paths_argument
 @data_option
 @click.option("--perfetto", "file", required=True, type=click.Path(path_type=Path),
-              help="Write a picture for ui.perfetto.dev to this file.")  # fmt: skip
-def export(places: tuple[Path, ...], folder: DataDir, file: Path) -> int:
-    """Draw the evening: blocks as bars, messages as arrows."""
-    with _judging():
-        events = trace_events(moments_of(_sources(places, folder), Filter()))
+              help="Write the trace to this file, for ui.perfetto.dev.")  # fmt: skip
+def export(paths: tuple[Path, ...], data_dir: DataDir, file: Path) -> int:
+    """Export a trace for the Perfetto viewer.
+
+    Blocks are shown as bars, and messages as arrows.
+    """
+    with _inconclusive_on_error():
+        events = trace_events(merged_events(_sources(paths, data_dir), EventFilter()))
         try:
             file.write_text(json.dumps({"traceEvents": list(events)}), encoding="utf-8")
         except OSError as error:
             raise OperatorError(f"cannot write {file}: {error.strerror}") from None
-    return FINE
+    return EXIT_OK

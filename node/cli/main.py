@@ -1,8 +1,11 @@
-"""The command line: which commands there are, and what their outcomes are worth as exit codes.
+"""Entry point of the `bitcraps` command: the list of subcommands and their exit codes.
 
-0 is success. 2 says that the words, a setting or a file cannot be used: nothing was begun. 1 is what
-was begun and refused or went wrong, such as a port in use; 130 an interruption. `verify`, `prove` and
-`receipt` give verdicts. Each refusal is one sentence on stderr that names the value and the limit.
+Exit code 0 is success. 1 means that an operation was attempted and failed, such as listening on a
+port that is in use. 2 means that an argument, setting or file is invalid and nothing was changed.
+130 means Ctrl-C. `verify`, `prove`, `receipt` and `log` use 1 and 2 to report their result, and 64
+for usage errors.
+
+Every error is one line on standard error that names the offending value and the limit.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,53 +14,86 @@ from types import MappingProxyType
 
 import click
 
-from node.cli.broken_pipe import PipedGroup
-from node.cli.lifecycle import INTERRUPTED, UNUSABLE
+from node.cli.broken_pipe import BrokenPipeGroup
+from node.cli.lifecycle import EXIT_INTERRUPTED, EXIT_USAGE
 from node.errors import LeftTableError, OperatorError
 
-_VERDICTS = frozenset({"log", "prove", "receipt", "verify"})
-_HOMES = MappingProxyType({
+_CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
+"""Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
+_SUMMARY_CHARS_MAX = 66
+"""The longest summary that fits next to a command name on an 80-column terminal."""
+COMMAND_GROUPS = (
+    ("Playing", ("demo", "init", "host", "join", "play", "status", "limits")),
+    ("Managing your table and seat", ("invite", "admit", "vote", "retire", "export", "import")),
+    ("Rules, odds and strategies", ("rules", "odds", "simulate")),
+    ("Verifying results", ("fairness", "verify", "prove", "receipt")),
+    ("Running and debugging a node", ("run", "doctor", "log")),
+)
+"""Sections of `bitcraps --help`: a title, and its commands in the order of their typical use."""
+_MODULES = MappingProxyType({
     "demo": "demo", "init": "init", "host": "lobby", "join": "lobby", "play": "play",
     "status": "status", "run": "play", "limits": "limits", "invite": "members",
     "admit": "members", "vote": "members", "retire": "members", "export": "seat_export",
-    "import": "seat_export", "odds": "odds", "simulate": "simulate", "fairness": "fairness",
-    "verify": "proofs", "prove": "proofs", "receipt": "proofs", "log": "log", "doctor": "doctor",
+    "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",
+    "fairness": "fairness", "verify": "proofs", "prove": "proofs", "receipt": "proofs",
+    "log": "log", "doctor": "doctor",
 })  # fmt: skip
-"""In which module of `node/cli` each command is, those that come first in the order of their use."""
+"""The module of `node.cli` that defines each command."""
 
 
-class _Commands(Mapping[str, click.Command]):
-    """The commands by name, each imported when it is asked for: most need little of the program."""
+class _LazyCommands(Mapping[str, click.Command]):
+    """Mapping of command names to commands that imports each module on first use.
 
-    # `typing.override` came with Python 3.12.
+    Most commands need only a small part of the program, so this shortens startup.
+    """
+
+    # `typing.override` requires Python 3.12.
     def __getitem__(self, name: str) -> click.Command:  # type: ignore[explicit-override]
-        module = import_module(f"node.cli.{_HOMES[name]}")
+        module = import_module(f"node.cli.{_MODULES[name]}")
         command = getattr(module, "import_" if name == "import" else name)
         assert isinstance(command, click.Command)
         return command
 
     def __iter__(self) -> Iterator[str]:  # type: ignore[explicit-override]
-        return iter(_HOMES)
+        return iter(_MODULES)
 
     def __len__(self) -> int:  # type: ignore[explicit-override]
-        return len(_HOMES)
+        return len(_MODULES)
 
 
-class _InOrder(PipedGroup):
-    """A group that lists its commands as they stand: the first ones first."""
+class _SectionedGroup(BrokenPipeGroup):
+    """Click group whose help lists the commands in the sections of `COMMAND_GROUPS`."""
 
-    def list_commands(self, ctx: click.Context) -> list[str]:  # type: ignore[explicit-override]
-        """Return the names."""
+    def format_commands(  # type: ignore[explicit-override]
+        self, ctx: click.Context, formatter: click.HelpFormatter
+    ) -> None:
+        """Write one help section for each group of commands."""
         del ctx
-        return list(self.commands)
+        width = max(map(len, self.commands))
+        for title, names in COMMAND_GROUPS:
+            with formatter.section(title):
+                formatter.write_dl(
+                    [
+                        (
+                            name.ljust(width),
+                            self.commands[name].get_short_help_str(_SUMMARY_CHARS_MAX),
+                        )
+                        for name in names
+                    ]
+                )
 
 
 @click.group(
-    cls=_InOrder, commands=_Commands(), context_settings={"help_option_names": ["-h", "--help"]}
+    cls=_SectionedGroup,
+    commands=_LazyCommands(),
+    context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(package_name="bitcraps", message="BitCraps %(version)s")
 def commands() -> None:
-    """A dice table with no house and no server, among friends."""
+    """Play craps with friends, peer to peer, with no house and no server.
+
+    New here? Try `bitcraps demo`. Run `bitcraps COMMAND --help` for details.
+    """
 
 
 def run_command(arguments: Sequence[str]) -> int:
@@ -69,8 +105,10 @@ def run_command(arguments: Sequence[str]) -> int:
         return error.exit_code
     except click.UsageError as error:
         click.echo(f"bitcraps: {_one_line(error.format_message())}", err=True)
-        words = "" if error.ctx is None else error.ctx.command_path
-        return UNUSABLE if _VERDICTS & set(words.split()[1:2]) else error.exit_code
+        command_path = "" if error.ctx is None else error.ctx.command_path
+        return (
+            EXIT_USAGE if _CHECKING_COMMANDS & set(command_path.split()[1:2]) else error.exit_code
+        )
     except click.ClickException as error:
         click.echo(f"bitcraps: {_one_line(error.format_message())}", err=True)
         return error.exit_code
@@ -82,7 +120,7 @@ def run_command(arguments: Sequence[str]) -> int:
         return 1
     except (click.Abort, KeyboardInterrupt):
         click.echo(err=True)
-        return INTERRUPTED
+        return EXIT_INTERRUPTED
     return code if isinstance(code, int) else 0
 
 

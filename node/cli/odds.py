@@ -1,4 +1,4 @@
-"""`bitcraps odds`: the exact odds of every bet of a table, or of bets made together."""
+"""`bitcraps odds`: compute the exact odds of each bet, or of a combination of bets."""
 
 import dataclasses
 import json
@@ -7,14 +7,17 @@ from pathlib import Path
 
 import click
 
-from node.cli.options import checking_input, data_option
-from node.cli.table_options import game_option, rules_option, table_or_terms
+from node.cli.options import data_option, input_validation
+from node.cli.table_options import game_option, load_or_parse_params, rules_option
 from node.errors import OperatorError
-from node.game.odds import Row, analyse, analyse_wagers
+from node.game.odds import OddsRow, analyze, analyze_wagers
 from node.storage.config import DataDir
 
 FRACTION_CHARS_MAX = 15
-"""Bets on a whole hand have fractions of some hundred digits; `--json` has them in full."""
+"""Longest fraction shown in the text table; `--json` prints all fractions in full.
+
+Bets that last a whole hand have fractions with hundreds of digits.
+"""
 
 
 @click.command()
@@ -25,47 +28,52 @@ FRACTION_CHARS_MAX = 15
     "--table",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     metavar="FILE",
-    help="The game and house rules of this table: the file `table.bin` of a node's folder.",
+    help="Use the game and rules of this `table.bin` file from a data directory.",
 )
 @click.option(
     "--with",
     "wagers",
     metavar="BET:CHIPS,...",
-    help="Bets made together, each as soon as the rules take it, such as `pass:10,odds:30`.",
+    help="Analyze a combination such as `pass:10,odds:30`; each bet is made as soon as it is "
+    "allowed.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON array, fractions as text.")
+@click.option(
+    "--json", "as_json", is_flag=True, help="Print one JSON array, with fractions as strings."
+)
 @click.pass_context
-def odds(  # noqa: PLR0917  (click passes all by name)
+def odds(  # noqa: PLR0917  # click passes every option by keyword
     context: click.Context,
-    folder: DataDir,
+    data_dir: DataDir,
     game: str,
     rules: tuple[str, ...],
     table: Path | None,
     wagers: str | None,
     as_json: bool,
 ) -> None:
-    """Work out the exact odds of every bet.
+    """Show the exact odds and house edge of every bet.
 
-    All rolls are followed until it is decided. The edge is the expected loss for each chip put on, with the vig and the rake that so many
-    chips pay; a push counts as decided. Bets that may be off are called on. The deviation is that of the
-    result for each chip. Where neither game nor rules are named, they are those of the folder's table,
-    if it has one.
+    Each bet is followed through all possible rolls until it is decided; a push counts as decided.
+    Bets that can be off are treated as working. The edge is the expected loss per chip bet,
+    including the vig and rake on a bet of the size shown. "dev." is the standard deviation of the
+    result per chip.
+
+    Without --game, --rule or --table, uses the table in the data directory, if there is one.
     """
-    with checking_input():
-        params, played = table_or_terms(context, folder, table, game, rules)
+    with input_validation():
+        params, game_rules = load_or_parse_params(context, data_dir, table, game, rules)
         if wagers is None:
-            rows: tuple[Row, ...] | str = analyse(played, params.rake_bp)
+            rows: tuple[OddsRow, ...] | str = analyze(game_rules, params.rake_bp)
         else:
-            rows = analyse_wagers(played, wagers.split(","), params.rake_bp)
+            rows = analyze_wagers(game_rules, wagers.split(","), params.rake_bp)
         if isinstance(rows, str):
             raise OperatorError(rows)
     if as_json:
         click.echo(json.dumps([dataclasses.asdict(row) for row in rows]))
     else:
-        click.echo(_text(rows))
+        click.echo(_odds_text(rows))
 
 
-_HEADS = (
+_COLUMN_TITLES = (
     "bet",
     "chips",
     "pays",
@@ -84,20 +92,20 @@ _HEADS = (
 )
 
 
-def _text(rows: tuple[Row, ...]) -> str:
-    """Return the rows as a table, every chance as a percentage and exactly."""
-    lines = [_HEADS, *(_cells(row) for row in rows)]
-    widths = [max(len(line[column]) for line in lines) for column in range(len(_HEADS))]
+def _odds_text(rows: tuple[OddsRow, ...]) -> str:
+    """Format the rows as a text table, with each probability as a percentage and a fraction."""
+    lines = [_COLUMN_TITLES, *(_cells(row) for row in rows)]
+    widths = [max(len(line[column]) for line in lines) for column in range(len(_COLUMN_TITLES))]
     return "\n".join(
         "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
         for line in lines
     )
 
 
-def _cells(row: Row) -> tuple[str, ...]:
-    chances = [_percent(value) for value in (row.house_edge, row.win, row.lose)]
+def _cells(row: OddsRow) -> tuple[str, ...]:
+    percentages = [_percent(value) for value in (row.house_edge, row.win, row.lose)]
     exact = [_exact(value) for value in (row.house_edge, row.win, row.lose)]
-    both = [cell for pair in zip(chances, exact, strict=True) for cell in pair]
+    paired = [cell for pair in zip(percentages, exact, strict=True) for cell in pair]
     rolls = f"{float(Fraction(row.expected_rolls)):.3f}"
     push = ("", "") if row.push == "0" else (_percent(row.push), _exact(row.push))
     deviation = f"{float(row.standard_deviation):.4f}"
@@ -106,7 +114,7 @@ def _cells(row: Row) -> tuple[str, ...]:
         row.bet,
         f"{row.chips:,}",
         row.pays,
-        *both,
+        *paired,
         *push,
         rolls,
         exact_rolls,
@@ -120,5 +128,5 @@ def _percent(value: str) -> str:
 
 
 def _exact(value: str) -> str:
-    """Return a fraction as it is, or nothing where it would fill the screen."""
+    """Return the fraction unchanged, or an ellipsis if it is too long for the table."""
     return value if len(value) <= FRACTION_CHARS_MAX else "…"

@@ -1,4 +1,4 @@
-"""What commands share: the data folder, the passphrase, and how input is refused before anything."""
+"""Options and input handling shared by the commands: data directory, invites, passphrase."""
 
 import os
 import sys
@@ -10,13 +10,13 @@ from typing import ParamSpec, TypeVar
 import click
 import trio
 
-from node.cli.bluetooth import look_by_bluetooth
+from node.cli.bluetooth import scan_bluetooth_tables
 from node.errors import OperatorError
 from node.network.invite import INVITE_CHARS_MAX, Invite, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
 from node.storage.config import DataDir
-from node.storage.files import read_posted
-from node.storage.keystore import Keys, is_sealed, load_keys
+from node.storage.files import read_status_file
+from node.storage.keystore import Keys, is_encrypted, load_keys
 from node.storage.table_file import Table, load_table
 from transport.base import Address
 
@@ -27,131 +27,142 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-def _to_folder(_context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
+def _to_data_dir(_context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
     path = Path(value).expanduser()
     if not value or (path.exists() and not path.is_dir()):
-        raise click.BadParameter(f"{value!r} is not a folder")
+        raise click.BadParameter(f"{value!r} is not a directory")
     return DataDir(path)
 
 
 def data_option(command: Callable[P, R]) -> Callable[P, R]:
-    """Add `--data DIR`, which becomes the parameter `folder`."""
+    """Add `--data DIR` to a command, as the parameter `data_dir`."""
     return click.option(
         "--data",
-        "folder",
-        callback=_to_folder,
+        "data_dir",
+        callback=_to_data_dir,
         envvar=DATA_VARIABLE,
         default="~/.bitcraps",
         show_default=True,
         metavar="DIR",
-        help=f"Folder of this node's files; {DATA_VARIABLE} sets it too.",
+        help=f"Data directory of this node. Can also be set with {DATA_VARIABLE}.",
     )(command)
 
 
 @contextmanager
-def checking_input() -> Iterator[None]:
-    """Turn what is refused inside into a usage error: nothing has been changed yet."""
+def input_validation() -> Iterator[None]:
+    """Convert `OperatorError` to a usage error (exit code 2) while validating input.
+
+    Use this only around code that runs before the command has changed anything.
+    """
     try:
         yield
     except OperatorError as error:
         raise click.UsageError(str(error)) from None
 
 
-def table_of(folder: DataDir) -> Table:
-    """Return the folder's table; raises `OperatorError` that says how to get to one."""
-    if folder.table.exists():
-        return load_table(folder.table)
-    if waiting := read_posted(folder.lobby):
-        raise OperatorError(waiting)
-    if folder.config.exists():
+def require_table(data_dir: DataDir) -> Table:
+    """Load the table of a data directory.
+
+    Raises:
+        OperatorError: There is no table. The message names the next step.
+    """
+    if data_dir.table.exists():
+        return load_table(data_dir.table)
+    if lobby_status := read_status_file(data_dir.lobby):
+        raise OperatorError(lobby_status)
+    if data_dir.config.exists():
         raise OperatorError(
-            f"{folder.root} has no table yet: `host` opens one, `join` takes a seat with an invite"
+            f"{data_dir.root} has no table yet: open one with `host`, or use an invite with `join`"
         )
-    raise OperatorError(f"{folder.root} has no table: make this folder with `init`")
+    raise OperatorError(f"{data_dir.root} has no table: create this data directory with `init`")
 
 
 def discover_tables(listen: Address, *, bluetooth: bool) -> tuple[DiscoveredTable, ...]:
-    """Return the tables on this network or within reach of Bluetooth; tell a person what was found.
+    """Find tables on the LAN and, if enabled, over Bluetooth; print and return the list.
 
-    Who will listen to this computer alone is not at a network.
+    The LAN is skipped if `listen` is a loopback address.
     """
-    is_in_network = lan_address(listen) is not None
-    if not (is_in_network or bluetooth):
+    is_on_lan = lan_address(listen) is not None
+    if not (is_on_lan or bluetooth):
         return ()
-    click.echo("Looking for tables near by ...", err=True)
-    tables = trio.run(look_by_bluetooth) if bluetooth else ()
-    if is_in_network:
+    click.echo("Looking for nearby tables...", err=True)
+    tables = trio.run(scan_bluetooth_tables) if bluetooth else ()
+    if is_on_lan:
         try:
-            tables += trio.run(browse_tables)  # the later one counts: a network is the faster way
+            # For a table found twice, the later entry wins, and the LAN is faster than Bluetooth.
+            tables += trio.run(browse_tables)
         except OperatorError as error:
-            click.echo(f"No table can be found in this network: {error}.", err=True)
+            click.echo(f"Cannot search this network for tables: {error}.", err=True)
             if not tables:
                 return ()
-    found = tuple({table.invite.lobby_id: table for table in tables}.values())
-    if not found:
+    unique_tables = tuple({table.invite.lobby_id: table for table in tables}.values())
+    if not unique_tables:
         click.echo(
-            "None is announced here. Some networks keep their devices apart: then ask for an invite.",
+            "No tables found. Some networks isolate their devices; if so, ask for an invite.",
             err=True,
         )
-    for number, table in enumerate(found, 1):
-        click.echo(f"{number:3}  {table.name}, where {table.member} sits", err=True)
-    return found
+    for number, table in enumerate(unique_tables, 1):
+        click.echo(f"{number:3}  {table.name}, with {table.member}", err=True)
+    return unique_tables
 
 
-def read_invite(words: Sequence[str], near: Sequence[DiscoveredTable] = ()) -> Invite:
-    """Return the invite in the words of a command, or in standard input if they are `-` or none.
+def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()) -> Invite:
+    """Read an invite from command-line arguments, standard input or a terminal prompt.
 
-    If there are none, the number of a table `near` by will do as well, and no terminal is needed where
-    there is just one.
+    Standard input keeps the secret out of the process list, which other users can read. Lines are
+    read until they contain a complete invite, because email wraps long lines and people paste
+    surrounding text.
 
-    Standard input keeps the secret out of the list of processes, which others on this computer can
-    read. It is read up to the line with which the invite is whole: mail breaks lines, and who
-    copies takes what stands around it.
+    Args:
+        arguments: The invite with any surrounding text, `("-",)` for standard input, or empty to
+            prompt the user.
+        nearby: Discovered tables, which the user can pick by number at the prompt. If there is no
+            terminal and exactly one table, that table is used.
 
     Raises:
-        OperatorError: There is none, and no terminal to type it.
+        OperatorError: No invite was given and there is no terminal to ask for one.
     """
-    if words and words != ("-",):
-        return parse_invite(" ".join(words))
-    if not words and not sys.stdin.isatty():
-        if len(near) == 1:
-            return near[0].invite
-        raise OperatorError("no invite: name it, or `-` to have it read from standard input")
+    if arguments and arguments != ("-",):
+        return parse_invite(" ".join(arguments))
+    if not arguments and not sys.stdin.isatty():
+        if len(nearby) == 1:
+            return nearby[0].invite
+        raise OperatorError(
+            "no invite: pass it as an argument, or pass `-` to read it from standard input"
+        )
     text = ""
-    numbers = [str(number) for number in range(1, len(near) + 1)]
+    numbers = [str(number) for number in range(1, len(nearby) + 1)]
 
-    def add(line: str) -> Invite:
+    def add_line(line: str) -> Invite:
         nonlocal text
         if line.strip() in numbers:
-            return near[int(line) - 1].invite
+            return nearby[int(line) - 1].invite
         if line.strip().isdecimal():
-            raise click.UsageError(f"no table has the number {line.strip()}")
+            raise click.UsageError(f"there is no table number {line.strip()}")
         text = f"{text}{line}\n"[-INVITE_CHARS_MAX * 4 :]
         with suppress(OperatorError):
-            return parse_invite(line)  # whatever was typed before
+            return parse_invite(line)  # A complete invite on one line overrides earlier input.
         try:
             return parse_invite(text)
         except OperatorError as error:
             raise click.UsageError(str(error)) from None
 
-    if not words:
-        asked = "Number, or an invite" if near else "Invite"
-        return click.prompt(asked, err=True, value_proc=add)
+    if not arguments:
+        prompt = "Table number or invite" if nearby else "Invite"
+        return click.prompt(prompt, err=True, value_proc=add_line)
     while line := sys.stdin.readline(INVITE_CHARS_MAX + 2):
         with suppress(click.UsageError):
-            return add(line)
+            return add_line(line)
     return parse_invite(text)
 
 
-def code_option(command: Callable[P, R]) -> Callable[P, R]:
-    """Add `--qr`, which becomes the parameter `qr`."""
-    return click.option("--qr", is_flag=True, help="Show the invite also as a code to scan.")(
-        command
-    )
+def qr_option(command: Callable[P, R]) -> Callable[P, R]:
+    """Add the `--qr` flag to a command, as the parameter `qr`."""
+    return click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")(command)
 
 
 def print_invite(invite: str, *, qr: bool) -> None:
-    """Print an invite alone on its line of standard output, its code to standard error."""
+    """Print the invite to standard output and, if `qr` is set, a QR code to standard error."""
     if qr:
         import segno
 
@@ -160,30 +171,35 @@ def print_invite(invite: str, *, qr: bool) -> None:
 
 
 def ask_new_passphrase() -> str:
-    """Return the passphrase for a new key file, from the environment or typed twice."""
-    if given := os.environ.get(PASSPHRASE_VARIABLE):
-        return given
-    _need_terminal()
+    """Return the passphrase for a new key file, from the environment or a confirming prompt."""
+    if passphrase := os.environ.get(PASSPHRASE_VARIABLE):
+        return passphrase
+    _require_terminal()
     return str(click.prompt("Passphrase", hide_input=True, confirmation_prompt=True, err=True))
 
 
-def unlock(folder: DataDir) -> Keys:
-    """Read the node's keys, asking for a passphrase if they are sealed; raises `OperatorError`."""
-    if folder.moved.exists():
+def unlock(data_dir: DataDir) -> Keys:
+    """Load the node's keys, asking for the passphrase if the key file is encrypted.
+
+    Raises:
+        OperatorError: The seat was exported, or the keys cannot be read or decrypted.
+    """
+    if data_dir.moved.exists():
         raise OperatorError(
-            f"the seat of {folder.root} has moved into {folder.moved.read_text('utf-8')}: play where you "
-            "took that file, or `import` it here"
+            f"the seat in {data_dir.root} was exported to "
+            f"{data_dir.moved.read_text('utf-8')}: play on the computer that imported "
+            "that file, or `import` it here"
         )
-    if not is_sealed(folder.identity):
-        return load_keys(folder.identity)
-    given = os.environ.get(PASSPHRASE_VARIABLE)
-    if not given:
-        _need_terminal()
-        given = str(click.prompt("Passphrase", hide_input=True, err=True))
-    return load_keys(folder.identity, given)
+    if not is_encrypted(data_dir.identity):
+        return load_keys(data_dir.identity)
+    passphrase = os.environ.get(PASSPHRASE_VARIABLE)
+    if not passphrase:
+        _require_terminal()
+        passphrase = str(click.prompt("Passphrase", hide_input=True, err=True))
+    return load_keys(data_dir.identity, passphrase)
 
 
-def _need_terminal() -> None:
+def _require_terminal() -> None:
     if not sys.stdin.isatty():
         raise OperatorError(
             f"a passphrase is needed and there is no terminal to type it: set {PASSPHRASE_VARIABLE}"

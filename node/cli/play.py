@@ -1,4 +1,4 @@
-"""`bitcraps run` and `bitcraps play`: a node at its table, and who sits at it."""
+"""`bitcraps run` and `bitcraps play`: run a node, with a bot or a terminal as its player."""
 
 import math
 import secrets
@@ -13,14 +13,14 @@ from typing import TypeAlias, TypeVar
 import click
 import trio
 
-from node.cli.bluetooth import bluetooth_option, by_bluetooth
+from node.cli.bluetooth import bluetooth_option, open_bluetooth
 from node.cli.lifecycle import run_until_ended
-from node.cli.options import checking_input, data_option, table_of, unlock
-from node.cli.standby import stand_by
-from node.cli.web import guests_option, page_of, page_option
+from node.cli.options import data_option, input_validation, require_table, unlock
+from node.cli.standby import fork_standby
+from node.cli.web import guests_option, page_option, serve_web_ui
 from node.client.commands import LINE_CHARS_MAX
 from node.client.play import AutoApprover, Bot, Terminal
-from node.client.status_text import STAYS, STOPS, QuitTexts
+from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
 from node.client.strategies import STRATEGIES
 from node.client.strategies.moves import Strategy
 from node.errors import NodeEndedError, OperatorError
@@ -37,32 +37,43 @@ from node.storage.table_file import Table, params_of, rules_of
 
 R = TypeVar("R")
 ReadLine: TypeAlias = Callable[[], Awaitable[str]]
-"""Waits for a line that a person types; "" at the end of input."""
+"""Async function that returns the next input line, or "" at the end of input."""
 
-_STYLES = tuple(dict.fromkeys(name for styles in STRATEGIES.values() for name in styles))
-_PIECE_CHARS = LINE_CHARS_MAX + 2
-"""Enough to see that a line is too long."""
+_STRATEGY_NAMES = tuple(
+    dict.fromkeys(name for strategies in STRATEGIES.values() for name in strategies)
+)
+_READ_CHARS = LINE_CHARS_MAX + 2
+"""Characters read at a time: enough to detect a line that is too long."""
 COLUMNS_MIN = 30
-"""What a terminal is taken for that says it is narrower, or nothing."""
-UNBROKEN = 1 << 20
-BACK_SECONDS = 10
-"""So long a terminal waits for a node that has ended: another process may go on in its place."""
+"""Width assumed for a terminal that reports a smaller width, or none."""
+UNWRAPPED_COLUMNS = 1 << 20
+RECONNECT_TIMEOUT_SECONDS = 10
+"""How long a terminal waits for a standby process to replace a node that has stopped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SeatOptions:
-    """Who sits at the node: a bot with a style, else a person if there is a terminal, else nobody.
+    """Command-line options that select a node's player and its extra services.
 
-    `rolls` is when a bot stops betting, `pace` its seconds before a throw; `leash` ends the node when
-    standard input ends. `admit_all` says yes to everybody who asks to join; a bot does so in any case.
-    `page` shows the table in a browser too, and `guests` may come with one alone. `json_log` and the
-    port for `metrics` are for programs that watch the node. `bluetooth` reaches who is near.
+    The player is a bot if `bot` is set, else the user if there is a terminal, else nobody.
+
+    Attributes:
+        bot: The name of the bot's strategy.
+        rolls: The bot stops betting once this many rolls are settled.
+        pace: Seconds between the bot's bets and its roll.
+        exit_on_eof: Stop the node when standard input closes.
+        admit_all: Approve every request to join. Always true for a bot.
+        page: Serve the web UI.
+        guests: The number of seats for players who have only a browser.
+        bluetooth: Also connect to nearby peers over Bluetooth.
+        json_log: Write `node.log` as JSON lines.
+        metrics: The loopback port for `/metrics` and `/health`.
     """
 
     bot: str | None
     rolls: int | None
     pace: float
-    leash: bool
+    exit_on_eof: bool
     admit_all: bool
     page: bool = False
     guests: int | None = None
@@ -71,26 +82,26 @@ class SeatOptions:
     metrics: int | None = None
 
 
-_WATCHED = (
+_MONITORING_OPTIONS = (
     click.option(
         "--log-format",
         type=click.Choice(("text", "json")),
         default="text",
         show_default=True,
-        help="How the node writes its log, `node.log`: for people or for programs.",
+        help="Format of the node's log file, `node.log`.",
     ),
     click.option(
         "--metrics",
         type=click.IntRange(0, 65_535),
         metavar="PORT",
-        help="Answer /metrics, as Prometheus reads them, and /health on this port of loopback.",
+        help="Serve Prometheus /metrics and /health on this loopback port.",
     ),
 )
-"""How programs watch the node."""
+"""Options for monitoring a node."""
 
 
 def seat_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Add `--bot` and what goes with it, and `--leash`; they become the parameter `seat`."""
+    """Add the options of `SeatOptions` to a command, collected in the parameter `seat`."""
 
     @wraps(command)
     def with_seat(
@@ -98,7 +109,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         bot: str | None,
         rolls: int | None,
         pace: float,
-        leash: bool,
+        exit_on_eof: bool,
         admit_all: bool,
         page: bool,
         guests: int | None,
@@ -107,12 +118,13 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         metrics: int | None,
         **rest: object,
     ) -> R:
-        if math.isnan(pace):  # in no range, and yet not out of it
+        if math.isnan(pace):  # NaN passes click's range check.
             raise click.UsageError("--pace nan is not in the range 0<=x<=3600")
         if bot is None and (rolls is not None or pace):
-            raise click.UsageError("--rolls and --pace are for a bot: name one with --bot")
+            raise click.UsageError("--rolls and --pace need a bot: choose one with --bot")
         seat = SeatOptions(
-            bot=bot, rolls=rolls, pace=pace, leash=leash, admit_all=admit_all or bot is not None,
+            bot=bot, rolls=rolls, pace=pace, exit_on_eof=exit_on_eof,
+            admit_all=admit_all or bot is not None,
             page=page, guests=guests, bluetooth=bluetooth,
             json_log=log_format == "json", metrics=metrics,
         )  # fmt: skip
@@ -122,16 +134,16 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         guests_option,
         page_option,
         bluetooth_option,
-        *_WATCHED,
+        *_MONITORING_OPTIONS,
         click.option(
             "--admit-all",
             is_flag=True,
-            help="Say yes to everybody who asks to join; a bot always does.",
+            help="Approve every request to join. A bot always does.",
         ),
         click.option(
-            "--leash",
+            "--exit-on-eof",
             is_flag=True,
-            help="End when standard input ends: for a node that another program starts.",
+            help="Exit when standard input closes. For nodes started by another program.",
         ),
         click.option(
             "--pace",
@@ -139,18 +151,19 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
             default=0,
             show_default=True,
             metavar="SECONDS",
-            help="With --bot: let so much time pass between its bets and its throw.",
+            help="With --bot: seconds to wait between betting and rolling.",
         ),
         click.option(
             "--rolls",
             type=click.IntRange(min=0),
             metavar="N",
-            help="With --bot: neither bet nor throw once N rolls are settled.",
+            help="With --bot: stop betting and rolling after N rolls.",
         ),
         click.option(
             "--bot",
-            type=click.Choice(_STYLES),
-            help="Let a bot of this betting style play here.",
+            type=click.Choice(_STRATEGY_NAMES),
+            metavar="STRATEGY",
+            help=f"Let a bot play with this strategy: {', '.join(_STRATEGY_NAMES)}.",
         ),
     ):
         with_seat = option(with_seat)
@@ -162,29 +175,33 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
 @click.option(
     "--standby",
     is_flag=True,
-    help="Keep a second process that goes on at once if this one dies or hangs.",
+    help="Keep a standby process that takes over if this one crashes or hangs.",
 )
 @seat_options
-def run(folder: DataDir, seat: SeatOptions, standby: bool) -> int | None:
-    """Run the node without a terminal; a bot may play."""
-    with checking_input():
-        table, keys, config = _load(folder)
-        check_style(rules_of(table), seat.bot)
+def run(data_dir: DataDir, seat: SeatOptions, standby: bool) -> int | None:
+    """Run the node without the terminal UI, for example as a service.
 
-    serve = partial(run_seat, folder, table, keys, config, seat, may_type=False)
+    Add --bot to let a bot play, or attach a terminal later with `bitcraps play`.
+    """
+    with input_validation():
+        table, keys, config = _load(data_dir)
+        check_strategy(rules_of(table), seat.bot)
+
+    serve = partial(run_seat, data_dir, table, keys, config, seat, interactive=False)
     if not standby:
-        return run_until_ended(serve, leash=seat.leash)
-    pulse = stand_by(folder)
+        return run_until_ended(serve, exit_on_eof=seat.exit_on_eof)
+    heartbeat = fork_standby(data_dir)
 
-    async def serve_watched() -> int:
+    async def serve_with_heartbeat() -> int:
         async with trio.open_nursery() as nursery:
-            # Whoever is watched too early is ended for a slow start, and so is the next one.
-            code = await serve(tell_start=partial(nursery.start_soon, pulse.beat))
+            # Start the heartbeat only once the node runs. Otherwise the standby would kill a node
+            # that starts slowly, and then be killed by its own standby for the same reason.
+            code = await serve(on_started=partial(nursery.start_soon, heartbeat.beat))
             nursery.cancel_scope.cancel()
         return code
 
-    with pulse.running():
-        return run_until_ended(serve_watched, leash=seat.leash)
+    with heartbeat.running():
+        return run_until_ended(serve_with_heartbeat, exit_on_eof=seat.exit_on_eof)
 
 
 @click.command()
@@ -192,116 +209,136 @@ def run(folder: DataDir, seat: SeatOptions, standby: bool) -> int | None:
 @page_option
 @guests_option
 @bluetooth_option
-def play(folder: DataDir, *, page: bool, guests: int | None, bluetooth: bool) -> int | None:
-    """Play on the terminal, at the running node or running it here.
+def play(data_dir: DataDir, *, page: bool, guests: int | None, bluetooth: bool) -> int | None:
+    """Play in the terminal, starting your node if necessary.
 
-    With --guests the table is in your browser as well. Lines may also come from a pipe; each is
-    then answered before the next is read.
+    With --page or --guests, the table also opens in your browser. Commands can come from a pipe;
+    each one then completes before the next is read.
     """
-    with checking_input():
-        table = table_of(folder)
+    with input_validation():
+        table = require_table(data_dir)
         rules = rules_of(table)
 
     async def attach() -> int:
         try:
-            client = await open_control(folder.root)
+            client = await open_control(data_dir.root)
         except OperatorError:
-            with checking_input():
-                _, keys, config = _load(folder)
-            seat = replace(NOBODY, bluetooth=bluetooth)
-            return await run_seat(folder, table, keys, config, seat, may_type=True)
-        await _type_at_running(folder, rules, client)
+            with input_validation():
+                _, keys, config = _load(data_dir)
+            seat = replace(DEFAULT_SEAT, bluetooth=bluetooth)
+            return await run_seat(data_dir, table, keys, config, seat, interactive=True)
+        await _attach_terminal(data_dir, rules, client)
         return 0
 
     async def attach_with_page() -> int:
-        async with page_of(folder, rules, guests):
+        async with serve_web_ui(data_dir, rules, guests):
             return await attach()
 
     return run_until_ended(attach_with_page if page or guests else attach)
 
 
-NOBODY = SeatOptions(bot=None, rolls=None, pace=0, leash=False, admit_all=False)
+DEFAULT_SEAT = SeatOptions(bot=None, rolls=None, pace=0, exit_on_eof=False, admit_all=False)
 
 
-def _load(folder: DataDir) -> tuple[Table, Keys, Config]:
-    return table_of(folder), unlock(folder), read_config(folder)
+def _load(data_dir: DataDir) -> tuple[Table, Keys, Config]:
+    return require_table(data_dir), unlock(data_dir), read_config(data_dir)
 
 
-def check_style(rules: GameRules, style: str | None) -> None:
-    """Check that bots know how to bet in this style at this game; raises `OperatorError`."""
-    known = STRATEGIES[NUMBERS[rules.name]]
-    if style is not None and style not in known:
-        raise OperatorError(f"no bot bets {style!r} at {rules.name}; they bet {', '.join(known)}")
+def check_strategy(rules: GameRules, strategy_name: str | None) -> None:
+    """Raise `OperatorError` if the game has no bot strategy with this name."""
+    strategies = STRATEGIES[NUMBERS[rules.name]]
+    if strategy_name is not None and strategy_name not in strategies:
+        raise OperatorError(
+            f"{rules.name} has no bot strategy {strategy_name!r}; choose from "
+            f"{', '.join(strategies)}"
+        )
 
 
-def _strategy(rules: GameRules, style: str) -> Strategy:
-    return STRATEGIES[NUMBERS[rules.name]][style].make(rules, secrets.randbits(64))
+def _make_strategy(rules: GameRules, strategy_name: str) -> Strategy:
+    return STRATEGIES[NUMBERS[rules.name]][strategy_name].make(rules, secrets.randbits(64))
 
 
 async def run_seat(
-    folder: DataDir,
+    data_dir: DataDir,
     table: Table,
     keys: Keys,
     config: Config,
     seat: SeatOptions,
     *,
-    may_type: bool | None = None,
+    interactive: bool | None = None,
     read: ReadLine | None = None,
-    tell_start: Callable[[], None] = lambda: None,
+    on_started: Callable[[], None] = lambda: None,
 ) -> int:
-    """Run the node and whoever sits at it, until a person quits or the node is stopped.
+    """Run the node and its player until the user quits or the node is stopped.
 
-    `may_type` None means: if standard input is a terminal. `read` gives what is typed there if somebody
-    reads it already. `tell_start` is called once the node runs. Returns the exit code.
+    Args:
+        data_dir: The node's data directory.
+        table: The table to play at.
+        keys: The node's unlocked keys.
+        config: The node's settings.
+        seat: The player and the extra services to run.
+        interactive: Whether to run the terminal UI. None means: if standard input is a terminal.
+        read: The source of input lines, if the caller is already reading standard input.
+        on_started: Called once the node is running.
+
+    Returns:
+        The exit code.
     """
     rules = rules_of(table)
-    check_style(rules, seat.bot)
-    if may_type is None:
-        may_type = sys.stdin.isatty() and not seat.leash
+    check_strategy(rules, seat.bot)
+    if interactive is None:
+        interactive = sys.stdin.isatty() and not seat.exit_on_eof
     async with (
-        by_bluetooth(keys, wanted=seat.bluetooth) as bluetooth,
+        open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth,
         trio.open_nursery() as nursery,
     ):
         serve = partial(serve_node, json_log=seat.json_log, bluetooth=bluetooth)
-        runtime = await nursery.start(serve, folder, table, keys, config)
-        tell_start()
+        runtime = await nursery.start(serve, data_dir, table, keys, config)
+        on_started()
         click.echo(f"{table.descriptor.name}: at the table", err=True)
-        if not seat.bot:  # it would let in whoever asks
-            nursery.start_soon(_be_found, runtime, config.nickname)
+        if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
+            nursery.start_soon(_advertise, runtime, config.nickname)
         if seat.metrics is not None:
-            nursery.start_soon(_tell_figures, runtime, seat.metrics)
+            nursery.start_soon(_serve_metrics, runtime, seat.metrics)
         if seat.page or seat.guests is not None:
-            nursery.start_soon(_show_page, folder, rules, seat.guests, runtime)
+            nursery.start_soon(_serve_page, data_dir, rules, seat.guests, runtime)
         if seat.admit_all:
-            nursery.start_soon(_while_it_runs, AutoApprover(Control(runtime)).run)
+            nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
         if seat.bot:
-            # Half of the time after which the table takes the dice from a slow thrower.
-            patience = params_of(table).thrower_ms / 2000
+            # Wait for other players for half of the shooter timeout, converted to seconds.
+            ready_timeout = params_of(table).shooter_ms / 2000
             bot = Bot(
-                Control(runtime), _strategy(rules, seat.bot), rules,
-                pace_seconds=seat.pace, patience_seconds=patience,
+                Control(runtime), _make_strategy(rules, seat.bot), rules,
+                pace_seconds=seat.pace, ready_timeout_seconds=ready_timeout,
             )  # fmt: skip
-            await _while_it_runs(partial(bot.run, seat.rolls))
-        elif may_type:
-            await _while_it_runs(
-                partial(type_at, Control(runtime), rules, parting=STOPS, read=read)
+            await _run_until_node_stops(partial(bot.run, seat.rolls))
+        elif interactive:
+            await _run_until_node_stops(
+                partial(
+                    run_terminal, Control(runtime), rules, quit_texts=QUIT_STOPS_NODE, read=read
+                )
             )
             runtime.stop()
     return 0
 
 
-async def _be_found(runtime: ProtocolRuntime, nickname: str) -> None:
-    """Let people on the same network see the table and ask for a seat, as long as the node runs."""
-    told = runtime.bound[0], runtime.invite_near, runtime.table.descriptor.name, nickname
-    if runtime.mesh.neighbours is not None:
-        runtime.mesh.neighbours.tell(*told)
+async def _advertise(runtime: ProtocolRuntime, nickname: str) -> None:
+    """Advertise the table on the LAN and over Bluetooth until the node stops."""
+    advertisement = (
+        runtime.bound_addresses[0],
+        runtime.nearby_invite,
+        runtime.table.descriptor.name,
+        nickname,
+    )
+    if runtime.mesh.local_links is not None:
+        runtime.mesh.local_links.advertise(*advertisement)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(advertise_table, *told)
+        nursery.start_soon(advertise_table, *advertisement)
         await runtime.ended.wait()
         nursery.cancel_scope.cancel()
 
 
-async def _tell_figures(runtime: ProtocolRuntime, port: int) -> None:
+async def _serve_metrics(runtime: ProtocolRuntime, port: int) -> None:
     try:
         from node.client.metrics import serve_metrics
     except ImportError:
@@ -309,35 +346,38 @@ async def _tell_figures(runtime: ProtocolRuntime, port: int) -> None:
             "--metrics needs a package that is not installed: pip install 'bitcraps[metrics]'"
         ) from None
     async with trio.open_nursery() as nursery:
-        bound = await nursery.start(serve_metrics, Control(runtime), port)
-        click.echo(f"Metrics: http://127.0.0.1:{bound}/metrics", err=True)
+        bound_port = await nursery.start(serve_metrics, Control(runtime), port)
+        click.echo(f"Metrics: http://127.0.0.1:{bound_port}/metrics", err=True)
         await runtime.ended.wait()
         nursery.cancel_scope.cancel()
 
 
-async def _show_page(
-    folder: DataDir, rules: GameRules, guests: int | None, runtime: ProtocolRuntime
+async def _serve_page(
+    data_dir: DataDir, rules: GameRules, guests: int | None, runtime: ProtocolRuntime
 ) -> None:
-    async with page_of(folder, rules, guests):
+    async with serve_web_ui(data_dir, rules, guests):
         await runtime.ended.wait()
 
 
-async def _while_it_runs(use: Callable[[], Awaitable[None]]) -> None:
-    """Use the node of this process; when that ends, it is for the node to say why."""
+async def _run_until_node_stops(client: Callable[[], Awaitable[None]]) -> None:
+    """Run a client of this process's node, and return quietly if the node stops.
+
+    The node reports the reason itself.
+    """
     try:
-        await use()
+        await client()
     except* NodeEndedError:
         pass
 
 
 @asynccontextmanager
 async def keyboard() -> AsyncIterator[ReadLine]:
-    """Yield how to get the next line that is typed: none is lost, whoever reads next."""
-    typed, lines = trio.open_memory_channel[str](0)
+    """Yield a `ReadLine` for standard input that successive readers can share without loss."""
+    sender, lines = trio.open_memory_channel[str](0)
 
     async def read() -> None:
         while True:
-            await typed.send(await read_line())
+            await sender.send(await read_line())
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(read)
@@ -345,60 +385,76 @@ async def keyboard() -> AsyncIterator[ReadLine]:
         nursery.cancel_scope.cancel()
 
 
-async def _type_at_running(folder: DataDir, rules: GameRules, client: ControlClient) -> None:
-    """Play at a node of another process, and again at the one that goes on in its place."""
+async def _attach_terminal(data_dir: DataDir, rules: GameRules, client: ControlClient) -> None:
+    """Run the terminal against a node in another process, reconnecting if that node restarts."""
     is_playing = True
     async with keyboard() as read:
         while is_playing:
             async with client:
                 try:
-                    await type_at(client, rules, parting=STAYS, read=read)
+                    await run_terminal(client, rules, quit_texts=QUIT_DETACHES, read=read)
                     is_playing = False
                 except* NodeEndedError:
-                    click.echo("\n  The node has ended. Looking whether it comes back.")
+                    click.echo("\n  The node has stopped. Reconnecting...")
             if is_playing:
-                client = await _back(folder)
+                client = await _reconnect(data_dir)
 
 
-async def _back(folder: DataDir) -> ControlClient:
-    """Return the next node of a folder, if there is one soon; raises `NodeEndedError`."""
-    with trio.move_on_after(BACK_SECONDS):
+async def _reconnect(data_dir: DataDir) -> ControlClient:
+    """Wait for a node to start on the data directory and return a connection to it.
+
+    Raises:
+        NodeEndedError: No node started within `RECONNECT_TIMEOUT_SECONDS`.
+    """
+    with trio.move_on_after(RECONNECT_TIMEOUT_SECONDS):
         while True:
             with suppress(OperatorError):
-                return await open_control(folder.root)
+                return await open_control(data_dir.root)
             await trio.sleep(0.1)
     raise NodeEndedError
 
 
-async def type_at(
+async def run_terminal(
     node: NodeAccess,
     rules: GameRules,
     *,
-    parting: QuitTexts,
+    quit_texts: QuitTexts,
     first: str = "",
     read: ReadLine | None = None,
 ) -> None:
-    """Play on standard input and output; `first` is a line to begin with, `read` gives the others."""
+    """Run the terminal UI on standard input and output.
+
+    Args:
+        node: The node to play at, in this process or in another.
+        rules: The rules of the table's game.
+        quit_texts: The messages that explain what `quit` does.
+        first: A command to run before reading any input.
+        read: The source of input lines; by default, standard input.
+    """
     terminal = Terminal(
-        node, rules, lambda text: click.echo(text, nl=False), columns=_columns, parting=parting
+        node,
+        rules,
+        lambda text: click.echo(text, nl=False),
+        columns=_columns,
+        quit_texts=quit_texts,
     )
-    await terminal.run(read or read_line, first=first, in_turn=not sys.stdin.isatty())
+    await terminal.run(read or read_line, first=first, sequential=not sys.stdin.isatty())
 
 
 def _columns() -> int:
-    """Return how long a line of the output may be; a file or pipe has its lines whole."""
+    """Return the width at which to wrap output. Output to a file or pipe is not wrapped."""
     if not sys.stdout.isatty():
-        return UNBROKEN
+        return UNWRAPPED_COLUMNS
     return max(COLUMNS_MIN, shutil.get_terminal_size().columns)
 
 
 async def read_line() -> str:
-    """Return the next line of standard input, "" at its end; of a longer line only the beginning."""
+    """Return the next line of standard input, truncated if too long, or "" at end of input."""
     return await trio.to_thread.run_sync(_read_line, abandon_on_cancel=True)
 
 
 def _read_line() -> str:
-    line = rest = sys.stdin.readline(_PIECE_CHARS)
-    while len(rest) == _PIECE_CHARS and not rest.endswith("\n"):
-        rest = sys.stdin.readline(_PIECE_CHARS)
+    line = rest = sys.stdin.readline(_READ_CHARS)
+    while len(rest) == _READ_CHARS and not rest.endswith("\n"):
+        rest = sys.stdin.readline(_READ_CHARS)
     return line

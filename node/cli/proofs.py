@@ -1,6 +1,6 @@
-"""`bitcraps verify` and `bitcraps prove`: what holds without trusting anybody, and for strangers.
+"""`bitcraps verify`, `prove` and `receipt`: create and check proofs that need no trusted node.
 
-Their exit codes are verdicts: 0 it holds, 1 it is refuted, 2 nothing can be said, 64 usage.
+Exit codes: 0 proved, 1 refuted, 2 inconclusive, 64 usage error.
 """
 
 import json
@@ -15,30 +15,36 @@ from typing import Any
 import click
 
 from consensus.crypto.signing import PublicKey
-from node.cli.lifecycle import UNUSABLE
-from node.cli.options import data_option, table_of
+from node.cli.lifecycle import EXIT_USAGE
+from node.cli.options import data_option, require_table
 from node.errors import OperatorError
-from node.proofs.audit import Audited, audit_file, audit_folder, chain_of_store, terms_of
-from node.proofs.bet_outcome import BetName
+from node.proofs.audit import (
+    AuditResult,
+    audit_data_dir,
+    audit_file,
+    chain_context_of,
+    chain_of_store,
+)
+from node.proofs.bet_outcome import BetId
 from node.proofs.prover import find_receipt, list_bets, prove_bet, prove_roll
-from node.proofs.receipt import check_receipt, receipt_facts, receipt_text, when_text
+from node.proofs.receipt import check_receipt, receipt_text, receipt_to_dict, when_text
 from node.proofs.replay import MissingError, RefutedError, StoredChain
-from node.proofs.verifier import Proved, ProvedBet
+from node.proofs.verifier import ProvedBet, VerifiedBundle
 from node.runtime.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
 from node.storage.table_file import rules_of
 
-PROVED, REFUTED, UNKNOWN = 0, 1, 2
+EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
 STANDARD_INPUT = Path("/dev/stdin")
-SHOWN_BLOCKS = 2_000
-"""To execute so many again takes a second or more."""
+PROGRESS_BLOCKS_MIN = 2_000
+"""Chains of this length get a progress bar, because replaying them takes a second or more."""
 
 
-class VerdictUsageError(click.UsageError):
-    """A usage error of a command whose exit code 2 means "cannot tell"."""
+class CheckUsageError(click.UsageError):
+    """Usage error with exit code 64, for commands whose exit code 2 means "inconclusive"."""
 
-    exit_code = UNUSABLE
+    exit_code = EXIT_USAGE
 
 
 def _to_table_id(
@@ -53,16 +59,16 @@ def _to_table_id(
 
 def to_bet_id(
     _context: click.Context, _parameter: click.Parameter, value: str | None
-) -> BetName | None:
-    """Read the name of a bet, if there is one."""
+) -> BetId | None:
+    """Click callback that parses a bet or operation id of the form `HEIGHT.INDEX[.PART]`."""
     if value is None:
         return None
-    found = re.fullmatch(r"([0-9]{1,15})\.([0-9]{1,5})(?:\.([0-9]{1,5}))?", value)
-    if found is None:
+    match = re.fullmatch(r"([0-9]{1,15})\.([0-9]{1,5})(?:\.([0-9]{1,5}))?", value)
+    if match is None:
         raise click.BadParameter(
-            f"bets and operations are named like 12.0 (block, operation), not {value[:40]!r}"
+            f"expected an id such as 12.0 (block height, operation index), not {value[:40]!r}"
         )
-    return BetName(int(found[1]), int(found[2]), int(found[3]) if found[3] else None)
+    return BetId(int(match[1]), int(match[2]), int(match[3]) if match[3] else None)
 
 
 @click.command()
@@ -73,35 +79,39 @@ def to_bet_id(
     "table_id",
     callback=_to_table_id,
     metavar="ID",
-    help="Accept only what is about this table.",
+    help="Accept only a proof or directory for the table with this id.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def verify(path: Path | None, folder: DataDir, *, table_id: bytes | None, as_json: bool) -> int:
-    """Check a proof or the folder of any node.
+def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_json: bool) -> int:
+    """Verify a proof file, or the whole history in a data directory.
 
-    It needs no network, and no trust but in the table's id: compare it. A proof may come through a pipe, as
-    `-`. In a folder, by default this node's own, every block is executed again from the first one.
-    Exit code 0: proved, 1: refuted, 2: cannot tell.
+    Needs no network. The only thing to trust is the table id, so compare the one printed with your
+    own. Use `-` to read a proof from standard input. For a data directory (by default your own),
+    every block is re-executed from the first.
+
+    Exit code: 0 proved, 1 refuted, 2 inconclusive.
     """
-    target = folder.root if path is None else STANDARD_INPUT if str(path) == "-" else path
+    target = data_dir.root if path is None else STANDARD_INPUT if str(path) == "-" else path
 
     def check() -> dict[str, object]:
         if target.is_dir():
-            facts = _facts_of_folder(audit_folder(target, table_id, _watched))
+            result = _audit_to_dict(audit_data_dir(target, table_id, _with_progress_bar))
         else:
-            facts = _facts_of_proof(audit_file(target, table_id))
-        if table_id is None and target != folder.root:
-            with suppress(OperatorError):  # there is no table, or none of this version
-                facts["is_own_table"] = facts["table_id"] == table_of(folder).chain_id.hex()
-        return facts
+            result = _proof_to_dict(audit_file(target, table_id))
+        if table_id is None and target != data_dir.root:
+            with suppress(OperatorError):  # This node has no table, or one from another version.
+                result["is_own_table"] = (
+                    result["table_id"] == require_table(data_dir).chain_id.hex()
+                )
+        return result
 
-    code, facts = _judge(check)
+    code, result = _run_check(check)
     if as_json:
-        click.echo(json.dumps(facts))
-    elif code == PROVED:
-        click.echo(_text(facts))
+        click.echo(json.dumps(result))
+    elif code == EXIT_PROVED:
+        click.echo(_result_text(result))
     else:
-        click.echo(f"{facts['verdict']}: {facts['why']}", err=True)
+        click.echo(f"{result['verdict']}: {result['reason']}", err=True)
     return code
 
 
@@ -111,210 +121,215 @@ def verify(path: Path | None, folder: DataDir, *, table_id: bytes | None, as_jso
     "--bet",
     callback=to_bet_id,
     metavar="HEIGHT.INDEX",
-    help="The bet that this operation of a block placed (see --list).",
+    help="Prove the bet with this id (see --list).",
 )
-@click.option("--roll", type=click.IntRange(min=1), metavar="N", help="Roll N of a game.")
+@click.option("--roll", type=click.IntRange(min=1), metavar="N", help="Prove roll N.")
 @click.option(
     "--session",
     type=click.IntRange(min=0),
     metavar="SERIAL",
-    help="With --roll: the game it belongs to, if not the newest one.",
+    help="With --roll: the serial number of the game. Default: the newest game.",
 )
-@click.option("--list", "lists", is_flag=True, help="List the bets that can be named.")
+@click.option("--list", "list_only", is_flag=True, help="List all bets with their ids.")
 def prove(
-    folder: DataDir,
+    data_dir: DataDir,
     *,
-    bet: BetName | None,
+    bet: BetId | None,
     roll: int | None,
     session: int | None,
-    lists: bool,
+    list_only: bool,
 ) -> int:
-    """Write a proof of one bet or roll, for `verify` anywhere.
+    """Write a proof of one bet or roll that anyone can verify.
 
-    It goes to standard output. It is made from this node's own blocks, which are checked and executed again for it.
+    The proof is written to standard output; check it with `bitcraps verify`. This node's blocks are
+    verified and re-executed to build it.
     """
-    if (bet is not None) + (roll is not None) + lists != 1:
-        raise VerdictUsageError("name what to prove: --bet HEIGHT.INDEX (see --list) or --roll N")
+    if (bet is not None) + (roll is not None) + list_only != 1:
+        raise CheckUsageError("choose what to prove: --bet HEIGHT.INDEX (see --list) or --roll N")
     if session is not None and roll is None:
-        raise VerdictUsageError("--session belongs to --roll")
+        raise CheckUsageError("--session requires --roll")
 
-    def make() -> dict[str, object]:
-        table = table_of(folder)
-        terms = terms_of(table)
-        with open_store(folder) as store, _watched(chain_of_store(store)) as chain:
-            if lists:
+    def build() -> dict[str, object]:
+        table = require_table(data_dir)
+        context = chain_context_of(table)
+        with open_store(data_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
+            if list_only:
                 rules = rules_of(table)
                 lines = (
-                    f"{one.name.text}\t{one.player}\t{rules.bet_name(one.key)} {one.amount}\n"
-                    for one in list_bets(table, terms, chain)
+                    f"{placed.id.text}\t{placed.player}\t"
+                    f"{rules.bet_name(placed.key)} {placed.amount}\n"
+                    for placed in list_bets(table, context, chain)
                 )
                 return {"output": "".join(lines).encode()}
             if bet is not None:
-                return {"output": prove_bet(table, terms, chain, bet)}
-            assert roll is not None, "one of both is named"
-            return {"output": prove_roll(table, terms, chain, roll, session)}
+                return {"output": prove_bet(table, context, chain, bet)}
+            assert roll is not None, "either a bet or a roll was given"
+            return {"output": prove_roll(table, context, chain, roll, session)}
 
-    code, facts = _judge(make)
-    if code != PROVED:
-        click.echo(f"bitcraps: {facts['why']}", err=True)
+    code, result = _run_check(build)
+    if code != EXIT_PROVED:
+        click.echo(f"bitcraps: {result['reason']}", err=True)
         return code
-    output = facts["output"]
+    output = result["output"]
     assert isinstance(output, bytes), "a proof is bytes"
     sys.stdout.buffer.write(output)
     sys.stdout.buffer.flush()
-    return PROVED
+    return EXIT_PROVED
 
 
 @click.command()
 @click.argument("operation", metavar="HEIGHT.INDEX", callback=to_bet_id)
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def receipt(operation: BetName, folder: DataDir, *, as_json: bool) -> int:
-    """Show what became of one operation, with its proof.
+def receipt(operation: BetId, data_dir: DataDir, *, as_json: bool) -> int:
+    """Show the result of one operation, with its proof.
 
-    That is the path to the receipts root of its block. Operations count from 0 in their block. The chain up to it is executed again for this.
+    The proof is the Merkle path to the receipts root of the operation's block. INDEX counts from 0
+    within the block at HEIGHT. The chain is re-executed up to that block.
     """
 
-    def make() -> dict[str, object]:
-        table = table_of(folder)
-        terms = terms_of(table)
-        with open_store(folder) as store, _watched(chain_of_store(store)) as chain:
+    def build() -> dict[str, object]:
+        table = require_table(data_dir)
+        context = chain_context_of(table)
+        with open_store(data_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
             trusted, part, member = find_receipt(
-                table, terms, chain, operation.height, operation.index
+                table, context, chain, operation.height, operation.index
             )
-        found = check_receipt(part, trusted, PublicKey(member.identity), terms.verify)
+        verified = check_receipt(part, trusted, PublicKey(member.identity), context.verify)
         rules = rules_of(table)
         if as_json:
-            return receipt_facts(found, member.nickname, part, rules)
-        return {"text": receipt_text(found, member.nickname, part, rules)}
+            return receipt_to_dict(verified, member.nickname, part, rules)
+        return {"text": receipt_text(verified, member.nickname, part, rules)}
 
-    code, facts = _judge(make)
+    code, result = _run_check(build)
     if as_json:
-        click.echo(json.dumps(facts))
-    elif code == PROVED:
-        click.echo(facts["text"])
+        click.echo(json.dumps(result))
+    elif code == EXIT_PROVED:
+        click.echo(result["text"])
     else:
-        click.echo(f"bitcraps: {facts['why']}", err=True)
+        click.echo(f"bitcraps: {result['reason']}", err=True)
     return code
 
 
 @contextmanager
-def _watched(chain: StoredChain) -> Iterator[StoredChain]:
-    """Yield a chain that shows at a terminal how far it was read, if it is a long one."""
-    is_shown = sys.stderr.isatty() and chain.newest >= SHOWN_BLOCKS
+def _with_progress_bar(chain: StoredChain) -> Iterator[StoredChain]:
+    """Yield `chain`, wrapped to show a progress bar if it is long and stderr is a terminal."""
+    is_shown = sys.stderr.isatty() and chain.newest >= PROGRESS_BLOCKS_MIN
     with click.progressbar(
         length=chain.newest, label="blocks", update_min_steps=100,
         file=sys.stderr, hidden=not is_shown,
     ) as bar:  # fmt: skip
-        read = 0
+        highest_read = 0
 
         def final(height: int) -> FinalBlock | None:
-            nonlocal read
-            if height > read:
-                bar.update(height - read)
-                read = height
+            nonlocal highest_read
+            if height > highest_read:
+                bar.update(height - highest_read)
+                highest_read = height
             return chain.final(height)
 
         yield replace(chain, final=final)
 
 
-def _judge(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, object]]:
-    """Return the exit code and what was found, or why nothing was."""
+def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, object]]:
+    """Run `check` and return the exit code with its result, or with the reason it failed."""
     try:
-        return PROVED, {"verdict": "proved", **check()}
+        return EXIT_PROVED, {"verdict": "proved", **check()}
     except RefutedError as error:
-        return REFUTED, {"verdict": "refuted", "why": str(error)}
+        return EXIT_REFUTED, {"verdict": "refuted", "reason": str(error)}
     except (MissingError, OperatorError) as error:
-        return UNKNOWN, {"verdict": "cannot tell", "why": str(error)}
+        return EXIT_INCONCLUSIVE, {"verdict": "inconclusive", "reason": str(error)}
 
 
-def _facts_of_folder(found: Audited) -> dict[str, object]:
+def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
     return {
-        "table": found.table.descriptor.name,
-        "table_id": found.table.chain_id.hex(),
-        "blocks": found.blocks,
-        "epochs": found.epochs,
-        "actions": found.actions,
-        "rolls": found.rolls,
-        "payouts": found.payouts,
-        "chips": found.chips,
-        "signatures": found.signatures,
+        "table": audit.table.descriptor.name,
+        "table_id": audit.table.chain_id.hex(),
+        "blocks": audit.blocks,
+        "epochs": audit.epochs,
+        "actions": audit.actions,
+        "rolls": audit.rolls,
+        "payouts": audit.payouts,
+        "chips": audit.chips,
+        "signatures": audit.signatures,
         "convictions": [
-            {"height": one.height, "name": one.name, "offence": one.offence}
-            for one in found.convictions
+            {"height": conviction.height, "name": conviction.name, "offence": conviction.offence}
+            for conviction in audit.convictions
         ],
     }
 
 
-def _facts_of_proof(found: Proved) -> dict[str, object]:
-    facts: dict[str, object] = {
-        "table": found.table.descriptor.name,
-        "table_id": found.table.chain_id.hex(),
-        "epochs": found.epochs,
+def _proof_to_dict(proof: VerifiedBundle) -> dict[str, object]:
+    result: dict[str, object] = {
+        "table": proof.table.descriptor.name,
+        "table_id": proof.table.chain_id.hex(),
+        "epochs": proof.epochs,
         "rolls": [
             {
                 "number": roll.result.number,
                 "height": roll.height,
-                "time_ms": found.times_ms[roll.height],
+                "time_ms": proof.times_ms[roll.height],
                 "dice": list(roll.result.dice),
                 "payouts": len(roll.result.bets),
                 "failure": roll.result.failure,
             }
-            for roll in found.rolls
+            for roll in proof.rolls
         ],
     }
-    if found.rolls:
-        facts["game"] = found.rolls[-1].result.serial
-    if found.bet is not None:
-        facts["bet"] = _facts_of_bet(found, found.bet)
-    return facts
+    if proof.rolls:
+        result["game"] = proof.rolls[-1].result.serial
+    if proof.bet is not None:
+        result["bet"] = _bet_to_dict(proof, proof.bet)
+    return result
 
 
-def _facts_of_bet(found: Proved, bet: ProvedBet) -> dict[str, object]:
+def _bet_to_dict(proof: VerifiedBundle, bet: ProvedBet) -> dict[str, object]:
     return {
         "player": bet.player,
-        "bet": found.rules.bet_name(bet.key),
+        "bet": proof.rules.bet_name(bet.key),
         "amount": bet.amount,
-        "height": bet.name.height,
-        "time_ms": found.times_ms[bet.name.height],
-        "name": bet.name.text,
+        "height": bet.id.height,
+        "time_ms": proof.times_ms[bet.id.height],
+        "name": bet.id.text,
         "stake": bet.stake,
-        "won": bet.chips,
-        "end_height": bet.end,
-        "end_time_ms": found.times_ms[bet.end],
-        "came_down": bet.is_down,
+        "won": bet.net_chips,
+        "end_height": bet.end_height,
+        "end_time_ms": proof.times_ms[bet.end_height],
+        "came_down": bet.is_taken_down,
     }
 
 
-def _convictions(facts: dict[str, object]) -> list[dict[str, object]]:
-    found = facts["convictions"]
-    assert isinstance(found, list), "convictions are a list"
-    return found
+def _convictions(result: dict[str, object]) -> list[dict[str, object]]:
+    convictions = result["convictions"]
+    assert isinstance(convictions, list), "convictions are a list"
+    return convictions
 
 
-def _text(facts: dict[str, object]) -> str:
-    lines = [f"proved  about table {facts['table']} ({facts['table_id']})"]
-    if facts.get("is_own_table") is False:
+def _result_text(result: dict[str, object]) -> str:
+    lines = [f"proved  for table {result['table']} ({result['table_id']})"]
+    if result.get("is_own_table") is False:
         lines.append(
-            "beware  this is another table than yours: anybody can make one up, with any names"
+            "warning this is not your table: anyone can create a table with any player names"
         )
-    match facts:
+    match result:
         case {"blocks": blocks}:
             lines += [
-                f"blocks  {blocks:,} executed again, in {_epochs(facts['epochs'])}; all are final",
-                f"signed  {facts['signatures']:,} signatures; {facts['actions']:,} actions",
-                f"rolls   {facts['rolls']:,} with dice and {facts['payouts']:,} pays worked out anew",
-                f"chips   {facts['chips']:,}, as many as were minted, after every block",
+                f"blocks  {blocks:,} re-executed, in {_epochs_text(result['epochs'])}; "
+                "all are final",
+                f"signed  {result['signatures']:,} signatures; {result['actions']:,} actions",
+                f"rolls   {result['rolls']:,} rolls and {result['payouts']:,} payouts recomputed",
+                f"chips   {result['chips']:,} after every block, equal to the number issued",
                 *(
-                    f"cheat   {one['name']} {one['offence']}: proven in block {one['height']:,}"
-                    for one in _convictions(facts)
+                    f"cheat   {conviction['name']} {conviction['offence']}: "
+                    f"proven in block {conviction['height']:,}"
+                    for conviction in _convictions(result)
                 ),
             ]
         case {"rolls": list(rolls)}:
-            lines += [f"roll    {_roll_text(roll, facts['game'])}" for roll in rolls]
+            lines += [f"roll    {_roll_text(roll, result['game'])}" for roll in rolls]
         case _:
             pass
-    match facts:
+    match result:
         case {"bet": dict(bet)}:
             lines.append(f"bet     {_bet_text(bet)}")
         case _:
@@ -323,25 +338,25 @@ def _text(facts: dict[str, object]) -> str:
 
 
 def _roll_text(roll: dict[str, Any], game: object) -> str:
-    """Say what fell, or that the game failed and nobody won or lost."""
+    """Describe a proved roll: its dice, or that it was voided by an error in the game."""
     name, when = f"{roll['number']} of game {game}", when_text(roll["height"], roll["time_ms"])
     if roll["failure"]:
-        return f"{name} was called off {when}: the game's rules failed, and all its bets went back"
-    dice, pays = " ".join(map(str, roll["dice"])), roll["payouts"]
-    return f"{name} is {dice}, {when}; {pays} pays worked out anew"
+        return f"{name} was voided {when}: the game hit an error, and all bets were returned"
+    dice, payouts = " ".join(map(str, roll["dice"])), roll["payouts"]
+    return f"{name} is {dice}, {when}; {payouts} payouts recomputed"
 
 
 def _bet_text(bet: dict[str, Any]) -> str:
-    """Say whose bet it was, and how and when it ended."""
+    """Describe a proved bet: the player who made it, and how and when it ended."""
     won, stake, end = bet["won"], bet["stake"], when_text(bet["end_height"], bet["end_time_ms"])
     when = when_text(bet["height"], bet["time_ms"])
-    made = f"{bet['player']} bet {bet['bet']} {bet['amount']:,} {when}"
+    placed = f"{bet['player']} bet {bet['bet']} {bet['amount']:,} {when}"
     if bet["came_down"]:
-        return f"{made}; it came down {end}, before a roll decided it"
-    became = f"won {won:,}" if won > 0 else f"lost {-won:,}" if won else "came back"
-    lay = "" if stake == bet["amount"] else f"with {stake:,} chips on it by then, "
-    return f"{made}; {lay}it {became} {end}"
+        return f"{placed}; it was taken down {end}, before a roll decided it"
+    outcome = f"won {won:,}" if won > 0 else f"lost {-won:,}" if won else "was returned"
+    stake_note = "" if stake == bet["amount"] else f"with {stake:,} chips on it by then, "
+    return f"{placed}; {stake_note}it {outcome} {end}"
 
 
-def _epochs(count: object) -> str:
+def _epochs_text(count: object) -> str:
     return "1 epoch" if count == 1 else f"{count:,} epochs"

@@ -1,4 +1,4 @@
-"""`bitcraps export` and `import`: a seat moves to another computer."""
+"""`bitcraps export` and `import`: move a seat to another computer."""
 
 from pathlib import Path
 
@@ -8,27 +8,28 @@ from node.cli.options import data_option
 from node.storage.config import DataDir
 from node.storage.seat_export import export_seat, import_seat
 
-_file = click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+_file_argument = click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 
 
 @click.command("export")
 @data_option
-@_file
-def export(folder: DataDir, file: Path) -> None:
-    """Pack your seat into FILE, to play on with another computer.
+@_file_argument
+def export(data_dir: DataDir, file: Path) -> None:
+    """Save your seat to FILE, to continue on another computer.
 
-    Stop the node first. This folder plays no more afterwards. FILE holds your keys: who has it is you.
+    Stop the node first. This data directory cannot play afterwards. FILE contains your keys:
+    anyone with a copy can play as you.
     """
-    export_seat(folder, file)
+    export_seat(data_dir, file)
     click.echo(
-        f"{file} is your seat now: take it to the other computer, and there `bitcraps import`"
+        f"Exported your seat to {file}. Move it to the other computer and run `bitcraps import`."
     )
 
 
 @click.command("import")
 @data_option
-@_file
-def import_(folder: DataDir, file: Path) -> None:
-    """Take in the seat that `export` has packed, and remove FILE."""
-    name = import_seat(folder, file)
-    click.echo(f"your seat at {name} is here: `bitcraps play` goes on")
+@_file_argument
+def import_(data_dir: DataDir, file: Path) -> None:
+    """Restore a seat from an exported FILE, then delete FILE."""
+    name = import_seat(data_dir, file)
+    click.echo(f"Imported your seat at {name}. Run `bitcraps play` to continue.")

@@ -1,8 +1,10 @@
-"""A second process that takes the table over when the first one dies or hangs.
+"""Hot standby: a second process that takes over when the node crashes or hangs.
 
-It is split off before the node starts, so it has the program and the keys in memory already; what is durable it
-finds in the folder. The first one tells it every half second that it moves. Never do two vote with one key:
-whoever has stood still is ended before its place is taken, and the folder's lock keeps everybody else off.
+The standby is forked before the node starts, so it already has the code and the keys in memory. It
+loads the durable state from the data directory. The primary sends it a heartbeat every half second.
+
+Two processes never vote with the same key: the standby kills a hung primary before it takes over,
+and the lock on the data directory excludes all other processes.
 """
 
 import logging
@@ -22,102 +24,119 @@ from node.storage.files import lock_data_dir
 
 log = logging.getLogger(__name__)
 
-BEAT_SECONDS = 0.5
-SILENT_BEATS_MAX = 6
-"""Counted one by one, so that a computer that slept ends nobody."""
-LOCK_SECONDS = 2
-"""A process that has died keeps its lock for a moment at most."""
-CRASH_SECONDS = 60
-"""A node that fails of itself sooner would do so again."""
-_BEAT, _OVER = b".", b"!"
+HEARTBEAT_SECONDS = 0.5
+MISSED_HEARTBEATS_MAX = 6
+"""Missed heartbeats after which the primary counts as hung.
+
+They are counted instead of timed, so that suspending the computer does not trigger a takeover.
+"""
+LOCK_TIMEOUT_SECONDS = 2
+"""How long the standby waits for the dead primary's directory lock to be released."""
+UPTIME_SECONDS_MIN = 60
+"""A node that crashes within this time is not replaced, because it would crash again."""
+_HEARTBEAT, _SHUTDOWN = b".", b"!"
 
 
 class Heartbeat:
-    """Tells the process that stands by that the node moves, or is over."""
+    """The primary's end of the pipe to the standby: sends heartbeats and the shutdown notice."""
 
-    def __init__(self, pipe: int, failed: str) -> None:
-        """Write into `pipe`; `failed` says how the process before this one did, if there was one."""
-        self._failed = failed
+    def __init__(self, pipe: int, failure: str) -> None:
+        """Wrap the write end of the pipe.
+
+        Args:
+            pipe: The file descriptor to write to.
+            failure: How the previous primary failed ("died" or "hung"), or "" if there was none.
+        """
+        self._failure = failure
         self._pipe = pipe
         os.set_blocking(pipe, False)
 
     async def beat(self) -> None:
-        """Tell it for ever."""
-        if self._failed:
-            log.warning("taken over reason=%s", f"the process before {self._failed}")
+        """Send heartbeats to the standby until cancelled."""
+        if self._failure:
+            log.warning("standby took over reason=%s", f"the previous process {self._failure}")
         while True:
-            self._say(_BEAT)
-            await trio.sleep(BEAT_SECONDS)
+            self._send(_HEARTBEAT)
+            await trio.sleep(HEARTBEAT_SECONDS)
 
     @contextmanager
     def running(self) -> Iterator[None]:
-        """Let nobody take over a node that was asked to end, or cannot run at all."""
-        begun = time.monotonic()
+        """Dismiss the standby on exit, unless the node crashes after running for a while.
+
+        A requested stop, an `OperatorError` and a crash soon after startup cause no takeover.
+        """
+        started = time.monotonic()
         try:
             yield
         except Exception as error:
-            if isinstance(error, OperatorError) or time.monotonic() - begun < CRASH_SECONDS:
-                self._say(_OVER)
+            if isinstance(error, OperatorError) or time.monotonic() - started < UPTIME_SECONDS_MIN:
+                self._send(_SHUTDOWN)
             raise
         except BaseException:
-            self._say(_OVER)
+            self._send(_SHUTDOWN)
             raise
-        self._say(_OVER)
+        self._send(_SHUTDOWN)
 
-    def _say(self, word: bytes) -> None:
-        with suppress(BrokenPipeError, BlockingIOError):  # it has ended, or stands still
-            os.write(self._pipe, word)
+    def _send(self, message: bytes) -> None:
+        with suppress(BrokenPipeError, BlockingIOError):  # The standby has exited or is suspended.
+            os.write(self._pipe, message)
 
 
-def stand_by(folder: DataDir) -> Heartbeat:
-    """Split off a process that waits; return here, and there when it is to run the node instead.
+def fork_standby(data_dir: DataDir) -> Heartbeat:
+    """Fork a standby process and return the heartbeat with which the caller must keep it waiting.
 
-    To be called before there is any thread or event loop.
+    The call returns immediately in the parent. In the child it returns only if the parent fails,
+    after the child has forked a standby of its own. Call this before starting any thread or event
+    loop.
     """
     reason = ""
     while True:
-        listening, speaking = os.pipe()
-        first = os.getpid()
+        read_end, write_end = os.pipe()
+        primary_pid = os.getpid()
         if os.fork():
-            os.close(listening)
-            return Heartbeat(speaking, reason)
-        os.close(speaking)
-        reason = _watch(listening, first)
-        os.close(listening)
-        if not reason or not _is_free(folder):
+            os.close(read_end)
+            return Heartbeat(write_end, reason)
+        os.close(write_end)
+        reason = _watch_primary(read_end, primary_pid)
+        os.close(read_end)
+        if not reason or not _wait_for_lock(data_dir):
             os._exit(0)
         click.echo(
-            f"bitcraps: the node of {folder.root} {reason}; process {os.getpid()} goes on in its place",
+            f"bitcraps: the node in {data_dir.root} {reason}; process {os.getpid()} is taking over",
             err=True,
         )
 
 
-def _watch(pipe: int, first: int) -> str:
-    """Wait until the first process has ended; say how it failed, empty if it did not."""
-    silent = 0
-    word = b""
-    while silent < SILENT_BEATS_MAX:
-        if select.select([pipe], [], [], BEAT_SECONDS)[0]:
-            said = os.read(pipe, 4096)
-            if not said:
-                return "" if word == _OVER else "died"
-            silent, word = 0, said[-1:]
-        elif word == _BEAT:  # it may take its time to begin, and to end
-            silent += 1
+def _watch_primary(pipe: int, primary_pid: int) -> str:
+    """Wait for the primary to exit, killing it if it hangs.
+
+    Returns:
+        "died" or "hung", or "" if the primary shut down on purpose.
+    """
+    missed = 0
+    last_message = b""
+    while missed < MISSED_HEARTBEATS_MAX:
+        if select.select([pipe], [], [], HEARTBEAT_SECONDS)[0]:
+            received = os.read(pipe, 4096)
+            if not received:
+                return "" if last_message == _SHUTDOWN else "died"
+            missed, last_message = 0, received[-1:]
+        elif last_message == _HEARTBEAT:  # Startup and shutdown may take any amount of time.
+            missed += 1
     with suppress(ProcessLookupError):
-        os.kill(first, signal.SIGKILL)
-    while os.read(pipe, 4096):  # until it is gone
+        os.kill(primary_pid, signal.SIGKILL)
+    while os.read(pipe, 4096):  # The pipe closes when the primary has exited.
         pass
     return "hung"
 
 
-def _is_free(folder: DataDir) -> bool:
-    """Wait for the lock that the first process had; somebody may have been faster."""
-    until = time.monotonic() + LOCK_SECONDS
-    while time.monotonic() < until:
+def _wait_for_lock(data_dir: DataDir) -> bool:
+    """Wait for the directory lock to be free; return False if another process keeps it."""
+    deadline = time.monotonic() + LOCK_TIMEOUT_SECONDS
+    while time.monotonic() < deadline:
         with suppress(OperatorError):
-            lock_data_dir(folder.root).close()
+            lock_data_dir(data_dir.root).close()
             return True
         time.sleep(0.01)
-    click.echo(f"bitcraps: another process has taken {folder.root} over", err=True)
+    click.echo(f"bitcraps: another process has taken over {data_dir.root}", err=True)
     return False

@@ -1,7 +1,7 @@
-"""The terms of a new table as words of `bitcraps host`: game, chips, limits, timers, house rules.
+"""Command-line options for the table parameters: game, chips, limits, timers, house rules.
 
-The records of the games say which terms there are; every field of them that makes sense before the
-players are known can be set by its name.
+`--rule NAME=VALUE` sets any field of `GameParams` or of a game's house rules that has a `RuleHelp`
+annotation.
 """
 
 import difflib
@@ -17,12 +17,12 @@ import msgspec
 from consensus.encoding import DecodeError, Record, convert_as
 from node.errors import OperatorError
 from node.game import odds
-from node.game.options import OptionFormat, StakeLimits, field_problem
+from node.game.options import OptionFormat, StakeLimits, format_field_error, rule_help
 from node.game.params import GameParams, decode_params, encode_params, validate_params
 from node.game.registry import (
     NUMBERS,
+    OPTION_FORMATS,
     OPTIONS,
-    SPELLINGS,
     encode_choice,
     named_options,
     rules_of_table,
@@ -35,226 +35,228 @@ R = TypeVar("R")
 C = TypeVar("C", bound=Callable[..., Any])
 
 VALUE_CHARS_MAX = 100
-# Set by options of their own, or not to be known before the seats are taken.
-_APART = ("version", "buy_in", "bank", "bank_mode", "banker", "rules")
-_TABLE_RULES = {
-    name: value
-    for name, value in msgspec.structs.asdict(GameParams()).items()
-    if name not in _APART
-}
+_TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GameParams)}
+"""Default of each field of `GameParams` that `--rule` can set, by name.
+
+The other fields have options of their own, or cannot be chosen before the seats are filled.
+"""
 _GAMES = tuple(NUMBERS)
+_RULE_HELP = "Change a table rule; repeatable. `bitcraps rules` lists the rules."
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TermOptions:
-    """What the host was told, not yet checked. `house` are the `--rule NAME=VALUE` texts."""
+class TableArguments:
+    """Unvalidated table options of `bitcraps host`; `rules` holds the `NAME=VALUE` strings."""
 
     game: str
     buy_in: int
     bank: int
-    house: tuple[str, ...]
+    rules: tuple[str, ...]
 
-    def encoded(self, players: int) -> bytes:
-        """Return the encoded `GameParams`; raises `OperatorError` naming the term that is wrong."""
+    def encode(self, players: int) -> bytes:
+        """Return the encoded `GameParams` for a table with this number of players.
+
+        Raises:
+            OperatorError: An option is invalid. The message names it.
+        """
         if self.buy_in < 1:
-            raise OperatorError(f"--buy-in {self.buy_in}: 1 at least, or nobody could ever bet")
-        params, _ = self._read()
+            raise OperatorError(f"--buy-in {self.buy_in}: must be at least 1, or nobody could bet")
+        params, _ = self._parse()
         if problem := validate_params(params, players):
             raise OperatorError(problem)
         return encode_params(params)
 
     def check_sound(self) -> None:
-        """Check that no bet pays the player or costs too much; raises `OperatorError`.
+        """Raise `OperatorError` if any bet favors the player or has an excessive house edge.
 
-        It takes about a second, for every bet's edge is worked out; the usual rules need no check.
+        Computing the edge of every bet takes about a second. The default rules are not checked.
         """
-        params, rules = self._read()
-        if wrong := _unsound(params, rules):
-            raise OperatorError(f"house rules: {wrong}")
+        params, rules = self._parse()
+        if error := _validate_edges(params, rules):
+            raise OperatorError(f"house rules: {error}")
 
-    def _read(self) -> tuple[GameParams, GameRules]:
-        return read_terms(self.game, self.house, buy_in=self.buy_in, bank=self.bank)
+    def _parse(self) -> tuple[GameParams, GameRules]:
+        return parse_params(self.game, self.rules, buy_in=self.buy_in, bank=self.bank)
 
 
-def validate_terms(data: bytes) -> str | None:
-    """Say why nobody should sign these encoded `GameParams`, or None; a joiner asks."""
+def validate_offered_params(data: bytes) -> str | None:
+    """Return the reason why a joining node should reject these encoded `GameParams`, or None."""
     try:
         params = decode_params(data)
     except DecodeError as error:
-        return f"they cannot be read: {error}"
+        return f"they cannot be decoded: {error}"
     rules = rules_of_table(params.rules)
-    return rules if isinstance(rules, str) else _unsound(params, rules)
+    return rules if isinstance(rules, str) else _validate_edges(params, rules)
 
 
-def _unsound(params: GameParams, rules: GameRules) -> str | None:
-    """Say which bet is unsound, or None; the tests hold a game's usual rules to be sound."""
-    is_usual = rules.options == type(rules.options)() and not params.rake_bp
-    return None if is_usual else odds.problem(rules, params.rake_bp)
+def _validate_edges(params: GameParams, rules: GameRules) -> str | None:
+    """Return an error message if a bet's house edge is out of bounds, else None.
+
+    The default rules are skipped, because the test suite checks them.
+    """
+    is_default = rules.options == type(rules.options)() and not params.rake_bp
+    return None if is_default else odds.validate_house_edge(rules, params.rake_bp)
 
 
 def game_option(command: C) -> C:
-    """Add `--game`, the name of a game."""
+    """Add the `--game` option to a command."""
     return click.option(
         "--game", type=click.Choice(_GAMES), default=_GAMES[0], show_default=True,
-        help="The game that the table plays.",
+        help="Game to play.",
     )(command)  # fmt: skip
 
 
 def rules_option(command: C) -> C:
-    """Add `--rule` for a command that hosts nothing, as the parameter `rules`."""
+    """Add `--rule` to a command that does not host a table, as the parameter `rules`."""
     return click.option(
         "--rule", "rules", multiple=True, metavar="NAME=VALUE",
-        help="A term of the table or house rule instead of the usual one, as for `host`.",
+        help=_RULE_HELP,
     )(command)  # fmt: skip
 
 
-def terms_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Add the options of a table's terms, which become the parameter `terms`."""
+def table_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add `--game`, `--buy-in`, `--bank` and `--rule`, collected in the parameter `table_args`."""
 
     @wraps(command)
-    def with_terms(
+    def with_table_args(
         *args: object, game: str, buy_in: int, bank: int, rule: tuple[str, ...], **rest: object
     ) -> R:
-        terms = TermOptions(game=game, buy_in=buy_in, bank=bank, house=rule)
-        return command(*args, terms=terms, **rest)
+        table_args = TableArguments(game=game, buy_in=buy_in, bank=bank, rules=rule)
+        return command(*args, table_args=table_args, **rest)
 
-    usual = GameParams()
-    listed = "; of ".join(
-        (
-            _listed(_TABLE_RULES, {}),
-            *(
-                f"{game}: {_listed(_usual_options(game), SPELLINGS[NUMBERS[game]])}"
-                for game in _GAMES
-            ),
-        )
-    )
+    defaults = GameParams()
     for option in (
         click.option(
             "--rule", multiple=True, metavar="NAME=VALUE",
-            help=f"A term of the table or house rule, instead of the usual one: {listed}.",
+            help=_RULE_HELP,
         ),
         click.option(
-            "--bank", type=int, default=usual.bank, show_default=True, metavar="CHIPS",
-            help="Chips of the table's bank.",
+            "--bank", type=int, default=defaults.bank, show_default=True, metavar="CHIPS",
+            help="Chips that the table's bank starts with.",
         ),
         click.option(
-            "--buy-in", type=int, default=usual.buy_in, show_default=True, metavar="CHIPS",
+            "--buy-in", type=int, default=defaults.buy_in, show_default=True, metavar="CHIPS",
             help="Chips that every player starts with.",
         ),
         game_option,
     ):  # fmt: skip
-        with_terms = option(with_terms)
-    return with_terms
+        with_table_args = option(with_table_args)
+    return with_table_args
 
 
-def table_or_terms(
-    context: click.Context, folder: DataDir, table: Path | None, game: str, rules: Sequence[str]
+def load_or_parse_params(
+    context: click.Context, data_dir: DataDir, table: Path | None, game: str, rules: Sequence[str]
 ) -> tuple[GameParams, GameRules]:
-    """Return the terms that a command is about: of a table, else those that its options name.
+    """Return the parameters and rules for `odds` or `simulate`, from a table file or options.
 
     Raises:
-        OperatorError: Both a table and a game or rules are named, or one of them is wrong.
+        OperatorError: `--table` is combined with `--game` or `--rule`, or one of them is invalid.
     """
-    path = _table_to_read(context, folder, table)
+    path = _table_to_read(context, data_dir, table)
     if path is None:
-        return read_terms(game, rules)
-    read = load_table(path)
-    return params_of(read), rules_of(read)
+        return parse_params(game, rules)
+    loaded = load_table(path)
+    return params_of(loaded), rules_of(loaded)
 
 
-def _table_to_read(context: click.Context, folder: DataDir, table: Path | None) -> Path | None:
-    """Return the table that names game and house rules of a command, None if its options do.
+def _table_to_read(context: click.Context, data_dir: DataDir, table: Path | None) -> Path | None:
+    """Return the table file to take the rules from, or None to use `--game` and `--rule`.
 
-    `table` is what `--table` gave. Where nothing is named, it is the folder's table, if it has one.
+    `table` is the value of `--table`. If none of the three options is given, the data directory's
+    table is used, if it has one.
 
     Raises:
-        OperatorError: Both a table and a game or rules are named.
+        OperatorError: `--table` is combined with `--game` or `--rule`.
     """
-    given = click.core.ParameterSource.COMMANDLINE
-    named = [name for name in ("game", "rules") if context.get_parameter_source(name) is given]
+    from_command_line = click.core.ParameterSource.COMMANDLINE
+    explicit = [
+        name
+        for name in ("game", "rules")
+        if context.get_parameter_source(name) is from_command_line
+    ]
     if table is not None:
-        if named:
-            raise OperatorError("--table names game and rules: leave out --game and --rule")
+        if explicit:
+            raise OperatorError(
+                "--table already sets the game and rules: leave out --game and --rule"
+            )
         return table
-    return folder.table if not named and folder.table.exists() else None
+    return data_dir.table if not explicit and data_dir.table.exists() else None
 
 
-def describe_terms(params: GameParams, rules: GameRules) -> str:
-    """Return the terms as one line: game, chips, and every rule that is not the usual one."""
-    spellings = SPELLINGS[NUMBERS[rules.name]]
-    unusual = [
-        f"{name}={_shown(name, value, spellings)}"
-        for usual, record in (
+def describe_params(params: GameParams, rules: GameRules) -> str:
+    """Return one line with the game, the chip amounts and every rule that is not the default."""
+    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    changed = [
+        f"{name}={format_rule_value(name, value, formats)}"
+        for defaults, record in (
             (_TABLE_RULES, params),
             (msgspec.structs.asdict(type(rules.options)()), rules.options),
         )
         for name, value in msgspec.structs.asdict(record).items()
-        if name in usual and value != usual[name]
+        if name in defaults and value != defaults[name]
     ]
     chips = (f"bank {params.bank:,}", f"buy-in {params.buy_in:,}")
-    return ", ".join((rules.name, *chips, *unusual))
+    return ", ".join((rules.name, *chips, *changed))
 
 
-def _usual_options(game: str) -> dict[str, Any]:
+def _default_options(game: str) -> dict[str, Any]:
     kind: type[Record] = OPTIONS[NUMBERS[game]]
     return msgspec.structs.asdict(kind())
 
 
-def _listed(values: Mapping[str, object], spellings: Mapping[str, OptionFormat]) -> str:
-    return ", ".join(f"{name}={_shown(name, value, spellings)}" for name, value in values.items())
-
-
-def _named(game: str, texts: Sequence[str]) -> dict[str, object]:
-    """Return the values of `NAME=VALUE` texts by their names; raises `OperatorError`."""
-    usual = _TABLE_RULES | _usual_options(game)
-    named: dict[str, object] = {}
-    for text in texts:
-        name, value = _split_rule(text, usual, SPELLINGS[NUMBERS[game]])
-        if name in named:
+def _parse_rules(game: str, assignments: Sequence[str]) -> dict[str, object]:
+    """Parse `NAME=VALUE` strings into a dict, or raise `OperatorError`."""
+    defaults = _TABLE_RULES | _default_options(game)
+    by_name: dict[str, object] = {}
+    for text in assignments:
+        name, value = _parse_rule(text, defaults, OPTION_FORMATS[NUMBERS[game]])
+        if name in by_name:
             raise OperatorError(f"rule {name} is given twice")
-        named[name] = value
-    return named
+        by_name[name] = value
+    return by_name
 
 
-def _split_rule(
-    text: str, usual: Mapping[str, object], spellings: Mapping[str, OptionFormat]
+def _parse_rule(
+    text: str, defaults: Mapping[str, object], formats: Mapping[str, OptionFormat]
 ) -> tuple[str, object]:
     name, equals, value = text.partition("=")
-    if name not in usual:
-        near = difflib.get_close_matches(name, usual, 1)
-        hint = f"did you mean {near[0]!r}?" if near else "`bitcraps host --help` lists them"
-        raise OperatorError(f"{name[:VALUE_CHARS_MAX]!r} is no rule; {hint}")
+    if name not in defaults:
+        suggestions = difflib.get_close_matches(name, defaults, 1)
+        hint = f"did you mean {suggestions[0]!r}?" if suggestions else "`bitcraps rules` lists them"
+        raise OperatorError(f"unknown rule {name[:VALUE_CHARS_MAX]!r}; {hint}")
     if not equals or len(value) > VALUE_CHARS_MAX:
         raise OperatorError(f"rule {text[:VALUE_CHARS_MAX]!r} is not NAME=VALUE")
-    if name in spellings:
-        found = spellings[name].read(value)
-        if isinstance(found, str):
-            raise OperatorError(f"rule {name}: {found}")
-        return name, found
-    if isinstance(usual[name], StakeLimits):
-        least, dash, most = value.partition("-")
-        if not (least and dash and most):
-            raise OperatorError(f"rule {name}: {value!r} is not LEAST-MOST, such as {name}=1-500")
-        return name, [_number(name, least), _number(name, most)]
-    if isinstance(usual[name], tuple):
-        return name, [_number(name, part) for part in value.split(",") if part]
-    return name, _number(name, value)
+    if name in formats:
+        parsed = formats[name].read(value)
+        if isinstance(parsed, str):
+            raise OperatorError(f"rule {name}: {parsed}")
+        return name, parsed
+    if isinstance(defaults[name], StakeLimits):
+        minimum, dash, maximum = value.partition("-")
+        if not (minimum and dash and maximum):
+            raise OperatorError(f"rule {name}: {value!r} is not MIN-MAX, such as {name}=1-500")
+        return name, [_parse_number(name, minimum), _parse_number(name, maximum)]
+    if isinstance(defaults[name], tuple):
+        return name, [_parse_number(name, part) for part in value.split(",") if part]
+    return name, _parse_number(name, value)
 
 
-def _number(name: str, text: str) -> int:
+def _parse_number(name: str, text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) <= 16):
         raise OperatorError(f"rule {name}: {text!r} is not a whole number")
     return int(text)
 
 
-def house_rules(game: str, texts: Sequence[str]) -> GameRules:
-    """Return the rules of a game that `NAME=VALUE` texts ask for; raises `OperatorError`.
+def house_rules(game: str, assignments: Sequence[str]) -> GameRules:
+    """Build a game's rules from `NAME=VALUE` strings, or raise `OperatorError`.
 
-    Terms of the table may be among the texts.
+    Strings that set a field of `GameParams` are accepted and ignored.
     """
-    named = _named(game, texts)
-    number, own = NUMBERS[game], _usual_options(game)
-    options = named_options(number, {name: v for name, v in named.items() if name in own})
+    by_name = _parse_rules(game, assignments)
+    number, game_defaults = NUMBERS[game], _default_options(game)
+    options = named_options(
+        number, {name: v for name, v in by_name.items() if name in game_defaults}
+    )
     if isinstance(options, str):
         raise OperatorError(options)
     rules = rules_of_table(encode_choice(number, options))
@@ -263,35 +265,44 @@ def house_rules(game: str, texts: Sequence[str]) -> GameRules:
     return rules
 
 
-def read_terms(
+def parse_params(
     game: str,
-    texts: Sequence[str],
+    assignments: Sequence[str],
     *,
     buy_in: int = GameParams().buy_in,
     bank: int = GameParams().bank,
 ) -> tuple[GameParams, GameRules]:
-    """Return the terms and the rules that `NAME=VALUE` texts ask for; raises `OperatorError`."""
-    rules = house_rules(game, texts)
-    table = {name: value for name, value in _named(game, texts).items() if name in _TABLE_RULES}
+    """Build the table parameters and game rules from `NAME=VALUE` strings.
+
+    Raises:
+        OperatorError: A name or value is invalid.
+    """
+    rules = house_rules(game, assignments)
+    table = {
+        name: value
+        for name, value in _parse_rules(game, assignments).items()
+        if name in _TABLE_RULES
+    }
     return _game_params(buy_in, bank, table, encode_choice(NUMBERS[game], rules.options)), rules
 
 
 def _game_params(buy_in: int, bank: int, table: Mapping[str, object], rules: bytes) -> GameParams:
-    named = {**table, "buy_in": buy_in, "bank": bank, "rules": rules}
-    usual = msgspec.structs.asdict(GameParams())
-    values = [named.get(name, usual[name]) for name in GameParams.__struct_fields__]
+    by_name = {**table, "buy_in": buy_in, "bank": bank, "rules": rules}
+    defaults = msgspec.structs.asdict(GameParams())
+    values = [by_name.get(name, defaults[name]) for name in GameParams.__struct_fields__]
     try:
         return convert_as(values, GameParams)
     except DecodeError as error:
         names = GameParams.__struct_fields__
-        raise OperatorError(field_problem(str(error), names, values)) from None
+        raise OperatorError(format_field_error(str(error), names, values)) from None
 
 
-def _shown(name: str, value: object, spellings: Mapping[str, OptionFormat]) -> str:
-    if name in spellings:
-        return spellings[name].show(value)
+def format_rule_value(name: str, value: object, formats: Mapping[str, OptionFormat]) -> str:
+    """Return the value of a rule in the form that `--rule` accepts."""
+    if name in formats:
+        return formats[name].show(value)
     if isinstance(value, StakeLimits):
-        return f"{value.least}-{value.most}"
+        return f"{value.minimum}-{value.maximum}"
     if isinstance(value, tuple):
         return ",".join(map(str, value))
     return str(value)

@@ -1,4 +1,4 @@
-"""The page beside the terminal: started, told to the player, and opened where there is a desktop."""
+"""The `--page` and `--guests` options: start the web UI, print its link and open a browser."""
 
 import os
 import sys
@@ -22,74 +22,81 @@ C = TypeVar("C", bound=Callable[..., object])
 
 
 def page_option(command: C) -> C:
-    """Add `--page`."""
-    return click.option("--page", is_flag=True, help="Show the table in a browser as well.")(
+    """Add the `--page` flag to a command."""
+    return click.option("--page", is_flag=True, help="Also show the table in your browser.")(
         command
     )
 
 
 def guests_option(command: C) -> C:
-    """Add `--guests`."""
+    """Add the `--guests` option to a command."""
     return click.option(
         "--guests", type=click.IntRange(1, MEMBERS_MAX), metavar="N",
-        help="Let N people on this network take a seat with nothing but a browser.",
+        help="Let N people on your network play from just a browser.",
     )(command)  # fmt: skip
 
 
 @asynccontextmanager
-async def page_of(folder: DataDir, rules: GameRules, guests: int | None) -> AsyncIterator[None]:
-    """Serve the page of the seat at a folder's node, and say where it is; so for guests, if any."""
-    # Without a page a node starts sooner.
+async def serve_web_ui(
+    data_dir: DataDir, rules: GameRules, guests: int | None
+) -> AsyncIterator[None]:
+    """Serve the web UI for the node in `data_dir` and print the player's private link.
+
+    If `guests` is not None, also admit that many browser guests and print their link.
+    """
+    # Imported here so that a node without the web UI starts faster.
     import webbrowser
 
     from node.client.web.feed import TableFeed
     from node.client.web.guests import GuestServer
-    from node.client.web.server import PageServer
+    from node.client.web.server import OwnerServer
     from node.proofs.block_proof import prove_block
     from node.runtime.inspection import find_roll
 
-    table = load_table(folder.table)
-    prove = partial(prove_block, folder.root, table.descriptor)
-    feed = partial(TableFeed, folder.root, rules, table.chain_id, prove, partial(find_roll, folder))
-    tell = partial(click.echo, err=True)
-    server = PageServer(feed(), GuestServer(feed(), _host_here, folder.door, tell))
+    table = load_table(data_dir.table)
+    prove = partial(prove_block, data_dir.root, table.descriptor)
+    feed = partial(
+        TableFeed, data_dir.root, rules, table.chain_id, prove, partial(find_roll, data_dir)
+    )
+    notify = partial(click.echo, err=True)
+    server = OwnerServer(feed(), GuestServer(feed(), _lan_host, data_dir.guest_port, notify))
     async with trio.open_nursery() as nursery:
         address = await nursery.start(server.run)
-        click.echo(f"The table in a browser, for you alone:\n  {address}", err=True)
+        click.echo(f"Your private link:\n  {address}", err=True)
         if guests is not None:
-            entrance = await server.admit_guests(guests)
-            click.echo(_invitation(entrance, guests), err=True)
+            guest_address = await server.start_guest_server(guests)
+            click.echo(_guest_invitation(guest_address, guests), err=True)
         if _has_desktop():
             await trio.to_thread.run_sync(webbrowser.open, address, abandon_on_cancel=True)
         yield
         nursery.cancel_scope.cancel()
 
 
-def _host_here() -> str:
-    """Return where others on this network reach this computer; raises `OperatorError`."""
-    found = current_addresses(Address("0.0.0.0", 0), ())  # noqa: S104  (nothing listens there)
-    if not found:
-        raise OperatorError("this computer is in no network, so no guest could reach it")
-    return found[0].host
+def _lan_host() -> str:
+    """Return this computer's address on the local network, or raise `OperatorError`."""
+    addresses = current_addresses(Address("0.0.0.0", 0), ())  # noqa: S104  (nothing listens there)
+    if not addresses:
+        raise OperatorError(
+            "this computer is not connected to a network, so guests cannot reach it"
+        )
+    return addresses[0].host
 
 
-def _invitation(address: str, places: int) -> str:
-    """Return what a phone scans, or its owner types: dark on light in every terminal."""
-    from node.client.web.routes import code_of
+def _guest_invitation(address: str, seats: int) -> str:
+    """Return the guest link and its QR code, colored to scan on light and dark terminals."""
+    from node.client.web.routes import qr_code
 
-    drawn = StringIO()
-    code_of(address).terminal(drawn, border=2, compact=True)
+    qr_text = StringIO()
+    qr_code(address).terminal(qr_text, border=2, compact=True)
     lines = [
-        click.style(line, fg="bright_white", bg="black") for line in drawn.getvalue().splitlines()
+        click.style(line, fg="bright_white", bg="black") for line in qr_text.getvalue().splitlines()
     ]
-    who = "one guest" if places == 1 else f"{places} guests"
-    return "\n".join(
-        (f"A seat for {who} on your Wi-Fi, with nothing but a phone: http://{address}", *lines)
-    )
+    subject = "One guest" if seats == 1 else f"{seats} guests"
+    return "\n".join((f"{subject} on your Wi-Fi can join from a phone: http://{address}", *lines))
 
 
 def _has_desktop() -> bool:
-    """Say whether a browser that is opened here would be seen by the one who types."""
+    """Return True if the user would see a browser that is opened on this computer."""
     if "SSH_CONNECTION" in os.environ or not sys.stdout.isatty():
         return False
     return sys.platform == "darwin" or bool(

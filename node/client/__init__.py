@@ -1,1 +1,1 @@
-"""Who plays at a node: a person at a terminal, or a bot with a strategy."""
+"""Clients that play at a node: the terminal UI, the web UI and bots."""

@@ -1,12 +1,12 @@
-"""A strategy with the manners that keep a table moving: what a bot types now.
+"""Turn-taking logic that turns a betting strategy into a bot's next commands.
 
-It sits down, bets once for each roll, says so, and throws when it is its turn.
+A bot takes a seat, bets once before each roll, signals `ready`, and rolls when it is the shooter.
 """
 
 from collections.abc import Sequence
 
 from node.client.commands import Play, parse_line
-from node.client.strategies import LINES_TO_THROW
+from node.client.strategies import SHOOTER_BETS
 from node.client.strategies.moves import Move, Strategy
 from node.game.operations import Operation, bets_of
 from node.game.registry import NUMBERS
@@ -16,13 +16,22 @@ from node.views.table import TableView
 
 
 def next_moves(
-    strategy: Strategy, view: TableView, rules: GameRules, bet_for: int, *, patient: bool = True
+    strategy: Strategy,
+    view: TableView,
+    rules: GameRules,
+    rolls_at_last_bet: int,
+    *,
+    wait_for_ready: bool = True,
 ) -> tuple[Move, ...]:
-    """Return what a bot of this strategy does now; nothing while it has to wait.
+    """Return the bot's next moves, or an empty tuple if it has to wait.
 
-    `bet_for` is the number of settled rolls when the bot last bet: it bets once between two rolls,
-    whatever became of those bets, so a refused bet is never asked for again and again. A `patient`
-    thrower throws when all are ready, one that is not tries to throw anyway.
+    Args:
+        strategy: Chooses the bets.
+        view: The table as the bot sees it.
+        rules: The rules of the table's game.
+        rolls_at_last_bet: The number of settled rolls when the bot last bet. It bets once between
+            rolls, whatever the result, so a rejected bet is not retried in a loop.
+        wait_for_ready: If true, a shooter waits for the other players; if false, it tries to roll.
     """
     if view.me < 0 or view.own.left:
         return ()
@@ -30,39 +39,43 @@ def next_moves(
         return ("sit",)
     if not view.betting:
         return ()
-    if bet_for < view.rolls:
-        return (*_with_bet_to_throw(strategy(view), view, rules), "ready")
-    if view.thrower != view.me:
+    if rolls_at_last_bet < view.rolls:
+        return (*_with_shooter_bet(strategy(view), view, rules), "ready")
+    if view.shooter != view.me:
         return ()
-    late = [one for one in view.players if one.seated and not one.ready]
-    # Nobody waits for who sits out, but all have their least time.
-    is_time = not late or (view.clock_ms >= view.throw_ms and all(one.sits_out for one in late))
-    return ("roll",) if is_time or not patient else ()
+    not_ready = [player for player in view.players if player.seated and not player.ready]
+    # Players who sit out are not waited for, but they still get the minimum betting time.
+    may_roll = not not_ready or (
+        view.clock_ms >= view.roll_allowed_ms and all(player.sits_out for player in not_ready)
+    )
+    return ("roll",) if may_roll or not wait_for_ready else ()
 
 
-def _with_bet_to_throw(
+def _with_shooter_bet(
     moves: tuple[Move, ...], view: TableView, rules: GameRules
 ) -> tuple[Move, ...]:
-    """Return the moves, with a bet that lets its seat throw if they do not and the dice are there."""
+    """Prepend a bet that qualifies the bot to roll, if it is the shooter and has none."""
     bets = dict(view.own_bets)
     for operation in operations_of(moves, view, rules):
         for bet in bets_of(operation):
             bets.setdefault(BetKey(bet.kind, bet.number), Bet(bet.amount, 0))
-    if view.thrower != view.me or rules.may_throw(view.board, bets):
+    if view.shooter != view.me or rules.may_shoot(view.board, bets):
         return moves
-    return (LINES_TO_THROW[NUMBERS[rules.name]], *moves)
+    return (SHOOTER_BETS[NUMBERS[rules.name]], *moves)
 
 
 def operations_of(
     moves: Sequence[Move], view: TableView, rules: GameRules
 ) -> tuple[Operation, ...]:
-    """Return what the moves mean at this table now; a line that means nothing is left out."""
+    """Convert moves to game operations, dropping commands that are not valid right now."""
     operations: list[Operation] = []
     for move in moves:
         if not isinstance(move, str):
             operations.append(move)
         elif isinstance(command := parse_line(move, view, rules), Play):
             operations += [
-                one for one in command.operations if not isinstance(one, MEMBER_OPERATIONS)
+                operation
+                for operation in command.operations
+                if not isinstance(operation, MEMBER_OPERATIONS)
             ]
     return tuple(operations)

@@ -1,6 +1,7 @@
-"""What the words mean that a player types: operations for the table, or something to show.
+"""Parse terminal commands into operations to submit or information to display.
 
-The words of bets are the game's. All of it is pure; `node/client/play.py` does what a command says.
+Bets are parsed by the game's rules. This module does no I/O; `node/client/play.py` executes the
+parsed commands.
 """
 
 import difflib
@@ -8,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from node.client.status_text import games_text, listed
+from node.client.status_text import games_text, join_names
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -22,31 +23,36 @@ from node.game.operations import (
     Working,
     place,
 )
-from node.game.parsing import example_of, spoken, whole_number
+from node.game.parsing import example_command, parse_amount, tokenize
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import Admit, Retire, SetVote
 from node.replica.mempool import AnyOperation
-from node.replica.names import name_key, typed_name
-from node.views.table import PaidView, TableView
+from node.replica.names import name_key, normalize_name
+from node.views.table import PayoutView, TableView
 
 LINE_CHARS_MAX = 200
-NEAR_ENOUGH = 0.7
-"""Of a word that is suggested for another: one slip of the finger, not two."""
-_FIRST_WORDS = (
-    "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit", "help",
-    "games", "players", "open", "finish", "game", "admit", "vote", "retire", "same",
+SUGGESTION_CUTOFF = 0.7
+"""Minimum `difflib` similarity for a "did you mean" hint: allows one typo, but not two."""
+_COMMAND_NAMES = (
+    "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
+    "help", "games", "players", "open", "finish", "game", "admit", "vote", "retire", "same",
 )  # fmt: skip
-_EVERYTHING = frozenset(("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets"))
-"""Words that name all bets if no others stand beside them."""
-_DICE = frozenset(("the", "dice", "em", "'em", "them", "bones"))
+_FILLER_WORDS = frozenset(
+    ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
+)
+"""Filler words. A phrase that consists only of these refers to all of the player's bets."""
+_DICE_WORDS = frozenset(("the", "dice", "em", "'em", "them", "bones"))
 
 
 @dataclass(frozen=True, slots=True)
 class Play:
-    """Operations to submit together, in order; `shows` is the game to look at when they are done.
+    """Command that submits operations together, in order.
 
-    `note` says what of the line they leave out, and why.
+    Attributes:
+        operations: The operations to submit.
+        shows: The game to display once they have succeeded, if any.
+        note: Explains any part of the input that was skipped.
     """
 
     operations: tuple[AnyOperation, ...]
@@ -55,80 +61,80 @@ class Play:
 
 
 @dataclass(frozen=True, slots=True)
-class Say:
-    """A text for the player; nothing is submitted."""
+class Message:
+    """Command that only prints a message to the player, such as a parse error."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
-class Show:
-    """Draw the table again."""
+class Redraw:
+    """Command that redraws the table."""
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
-    """Show another game of the table from now on."""
+class WatchGame:
+    """Command that switches the display to another game at the table."""
 
     session: int
 
 
 @dataclass(frozen=True, slots=True)
-class Players:
-    """Show everybody at the table."""
+class ListPlayers:
+    """Command that lists all players at the table."""
 
 
 @dataclass(frozen=True, slots=True)
 class Quit:
-    """Leave the terminal; the bets stay."""
+    """Command that exits the terminal. The player's bets stay on the layout."""
 
 
 @dataclass(frozen=True, slots=True)
 class Help:
-    """Show the words: the usual ones, or those of a `topic`."""
+    """Command that prints the list of commands, or the help for one `topic`."""
 
     topic: str = ""
 
 
-Command: TypeAlias = Play | Say | Show | Look | Players | Help | Quit
+Command: TypeAlias = Play | Message | Redraw | WatchGame | ListPlayers | Help | Quit
 
 
 def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
-    """Return what a typed line means at this table now; the words of bets are the game's."""
+    """Parse one line of player input, given the current state of the table."""
     if len(line) > LINE_CHARS_MAX:
-        return Say(f"a line of {len(line)} characters; the limit is {LINE_CHARS_MAX}")
+        return Message(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
     words = line.lower().split()
     if words[:1] not in (["admit"], ["vote"], ["help"], ["?"]):
-        words = _verb_first(spoken(line))
+        words = _verb_first(tokenize(line))
     match words:
         case [] | ["table"]:
-            return Show()
+            return Redraw()
         case ["quit" | "exit" | "q"]:
             return Quit()
         case ["help" | "?", *topic]:
             return Help(" ".join(topic))
         case ["games"]:
-            return Say(games_text(view))
+            return Message(games_text(view))
         case ["players"]:
-            return Players()
+            return ListPlayers()
         case ["open"]:
             return Play((CreateSession(NUMBERS[rules.name]),))
         case ["sit" | "game" | "finish" as word, number]:
-            return _at_game(word, number, view)
+            return _parse_game_command(word, number, view)
         case ["admit", *name]:
-            return admission(" ".join(name), view)
-        case ["vote", "on" | "off" as wish]:
-            return Play((SetVote(int(wish == "on")),))
+            return parse_admit(" ".join(name), view)
+        case ["vote", "on" | "off" as setting]:
+            return Play((SetVote(int(setting == "on")),))
         case ["vote", *_]:
-            return Say("say `vote on` to ask for a vote, `vote off` to give yours up")
-        case ["retire", "for", "good"]:
+            return Message("type `vote on` to vote on blocks, or `vote off` to just play")
+        case ["retire", "permanently"]:
             return Play((Retire(),))
         case ["retire", *_]:
-            return Say("nobody comes back from that: say `retire for good` if you mean it")
+            return Message("this can't be undone: type `retire permanently` to confirm")
         case ["sit"]:
             return _sit(view)
         case [word, *_] if view.session < 0 or not view.own.seated:
-            return Say(f"{word!r} needs a seat: type `sit` first")
+            return Message(f"{word!r} needs a seat: type `sit` first")
         case ["leave"]:
             return Play((Leave(view.session),))
         case ["ready"]:
@@ -140,19 +146,19 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
         case ["down", *name]:
             return _take_down(name, view, rules)
         case ["on" | "off" | "default" as word, *name]:
-            return _call(word, name, view, rules)
+            return _call_bets(word, name, view, rules)
         case ["same", "bet"]:
             return _same_bet(view, rules)
-        case [word, *_] if word in _FIRST_WORDS:
-            return Say(
-                f"{' '.join(words)!r} means nothing: `help {word}` says how {word!r} is used"
+        case [word, *_] if word in _COMMAND_NAMES:
+            return Message(
+                f"can't understand {' '.join(words)!r}: type `help {word}` to see how to use it"
             )
         case _:
-            return _bet(words, view, rules)
+            return _parse_bet(words, view, rules)
 
 
 def _verb_first(words: list[str]) -> list[str]:
-    """Return words with the verb first, as the others have it: `take the 6 down` is `down the 6`."""
+    """Normalize a phrase so that the command comes first: `take the 6 down` -> `down the 6`."""
     match words:
         case ["take" | "bring" | "pull", "down", *name] | [
             "take" | "bring" | "pull",
@@ -170,7 +176,7 @@ def _verb_first(words: list[str]) -> list[str]:
             return ["on", *name]
         case [*name, ("off" | "on") as call] if name:
             return [call, *name]
-        case ["roll" | "throw" | "shoot", *rest] if _DICE.issuperset(rest):
+        case ["roll" | "throw" | "shoot", *rest] if _DICE_WORDS.issuperset(rest):
             return ["roll"]
         case ["pass", "dice"] | ["pass", "the", "dice"]:
             return ["decline"]
@@ -180,167 +186,185 @@ def _verb_first(words: list[str]) -> list[str]:
             return words
 
 
-def admission(name: str, view: TableView) -> Play | Say:
-    """Return what lets in the one of this name who asks to join."""
-    for asking in view.asking:
-        if name_key(asking.name) == name_key(typed_name(name)):
-            return Play((Admit(asking.join),))
-    if any(name_key(one.name) == name_key(typed_name(name)) for one in view.players):
-        return Say(f"{name} belongs to the table already")
-    if not view.asking:
-        return Say("nobody asks to join yet: who made the invite says yes first, then others can")
-    return Say(f"no {name!r} asks to join; {listed([one.name for one in view.asking])} would")
+def parse_admit(name: str, view: TableView) -> Play | Message:
+    """Return the command that approves `name`'s request to join, or an error message."""
+    for request in view.join_requests:
+        if name_key(request.name) == name_key(normalize_name(name)):
+            return Play((Admit(request.join),))
+    if any(name_key(person.name) == name_key(normalize_name(name)) for person in view.players):
+        return Message(f"{name} is already at the table")
+    if not view.join_requests:
+        return Message(
+            "nobody is waiting to join; the player who sent the invite has to admit them first"
+        )
+    return Message(
+        f"{name!r} has not asked to join; waiting: "
+        f"{join_names([person.name for person in view.join_requests])}"
+    )
 
 
-def _bet(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
-    wanted = rules.parse_bet(words, view.board, view.own_bets)
-    if isinstance(wanted, str):
-        return Say(wanted + _hint(wanted, words, view, rules))
-    return Play((place(view.session, wanted),))
+def _parse_bet(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
+    parsed = rules.parse_bet(words, view.board, view.own_bets)
+    if isinstance(parsed, str):
+        return Message(parsed + _hint(parsed, words, view, rules))
+    return Play((place(view.session, parsed),))
 
 
-def _hint(said: str, words: Sequence[str], view: TableView, rules: GameRules) -> str:
-    """Return what may have been meant where `said` begins with a word that is none, or an example."""
-    known = [*(form.split()[0] for form, _ in rules.bet_words), *_FIRST_WORDS]
-    strange = next((word for word in words if said.startswith(f"{word!r} is no bet; `help`")), None)
-    if strange is None or strange in known:
+def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -> str:
+    """Return a "did you mean" or example suffix for an unknown-bet error, else ""."""
+    vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *_COMMAND_NAMES]
+    unknown_word = next(
+        (word for word in words if error.startswith(f"{word!r} is not a bet; `help`")), None
+    )
+    if unknown_word is None or unknown_word in vocabulary:
         return ""
     board, bets = view.board, view.own_bets
-    for near in difflib.get_close_matches(strange, known, 1, NEAR_ENOUGH):
-        if near in _FIRST_WORDS:
-            return f". Did you mean `{near}`?"
-        meant = [near if word == strange else word for word in words]
-        wanted = rules.parse_bet(meant, board, bets)
-        if isinstance(wanted, str):
-            example = example_of(rules, board, bets, near)
+    for suggestion in difflib.get_close_matches(unknown_word, vocabulary, 1, SUGGESTION_CUTOFF):
+        if suggestion in _COMMAND_NAMES:
+            return f". Did you mean `{suggestion}`?"
+        corrected = [suggestion if word == unknown_word else word for word in words]
+        parsed = rules.parse_bet(corrected, board, bets)
+        if isinstance(parsed, str):
+            example = example_command(rules, board, bets, suggestion)
             return (
-                f". Did you mean `{example}`?" if example else f". Did you mean {near!r}? {wanted}"
+                f". Did you mean `{example}`?"
+                if example
+                else f". Did you mean {suggestion!r}? {parsed}"
             )
-        refusals = [rules.check_bet(board, bets, key, chips) for key, chips in wanted]
+        refusals = [rules.check_bet(board, bets, key, chips) for key, chips in parsed]
         for refusal in filter(None, refusals):
-            return f". Did you mean {near!r}? {rules.describe(refusal)}"
-        return f". Did you mean `{' '.join(meant)}`?"
-    example = example_of(rules, board, bets)
-    return f". Now you could type `{example}`" if example else ""
+            return f". Did you mean {suggestion!r}? {rules.describe(refusal)}"
+        return f". Did you mean `{' '.join(corrected)}`?"
+    example = example_command(rules, board, bets)
+    return f". You could type `{example}`" if example else ""
 
 
 def _same_bet(view: TableView, rules: GameRules) -> Command:
-    """Bet again what the last roll took away that decided a bet of this player."""
+    """Return the command that repeats the player's most recently decided bets."""
     board, bets = view.board, dict(view.own_bets)
-    decided: list[PaidView] = []
-    for roll in view.last:
-        own = [paid for paid in roll.paid if paid.player == view.me and not paid.moved]
-        decided = own or decided
+    decided: list[PayoutView] = []
+    for roll in view.recent_rolls:
+        mine = [paid for paid in roll.payouts if paid.player == view.me and not paid.moved_to]
+        decided = mine or decided
     if not decided:
-        return Say("no bet of yours was decided in the last rolls; what is up stays up")
-    again: list[tuple[BetKey, int]] = []
-    left: list[str] = []
+        return Message("nothing to repeat: none of your bets was decided in the last rolls")
+    repeated: list[tuple[BetKey, int]] = []
+    skipped: list[str] = []
     for paid in decided:
         chips = str(paid.stake)
-        wanted = rules.parse_bet([*paid.name.split(), chips], board, bets)
-        if isinstance(wanted, str):  # it had moved to its number: it begins in its box again
-            wanted = rules.parse_bet([paid.name.split()[0], chips], board, bets)
-        for key, stake in () if isinstance(wanted, str) else wanted:
-            lies = bets.get(key)
-            more = stake - (lies.stake if lies else 0)
-            if more <= 0:
+        parsed = rules.parse_bet([*paid.name.split(), chips], board, bets)
+        # A bet that had traveled to its number starts over, as a new come bet does.
+        if isinstance(parsed, str):
+            parsed = rules.parse_bet([paid.name.split()[0], chips], board, bets)
+        for key, stake in () if isinstance(parsed, str) else parsed:
+            existing = bets.get(key)
+            extra = stake - (existing.stake if existing else 0)
+            if extra <= 0:
                 continue
-            if refusal := rules.check_bet(board, bets, key, more):
-                left.append(rules.describe(refusal))
+            if refusal := rules.check_bet(board, bets, key, extra):
+                skipped.append(rules.describe(refusal))
                 continue
             bets[key] = Bet(stake, 0)
-            again.append((key, more))
-    note = "; ".join(dict.fromkeys(left))
-    if not again:
-        return Say(note or "your bets are up as they were")
-    return Play((place(view.session, again),), note=note and f"left out: {note}")
+            repeated.append((key, extra))
+    note = "; ".join(dict.fromkeys(skipped))
+    if not repeated:
+        return Message(note or "those bets are already up")
+    return Play((place(view.session, repeated),), note=note and f"skipped: {note}")
 
 
 def _sit(view: TableView) -> Command:
     if view.own.seated:
-        return Say("you have a seat already")
+        return Message("you already have a seat")
     return Play((Sit(max(0, view.session)),))
 
 
-def _at_game(word: str, number: str, view: TableView) -> Command:
-    """Return what `sit N`, `game N` and `finish N` mean: at an open game, the one of that number."""
+def _parse_game_command(word: str, number: str, view: TableView) -> Command:
+    """Parse `sit N`, `game N` or `finish N`, where N must be the number of an open game."""
     games = {str(game.session): game for game in view.games}
     game = games.get(number)
     if game is None:
-        return Say(f"there is no game {number!r}; open are: {', '.join(games) or 'none'}")
+        return Message(f"there is no game {number!r}; open games: {', '.join(games) or 'none'}")
     if word == "game":
-        return Look(game.session)
+        return WatchGame(game.session)
     if word == "finish":
         return Play((Finish(game.session),))
     if view.me in game.seated:
-        return Look(game.session)
+        return WatchGame(game.session)
     return Play((Sit(game.session),), shows=game.session)
 
 
-def _named(name: Sequence[str], view: TableView, rules: GameRules) -> Sequence[BetKey]:
-    """Return the own bets that words speak of: by their name, as the game hears them, or all."""
+def _match_bets(name: Sequence[str], view: TableView, rules: GameRules) -> Sequence[BetKey]:
+    """Return the player's bets that a phrase refers to; all of them if it names none."""
     bets = view.own_bets
     for key in bets:
         if rules.bet_name(key) == " ".join(name):
             return (key,)
-    rest = [word for word in name if word not in _EVERYTHING]
+    rest = [word for word in name if word not in _FILLER_WORDS]
     if not rest:
         return tuple(bets)
-    found = rules.own_bets(rest, bets)
-    if not found and "and" in rest:
-        at = rest.index("and")
-        first, second = (_named(part, view, rules) for part in (rest[:at], rest[at + 1 :]))
-        found = (*first, *second) if first and second else ()
-    return found
+    matches = rules.match_bets(rest, bets)
+    if not matches and "and" in rest:
+        position = rest.index("and")
+        first, second = (
+            _match_bets(part, view, rules) for part in (rest[:position], rest[position + 1 :])
+        )
+        matches = (*first, *second) if first and second else ()
+    return matches
 
 
-def _no_such_bet(words: Sequence[str], view: TableView) -> Say:
+def _no_such_bet(words: Sequence[str], view: TableView) -> Message:
     names = ", ".join(bet.name for bet in view.own.bets)
     if not names:
-        return Say("you have no bet up")
-    return Say(f"you have no bet {' '.join(words)!r}; yours are: {names}")
+        return Message("you have no bets up")
+    return Message(f"you have no bet {' '.join(words)!r}; your bets: {names}")
 
 
 def _take_down(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
-    """Take bets down, all of them without a name, or the chips at the end off the one named."""
+    """Parse `down`: remove all bets or the named ones, or reduce one by a trailing amount."""
     board, bets = view.board, view.own_bets
-    keys = _named(words, view, rules)
-    said = [word for word in words if word not in _EVERYTHING]
-    if len(said) > 1 and said[-2] not in {"and", "&"} and not "".join(said).isdigit():
-        less = _named(said[:-1], view, rules)
-        if len(less) == 1 and _numbers(rules.bet_name(less[0]).split()) < _numbers(words):
-            return _reduce(less[0], words[-1], view, rules)
+    keys = _match_bets(words, view, rules)
+    terms = [word for word in words if word not in _FILLER_WORDS]
+    if len(terms) > 1 and terms[-2] not in {"and", "&"} and not "".join(terms).isdigit():
+        reduced = _match_bets(terms[:-1], view, rules)
+        if len(reduced) == 1 and _count_numbers(
+            rules.bet_name(reduced[0]).split()
+        ) < _count_numbers(words):
+            return _reduce(reduced[0], words[-1], view, rules)
     if not keys:
         return _no_such_bet(words, view)
-    stay = {key: rules.check_reduce(board, bets, key, bets[key].stake) for key in keys}
-    note = "; ".join(rules.describe(refusal) for refusal in stay.values() if refusal)
-    going = [key for key in keys if stay[key] is None]
-    followers = [other for key in going for other in rules.dependents(bets, key)]
-    operations = tuple(TakeDown(view.session, *key) for key in going if key not in followers)
-    return Play(operations, note=note) if operations else Say(note)
+    refusals = {key: rules.check_reduce(board, bets, key, bets[key].stake) for key in keys}
+    note = "; ".join(rules.describe(refusal) for refusal in refusals.values() if refusal)
+    removable = [key for key in keys if refusals[key] is None]
+    dependents = [other for key in removable for other in rules.dependents(bets, key)]
+    operations = tuple(TakeDown(view.session, *key) for key in removable if key not in dependents)
+    return Play(operations, note=note) if operations else Message(note)
 
 
-def _numbers(words: Sequence[str]) -> int:
-    """Return how many words are meant as numbers, wrong ones too."""
+def _count_numbers(words: Sequence[str]) -> int:
+    """Count the words that contain a digit, whether or not they are valid numbers."""
     return sum(any(letter.isdigit() for letter in word) for word in words)
 
 
 def _reduce(key: BetKey, text: str, view: TableView, rules: GameRules) -> Command:
-    chips, stake = whole_number(text), view.own_bets[key].stake
+    chips, stake = parse_amount(text), view.own_bets[key].stake
     if chips is None or not 1 <= chips <= stake:
         name = rules.bet_name(key)
-        return Say(f"{text!r} is not a number of chips from 1 to the {stake} of {name}")
+        return Message(f"{text!r} is not an amount from 1 to {stake}, your bet on {name}")
     return Play((Reduce(view.session, *key, chips),))
 
 
-def _call(word: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
-    """Call bets off or on; where several are meant, those that can be called."""
-    called = {"default": 0, "on": 1, "off": 2}[word]
-    keys = tuple(view.own_bets) if _EVERYTHING.issuperset(name) else _named(name, view, rules)
+def _call_bets(word: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
+    """Parse `on`, `off` or `default`, skipping any named bets that cannot be called."""
+    working = {"default": 0, "on": 1, "off": 2}[word]
+    keys = (
+        tuple(view.own_bets) if _FILLER_WORDS.issuperset(name) else _match_bets(name, view, rules)
+    )
     if not keys:
         return _no_such_bet(name, view)
-    refusals = {key: rules.check_working(view.board, view.own_bets, key, called) for key in keys}
-    can = [key for key in keys if refusals[key] is None]
-    if not can:
-        return Say("; ".join(rules.describe(refusal) for refusal in refusals.values() if refusal))
-    return Play(tuple(Working(view.session, *key, called) for key in can))
+    refusals = {key: rules.check_working(view.board, view.own_bets, key, working) for key in keys}
+    callable_keys = [key for key in keys if refusals[key] is None]
+    if not callable_keys:
+        return Message(
+            "; ".join(rules.describe(refusal) for refusal in refusals.values() if refusal)
+        )
+    return Play(tuple(Working(view.session, *key, working) for key in callable_keys))

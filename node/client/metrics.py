@@ -1,6 +1,6 @@
-"""What a node counts, for programs that watch it: Prometheus' text format, and its health in a sentence.
+"""HTTP endpoints for monitoring a node: Prometheus `/metrics` and a one-line `/health`.
 
-Both are answered on loopback alone. Who wants them elsewhere puts something before it that asks who is there.
+They listen on loopback only. To expose them, put an authenticating proxy in front.
 """
 
 from collections.abc import Iterator
@@ -15,95 +15,105 @@ from prometheus_client.registry import Collector
 from node.client.web.http import HttpServer, Request, Response
 from node.errors import OperatorError
 from node.runtime.control import NodeAccess
-from node.runtime.events import Final
+from node.runtime.events import BlockFinalized
 from node.views.diagnosis import Cause
 
 COUNTERS = {
-    "blocks": "Blocks that became final",
-    "actions": "Signed actions in them",
-    "operations": "Operations in them",
-    "rolls": "Rolls that were settled",
-    "submitted": "Operations asked for at this node",
-    "refused_here": "Of those, refused before anybody else heard of them",
-    "commits": "Steps made durable",
-    "frames_received": "Messages from peers",
-    "frames_sent": "Messages to peers",
-    "frames_dropped": "Messages to peers that were too slow for them",
-    "bytes_received": "Bytes from peers",
-    "bytes_sent": "Bytes to peers",
+    "blocks": "Finalized blocks",
+    "actions": "Signed actions in finalized blocks",
+    "operations": "Operations in finalized blocks",
+    "rolls": "Settled rolls",
+    "submitted": "Operations submitted at this node",
+    "refused_locally": "Operations rejected by this node before they were sent to peers",
+    "commits": "Durable writes to the journal",
+    "frames_received": "Frames received from peers",
+    "frames_sent": "Frames sent to peers",
+    "frames_dropped": "Frames dropped because a peer was too slow to receive them",
+    "bytes_received": "Bytes received from peers",
+    "bytes_sent": "Bytes sent to peers",
 }
-"""Counts of `RuntimeStatistics`, over all runs of this node or this one's links."""
+"""Help text of each counter, by its key in the node's status.
+
+Counters of `RuntimeStatistics` accumulate across restarts; link counters cover the current run.
+"""
 GAUGES = {
-    "height": "The last final block",
-    "view": "The view in which the table votes",
+    "height": "Height of the last finalized block",
+    "view": "Current consensus view",
     "games_active": "Open games",
-    "waiting": "Operations without an answer yet",
-    "waits_for": "Voters missing for a quorum, as far as links tell",
+    "operations_pending": "Submitted operations that have no result yet",
+    "quorum_shortfall": "Additional validators that must connect to form a quorum",
 }
 LATENCIES = {"0.5": "latency_p50_us", "0.9": "latency_p90_us", "0.99": "latency_p99_us"}
-_WELL = frozenset({Cause.PLAYERS.value, Cause.AGREEING.value})
-_PASSING = frozenset({Cause.VOTES.value, Cause.SHARES.value, Cause.DEALINGS.value})
-PATIENCE_SECONDS = 3
-"""Every block waits for votes, and every roll for shares: that is trouble only if it lasts so long."""
+_HEALTHY_CAUSES = frozenset({Cause.PLAYERS.value, Cause.CONSENSUS.value})
+_TRANSIENT_CAUSES = frozenset({Cause.VOTES.value, Cause.SHARES.value, Cause.DEALINGS.value})
+STALL_TIMEOUT_SECONDS = 3
+"""Waiting for votes or shares is normal; it is unhealthy only if it lasts this long."""
 
 
 async def serve_metrics(
     node: NodeAccess, port: int, task_status: "trio.TaskStatus[int]" = trio.TASK_STATUS_IGNORED
 ) -> None:
-    """Answer `/metrics` and `/health` until cancelled; started with the port, which may be 0.
+    """Serve `/metrics` and `/health` on loopback until cancelled.
+
+    `port` may be 0 to pick a free one. The bound port is passed to `task_status.started`.
 
     Raises:
-        OperatorError: The port is taken.
+        OperatorError: The port is in use.
     """
 
-    async def answer(request: Request) -> Response:
+    async def handle(request: Request) -> Response:
         try:
-            return await look(request)
+            return await route(request)
         except OperatorError as error:
             return Response(503, f"{error}\n".encode())
 
-    async def look(request: Request) -> Response:
+    async def route(request: Request) -> Response:
         match request.method, request.path:
             case "GET", "/metrics":
-                return Response(200, text_of(await node.status()), CONTENT_TYPE_PLAIN_0_0_4)
+                return Response(200, render_metrics(await node.status()), CONTENT_TYPE_PLAIN_0_0_4)
             case "GET", "/health":
-                return await health_of(node)
+                return await check_health(node)
             case _:
-                return Response(404, b"there is /metrics and /health\n")
+                return Response(404, b"not found: try /metrics or /health\n")
 
     try:
         (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
     except OSError as error:
         raise OperatorError(f"cannot serve metrics on port {port}: {error.strerror}") from None
-    server = HttpServer(answer, now_ms=lambda: round(trio.current_time() * 1000))
+    server = HttpServer(handle, now_ms=lambda: round(trio.current_time() * 1000))
     task_status.started(listener.socket.getsockname()[1])
     await trio.serve_listeners(server.handle, [listener])
 
 
-async def health_of(node: NodeAccess) -> Response:
-    """Return the answer to who asks for a node's health: 503 if it or the table cannot go on.
+async def check_health(node: NodeAccess) -> Response:
+    """Return the `/health` response: 200, or 503 if the node or the table is stalled.
 
-    Takes up to `PATIENCE_SECONDS`; raises `OperatorError` if the node has ended.
+    This can take up to `STALL_TIMEOUT_SECONDS`.
+
+    Raises:
+        OperatorError: The node has stopped.
     """
-    async with node.watch(Final) as blocks:
-        why = await node.why()
-        if why["cause"] in _PASSING:
-            with trio.move_on_after(PATIENCE_SECONDS):
+    async with node.watch(BlockFinalized) as blocks:
+        diagnosis = await node.why()
+        if diagnosis["cause"] in _TRANSIENT_CAUSES:
+            with trio.move_on_after(STALL_TIMEOUT_SECONDS):
                 await blocks.receive()
-                return Response(200, b"the table goes on\n")
-            why = await node.why()
-    return Response(200 if why["cause"] in _WELL else 503, f"{why['player']}\n".encode())
+                return Response(200, b"the table is making progress\n")
+            diagnosis = await node.why()
+    return Response(
+        200 if diagnosis["cause"] in _HEALTHY_CAUSES else 503, f"{diagnosis['player']}\n".encode()
+    )
 
 
-def text_of(status: dict[str, Any]) -> bytes:
-    """Return the status of a node as Prometheus reads it."""
+def render_metrics(status: dict[str, Any]) -> bytes:
+    """Render a node's status in the Prometheus text format."""
     registry = CollectorRegistry()
     registry.register(_Snapshot(status))
     return generate_latest(registry)
 
 
 class _Snapshot(Collector):
-    """The figures of one moment."""
+    """Prometheus collector that reports one snapshot of the node's status."""
 
     def __init__(self, status: dict[str, Any]) -> None:
         self._status = status
@@ -114,15 +124,17 @@ class _Snapshot(Collector):
             yield CounterMetricFamily(f"bitcraps_{name}", text, value=status[name])
         for name, text in GAUGES.items():
             yield GaugeMetricFamily(f"bitcraps_{name}", text, value=status[name])
-        halted = "Whether this node has stopped for good"
+        halted = "1 if this node has halted permanently"
         yield GaugeMetricFamily("bitcraps_halted", halted, value=bool(status["halted"]))
         latency = GaugeMetricFamily(
-            "bitcraps_latency_seconds", "From an operation to its final block", labels=["quantile"]
+            "bitcraps_latency_seconds", "Time from submission to finalization", labels=["quantile"]
         )
         for quantile, name in LATENCIES.items():
             latency.add_metric([quantile], status[name] / 1_000_000)
         yield latency
-        linked = GaugeMetricFamily("bitcraps_peer_up", "Whether a link stands", labels=["peer"])
+        peer_up = GaugeMetricFamily(
+            "bitcraps_peer_up", "1 if the link to the peer is up", labels=["peer"]
+        )
         for peer in status["peers"]:
-            linked.add_metric([peer["name"]], peer["up"])
-        yield linked
+            peer_up.add_metric([peer["name"]], peer["up"])
+        yield peer_up

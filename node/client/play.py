@@ -1,7 +1,8 @@
-"""Who sits at a node: a person at a terminal, or a bot with a strategy.
+"""Async clients that play at a node: the terminal UI, bots, and automatic admission.
 
-Both see the table through `NodeAccess` and type the same words; neither knows whether the node runs in
-this process. They look when something has happened, and never just to see whether it has.
+All of them use `NodeAccess`, so the node can run in this process or in another. Bots use the same
+commands as human players. The clients refresh their view when the node emits an event, and do not
+poll.
 """
 
 import logging
@@ -12,17 +13,27 @@ import msgspec
 import trio
 
 from node.client.bots import next_moves, operations_of
-from node.client.commands import Command, Help, Look, Play, Players, Quit, Say, Show, parse_line
-from node.client.status_text import QuitTexts, as_sentence, parting_texts
+from node.client.commands import (
+    Command,
+    Help,
+    ListPlayers,
+    Message,
+    Play,
+    Quit,
+    Redraw,
+    WatchGame,
+    parse_line,
+)
+from node.client.status_text import QuitTexts, as_sentence, quit_messages
 from node.client.strategies.moves import Move, Strategy
-from node.client.terminal import WIDTH, changes, fitted, help_text, render_table
+from node.client.terminal import WIDTH, describe_changes, help_text, render_table, wrap_lines
 from node.errors import NodeEndedError, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
-from node.replica.effects import Answer
+from node.replica.effects import SubmissionResult
 from node.replica.membership import Admit
 from node.replica.mempool import AnyOperation
-from node.runtime.control import NodeAccess, news
+from node.runtime.control import NodeAccess, wait_for_change
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
@@ -30,21 +41,25 @@ from node.views.table import TableView
 log = logging.getLogger(__name__)
 
 PENDING_MAX = 16
-"""Lines of one person that no final block holds yet."""
-ANSWER_SECONDS = 30
-"""How long a line of a script, or the end of the input, waits for what was typed before it."""
-PATIENCE_SECONDS = 2
-"""Before a terminal tells that the table waits: a node that just started has no links yet, and most
-lines are done sooner."""
+"""Maximum number of commands from one terminal that can await finalization."""
+COMMAND_TIMEOUT_SECONDS = 30
+"""How long piped input, or the end of input, waits for earlier commands to finish."""
+WAIT_NOTICE_SECONDS = 2
+"""Delay before the terminal reports that the table is waiting.
+
+A node that has just started has no links yet, and most commands finish sooner than this.
+"""
 RETRY_SECONDS = 1
-"""Before a bot tries again although nothing has happened: a refusal may have been of the moment."""
-OPENING_SECONDS = 0.3
-"""Times its index, and then its pace, before a bot opens a game: one opens it, the others find it
-open. A bot with a pace plays with a person, who opens it sooner and throws first."""
+"""Delay before a bot retries without a new event, because a rejection may be temporary."""
+OPEN_GAME_DELAY_SECONDS = 0.3
+"""Delay per player index before a bot opens a game, so that only one bot opens it.
+
+The bot's pace is added, so that a human player at the table opens the game and shoots first.
+"""
 
 
 class Terminal:
-    """A person's terminal: lines in, text out. `show` prints one text with its line ends."""
+    """Line-based terminal UI: reads a player's commands and prints changes at the table."""
 
     def __init__(
         self,
@@ -53,26 +68,37 @@ class Terminal:
         show: Callable[[str], None],
         *,
         columns: Callable[[], int],
-        parting: QuitTexts,
+        quit_texts: QuitTexts,
     ) -> None:
-        """Play at a node; `columns` says how wide lines may be, `parting` what it means to quit."""
+        """Create a terminal for a node.
+
+        Args:
+            node: The node to play at.
+            rules: The rules of the table's game.
+            show: Prints a text, which includes its own line endings.
+            columns: Returns the current maximum line width.
+            quit_texts: The messages that explain what `quit` does.
+        """
         self._node = node
         self._rules = rules
         self._print = show
         self._columns = columns
-        self._parting = parting
+        self._quit_texts = quit_texts
         self._pending: dict[Command, str] = {}
-        """What was typed here and is not done yet, with its line."""
+        """Commands from this terminal that are still in progress, with the line that was typed."""
         self._changed = trio.Event()
-        self._shown = -1
+        self._shown_session = -1
 
     async def run(
-        self, read_line: Callable[[], Awaitable[str]], *, first: str = "", in_turn: bool
+        self, read_line: Callable[[], Awaitable[str]], *, first: str = "", sequential: bool
     ) -> None:
-        """Play until the input ends or says so; `read_line` returns "" at its end.
+        """Run commands until `quit` or the end of input.
 
-        `first` is a line to begin with. `in_turn` waits for what each line leads to before it reads
-        the next, the roll included: for input that nobody types.
+        Args:
+            read_line: Returns the next input line, or "" at the end of input.
+            first: A command to run before reading any input.
+            sequential: Wait for each command, and any roll in progress, to finish before reading
+                the next line. Use this for piped input.
         """
         async with self._node.watch(*VIEW_EVENTS) as events, trio.open_nursery() as nursery:
             self._view = await self._first_view()
@@ -83,22 +109,22 @@ class Terminal:
                 if line:
                     command = parse_line(line, self._view, self._rules)
                     if isinstance(command, Quit):
-                        self._part()
+                        self._print_quit_texts()
                         break
-                    self._obey(line.strip(), command, nursery)
-                    if in_turn:
-                        with trio.move_on_after(ANSWER_SECONDS):
-                            await self._settle()
+                    self._dispatch(line.strip(), command, nursery)
+                    if sequential:
+                        with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
+                            await self._wait_until_idle()
                 line = await read_line()
                 if not line:
-                    with trio.move_on_after(ANSWER_SECONDS):
-                        await self._settle()
+                    with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
+                        await self._wait_until_idle()
                     break
             nursery.cancel_scope.cancel()
 
     async def _first_view(self) -> TableView:
-        with trio.move_on_after(PATIENCE_SECONDS):
-            return await self._node.see(lambda view: not view.waits_for)
+        with trio.move_on_after(WAIT_NOTICE_SECONDS):
+            return await self._node.wait_for_view(lambda view: not view.quorum_shortfall)
         return await self._node.view()
 
     @property
@@ -106,50 +132,50 @@ class Terminal:
         return min(WIDTH, self._columns())
 
     @property
-    def _waiting(self) -> tuple[str, ...]:
-        """What is not done yet: the lines of this terminal, else bets from before it was opened."""
+    def _pending_lines(self) -> tuple[str, ...]:
+        """This terminal's unfinished commands or, if none, the node's own pending bets."""
         return tuple(self._pending.values()) or self._view.pending
 
     def _draw(self) -> None:
-        self._show(render_table(self._view, self._waiting, self._width))
+        self._show(render_table(self._view, self._pending_lines, self._width))
 
     def _show(self, text: str) -> None:
-        self._print(fitted(text, self._columns()))
+        self._print(wrap_lines(text, self._columns()))
 
-    def _obey(self, line: str, command: Command, nursery: trio.Nursery) -> None:
+    def _dispatch(self, line: str, command: Command, nursery: trio.Nursery) -> None:
         match command:
-            case Show():
+            case Redraw():
                 self._draw()
             case Help(topic):
                 self._show(
-                    help_text(self._rules, topic, quitting=self._parting.about, width=self._width)
+                    help_text(
+                        self._rules, topic, quit_help=self._quit_texts.help, width=self._width
+                    )
                 )
-            case Say(text):
+            case Message(text):
                 self._show(f"  {text}\n")
-            case Play() | Look() | Players() if (
+            case Play() | WatchGame() | ListPlayers() if (
                 command in self._pending or line.lower() in self._view.pending
             ):
-                self._show(f"  {line}: that waits already, and is not done a second time\n")
-            case Play() | Look() | Players() if len(self._pending) >= PENDING_MAX:
-                self._show(
-                    f"  {PENDING_MAX} lines wait for the table already; this one is dropped\n"
-                )
-            case Play() | Look() | Players():
+                self._show(f"  {line}: already pending, so it was not sent again\n")
+            case Play() | WatchGame() | ListPlayers() if len(self._pending) >= PENDING_MAX:
+                self._show(f"  {PENDING_MAX} commands are already pending; this one was not sent\n")
+            case Play() | WatchGame() | ListPlayers():
                 self._pending[command] = line
-                nursery.start_soon(self._carry_out, line, command)
-                nursery.start_soon(self._explain, line, command)
+                nursery.start_soon(self._execute, line, command)
+                nursery.start_soon(self._report_delay, line, command)
             case Quit():
-                raise AssertionError("the reader ends the terminal")
+                raise AssertionError("`run` handles Quit before dispatching")
 
-    async def _carry_out(self, line: str, command: Play | Look | Players) -> None:
-        """Do what a line asks for, and own it until then."""
+    async def _execute(self, line: str, command: Play | WatchGame | ListPlayers) -> None:
+        """Execute a command, and remove it from the pending commands when it finishes."""
         try:
             match command:
                 case Play():
                     await self._submit(line, command)
-                case Look(session):
+                case WatchGame(session):
                     await self._show_game(session)
-                case Players():
+                case ListPlayers():
                     players = (await self._node.status())["players"]
                     self._show(players_text(msgspec.convert(players, tuple[PlayerSession, ...])))
         except OperatorError as error:
@@ -158,96 +184,98 @@ class Terminal:
             del self._pending[command]
             self._changed.set()
 
-    async def _explain(self, line: str, command: Command) -> None:
-        """Say what a line waits for: at once if the table waits, else if it is not done soon."""
-        if not self._view.waits_for:
-            await trio.sleep(PATIENCE_SECONDS)
+    async def _report_delay(self, line: str, command: Command) -> None:
+        """Print why a command is pending: at once if there is no quorum, else after a delay."""
+        if not self._view.quorum_shortfall:
+            await trio.sleep(WAIT_NOTICE_SECONDS)
         if command in self._pending:
-            why = (await self._node.why())["player"]
+            reason = (await self._node.why())["player"]
             if command in self._pending:
-                self._show(f"  {line}: waiting. {as_sentence(why)}\n")
+                self._show(f"  {line}: pending. {as_sentence(reason)}\n")
 
     async def _submit(self, line: str, play: Play) -> None:
         if play.note:
             self._show(f"  {line}: {play.note}\n")
         answers = await self._node.submit(play.operations)
         refusals = {
-            self._sentence(answer.receipt): None for answer in answers if answer.receipt.code
+            self._rejection_text(answer.receipt): None for answer in answers if answer.receipt.code
         }
-        for sentence in refusals:
-            self._show(f"  {line}: {sentence}\n")
+        for message in refusals:
+            self._show(f"  {line}: {message}\n")
         if play.shows is not None and not refusals:
             await self._show_game(play.shows)
         else:
             await self._catch_up(max(answer.height for answer in answers))
 
-    def _part(self) -> None:
-        texts = parting_texts(self._view, self._waiting, self._parting)
+    def _print_quit_texts(self) -> None:
+        texts = quit_messages(self._view, self._pending_lines, self._quit_texts)
         self._show("".join(f"  {text}\n" for text in texts))
 
-    def _sentence(self, receipt: Receipt) -> str:
-        """Return why something was refused, players by their names."""
-        sentence = describe(receipt, self._rules)
-        if receipt.code == ReceiptCode.NOT_THROWER:
+    def _rejection_text(self, receipt: Receipt) -> str:
+        """Return the rejection message for a receipt, with a player index replaced by the name."""
+        message = describe(receipt, self._rules)
+        if receipt.code == ReceiptCode.NOT_SHOOTER:
             (player,) = receipt.values
-            sentence = sentence.replace(f"player {player}", self._view.players[player].name)
-        return sentence
+            message = message.replace(f"player {player}", self._view.players[player].name)
+        return message
 
-    async def _settle(self) -> None:
-        """Wait until nothing typed here is pending and no dice are out."""
+    async def _wait_until_idle(self) -> None:
+        """Wait until no command is pending and no roll is in progress."""
         while self._pending or (self._view.session >= 0 and not self._view.betting):
             self._changed = trio.Event()
             await self._changed.wait()
 
     async def _follow(self, events: EventSource) -> None:
         while True:
-            await news(events, self._view)
-            await self._look()
+            await wait_for_change(events, self._view)
+            await self._refresh()
 
     async def _show_game(self, session: int) -> None:
-        """Look at this game from now on."""
-        self._shown = session
+        """Switch the display to another game and redraw the table."""
+        self._shown_session = session
         self._view = await self._node.view(session)
         self._draw()
 
     async def _catch_up(self, height: int) -> None:
-        """Take a view of at least this height and tell what is new in it."""
+        """Refresh the view and print the changes, if the view is older than block `height`."""
         if self._view.height < height:
-            await self._look()
+            await self._refresh()
 
-    async def _look(self) -> None:
-        """Take a view and tell what is new in it."""
-        shown = self._shown
-        view = await self._node.view(shown, since=self._view.rolls)
-        if shown != self._shown or view.height < self._view.height or view == self._view:
+    async def _refresh(self) -> None:
+        """Fetch the current view and print the changes since the previous one."""
+        session = self._shown_session
+        view = await self._node.view(session, since=self._view.rolls)
+        if session != self._shown_session or view.height < self._view.height or view == self._view:
             return
         before, self._view = self._view, view
         self._changed.set()
-        if lines := changes(before, view, self._width):
+        if lines := describe_changes(before, view, self._width):
             self._show("\n".join(lines) + "\n")
 
 
 class AutoApprover:
-    """Says yes for this node to everybody who asks to join."""
+    """Client that approves every request to join the table on behalf of its node."""
 
     def __init__(self, node: NodeAccess) -> None:
-        """Act at a node."""
+        """Create an approver that acts through `node`."""
         self._node = node
 
     async def run(self) -> None:
-        """Let people in until cancelled, or until the node ends."""
+        """Approve requests to join until cancelled or until the node stops."""
         async with self._node.watch(*VIEW_EVENTS) as events:
             while True:
                 view = await self._node.view()
-                wanted = [Admit(asking.join) for asking in view.asking if not asking.approved]
-                if wanted and view.own.votes:
-                    await _submit_or_look_again(self._node, wanted)
-                with trio.move_on_after(RETRY_SECONDS if wanted else math.inf):
-                    await news(events, view)
+                approvals = [
+                    Admit(request.join) for request in view.join_requests if not request.approved
+                ]
+                if approvals and view.own.votes:
+                    await _try_submit(self._node, approvals)
+                with trio.move_on_after(RETRY_SECONDS if approvals else math.inf):
+                    await wait_for_change(events, view)
 
 
 class Bot:
-    """A strategy at a node: looks whenever something has happened there."""
+    """Client that plays a betting strategy at a node, reacting to the node's events."""
 
     def __init__(
         self,
@@ -256,83 +284,96 @@ class Bot:
         rules: GameRules,
         *,
         pace_seconds: float,
-        patience_seconds: float,
+        ready_timeout_seconds: float,
     ) -> None:
-        """Play at a node.
+        """Create a bot.
 
-        With the dice it throws `pace_seconds` after its bets at the earliest, and waits
-        `patience_seconds` for others that are not ready.
+        Args:
+            node: The node to play at.
+            strategy: Chooses the bets.
+            rules: The rules of the table's game.
+            pace_seconds: The minimum time between the bot's bets and its roll.
+            ready_timeout_seconds: How long the bot, as shooter, waits for players who are not
+                ready.
         """
         self._node = node
         self._strategy = strategy
         self._rules = rules
         self._pace_seconds = pace_seconds
-        self._patience_seconds = patience_seconds
+        self._ready_timeout_seconds = ready_timeout_seconds
 
     async def run(self, rolls_max: int | None) -> None:
-        """Play until cancelled, or until the node ends.
+        """Play until cancelled or until the node stops.
 
-        After `rolls_max` settled rolls it only watches: its bets stay, but it neither bets nor
-        throws.
+        After `rolls_max` settled rolls the bot stops betting and rolling; its bets stay on the
+        layout.
 
         Raises:
-            NodeEndedError: The node ended.
+            NodeEndedError: The node stopped.
         """
         async with self._node.watch(*VIEW_EVENTS) as events:
-            bet_for, bet_at = -1, trio.current_time()
+            rolls_at_last_bet, bet_at = -1, trio.current_time()
             view = await self._node.view()
             while True:
                 if view.session < 0 <= view.me:
-                    with trio.move_on_after(OPENING_SECONDS * view.me + self._pace_seconds):
-                        await self._node.see(lambda view: view.session >= 0)
+                    with trio.move_on_after(OPEN_GAME_DELAY_SECONDS * view.me + self._pace_seconds):
+                        await self._node.wait_for_view(lambda view: view.session >= 0)
                     view = await self._node.view()
                 moves: tuple[Move, ...] = ()
                 if rolls_max is None or view.rolls < rolls_max:
                     waited = trio.current_time() - bet_at
-                    patient = waited < self._patience_seconds
-                    moves = next_moves(self._strategy, view, self._rules, bet_for, patient=patient)
+                    wait_for_ready = waited < self._ready_timeout_seconds
+                    moves = next_moves(
+                        self._strategy,
+                        view,
+                        self._rules,
+                        rolls_at_last_bet,
+                        wait_for_ready=wait_for_ready,
+                    )
                     if moves == ("roll",) and waited < self._pace_seconds:
-                        view = await self._look_after(events, view, self._pace_seconds - waited)
+                        view = await self._next_view(events, view, self._pace_seconds - waited)
                         continue
-                if moves and await self._do(moves, view):
+                if moves and await self._submit_moves(moves, view):
                     if moves[-1] == "ready":
-                        bet_for, bet_at = view.rolls, trio.current_time()
+                        rolls_at_last_bet, bet_at = view.rolls, trio.current_time()
                     view = await self._node.view()
                     continue
-                # Nothing tells when the patience of a thrower ends, or the reason of a refusal.
-                has_to_ask = moves or view.thrower == view.me
-                pause = RETRY_SECONDS if has_to_ask else math.inf
-                view = await self._look_after(events, view, pause)
+                # Poll, because no event marks the end of the ready timeout or of a temporary
+                # rejection.
+                must_poll = moves or view.shooter == view.me
+                pause = RETRY_SECONDS if must_poll else math.inf
+                view = await self._next_view(events, view, pause)
 
-    async def _look_after(self, events: EventSource, view: TableView, seconds: float) -> TableView:
-        """Look again when something has happened that `view` does not show, or so much later."""
+    async def _next_view(self, events: EventSource, view: TableView, seconds: float) -> TableView:
+        """Return a fresh view as soon as `view` is out of date, or after `seconds`."""
         with trio.move_on_after(seconds):
-            await news(events, view)
+            await wait_for_change(events, view)
         return await self._node.view()
 
-    async def _do(self, moves: Sequence[Move], view: TableView) -> bool:
-        """Submit what the moves mean, together; say whether the last of them was done."""
+    async def _submit_moves(self, moves: Sequence[Move], view: TableView) -> bool:
+        """Submit the moves as one batch, and return True if the last one succeeded."""
         operations = operations_of(moves, view, self._rules)
         if not operations:
             return False
-        answers = await _submit_or_look_again(self._node, operations)
+        answers = await _try_submit(self._node, operations)
         return bool(answers) and answers[-1].receipt.code == 0
 
 
-async def _submit_or_look_again(
+async def _try_submit(
     node: NodeAccess, operations: Sequence[AnyOperation]
-) -> list[Answer]:
-    """Submit operations for a robot; it gets no answers when the node could not tell.
+) -> list[SubmissionResult]:
+    """Submit a bot's operations and return their results, or [] if the results are unknown.
 
-    The node may have been far behind and fetched the table: what became of them is to be seen there.
+    They are unknown if the node caught up by state sync meanwhile. The next view shows their
+    effect.
 
     Raises:
-        NodeEndedError: There is no node any more.
+        NodeEndedError: The node stopped.
     """
     try:
         return await node.submit(operations)
     except NodeEndedError:
         raise
     except OperatorError as error:
-        log.info("a robot's moves stay without an answer reason=%s", error)
+        log.info("bot operations have no result reason=%s", error)
         return []

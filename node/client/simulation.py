@@ -1,8 +1,8 @@
-"""Strategies played offline: whole sittings through the real game, with seeded dice.
+"""Play betting strategies offline, using the real game engine and seeded dice.
 
-All strategies sit at one table, so they see the same dice. Beside them sits a keeper, whom the bank
-stakes, with a bet that makes the dice roll; the table's timer throws. Receipts, results and the
-comparison of all books after every block are on, as at any table.
+All strategies sit at one table, so they see the same rolls. An extra house player, funded by the
+bank, keeps a bet up so that the table's timer rolls the dice. Receipts, roll results and the
+ledger check after every block work as at a real table.
 """
 
 from collections.abc import Sequence
@@ -12,7 +12,7 @@ import msgspec
 
 from consensus.encoding import Digest, digest
 from node.client.bots import operations_of
-from node.client.strategies import LINES_TO_THROW, STRATEGIES
+from node.client.strategies import SHOOTER_BETS, STRATEGIES
 from node.client.strategies.moves import Strategy
 from node.game.operations import CreateSession, Operation, Sit, Tick
 from node.game.params import CHIPS_MAX, TIMER_MS_MAX, GameParams
@@ -23,50 +23,60 @@ from node.game.session import GameSession, Phase
 from node.game.state import GameState
 from node.views.table import TableView, build_view
 
-KEEPER = "keeper"
-KEEPER_CHIPS = 10**9
+HOUSE_PLAYER = "keeper"
+HOUSE_PLAYER_CHIPS = 10**9
 BLOCK_MS = 1_000
 _NO_ROOT = Digest(bytes(32))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SimulationPlan:
-    """What to simulate: `hands` in all, in sittings of `sitting` hands with `buy_in` chips each.
+    """Configuration of a strategy simulation.
 
-    `params` are a table's own terms; its timers, bank and buy-in do not count here.
+    Attributes:
+        params: The table parameters. Their timers, bank and buy-in are overridden.
+        rules: The rules of the game.
+        names: The strategies to compare.
+        hands: The total number of hands to play.
+        session_hands: The number of hands after which the bankrolls are reset.
+        buy_in: The chips that each strategy has at the start of a session.
+        seed: Determines the dice and the choices of random strategies.
     """
 
     params: GameParams
     rules: GameRules
     names: tuple[str, ...]
     hands: int
-    sitting: int
+    session_hands: int
     buy_in: int
     seed: int
 
 
 @dataclass(slots=True)
 class StrategyOutcome:
-    """What one strategy came to. `money[i]` holds its chips in sitting i, bets included.
+    """Results of one strategy over all simulated sessions.
 
-    It begins with the buy-in and has one entry after each hand. `ruined` counts the sittings in
-    which nothing of it lay on the layout and its rack did not hold what it wanted to bet; it bets
-    no more then. `refused` counts other refusals.
+    Attributes:
+        name: The name of the strategy.
+        bankrolls: One list per session: the buy-in, then the chips after each hand, including bets.
+        ruined: The number of sessions in which the strategy had no bets up and could not afford its
+            next one. It stops betting for the rest of such a session.
+        refused: The number of its operations that were rejected for any other reason.
     """
 
     name: str
-    money: list[list[int]] = field(default_factory=list)
+    bankrolls: list[list[int]] = field(default_factory=list)
     ruined: int = 0
     refused: int = 0
 
     def final(self) -> list[int]:
-        """Return what it left each sitting with, in ascending order."""
-        return sorted(sitting[-1] for sitting in self.money)
+        """Return the bankroll at the end of each session, in ascending order."""
+        return sorted(session[-1] for session in self.bankrolls)
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """All outcomes, in the order of the plan's names, and how much was played."""
+    """Outcome of each simulated strategy, in plan order, with the totals of hands and rolls."""
 
     outcomes: tuple[StrategyOutcome, ...]
     hands: int
@@ -74,20 +84,20 @@ class Result:
 
 
 def simulate(plan: SimulationPlan) -> Result:
-    """Play the plan; the same plan has the same result on every machine."""
+    """Run the simulation. The same plan gives the same result on every machine."""
     outcomes = tuple(map(StrategyOutcome, plan.names))
     hands = rolls = number = 0
     while hands < plan.hands:
-        sitting = _Sitting(plan, outcomes, number)
-        sitting.play(min(plan.sitting, plan.hands - hands))
-        hands += sitting.hands
-        rolls += sitting.rolls
+        session = _SimulatedSession(plan, outcomes, number)
+        session.play(min(plan.session_hands, plan.hands - hands))
+        hands += session.hands
+        rolls += session.rolls
         number += 1
     return Result(outcomes, hands, rolls)
 
 
-class _Sitting:
-    """One table from its genesis on: strategy i is player i, the keeper the last one."""
+class _SimulatedSession:
+    """One simulated session at a fresh table. Strategy i is player i; the house player is last."""
 
     def __init__(
         self, plan: SimulationPlan, outcomes: Sequence[StrategyOutcome], number: int
@@ -95,38 +105,38 @@ class _Sitting:
         game = NUMBERS[plan.rules.name]
         players = len(plan.names) + 1
         self.hands = self.rolls = 0
-        self._state = GameState.genesis(_terms(plan, game, players), players)
-        self._state.treasury.bank -= KEEPER_CHIPS
-        self._state.accounts[-1].chips += KEEPER_CHIPS
+        self._state = GameState.genesis(_simulation_params(plan, game, players), players)
+        self._state.treasury.bank -= HOUSE_PLAYER_CHIPS
+        self._state.accounts[-1].chips += HOUSE_PLAYER_CHIPS
         self._rules = plan.rules
         self._outcomes = outcomes
-        self._names = (*plan.names, KEEPER)
+        self._names = (*plan.names, HOUSE_PLAYER)
         self._seed = digest("simulate", plan.seed.to_bytes(8, "big") + number.to_bytes(8, "big"))
-        self._line = LINES_TO_THROW[game]
+        self._shooter_bet = SHOOTER_BETS[game]
         self._strategies: dict[int, Strategy] = {
-            player: STRATEGIES[game][name].make(plan.rules, _guess(self._seed, player))
+            player: STRATEGIES[game][name].make(plan.rules, _strategy_seed(self._seed, player))
             for player, name in enumerate(plan.names)
         }
         self._last: RollResult | None = None
         for outcome in outcomes:
-            outcome.money.append([plan.buy_in])
-        self._begin()
+            outcome.bankrolls.append([plan.buy_in])
+        self._begin_block()
         self._apply(players - 1, CreateSession(game), 0)
         for player in range(players):
             self._apply(player, Sit(0), 1 + player)
         self._state.end_block()
 
     def play(self, hands: int) -> None:
-        """Play so many hands, a block for each roll, and note the money after each hand."""
+        """Play `hands` hands, with one block per roll, recording the bankrolls after each hand."""
         while self.hands < hands:
-            self._begin()
+            self._begin_block()
             if self._session().phase == Phase.CLOSED:
                 self._settle()
             index = self._bet()
             self._apply(len(self._names) - 1, Tick(0), index)
             self._state.end_block()
 
-    def _begin(self) -> None:
+    def _begin_block(self) -> None:
         state = self._state
         state.begin_block(state.height + 1, state.time_ms + BLOCK_MS, can_close=True)
 
@@ -137,27 +147,30 @@ class _Sitting:
         if self._last.hand_ended:
             self.hands += 1
             for player, outcome in enumerate(self._outcomes):
-                outcome.money[-1].append(self._money(player))
+                outcome.bankrolls[-1].append(self._bankroll(player))
 
     def _bet(self) -> int:
-        """Let everybody bet; return how many operations that took."""
+        """Apply every player's bets for the next roll, and return the number of operations."""
         view = self._view()
         index = 0
         for player, strategy in list(self._strategies.items()):
-            own = replace(view, me=player)
-            poor = False
-            for operation in operations_of(strategy(own), own, self._rules):
+            player_view = replace(view, me=player)
+            is_short = False
+            for operation in operations_of(strategy(player_view), player_view, self._rules):
                 code = self._apply(player, operation, index)
                 index += 1
-                poor |= code == ReceiptCode.RACK
-                self._outcomes[player].refused += code not in {ReceiptCode.DONE, ReceiptCode.RACK}
-            if poor and not self._bets(player):
+                is_short |= code == ReceiptCode.NOT_ENOUGH_CHIPS
+                self._outcomes[player].refused += code not in {
+                    ReceiptCode.DONE,
+                    ReceiptCode.NOT_ENOUGH_CHIPS,
+                }
+            if is_short and not self._chips_on_layout(player):
                 self._outcomes[player].ruined += 1
                 del self._strategies[player]
-        keeper = replace(view, me=len(self._names) - 1)
-        if not self._rules.may_throw(view.board, keeper.own_bets):
-            for operation in operations_of((self._line,), keeper, self._rules):
-                self._apply(keeper.me, operation, index)
+        house_view = replace(view, me=len(self._names) - 1)
+        if not self._rules.may_shoot(view.board, house_view.own_bets):
+            for operation in operations_of((self._shooter_bet,), house_view, self._rules):
+                self._apply(house_view.me, operation, index)
                 index += 1
         return index
 
@@ -176,20 +189,20 @@ class _Sitting:
 
     def _session(self) -> GameSession:
         session = self._state.sessions[0]
-        assert session is not None, "nobody ends the game of a simulation"
+        assert session is not None, "the simulated game is never closed"
         return session
 
-    def _bets(self, player: int) -> int:
+    def _chips_on_layout(self, player: int) -> int:
         session = self._session()
         seat = session.seats[session.seat_of[player]]
         return 0 if seat is None else sum(bet.stake + bet.vig for bet in seat.bets.values())
 
-    def _money(self, player: int) -> int:
-        return self._state.accounts[player].chips + self._bets(player)
+    def _bankroll(self, player: int) -> int:
+        return self._state.accounts[player].chips + self._chips_on_layout(player)
 
 
-def _terms(plan: SimulationPlan, game: int, players: int) -> GameParams:
-    """Return the plan's terms with a bank that covers everything and timers that never wait."""
+def _simulation_params(plan: SimulationPlan, game: int, players: int) -> GameParams:
+    """Return the plan's parameters with a practically unlimited bank and no betting delays."""
     return msgspec.structs.replace(
         plan.params,
         buy_in=plan.buy_in,
@@ -198,11 +211,11 @@ def _terms(plan: SimulationPlan, game: int, players: int) -> GameParams:
         banker=0,
         betting_min_ms=0,
         betting_max_ms=0,
-        thrower_ms=0,
+        shooter_ms=0,
         absent_ms=TIMER_MS_MAX,
         rules=encode_choice(game, plan.rules.options),
     )
 
 
-def _guess(seed: bytes, player: int) -> int:
+def _strategy_seed(seed: bytes, player: int) -> int:
     return int.from_bytes(digest("simulate", seed + bytes((player,)))[:8], "big")

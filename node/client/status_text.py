@@ -1,4 +1,4 @@
-"""What is around the game that a terminal shows: the other games, and who keeps the table waiting."""
+"""Terminal messages about the table as a whole: open games, offline validators, quitting."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -8,85 +8,93 @@ from node.views.table import GameView, TableView
 
 @dataclass(frozen=True, slots=True)
 class QuitTexts:
-    """What it means to quit a terminal: `about` in the help, `after` when somebody has done it.
+    """Messages that explain what the terminal's `quit` command does.
 
-    `stops` says whether the node ends as well, `ends` whether the table does.
+    Attributes:
+        help: The description of `quit` in the help.
+        farewell: The message that is printed on quitting.
+        stops_node: Whether quitting also stops the node.
+        ends_table: Whether quitting ends the table.
     """
 
-    about: str
-    after: str
-    stops: bool = True
-    ends: bool = False
+    help: str
+    farewell: str
+    stops_node: bool = True
+    ends_table: bool = False
 
 
-STAYS = QuitTexts(
-    "leave the terminal; the node goes on and your bets stay",
-    "This node goes on, and `play` brings you back.",
-    stops=False,
+QUIT_DETACHES = QuitTexts(
+    "close this terminal; your node keeps running and your bets stay up",
+    "Your node keeps running. Come back with `bitcraps play`.",
+    stops_node=False,
 )
-STOPS = QuitTexts(
-    "stop here; your bets stay, and the same command brings you back",
-    "This node stops; the same command brings you back.",
+QUIT_STOPS_NODE = QuitTexts(
+    "stop your node; your bets stay up, and the same command rejoins",
+    "Your node is stopping. Run the same command to rejoin.",
 )
 
 
-def parting_texts(view: TableView, waiting: Sequence[str], parting: QuitTexts) -> Iterator[str]:
-    """Yield what becomes of the chips and bets of who quits; `waiting` lines are not done yet."""
-    if view.me >= 0 and not parting.ends:
-        own = view.own
-        bets = listed([f"{bet.name} {bet.stake:,}" for bet in own.bets])
-        yield f"Your {own.rack:,} chips{f' and your bets, {bets},' if bets else ''} stay at the table."
+def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts) -> Iterator[str]:
+    """Yield the lines that tell a quitting player what happens to their chips and bets.
+
+    `pending` lists the player's commands that have not been finalized yet.
+    """
+    if view.me >= 0 and not quit_texts.ends_table:
+        player = view.own
+        bets = join_names([f"{bet.name} {bet.stake:,}" for bet in player.bets])
+        and_bets = f" and your bets, {bets}," if bets else ""
+        yield f"Your {player.rack:,} chips{and_bets} stay at the table."
         if bets:
             yield (
-                "If you stay away, your seat is given up after a while: bets that may come down go back "
-                "to you, the others are paid to you when they are decided."
+                "Idle players lose their seat. Removable bets then go back to your "
+                "stack, and the others are paid to you if they win."
             )
-        if waiting:
-            yield f"Still done when the table goes on: {', '.join(waiting)}."
-        if parting.stops and own.votes and not view.tolerated and len(view.voters) > 1:
-            yield "The table needs every voter, so the others wait until you are back."
-    yield parting.after
+        if pending:
+            yield f"Still pending, and will go through when play resumes: {', '.join(pending)}."
+        if quit_texts.stops_node and player.votes and not view.tolerated and len(view.voters) > 1:
+            yield "This table needs every voting player, so the game pauses until you are back."
+    yield quit_texts.farewell
 
 
 def waiting_text(waits_for: int, away: Sequence[str]) -> str:
-    """Say for how many voters the table waits, and who is away (PROTOCOL 5)."""
-    voters = "1 more voter" if waits_for == 1 else f"{waits_for} more voters"
-    are = "is" if len(away) == 1 else "are"
-    return f"The table waits for {voters}: {listed(away)} {are} away."
+    """Return a message with the number of validators needed and those offline (PROTOCOL 5)."""
+    needed = "1 more voting player" if waits_for == 1 else f"{waits_for} more voting players"
+    verb = "is" if len(away) == 1 else "are"
+    return f"Waiting for {needed}: {join_names(away)} {verb} offline."
 
 
 def waiting_changes(before: TableView, after: TableView) -> list[str]:
-    """Return what is new about this node's vote and clock, or who is away, a sentence each."""
-    new = []
+    """Return a message for each change in this node's voting, its clock, or the quorum."""
+    messages = []
     if after.no_vote_text != before.no_vote_text:
-        new.append(as_sentence(after.no_vote_text or "this node votes again"))
+        messages.append(as_sentence(after.no_vote_text or "this node is voting again"))
     if after.clock_text != before.clock_text:
-        new.append(as_sentence(after.clock_text or "the clock of this computer is right again"))
-    if new:
-        return new
-    if (after.waits_for, after.away) == (before.waits_for, before.away):
+        messages.append(as_sentence(after.clock_text or "this computer's clock is correct again"))
+    if messages:
+        return messages
+    if (after.quorum_shortfall, after.offline) == (before.quorum_shortfall, before.offline):
         return []
-    if after.waits_for:
-        return [waiting_text(after.waits_for, after.away)]
-    return ["Enough voters are back: the table goes on."] if before.waits_for else []
+    if after.quorum_shortfall:
+        return [waiting_text(after.quorum_shortfall, after.offline)]
+    return ["Enough players are back online. Play resumes."] if before.quorum_shortfall else []
 
 
 def games_text(view: TableView) -> str:
-    """Return a line for each open game, the one that is shown marked."""
+    """Return one line per open game, with a `*` next to the game that is displayed."""
     lines = [_game_text(game, view) for game in view.games]
     return "\n  ".join(lines) or "no game is open: `sit` opens one"
 
 
 def game_changes(before: TableView, after: TableView) -> list[str]:
-    """Return which games were opened and which have ended, a sentence each.
+    """Return a message for each game that was opened or ended between two views.
 
-    The first game of a table needs no words: it is what the terminal shows.
+    A table's only game is not announced, because the terminal already displays it.
     """
     old = {game.session: game for game in before.games}
     new = {game.session: game for game in after.games}
     opened = [
-        f"Game {session} is open, by {after.players[new[session].opener].name}: "
-        f"`sit {session}` to play, `game {session}` to watch."
+        f"{after.players[new[session].opener].name} opened game {session}: `sit "
+        f"{session}` to play, `game {session}` to watch."
         for session in new
         if session not in old and len(new) > 1
     ]
@@ -94,18 +102,18 @@ def game_changes(before: TableView, after: TableView) -> list[str]:
 
 
 def _game_text(game: GameView, view: TableView) -> str:
-    players = listed([view.players[player].name for player in game.seated]) or "nobody"
-    mark = "*" if game.session == view.session else " "
+    players = join_names([view.players[player].name for player in game.seated]) or "nobody"
+    marker = "*" if game.session == view.session else " "
     state = f"{game.layout:,} chips on the layout" if game.betting else "the dice are out"
-    return f"{mark} game {game.session}: {players}; roll {game.rolls}, {state}"
+    return f"{marker} game {game.session}: {players}; roll {game.rolls}, {state}"
 
 
 def as_sentence(clause: str) -> str:
-    """Return a clause as a sentence of its own."""
+    """Capitalize a clause and end it with a period."""
     return f"{clause[:1].upper()}{clause[1:]}."
 
 
-def listed(names: Sequence[str]) -> str:
-    """Return names as a sentence holds them: `anna, ben and carla`."""
-    *most, last = names or [""]
-    return f"{', '.join(most)} and {last}" if most else last
+def join_names(names: Sequence[str]) -> str:
+    """Join names as an English list, such as `anna, ben and carla`."""
+    *leading, last = names or [""]
+    return f"{', '.join(leading)} and {last}" if leading else last

@@ -1,1 +1,1 @@
-"""The replicated game: sessions, players, treasury. Knows no peer and no clock."""
+"""Replicated game state: sessions, accounts and the bank, with no network or clock access."""

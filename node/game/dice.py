@@ -1,25 +1,25 @@
-"""Dice from a seed, every side exactly as likely as it should be (PROTOCOL 11.6)."""
+"""Derive unbiased dice from a random seed (PROTOCOL 11.6)."""
 
 from consensus.encoding import digest
 
 SIDES = 6
-_ACCEPTED = 252
-"""Bytes below this, the greatest multiple of 6 in a byte, give every side 42 times."""
+_UNBIASED_BYTE_LIMIT = 252
+"""Only bytes below this multiple of 6 are used, so each face has 42 byte values."""
 
 
-def throw(seed: bytes, dice: int, tag: str) -> tuple[int, ...]:
-    """Return so many dice of a seed of 32 uniform bytes.
+def roll_dice(seed: bytes, count: int, tag: str) -> tuple[int, ...]:
+    """Return `count` unbiased dice derived from a uniformly random 32-byte seed.
 
-    Bytes that would favour a side are passed over; when none is left, the seed is expanded by
-    hashing it with a counter under the game's tag, so there are always enough dice.
+    Bytes that would bias the result are skipped (rejection sampling). If the seed runs out, more
+    bytes come from hashing it with a counter under the game's hash `tag`.
     """
-    thrown: list[int] = []
-    stream, block = seed, 0
+    faces: list[int] = []
+    stream, counter = seed, 0
     while True:
         for byte in stream:
-            if byte < _ACCEPTED:
-                thrown.append(byte % SIDES + 1)
-                if len(thrown) == dice:
-                    return tuple(thrown)
-        block += 1
-        stream = digest(tag, seed + block.to_bytes(4, "big"))
+            if byte < _UNBIASED_BYTE_LIMIT:
+                faces.append(byte % SIDES + 1)
+                if len(faces) == count:
+                    return tuple(faces)
+        counter += 1
+        stream = digest(tag, seed + counter.to_bytes(4, "big"))

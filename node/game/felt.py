@@ -1,7 +1,7 @@
-"""The felt for whoever draws it: every bet that a seat could make now, or why it can't.
+"""Describe the betting layout for a user interface: which bets are open, and their limits.
 
-A page shows what is open and with which stakes without knowing a rule: it is all asked here, of the
-same checks that a block will apply.
+The web UI contains no game rules. This module derives everything it shows from the same checks that
+block execution applies.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,13 +14,13 @@ from node.game.rules import BetKey, Bets, Board, GameRules, Refusal
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Box:
-    """One bet of the felt. `name` is what a player types to make it, without the amount.
+class BettingArea:
+    """One betting area of the layout, as it applies to one seat right now.
 
-    `closed` says why nothing may be put on it now, and is empty if something may: then `least` more
-    chips, and from there on any multiple of `step`. No more than `most` may lie there in all, which is
-    0 if the bet is closed whatever lies there. `pays` is to 1, as the board is now. Bets of one `group`
-    belong together.
+    `name` is the command that makes the bet, without the amount. Related bets share a `group`.
+    `pays` is the current payout, to 1. `closed_reason` explains why the bet cannot be made now, and
+    is empty if it can. The player may add `min_bet` chips, or more in multiples of `step`. The
+    total on the bet cannot exceed `max_bet`, which is 0 if the bet is closed for any amount.
     """
 
     name: str
@@ -29,14 +29,14 @@ class Box:
     number: int
     pays: str
     rule: str
-    closed: str
-    least: int
-    most: int
+    closed_reason: str
+    min_bet: int
+    max_bet: int
     step: int
 
 
 class BoxLabel(NamedTuple):
-    """What is printed on a box; `step` is the least stake that always pays in whole chips."""
+    """The label of a betting area. `step` is the smallest stake that pays in whole chips."""
 
     key: BetKey
     name: str
@@ -46,37 +46,39 @@ class BoxLabel(NamedTuple):
 
 
 @lru_cache(maxsize=8)
-def prints_of(rules: GameRules) -> tuple[BoxLabel, ...]:
-    """Return the bets of a game that prints the same on its felt whatever happens."""
+def static_box_labels(rules: GameRules) -> tuple[BoxLabel, ...]:
+    """Return the betting area labels of a game whose layout does not depend on the board."""
     return tuple(
-        BoxLabel(key, offer.name, offer.pays, offer.rule, rules.exposure(offer.board, key, 0).unit)
-        for offer in rules.offers()
-        for key, _ in offer.bets
+        BoxLabel(key, entry.name, entry.pays, entry.rule, rules.exposure(entry.board, key, 0).unit)
+        for entry in rules.bet_catalog()
+        for key, _ in entry.bets
     )
 
 
-def boxes(rules: GameRules, board: Board, bets: Bets, prints: Iterable[BoxLabel]) -> Iterator[Box]:
-    """Yield what a seat with these bets finds in each of the printed boxes."""
-    for key, name, pays, rule, step in prints:
-        lies = bets[key].stake if key in bets else 0
-        least, refusal = step, rules.check_bet(board, bets, key, step)
-        if (limit := _limit_of(refusal)) > lies + step:
-            least = -(-limit // step) * step - lies
-            refusal = rules.check_bet(board, bets, key, least)
-        yield Box(
+def boxes(
+    rules: GameRules, board: Board, bets: Bets, labels: Iterable[BoxLabel]
+) -> Iterator[BettingArea]:
+    """Yield a `BettingArea` with the current limits for each label, for a seat that has `bets`."""
+    for key, name, pays, rule, step in labels:
+        current_stake = bets[key].stake if key in bets else 0
+        min_bet, refusal = step, rules.check_bet(board, bets, key, step)
+        if (limit := _limit_of(refusal)) > current_stake + step:
+            min_bet = -(-limit // step) * step - current_stake
+            refusal = rules.check_bet(board, bets, key, min_bet)
+        yield BettingArea(
             name=name,
             group=rules.kind_names[key.kind],
             kind=key.kind,
             number=key.number,
             pays=pays,
             rule=rule,
-            closed="" if refusal is None else rules.describe(refusal),
-            least=least,
-            most=_limit_of(rules.check_bet(board, bets, key, CHIPS_MAX // step * step)),
+            closed_reason="" if refusal is None else rules.describe(refusal),
+            min_bet=min_bet,
+            max_bet=_limit_of(rules.check_bet(board, bets, key, CHIPS_MAX // step * step)),
             step=step,
         )
 
 
 def _limit_of(refusal: Refusal | None) -> int:
-    """Return the least or the most that may lie there, if it was refused for that, else 0."""
+    """Return the minimum or maximum stake that a refusal reports, or 0 if it has none."""
     return refusal.values[3] if refusal is not None and len(refusal.values) == 4 else 0

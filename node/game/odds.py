@@ -1,11 +1,12 @@
-"""The exact odds of a game: what every bet of a table is worth, as fractions.
+"""Compute the exact odds and house edge of a game's bets, as fractions.
 
-An absorbing Markov chain whose steps are the rules themselves: it bets through `check_bet`, rolls
-through `settle` and `advance`, and follows every layout until all its bets are decided. No
-probability is typed anywhere: the outcomes have weights, the rest is counted.
+The analyzer builds an absorbing Markov chain from the rules themselves. It places bets with
+`check_bet`, rolls with `settle` and `advance`, and continues until every bet is decided. The
+outcome weights are its only probability input.
 
-A state holds what its bets can see of the board, so the chain is finite; expected visits are solved
-component by component in the order in which play can reach them.
+A state contains only the part of the board that its bets depend on, so the chain is finite.
+Expected visit counts are solved for one strongly connected component at a time, in topological
+order.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,19 +16,19 @@ from math import isqrt
 from typing import NamedTuple, TypeAlias
 
 from node.game.params import BASIS
-from node.game.parsing import spoken
+from node.game.parsing import tokenize
 from node.game.position_cache import rake_of
-from node.game.rules import Bet, BetKey, Board, GameRules, Offer, Refusal
+from node.game.rules import Bet, BetKey, Board, CatalogEntry, GameRules, Refusal
 
 EDGE_MAX = Fraction(1, 4)
-"""A bet that costs more of its stake than this is refused at a table's creation."""
+"""The highest house edge that a new table may have on any bet."""
 STATES_MAX = 100_000
-"""A layout with more states takes minutes; the largest bet alone has about 1,500."""
+"""Larger chains take minutes to solve. The largest single bet has about 1,500 states."""
 DECIMALS = 6
 CHIPS_WITH_RAKE = 100
-"""At least so many are bet where wins pay a rake: of a small win it is nothing, rounded down."""
+"""The minimum stake analyzed when there is a rake, which rounds down to 0 on a small win."""
 AMOUNTS_TRIED = 12
-"""Odds pay exactly in units below this: one of so few chips is taken if any are."""
+"""Amounts below this are tried on a refused wager. Every odds bet has a smaller unit."""
 
 Wager: TypeAlias = tuple[BetKey, int]
 """A bet and its stake in chips."""
@@ -35,11 +36,15 @@ Wager: TypeAlias = tuple[BetKey, int]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BetStatistics:
-    """What a bet, or several together, is worth until all are decided.
+    """Exact statistics of one bet or a group of bets, played until all are decided.
 
-    Win, lose and push are about the net of all. The edge is the expected loss for each chip put
-    on, vig and rake included; the variance is that of the net for each chip. `rolls` are those with
-    chips on the layout.
+    Attributes:
+        win: The probability that the net result is positive.
+        lose: The probability that it is negative.
+        push: The probability that it is zero.
+        edge: The expected loss per chip wagered, including vig and rake.
+        rolls: The expected number of rolls with chips on the layout.
+        variance: The variance of the net result per chip wagered.
     """
 
     win: Fraction
@@ -51,10 +56,11 @@ class BetStatistics:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Row:
-    """One line of the table of odds: fractions in lowest terms as text, and the deviation.
+class OddsRow:
+    """One row of the odds table, with each statistic as a fraction in lowest terms.
 
-    They are those of so many `chips` on the bet: a vig or rake is in whole chips.
+    `standard_deviation` is a decimal. The figures are for a stake of `chips`, which matters because
+    vig and rake are rounded to whole chips.
     """
 
     bet: str
@@ -71,7 +77,7 @@ class Row:
 
 
 class _State(NamedTuple):
-    """A moment between two rolls. `net` and `wagered` are chips so far."""
+    """A Markov chain state between two rolls. `net` and `wagered` are running chip totals."""
 
     board: Board
     layout: tuple[tuple[BetKey, Bet], ...]
@@ -80,71 +86,84 @@ class _State(NamedTuple):
     wagered: int
 
 
-_Steps: TypeAlias = Mapping[_State, Mapping[_State, int]]
-"""From each state to the next ones, by weight; a state where all is decided has no steps."""
+_Transitions: TypeAlias = Mapping[_State, Mapping[_State, int]]
+"""Each state's successors with their weights. A final state has no successors."""
 
 
-def figures(rules: GameRules, wagers: Sequence[Wager], rake_bp: int = 0) -> BetStatistics | str:
-    """Return what the wagers are worth together, or the sentence why they cannot be played.
+def wager_statistics(
+    rules: GameRules, wagers: Sequence[Wager], rake_bp: int = 0
+) -> BetStatistics | str:
+    """Return the combined statistics of the wagers, or an error message.
 
-    Each is made once, at the first moment when the rules take it; one that no moment is left for is
-    not made. Where the moment is there and only the amount is wrong, none of this is played. A bet
-    that stays up after a win counts as decided and comes down. `rake_bp` is that of the table.
+    Each wager is made once, as soon as the rules accept it, and is skipped on paths where that can
+    no longer happen. It is an error if a wager can never be made, or is refused only because of its
+    amount. A bet that would stay up after a win is treated as decided and taken down.
+
+    Args:
+        rules: The game's rules.
+        wagers: The bets to make, with their stakes.
+        rake_bp: The table's rake, in basis points.
     """
-    chain = _Chain(rules, rake_bp)
-    steps = chain.explore(_State(rules.opening_board(), (), tuple(wagers), 0, 0))
-    if steps is None:
-        return f"these bets have over {STATES_MAX} states together: leave some out"
-    if never := [key for key, _ in wagers if key not in chain.made]:
-        return chain.why_never(never[0])
-    return chain.wrong_amount or _figures(steps, chain.throws)
+    chain = _ChainBuilder(rules, rake_bp)
+    transitions = chain.explore(_State(rules.opening_board(), (), tuple(wagers), 0, 0))
+    if transitions is None:
+        return f"these bets have over {STATES_MAX} states together: analyze fewer at once"
+    if never_placed := [key for key, _ in wagers if key not in chain.placed]:
+        return chain.never_placed_reason(never_placed[0])
+    return chain.amount_error or _chain_statistics(transitions, chain.total_weight)
 
 
-def analyse(rules: GameRules, rake_bp: int = 0) -> tuple[Row, ...]:
-    """Return the odds of every bet that a table with these rules takes."""
-    offers = rules.offers()
+def analyze(rules: GameRules, rake_bp: int = 0) -> tuple[OddsRow, ...]:
+    """Return an odds table row for every bet that these rules offer."""
+    entries = rules.bet_catalog()
     if rake_bp:
-        offers = [_times(rules, offer, -(-CHIPS_WITH_RAKE // _chips(offer))) for offer in offers]
-    return tuple(_row(offer, _chips(offer), figures_of(rules, offer, rake_bp)) for offer in offers)
+        entries = [
+            _scale_stakes(rules, entry, -(-CHIPS_WITH_RAKE // _total_stake(entry)))
+            for entry in entries
+        ]
+    return tuple(
+        _odds_row(entry, _total_stake(entry), entry_statistics(rules, entry, rake_bp))
+        for entry in entries
+    )
 
 
-def _chips(offer: Offer) -> int:
-    return sum(bet.stake for _, bet in offer.bets)
+def _total_stake(entry: CatalogEntry) -> int:
+    return sum(bet.stake for _, bet in entry.bets)
 
 
-def _times(rules: GameRules, offer: Offer, times: int) -> Offer:
-    """Return the offer with so many times its stakes."""
-    more = ((key, bet.stake * times, bet.working) for key, bet in offer.bets)
-    bets = ((key, Bet(stake, 0, called, rules.vig(key, stake))) for key, stake, called in more)
-    return offer._replace(bets=tuple(bets))
+def _scale_stakes(rules: GameRules, entry: CatalogEntry, factor: int) -> CatalogEntry:
+    """Return a copy of the catalog entry with its stakes multiplied by `factor`."""
+    scaled = ((key, bet.stake * factor, bet.working) for key, bet in entry.bets)
+    bets = ((key, Bet(stake, 0, working, rules.vig(key, stake))) for key, stake, working in scaled)
+    return entry._replace(bets=tuple(bets))
 
 
-def analyse_wagers(
+def analyze_wagers(
     rules: GameRules, texts: Sequence[str], rake_bp: int = 0
-) -> tuple[Row, ...] | str:
-    """Return the odds of `BET:CHIPS` texts played together, or what is wrong with one."""
+) -> tuple[OddsRow, ...] | str:
+    """Return the odds row for `BET:CHIPS` strings played together, or an error message."""
     wagers = parse_wagers(rules, texts)
     if isinstance(wagers, str):
         return wagers
-    found = figures(rules, wagers, rake_bp)
-    if isinstance(found, str):
-        return found
+    statistics = wager_statistics(rules, wagers, rake_bp)
+    if isinstance(statistics, str):
+        return statistics
     name = " + ".join(texts)
-    offer = Offer(name, "together", "each until it is decided", (), ())
-    return (_row(offer, sum(chips for _, chips in wagers), found),)
+    entry = CatalogEntry(name, "combined", "each bet is played until it is decided", (), ())
+    return (_odds_row(entry, sum(chips for _, chips in wagers), statistics),)
 
 
 def parse_wagers(rules: GameRules, texts: Sequence[str]) -> tuple[Wager, ...] | str:
-    """Return the wagers of texts such as `big:10` or `total 9:12`, or what is wrong with one."""
+    """Parse strings such as `big:10` or `total 9:12` into wagers, or return an error message."""
     wagers: dict[BetKey, int] = {}
-    for _ in range(2):  # odds may be named before the bet that they stand behind
+    for _ in range(2):  # Parse twice, because odds may be listed before their flat bet.
         bets = {key: Bet(stake, 0) for key, stake in wagers.items()}
         wagers = {}
         for text in texts:
             name, colon, chips = text.rpartition(":")
             if not colon:
-                return f"{text!r} is not BET:CHIPS"
-            parsed = rules.parse_bet([*spoken(name), chips], rules.opening_board(), bets)
+                return f"{text!r} is not in the form BET:CHIPS"
+            parsed = rules.parse_bet([*tokenize(name), chips], rules.opening_board(), bets)
             if isinstance(parsed, str):
                 return parsed
             for key, stake in parsed:
@@ -153,105 +172,110 @@ def parse_wagers(rules: GameRules, texts: Sequence[str]) -> tuple[Wager, ...] | 
     return tuple(wagers.items())
 
 
-def problem(rules: GameRules, rake_bp: int = 0) -> str | None:
-    """Say why a table may not be created with these rules and this rake, or None.
+def validate_house_edge(rules: GameRules, rake_bp: int = 0) -> str | None:
+    """Return an error message if any bet's house edge is outside 0% to 25%, or None.
 
-    A bet's edge must be for the house, also where a win is too small for a rake, and no more than
-    25 % with all of the rake. It takes about a second, with a rake two.
+    The lower bound is checked without the rake, because small wins pay none. The upper bound is
+    checked with the full rake. The check takes about one second, or two with a rake, and is skipped
+    if `rules.allows_unsound` is set.
     """
     if rules.allows_unsound:
         return None
-    for offer in rules.offers():
-        edge, with_rake = figures_of(rules, offer).edge, ""
+    for entry in rules.bet_catalog():
+        edge, with_rake = entry_statistics(rules, entry).edge, ""
         if edge >= 0 and rake_bp:
-            edge = figures_of(rules, _times(rules, offer, BASIS), rake_bp).edge
+            edge = entry_statistics(rules, _scale_stakes(rules, entry, BASIS), rake_bp).edge
             with_rake = ", rake included"
         if not 0 <= edge <= EDGE_MAX:
             return (
-                f"{offer.name} at {offer.pays} has a house edge of {_decimal(edge * 100, 2)} %"
-                f"{with_rake}, outside 0 to 25 %; allow_unsound = 1 takes it all the same"
+                f"{entry.name} at {entry.pays} has a house edge of {_decimal(edge * 100, 2)} %"
+                f"{with_rake}, outside 0 to 25 %; set allow_unsound=1 to allow it"
             )
     return None
 
 
-def figures_of(rules: GameRules, offer: Offer, rake_bp: int = 0) -> BetStatistics:
-    """Return what the bets of an offer are worth together, from the moment of its board on."""
-    paid = sum(bet.stake + bet.vig for _, bet in offer.bets)
-    chain = _Chain(rules, rake_bp)
-    steps = chain.explore(_State(offer.board, offer.bets, (), -paid, paid))
-    assert steps is not None, f"{offer.name} alone has over {STATES_MAX} states"
-    return _figures(steps, chain.throws)
+def entry_statistics(rules: GameRules, entry: CatalogEntry, rake_bp: int = 0) -> BetStatistics:
+    """Return the combined statistics of a catalog entry's bets, starting from its board."""
+    paid = sum(bet.stake + bet.vig for _, bet in entry.bets)
+    chain = _ChainBuilder(rules, rake_bp)
+    transitions = chain.explore(_State(entry.board, entry.bets, (), -paid, paid))
+    assert transitions is not None, f"{entry.name} alone has over {STATES_MAX} states"
+    return _chain_statistics(transitions, chain.total_weight)
 
 
-def _row(offer: Offer, chips: int, found: BetStatistics) -> Row:
-    return Row(
-        bet=offer.name,
+def _odds_row(entry: CatalogEntry, chips: int, statistics: BetStatistics) -> OddsRow:
+    return OddsRow(
+        bet=entry.name,
         chips=chips,
-        pays=offer.pays,
-        rule=offer.rule,
-        win=str(found.win),
-        lose=str(found.lose),
-        push=str(found.push),
-        house_edge=str(found.edge),
-        expected_rolls=str(found.rolls),
-        variance=str(found.variance),
-        standard_deviation=_decimal_root(found.variance),
+        pays=entry.pays,
+        rule=entry.rule,
+        win=str(statistics.win),
+        lose=str(statistics.lose),
+        push=str(statistics.push),
+        house_edge=str(statistics.edge),
+        expected_rolls=str(statistics.rolls),
+        variance=str(statistics.variance),
+        standard_deviation=_decimal_root(statistics.variance),
     )
 
 
 def _decimal(value: Fraction, places: int) -> str:
-    """Return a fraction as a decimal text, rounded to the nearest."""
+    """Format a fraction as a decimal, rounded to the nearest of `places` digits."""
     units = round(value * 10**places)
-    whole, rest = divmod(abs(units), 10**places)
-    return f"{'-' if units < 0 else ''}{whole}.{rest:0{places}d}"
+    integer_part, fraction_digits = divmod(abs(units), 10**places)
+    return f"{'-' if units < 0 else ''}{integer_part}.{fraction_digits:0{places}d}"
 
 
 def _decimal_root(value: Fraction) -> str:
-    """Return the square root of a fraction as a decimal text, rounded down."""
-    whole, rest = divmod(isqrt(int(value * 10 ** (2 * DECIMALS))), 10**DECIMALS)
-    return f"{whole}.{rest:0{DECIMALS}d}"
+    """Format the square root of a fraction as a decimal, rounded down."""
+    integer_part, fraction_digits = divmod(isqrt(int(value * 10 ** (2 * DECIMALS))), 10**DECIMALS)
+    return f"{integer_part}.{fraction_digits:0{DECIMALS}d}"
 
 
-class _Chain:
-    """The steps of play for one set of wagers, and what was learnt on the way."""
+class _ChainBuilder:
+    """Builds the Markov chain for one set of wagers, and records why wagers were refused."""
 
     def __init__(self, rules: GameRules, rake_bp: int) -> None:
         self._rules = rules
         self._rake_bp = rake_bp
-        self.throws = sum(rules.outcome_weights)
-        self.made: dict[BetKey, None] = {}
-        self.wrong_amount = ""
-        """Why a wager was refused that would have been taken with other chips."""
+        self.total_weight = sum(rules.outcome_weights)
+        self.placed: dict[BetKey, None] = {}
+        self.amount_error = ""
+        """The message for a wager that was refused only because of its amount, or ""."""
         self._refusals: dict[BetKey, dict[int, Refusal]] = {}
-        self._waiting: dict[tuple[Board, tuple[Wager, ...]], bool] = {}
+        self._can_place_cache: dict[tuple[Board, tuple[Wager, ...]], bool] = {}
 
-    def explore(self, start: _State) -> _Steps | None:
-        """Return the chain from a state on, or None when it is too large."""
-        steps: dict[_State, dict[_State, int]] = {}
-        waiting = [self._placed(start)]
-        while waiting:
-            state = waiting.pop()
-            if state in steps:
+    def explore(self, start: _State) -> _Transitions | None:
+        """Return the transitions reachable from `start`, or None if over `STATES_MAX` states."""
+        transitions: dict[_State, dict[_State, int]] = {}
+        frontier = [self._place_pending(start)]
+        while frontier:
+            state = frontier.pop()
+            if state in transitions:
                 continue
-            if len(steps) == STATES_MAX:
+            if len(transitions) == STATES_MAX:
                 return None
-            following: dict[_State, int] = {}
-            steps[state] = following
+            successors: dict[_State, int] = {}
+            transitions[state] = successors
             if not state.layout and not state.pending:
                 continue
             for outcome, weight in enumerate(self._rules.outcome_weights):
-                after = self._rolled(state, outcome)
-                following[after] = following.get(after, 0) + weight
-                waiting.append(after)
-        return steps
+                after = self._after_roll(state, outcome)
+                successors[after] = successors.get(after, 0) + weight
+                frontier.append(after)
+        return transitions
 
-    def why_never(self, key: BetKey) -> str:
-        """Say why a wager was never made: the refusal that was not there from the beginning."""
+    def never_placed_reason(self, key: BetKey) -> str:
+        """Return the message that explains why a wager could never be made.
+
+        The second distinct refusal is preferred, because the first may only reflect the opening
+        board.
+        """
         refusals = list(self._refusals[key].values())
         return self._rules.describe(refusals[min(1, len(refusals) - 1)])
 
-    def _rolled(self, state: _State, outcome: int) -> _State:
-        """Return the state after a roll and the bets that it lets be made."""
+    def _after_roll(self, state: _State, outcome: int) -> _State:
+        """Return the state after an outcome, with any newly allowed wagers placed."""
         bets = dict(state.layout)
         net = state.net
         for row in self._rules.settle(state.board, bets, outcome):
@@ -262,120 +286,129 @@ class _Chain:
             elif row.left:
                 bets[row.key] = Bet(row.left, 0, bet.working, row.left_vig)
         board, _ = self._rules.advance(state.board, outcome)
-        return self._placed(_State(board, tuple(bets.items()), state.pending, net, state.wagered))
+        return self._place_pending(
+            _State(board, tuple(bets.items()), state.pending, net, state.wagered)
+        )
 
-    def _placed(self, state: _State) -> _State:
-        """Return the state after making every pending wager that the rules take now."""
+    def _place_pending(self, state: _State) -> _State:
+        """Return the state after placing every pending wager that the rules now accept."""
         bets = dict(state.layout)
         net, wagered = state.net, state.wagered
-        waiting = []
+        still_pending = []
         for key, stake in state.pending:
-            if key not in bets and self._takes(state.board, bets, key, stake):
+            if key not in bets and self._accepts(state.board, bets, key, stake):
                 bets[key] = bet = Bet(stake, 0, 0, self._rules.vig(key, stake))
                 net -= stake + bet.vig
                 wagered += stake + bet.vig
             else:
-                waiting.append((key, stake))
-        pending = tuple(waiting)
-        if pending and not bets and not self._is_time_left(state.board, pending):
+                still_pending.append((key, stake))
+        pending = tuple(still_pending)
+        if pending and not bets and not self._can_place_later(state.board, pending):
             pending = ()
-        return self._seen(_State(state.board, tuple(sorted(bets.items())), pending, net, wagered))
+        return self._canonical(
+            _State(state.board, tuple(sorted(bets.items())), pending, net, wagered)
+        )
 
-    def _seen(self, state: _State) -> _State:
-        """Return the one state for all that look the same to the bets in it and to come."""
+    def _canonical(self, state: _State) -> _State:
+        """Return the state with its board reduced to what its placed and pending bets use."""
         keys = [key for key, _ in (*state.layout, *state.pending)]
-        return state._replace(board=self._rules.seen(state.board, keys))
+        return state._replace(board=self._rules.visible_board(state.board, keys))
 
-    def _takes(self, board: Board, bets: Mapping[BetKey, Bet], key: BetKey, stake: int) -> bool:
+    def _accepts(self, board: Board, bets: Mapping[BetKey, Bet], key: BetKey, stake: int) -> bool:
         refusal = self._rules.check_bet(board, bets, key, stake)
         if refusal is None:
-            self.made[key] = None
+            self.placed[key] = None
             return True
         self._refusals.setdefault(key, {}).setdefault(refusal.code, refusal)
-        if not self.wrong_amount and any(
+        if not self.amount_error and any(
             self._rules.check_bet(board, bets, key, amount) is None
             for amount in range(1, AMOUNTS_TRIED)
         ):
-            when = "".join(f" ({text})" for text in self._rules.board_texts(board)[:1])
-            self.wrong_amount = self._rules.describe(refusal) + when
+            board_note = "".join(f" ({text})" for text in self._rules.board_labels(board)[:1])
+            self.amount_error = self._rules.describe(refusal) + board_note
         return False
 
-    def _is_time_left(self, board: Board, pending: tuple[Wager, ...]) -> bool:
-        """Say whether a wager can still be made, now that no bet lies on the layout."""
+    def _can_place_later(self, board: Board, pending: tuple[Wager, ...]) -> bool:
+        """Return True if a pending wager is accepted on some reachable board with no bets up."""
         keys = [key for key, _ in pending]
-        start = self._rules.seen(board, keys)
-        known = self._waiting.get((start, pending))
-        if known is None:
-            boards, ahead, known = {start: None}, [start], False
-            while ahead and not known:
-                board = ahead.pop()
-                known = any(self._takes(board, {}, key, stake) for key, stake in pending)
+        start = self._rules.visible_board(board, keys)
+        is_possible = self._can_place_cache.get((start, pending))
+        if is_possible is None:
+            boards, frontier, is_possible = {start: None}, [start], False
+            while frontier and not is_possible:
+                board = frontier.pop()
+                is_possible = any(self._accepts(board, {}, key, stake) for key, stake in pending)
                 for outcome in range(len(self._rules.outcome_weights)):
-                    after = self._rules.seen(self._rules.advance(board, outcome)[0], keys)
+                    after = self._rules.visible_board(self._rules.advance(board, outcome)[0], keys)
                     if after not in boards:
                         boards[after] = None
-                        ahead.append(after)
-            self._waiting[start, pending] = known
-        return known
+                        frontier.append(after)
+            self._can_place_cache[start, pending] = is_possible
+        return is_possible
 
 
-def _figures(steps: _Steps, throws: int) -> BetStatistics:
-    """Return what the chain comes to, from the expected visits of its states."""
-    visits = _visits(steps, throws)
-    rolls = sum((visits[state] for state in steps if state.layout), Fraction(0))
-    ends = [(state.net, state.wagered, visits[state]) for state in steps if not steps[state]]
-    assert sum(chance for _, _, chance in ends) == 1
-    mean = sum((net * chance for net, _, chance in ends), Fraction(0))
-    wagered = sum((chips * chance for _, chips, chance in ends), Fraction(0))
-    square = sum((net * net * chance for net, _, chance in ends), Fraction(0))
+def _chain_statistics(transitions: _Transitions, total_weight: int) -> BetStatistics:
+    """Compute the bet statistics from the expected number of visits to each state."""
+    visits = _expected_visits(transitions, total_weight)
+    rolls = sum((visits[state] for state in transitions if state.layout), Fraction(0))
+    final_states = [
+        (state.net, state.wagered, visits[state]) for state in transitions if not transitions[state]
+    ]
+    assert sum(probability for _, _, probability in final_states) == 1
+    mean = sum((net * probability for net, _, probability in final_states), Fraction(0))
+    wagered = sum((chips * probability for _, chips, probability in final_states), Fraction(0))
+    mean_square = sum(
+        (net * net * probability for net, _, probability in final_states), Fraction(0)
+    )
     return BetStatistics(
-        win=sum((chance for net, _, chance in ends if net > 0), Fraction(0)),
-        lose=sum((chance for net, _, chance in ends if net < 0), Fraction(0)),
-        push=sum((chance for net, _, chance in ends if net == 0), Fraction(0)),
+        win=sum((probability for net, _, probability in final_states if net > 0), Fraction(0)),
+        lose=sum((probability for net, _, probability in final_states if net < 0), Fraction(0)),
+        push=sum((probability for net, _, probability in final_states if net == 0), Fraction(0)),
         edge=Fraction(-mean, wagered),
         rolls=rolls,
-        variance=Fraction(square - mean * mean, wagered * wagered),
+        variance=Fraction(mean_square - mean * mean, wagered * wagered),
     )
 
 
-def _visits(steps: _Steps, throws: int) -> dict[_State, Fraction]:
-    """Return how often each state is visited, on average; the first state is the start."""
-    inflow = dict.fromkeys(steps, Fraction(0))
-    inflow[next(iter(steps))] = Fraction(1)
+def _expected_visits(transitions: _Transitions, total_weight: int) -> dict[_State, Fraction]:
+    """Return the expected number of visits to each state, starting in the first state."""
+    inflow = dict.fromkeys(transitions, Fraction(0))
+    inflow[next(iter(transitions))] = Fraction(1)
     visits: dict[_State, Fraction] = {}
-    for component in reversed(_components(steps)):
-        visits.update(_solve(steps, throws, component, inflow))
+    for component in reversed(_components(transitions)):
+        visits.update(_solve(transitions, total_weight, component, inflow))
         members = dict.fromkeys(component)
         for state in component:
-            for after, weight in steps[state].items():
+            for after, weight in transitions[state].items():
                 if after not in members:
-                    inflow[after] += visits[state] * Fraction(weight, throws)
+                    inflow[after] += visits[state] * Fraction(weight, total_weight)
     return visits
 
 
 def _solve(
-    steps: _Steps,
-    throws: int,
+    transitions: _Transitions,
+    total_weight: int,
     component: Sequence[_State],
     inflow: Mapping[_State, Fraction],
 ) -> Iterator[tuple[_State, Fraction]]:
-    """Yield the visits of states that reach each other, by elimination without pivoting.
+    """Yield the expected visits to each state of one strongly connected component.
 
-    The matrix is one less a part of a stochastic matrix that play leaves, so no pivot is 0.
+    This is Gauss-Jordan elimination without pivoting. The matrix is the identity minus a
+    substochastic block that play eventually leaves, so no pivot is 0.
     """
     size = len(component)
-    at = {state: index for index, state in enumerate(component)}
+    index_of = {state: index for index, state in enumerate(component)}
     rows = [
         [Fraction(int(i == j)) for j in range(size)] + [inflow[state]]
         for i, state in enumerate(component)
     ]
     for state in component:
-        for after, weight in steps[state].items():
-            if after in at:
-                rows[at[after]][at[state]] -= Fraction(weight, throws)
+        for after, weight in transitions[state].items():
+            if after in index_of:
+                rows[index_of[after]][index_of[state]] -= Fraction(weight, total_weight)
     for i in range(size):
-        share = Fraction(1, rows[i][i])
-        rows[i] = [value * share if value else value for value in rows[i]]
+        inverse_pivot = Fraction(1, rows[i][i])
+        rows[i] = [value * inverse_pivot if value else value for value in rows[i]]
         for j in range(size):
             if j != i and (factor := rows[j][i]):
                 rows[j] = [
@@ -385,38 +418,38 @@ def _solve(
         yield state, row[size]
 
 
-def _components(steps: _Steps) -> list[list[_State]]:
-    """Return the strongly connected components, each after those that it can reach (Tarjan)."""
+def _components(transitions: _Transitions) -> list[list[_State]]:
+    """Return the strongly connected components in reverse topological order (Tarjan)."""
     order: dict[_State, int] = {}
     low: dict[_State, int] = {}
     path: list[_State] = []
     on_path: dict[_State, None] = {}
-    found: list[list[_State]] = []
-    for root in steps:
+    components: list[list[_State]] = []
+    for root in transitions:
         if root in order:
             continue
         order[root] = low[root] = len(order)
         path.append(root)
         on_path[root] = None
-        calls = [(root, iter(steps[root]))]
-        while calls:
-            state, ahead = calls[-1]
-            after = next(ahead, None)
-            if after is None:
-                calls.pop()
-                if calls:
-                    low[calls[-1][0]] = min(low[calls[-1][0]], low[state])
+        call_stack = [(root, iter(transitions[root]))]
+        while call_stack:
+            state, successors = call_stack[-1]
+            successor = next(successors, None)
+            if successor is None:
+                call_stack.pop()
+                if call_stack:
+                    low[call_stack[-1][0]] = min(low[call_stack[-1][0]], low[state])
                 if low[state] == order[state]:
                     start = path.index(state)
-                    found.append(path[start:])
+                    components.append(path[start:])
                     del path[start:]
-                    for member in found[-1]:
+                    for member in components[-1]:
                         del on_path[member]
-            elif after not in order:
-                order[after] = low[after] = len(order)
-                path.append(after)
-                on_path[after] = None
-                calls.append((after, iter(steps[after])))
-            elif after in on_path:
-                low[state] = min(low[state], order[after])
-    return found
+            elif successor not in order:
+                order[successor] = low[successor] = len(order)
+                path.append(successor)
+                on_path[successor] = None
+                call_stack.append((successor, iter(transitions[successor])))
+            elif successor in on_path:
+                low[state] = min(low[state], order[successor])
+    return components

@@ -1,7 +1,7 @@
-"""A game whose every bet is decided by the next roll: a table of outcomes and of bets, no memory.
+"""A table-driven `GameRules` for games in which the next roll decides every bet.
 
-Such a game is data. Nobody holds an office in it: whoever has a bet may throw, which closes the
-betting, and after each roll the dice go to the next seat.
+Such a game keeps no state between rolls, so it is defined entirely by its outcomes and payouts. Any
+player with a bet may be the shooter, and the dice move to the next seat after every roll.
 """
 
 from collections.abc import Callable, Mapping, Sequence, Set as AbstractSet
@@ -12,39 +12,49 @@ from typing import NamedTuple
 
 from consensus.encoding import Record
 from node.game.options import StakeLimits
-from node.game.parsing import no_chips, whole_number
-from node.game.rules import Bet, BetKey, Bets, Board, Exposure, Odds, Offer, Refusal, Settlement
+from node.game.parsing import invalid_amount_message, parse_amount
+from node.game.rules import (
+    Bet,
+    BetKey,
+    Bets,
+    Board,
+    CatalogEntry,
+    Exposure,
+    Odds,
+    Refusal,
+    Settlement,
+)
 
 
-class Line(NamedTuple):
-    """One bet: what a player types, and what each outcome pays; None loses, 0:1 is a push."""
+class PayLine(NamedTuple):
+    """One bet's name and its payout for each outcome. None is a loss, and 0:1 is a push."""
 
     name: str
     pays: tuple[Odds | None, ...]
 
 
-class Family(NamedTuple):
-    """Bets of one kind, by the number that each is about."""
+class BetFamily(NamedTuple):
+    """All bets of one kind, with their shared limits. `lines` is keyed by bet number."""
 
     name: str
-    form: str
-    """How a bet is typed: `total NUMBER CHIPS`."""
+    syntax: str
+    """The command syntax, such as `total NUMBER CHIPS`."""
     rule: str
-    """When such a bet wins, in one line."""
+    """A one-line description of when the bet wins."""
     limits: StakeLimits
-    lines: Mapping[int, Line]
+    lines: Mapping[int, PayLine]
 
 
 class Outcomes(NamedTuple):
-    """What a roll can show, and how likely; `throw` gives outcome and dice of a 32-byte seed."""
+    """A game's outcomes and weights. `roll` maps a 32-byte seed to (outcome index, dice)."""
 
     names: tuple[str, ...]
     weights: tuple[int, ...]
-    throw: Callable[[bytes], tuple[int, tuple[int, ...]]]
+    roll: Callable[[bytes], tuple[int, tuple[int, ...]]]
 
 
 class OneRollRefusal(IntEnum):
-    """The refusals of such games; their sentences are below."""
+    """Refusal codes of one-roll games."""
 
     NO_SUCH_BET = 100
     NOT_POSITIVE = 101
@@ -52,47 +62,49 @@ class OneRollRefusal(IntEnum):
     OVER_LIMIT = 103
     NOT_EXACT = 104
     NO_BET = 105
-    MORE_THAN_UP = 106
+    EXCEEDS_STAKE = 106
     NOT_CALLABLE = 107
 
 
-_SENTENCES: Mapping[int, str] = MappingProxyType(
+_MESSAGES: Mapping[int, str] = MappingProxyType(
     {
         OneRollRefusal.NO_SUCH_BET: "{game} has no bet {0}/{1}",
-        OneRollRefusal.NOT_POSITIVE: "{2} chips on {bet}: the least is 1",
-        OneRollRefusal.UNDER_LIMIT: "{2} chips on {bet}: the least is {3}",
-        OneRollRefusal.OVER_LIMIT: "{2} chips on {bet}: the most is {3}",
-        OneRollRefusal.NOT_EXACT: "{2} chips on {bet} will not pay in whole chips: bet a multiple of {3}",
+        OneRollRefusal.NOT_POSITIVE: "{2} chips on {bet}: the minimum is 1",
+        OneRollRefusal.UNDER_LIMIT: "{2} chips on {bet}: the minimum is {3}",
+        OneRollRefusal.OVER_LIMIT: "{2} chips on {bet}: the maximum is {3}",
+        OneRollRefusal.NOT_EXACT: (
+            "{2} chips on {bet} will not pay in whole chips: bet a multiple of {3}"
+        ),
         OneRollRefusal.NO_BET: "there is no bet on {bet}",
-        OneRollRefusal.MORE_THAN_UP: "{2} chips off {bet}: it has {3}",
+        OneRollRefusal.EXCEEDS_STAKE: "cannot take {2} chips off {bet}: the bet is only {3}",
         OneRollRefusal.NOT_CALLABLE: "{bet} cannot be called on or off: the next roll decides it",
     }
 )
 
 
 class OneRollRules:
-    """`GameRules` of a game that is data. `families` are its bets by kind."""
+    """`GameRules` for a game defined by tables of outcomes and payouts."""
 
-    thrower_needs = "a bet"
+    shooter_requirement = "a bet"
     history_dependent_bets: AbstractSet[BetKey] = frozenset()
 
     def __init__(
         self,
         name: str,
         outcomes: Outcomes,
-        families: Mapping[int, Family],
+        families: Mapping[int, BetFamily],
         *,
         options: Record,
         allows_unsound: bool = False,
     ) -> None:
-        """Take a game's data; every line has one pay for each outcome."""
+        """Build the rules from `families`, keyed by bet kind, with one payout per outcome."""
         self.name = name
         self.options = options
         self.allows_unsound = allows_unsound
         self.outcome_names = outcomes.names
         self.outcome_weights = outcomes.weights
         self.kind_names = {kind: family.name for kind, family in families.items()}
-        self._throw = outcomes.throw
+        self._roll = outcomes.roll
         self._families = families
         self._lines = {
             BetKey(kind, number): line
@@ -100,38 +112,40 @@ class OneRollRules:
             for number, line in family.lines.items()
         }
         for line in self._lines.values():
-            assert len(line.pays) == len(outcomes.names), f"{line.name} has no pay for an outcome"
+            assert len(line.pays) == len(outcomes.names), (
+                f"{line.name} needs one payout per outcome"
+            )
         self._keys = {line.name: key for key, line in self._lines.items()}
         self._exposures = {key: _exposure_of(line) for key, line in self._lines.items()}
         self._prizes = {key: max(0, *row.per_unit) for key, row in self._exposures.items()}
 
     @property
-    def bet_words(self) -> Sequence[tuple[str, str]]:
-        """What a player may type to bet, with what each bet pays."""
+    def bet_help(self) -> Sequence[tuple[str, str]]:
+        """The help table: the syntax of each bet command, and its payout and description."""
         return tuple(
-            (family.form, f"{_grouped(family)}; {family.rule}")
+            (family.syntax, f"{_family_pays_text(family)}; {family.rule}")
             for family in self._families.values()
         )
 
     def opening_board(self) -> Board:
-        """Return the empty board: nothing is remembered."""
+        """Return an empty board, because the game keeps no state between rolls."""
         return ()
 
-    def board_texts(self, board: Board) -> tuple[str, ...]:
-        """Return nothing: a game without memory has no board to show."""
+    def board_labels(self, board: Board) -> tuple[str, ...]:
+        """Return no labels, because the board is always empty."""
         del board
         return ()
 
-    def glance(self, board: Board) -> Board:
-        """Return the one board there is."""
+    def board_key(self, board: Board) -> Board:
+        """Return the board itself, which is always empty."""
         return board
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
-        """Return (outcome index, dice shown) of a 32-byte seed."""
-        return self._throw(seed)
+        """Derive the outcome index and the dice from a 32-byte seed."""
+        return self._roll(seed)
 
     def check_bet(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
-        """Say why `amount` more may not be put on `key`, or None (R10)."""
+        """Return a `Refusal` if `amount` chips cannot be added to bet `key`, or None (R10)."""
         del board
         if key not in self._lines:
             return Refusal(OneRollRefusal.NO_SUCH_BET, tuple(key))
@@ -142,62 +156,62 @@ class OneRollRules:
 
     def _check_total(self, key: BetKey, total: int) -> Refusal | None:
         limits = self._families[key.kind].limits
-        if total < limits.least:
-            return Refusal(OneRollRefusal.UNDER_LIMIT, (*key, total, limits.least))
-        if total > limits.most:
-            return Refusal(OneRollRefusal.OVER_LIMIT, (*key, total, limits.most))
+        if total < limits.minimum:
+            return Refusal(OneRollRefusal.UNDER_LIMIT, (*key, total, limits.minimum))
+        if total > limits.maximum:
+            return Refusal(OneRollRefusal.OVER_LIMIT, (*key, total, limits.maximum))
         unit = self._exposures[key].unit
         return Refusal(OneRollRefusal.NOT_EXACT, (*key, total, unit)) if total % unit else None
 
     def check_reduce(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
-        """Say why `amount` may not come down from `key`, or None (R23)."""
+        """Return a `Refusal` if `amount` chips cannot be taken off bet `key`, or None (R23)."""
         del board
         bet = bets.get(key)
         if bet is None:
-            known = key in self._lines
+            is_known = key in self._lines
             return Refusal(
-                OneRollRefusal.NO_BET if known else OneRollRefusal.NO_SUCH_BET, tuple(key)
+                OneRollRefusal.NO_BET if is_known else OneRollRefusal.NO_SUCH_BET, tuple(key)
             )
         if amount <= 0:
             return Refusal(OneRollRefusal.NOT_POSITIVE, (*key, amount))
         if amount > bet.stake:
-            return Refusal(OneRollRefusal.MORE_THAN_UP, (*key, amount, bet.stake))
+            return Refusal(OneRollRefusal.EXCEEDS_STAKE, (*key, amount, bet.stake))
         return self._check_total(key, bet.stake - amount) if amount < bet.stake else None
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
-        """Refuse: a bet that the next roll decides is always on (R9)."""
+        """Refuse every on or off call, because one-roll bets are always working (R9)."""
         del board, working
         return Refusal(
             OneRollRefusal.NOT_CALLABLE if key in bets else OneRollRefusal.NO_SUCH_BET, tuple(key)
         )
 
     def vig(self, key: BetKey, stake: int) -> int:
-        """Return 0: no bet has a vig."""
+        """Return 0, because one-roll games charge no commission."""
         del key, stake
         return 0
 
     def dependents(self, bets: Bets, key: BetKey) -> tuple[BetKey, ...]:
-        """Return nothing: no bet stands behind another."""
+        """Return no bets, because no one-roll bet depends on another."""
         del bets, key
         return ()
 
-    def may_throw(self, board: Board, bets: Bets) -> bool:
-        """Say whether a seat may throw: if it has a bet."""
+    def may_shoot(self, board: Board, bets: Bets) -> bool:
+        """Return True if the seat has at least one bet, which qualifies it to roll."""
         del board
         return bool(bets)
 
     def may_pass_dice(self, board: Board) -> bool:
-        """Say that the dice may always be passed."""
+        """Return True, because the shooter may always pass the dice."""
         del board
         return True
 
     def is_contract(self, board: Board, key: BetKey) -> bool:
-        """Say that every bet may be taken back before the dice are out."""
+        """Return False, because any bet can be taken down until betting closes."""
         del board, key
         return False
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
-        """Return what the bank must hold for each unit of stake on a bet, by outcome (R29)."""
+        """Return the chips the bank must hold per unit of this bet, for each outcome (R29)."""
         del board, working
         return self._exposures[key]
 
@@ -206,11 +220,11 @@ class OneRollRules:
         return stake // self._exposures[key].unit * self._prizes[key]
 
     def settle(self, board: Board, bets: Bets, outcome: int) -> tuple[Settlement, ...]:
-        """Return what the outcome does to the bets of one seat, in key order: all are decided."""
+        """Return a `Settlement` for every bet of the seat, in key order."""
         del board
-        return tuple(self._settled(key, bets[key], outcome) for key in sorted(bets))
+        return tuple(self._settle_bet(key, bets[key], outcome) for key in sorted(bets))
 
-    def _settled(self, key: BetKey, bet: Bet, outcome: int) -> Settlement:
+    def _settle_bet(self, key: BetKey, bet: Bet, outcome: int) -> Settlement:
         odds = self._lines[key].pays[outcome]
         if odds is None:
             return Settlement(key, bet.stake, 0, 0, 0, key, 0, 0)
@@ -218,52 +232,54 @@ class OneRollRules:
         return Settlement(key, 0, profit, 0, bet.stake + profit, key, 0, 0)
 
     def advance(self, board: Board, outcome: int) -> tuple[Board, bool]:
-        """Return the empty board; the dice go to the next seat after every roll."""
+        """Return the unchanged board and True, because every roll ends the shooter's hand."""
         del outcome
         return board, True
 
     def describe(self, refusal: Refusal) -> str:
-        """Return the sentence of one of the refusals above."""
+        """Return the player-facing message for a `OneRollRefusal`."""
         line = self._lines.get(BetKey(*refusal.values[:2]))
         name = "" if line is None else line.name
-        return _SENTENCES[refusal.code].format(*refusal.values, bet=name, game=self.name)
+        return _MESSAGES[refusal.code].format(*refusal.values, bet=name, game=self.name)
 
     def bet_name(self, key: BetKey) -> str:
-        """Return what a player types to make this bet, without the amount."""
+        """Return the command that makes this bet, without the amount."""
         return self._lines[key].name
 
     def parse_bet(
-        self, words: Sequence[str], board: Board, bets: Bets
+        self, tokens: Sequence[str], board: Board, bets: Bets
     ) -> Sequence[tuple[BetKey, int]] | str:
-        """Return the bet that typed words ask for, or the sentence why they mean none.
+        """Parse a tokenized bet command into one (key, chips) pair, or return an error message.
 
-        Numbers of a bet may come in any order; chips are last.
+        The bet's numbers may be in any order, and the amount must be last.
         """
         del board, bets
-        forms = {family.form.split()[0]: family.form for family in self._families.values()}
-        word = words[0] if words else ""
-        if word not in forms:
-            return f"{word!r} is no bet; `help` lists them"
-        if len(words) == 1:
-            return f"{word!r} needs chips: type `{forms[word]}`"
-        chips = whole_number(words[-1])
+        syntax_by_command = {
+            family.syntax.split()[0]: family.syntax for family in self._families.values()
+        }
+        command = tokens[0] if tokens else ""
+        if command not in syntax_by_command:
+            return f"{command!r} is not a bet; `help` lists the bets"
+        if len(tokens) == 1:
+            return f"{command!r} needs an amount: type `{syntax_by_command[command]}`"
+        chips = parse_amount(tokens[-1])
         if chips is None:
-            return f"{no_chips(words[-1])}: type `{forms[word]}`"
-        key = self._keys.get(" ".join((word, *sorted(words[1:-1]))))
+            return f"{invalid_amount_message(tokens[-1])}: type `{syntax_by_command[command]}`"
+        key = self._keys.get(" ".join((command, *sorted(tokens[1:-1]))))
         if key is None:
-            return f"{' '.join(words)!r} is no bet: type `{forms[word]}`"
+            return f"{' '.join(tokens)!r} is not a bet: type `{syntax_by_command[command]}`"
         return [(key, chips)]
 
-    def own_bets(self, words: Sequence[str], bets: Bets) -> Sequence[BetKey]:
-        """Return the bet of this name, or all whose name begins with these words."""
-        name = " ".join(words)
-        begun = [key for key in bets if f"{self.bet_name(key)} ".startswith(f"{name} ")]
-        return [key for key in begun if self.bet_name(key) == name] or begun
+    def match_bets(self, tokens: Sequence[str], bets: Bets) -> Sequence[BetKey]:
+        """Return the bet with exactly this name, or else all bets that start with the tokens."""
+        name = " ".join(tokens)
+        prefix_matches = [key for key in bets if f"{self.bet_name(key)} ".startswith(f"{name} ")]
+        return [key for key in prefix_matches if self.bet_name(key) == name] or prefix_matches
 
-    def offers(self) -> Sequence[Offer]:
-        """Return every bet, for the table of odds."""
+    def bet_catalog(self) -> Sequence[CatalogEntry]:
+        """Return every bet of the game, as input for the odds analyzer."""
         return tuple(
-            Offer(
+            CatalogEntry(
                 line.name,
                 _pays_text(line),
                 self._families[key.kind].rule,
@@ -273,27 +289,29 @@ class OneRollRules:
             for key, line in self._lines.items()
         )
 
-    def seen(self, board: Board, keys: Sequence[BetKey]) -> Board:
-        """Return the one board there is."""
+    def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
+        """Return the board itself, which is always empty."""
         del keys
         return board
 
 
-def _exposure_of(line: Line) -> Exposure:
+def _exposure_of(line: PayLine) -> Exposure:
     unit = lcm(*(odds.per for odds in line.pays if odds))
     return Exposure(unit, tuple(odds.profit(unit) if odds else -unit for odds in line.pays))
 
 
-def _pays_text(line: Line) -> str:
-    """Return what a line pays, the least first: `1:1, 2:1, 3:1`."""
+def _pays_text(line: PayLine) -> str:
+    """Format the distinct payouts of a bet in ascending order, such as `1:1, 2:1, 3:1`."""
     return ", ".join(odds.text for odds in sorted({odds for odds in line.pays if odds}))
 
 
-def _grouped(family: Family) -> str:
-    """Return the pays of a family with the numbers that share them: `60:1 on 4 17`."""
-    shared: dict[str, list[int]] = {}
+def _family_pays_text(family: BetFamily) -> str:
+    """Format a family's payouts, grouping numbers that pay alike, such as `60:1 on 4 17`."""
+    numbers_by_payout: dict[str, list[int]] = {}
     for number, line in family.lines.items():
-        shared.setdefault(_pays_text(line), []).append(number)
-    if len(shared) == 1:
-        return next(iter(shared))
-    return ", ".join(f"{pays} on {' '.join(map(str, on))}" for pays, on in shared.items())
+        numbers_by_payout.setdefault(_pays_text(line), []).append(number)
+    if len(numbers_by_payout) == 1:
+        return next(iter(numbers_by_payout))
+    return ", ".join(
+        f"{pays} on {' '.join(map(str, numbers))}" for pays, numbers in numbers_by_payout.items()
+    )

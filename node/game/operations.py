@@ -1,4 +1,4 @@
-"""The operations of a player: the wire form of everything a click can mean (PROTOCOL 11)."""
+"""Wire format of the game operations that a player can submit (PROTOCOL 11)."""
 
 from collections.abc import Sequence
 from typing import Annotated, TypeAlias, final
@@ -11,7 +11,7 @@ Session = Annotated[int, msgspec.Meta(ge=0, le=1023)]
 BetKind = Annotated[int, msgspec.Meta(ge=0, le=255)]
 Amount = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
 PARTS_MAX = 64
-"""Bets that one operation may place: as many as a seat usually has."""
+"""The most bets in one `PlaceBets` operation; equal to the default limit per seat."""
 
 
 class CreateSession(Record, frozen=True, tag=1):
@@ -21,19 +21,19 @@ class CreateSession(Record, frozen=True, tag=1):
 
 
 class Sit(Record, frozen=True, tag=2):
-    """Take the lowest free seat of a session; where none is open, sitting down at 0 opens it."""
+    """Take the lowest free seat in a session. If none is open, sitting at session 0 opens it."""
 
     session: Session
 
 
 class Leave(Record, frozen=True, tag=3):
-    """Leave: contract bets ride, the rest comes back to the rack (R30)."""
+    """Leave a session. Contract bets stay up, and all other bets return to the rack (R30)."""
 
     session: Session
 
 
 class PlaceBet(Record, frozen=True, tag=4):
-    """Put `amount` chips more on a bet."""
+    """Make a bet of `amount` chips, or add that many chips to an existing bet."""
 
     session: Session
     kind: BetKind
@@ -42,7 +42,7 @@ class PlaceBet(Record, frozen=True, tag=4):
 
 
 class Reduce(Record, frozen=True, tag=5):
-    """Take `amount` chips off a bet that allows it (R23)."""
+    """Take `amount` chips off a bet, if the rules allow it (R23)."""
 
     session: Session
     kind: BetKind
@@ -52,7 +52,7 @@ class Reduce(Record, frozen=True, tag=5):
 
 @final
 class TakeDown(Record, frozen=True, tag=6):
-    """Take a whole bet down."""
+    """Take down a whole bet and return its chips to the rack."""
 
     session: Session
     kind: BetKind
@@ -60,7 +60,7 @@ class TakeDown(Record, frozen=True, tag=6):
 
 
 class Working(Record, frozen=True, tag=7):
-    """Call a bet on (1), off (2), or as the rules say (0)."""
+    """Call a bet on (1) or off (2), or restore the game's default (0)."""
 
     session: Session
     kind: BetKind
@@ -69,49 +69,49 @@ class Working(Record, frozen=True, tag=7):
 
 
 class Ready(Record, frozen=True, tag=8):
-    """Say that this seat has no more bets before the roll."""
+    """Declare that the player has finished betting for the next roll."""
 
     session: Session
 
 
 class Roll(Record, frozen=True, tag=9):
-    """The thrower throws: closes the betting (R7)."""
+    """Roll the dice, which closes the betting. Only the shooter may do this (R7)."""
 
     session: Session
 
 
 class PassDice(Record, frozen=True, tag=10):
-    """The thrower passes the dice, when the game lets it (R5)."""
+    """Pass the dice to the next player, if the rules allow the shooter to do so now (R5)."""
 
     session: Session
 
 
 class Tick(Record, frozen=True, tag=11):
-    """Say that an agreed time has come; the state decides whether a timer fires."""
+    """Fire any timer of the session that has expired by the block's timestamp."""
 
     session: Session
 
 
 class Finish(Record, frozen=True, tag=12):
-    """End an empty session: nobody seated, nothing on the layout."""
+    """Close a session that has no seated players and no bets."""
 
     session: Session
 
 
 class Fund(Record, frozen=True, tag=13):
-    """Put chips of the rack into the pool that pays the winners, where the players own one."""
+    """Move chips from the player's rack into the pool, at a table with a player-funded bank."""
 
     amount: Amount
 
 
 class Withdraw(Record, frozen=True, tag=14):
-    """Take chips out of the own part of the pool."""
+    """Move chips from the player's share of the pool back to their rack."""
 
     amount: Amount
 
 
 class PlaceBets(Record, frozen=True, tag=15):
-    """Put chips on several bets, each [kind, number, amount]: on all of them or on none (R27)."""
+    """Make several bets atomically: all or none. Each part is [kind, number, amount] (R27)."""
 
     session: Session
     parts: Annotated[
@@ -137,28 +137,28 @@ Operation: TypeAlias = (
     | Withdraw
     | PlaceBets
 )
-Restaking: TypeAlias = PlaceBet | Reduce | TakeDown
-"""More or fewer chips on one bet: nearly all that is done at a busy table."""
+StakeOperation: TypeAlias = PlaceBet | Reduce | TakeDown
+"""An operation that changes the stake of one bet. Most operations at a busy table do."""
 
 
 def weight(operation: object) -> int:
-    """Return as how many operations one counts: it may place several bets."""
+    """Return an operation's weight for block limits: 1, or one per bet for `PlaceBets`."""
     return len(operation.parts) if type(operation) is PlaceBets else 1
 
 
-def weight_of(operations: Sequence[object]) -> int:
-    """Return as how many they count together."""
+def total_weight(operations: Sequence[object]) -> int:
+    """Return the total `weight` of the operations."""
     return sum(map(weight, operations)) if PlaceBets in map(type, operations) else len(operations)
 
 
 def place(session: int, bets: Sequence[tuple[tuple[int, int], int]]) -> PlaceBet | PlaceBets:
-    """Return the one operation that places these bets, each a key and chips: all or none."""
+    """Return a single operation that makes all the (key, chips) bets atomically."""
     parts = tuple((kind, number, amount) for (kind, number), amount in bets)
     return PlaceBet(session, *parts[0]) if len(parts) == 1 else PlaceBets(session, parts)
 
 
 def bets_of(operation: object) -> tuple[PlaceBet, ...]:
-    """Return the bets that an operation places, one by one; most place none."""
+    """Return each bet that an operation makes as a `PlaceBet`; empty if it makes none."""
     match operation:
         case PlaceBet():
             return (operation,)

@@ -1,12 +1,13 @@
-"""House options: what a table may choose about its game, one record a game, agreed by all.
+"""Types and parsers for house options: the game rules that a table's host can choose.
 
-The defaults of a record are the usual table. A descriptor names the game and carries the options as
-they are encoded; the usual ones are no bytes, so that one table has one text.
+Each game has one options record, whose defaults are its standard rules. The table parameters name
+the game and carry the encoded record. Default options are encoded as empty bytes, so that each
+table has exactly one encoding.
 """
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, NamedTuple, TypeVar
+from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_type_hints
 
 import msgspec
 
@@ -14,73 +15,96 @@ from consensus.encoding import DecodeError, Record, convert_as, decode_as
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Pay = Annotated[int, msgspec.Meta(ge=0, le=1_000)]
-"""Profit to 1 of stake."""
+"""A payout to 1: the chips of profit per chip staked."""
 Chips = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
 
 P = TypeVar("P", bound=Record)
 
 
+class RuleHelp(NamedTuple):
+    """Unit and meaning of a table rule, attached to the rule's field with `Annotated`.
+
+    `bitcraps rules` and the table of house rules in `docs/craps.md` are generated from these.
+    """
+
+    unit: str
+    meaning: str
+
+
+def rule_help(kind: type[Record]) -> dict[str, RuleHelp]:
+    """Return the `RuleHelp` of each field of a record that has one, by name, in field order."""
+    return {
+        name: annotation
+        for name, hint in get_type_hints(kind, include_extras=True).items()
+        for annotation in get_args(hint)
+        if isinstance(annotation, RuleHelp)
+    }
+
+
 class NoOptions(Record, frozen=True):
-    """The options of a game where the house chooses nothing."""
+    """The options record of a game that has no house options."""
 
 
 class StakeLimits(Record, frozen=True):
-    """Least and greatest total stake of one bet, in chips."""
+    """The minimum and maximum total stake of one bet, in chips."""
 
-    least: Chips
-    most: Chips
+    minimum: Chips
+    maximum: Chips
 
-    def problem(self, name: str) -> str | None:
-        """Say what is wrong with these limits, or None."""
-        if 1 <= self.least <= self.most:
+    def validate(self, name: str) -> str | None:
+        """Return an error message that mentions `name` if the limits are invalid, or None."""
+        if 1 <= self.minimum <= self.maximum:
             return None
-        return f"the limits of {name} are {self.least} to {self.most} chips"
+        return (
+            f"{name} limits of {self.minimum} to {self.maximum} chips are invalid: "
+            "need 1 <= min <= max"
+        )
 
 
 class OptionFormat(NamedTuple):
-    """How people write an option: `read` returns its value or what is wrong, `show` the text."""
+    """The text format of one option. `read` returns a value or an error; `show` formats it."""
 
     read: Callable[[str], Sequence[int] | str]
     show: Callable[[Any], str]
 
 
-_FIELD = re.compile(r"(.*) - at `\$\[(\d+)\](?:\[\d+\])?`")
-_PLAIN = (
-    (re.compile(r"Expected `int` >= (-?\d+)"), r"the least is \1"),
-    (re.compile(r"Expected `int` <= (-?\d+)"), r"the most is \1"),
+_FIELD_ERROR = re.compile(r"(.*) - at `\$\[(\d+)\](?:\[\d+\])?`")
+_ERROR_REWRITES = (
+    (re.compile(r"Expected `int` >= (-?\d+)"), r"the minimum is \1"),
+    (re.compile(r"Expected `int` <= (-?\d+)"), r"the maximum is \1"),
     (re.compile(r"Expected `array` of length (\d+), got (\d+)"), r"it takes \1 numbers, not \2"),
 )
-"""What a schema says of a number, and how a person would."""
+"""Patterns for msgspec's validation errors, each with a user-friendly replacement."""
 
 
-def field_problem(fault: str, names: Sequence[str], values: Sequence[object]) -> str:
-    """Return a schema's complaint about field `$[i]` in plain words, with its name and value."""
-    found = _FIELD.fullmatch(fault)
-    if found is None:
-        return fault
-    what, index = found[1], int(found[2])
-    for complaint, plain in _PLAIN:
-        what = complaint.sub(plain, what)
+def format_field_error(error: str, names: Sequence[str], values: Sequence[object]) -> str:
+    """Rewrite a msgspec error about field `$[i]` to show the option's name and value."""
+    match = _FIELD_ERROR.fullmatch(error)
+    if match is None:
+        return error
+    reason, index = match[1], int(match[2])
+    for pattern, replacement in _ERROR_REWRITES:
+        reason = pattern.sub(replacement, reason)
     value = values[index]
-    shown = ",".join(map(str, value)) if isinstance(value, Sequence) else value
-    return f"{names[index]} = {shown}: {what}"
+    value_text = ",".join(map(str, value)) if isinstance(value, Sequence) else value
+    return f"{names[index]} = {value_text}: {reason}"
 
 
-def parse_options(kind: type[P], game: str, named: Mapping[str, object]) -> P | str:
-    """Return the options of these names (the rest as usual), or what is wrong with one."""
+def parse_options(kind: type[P], game: str, overrides: Mapping[str, object]) -> P | str:
+    """Build an options record from values by name and defaults, or return an error message."""
     names = kind.__struct_fields__
-    if unknown := [name for name in named if name not in names]:
-        return f"{unknown[0]!r} is no option of {game}; the options are {', '.join(names)}"
-    usual: dict[str, object] = msgspec.structs.asdict(kind())
-    values = [named.get(name, usual[name]) for name in names]
+    if unknown := [name for name in overrides if name not in names]:
+        return f"{unknown[0]!r} is not an option of {game}; the options are {', '.join(names)}"
+    defaults: dict[str, object] = msgspec.structs.asdict(kind())
+    values = [overrides.get(name, defaults[name]) for name in names]
     try:
         return convert_as(values, kind)
     except DecodeError as error:
-        return f"options of {game}: {field_problem(str(error), names, values)}"
+        return f"options of {game}: {format_field_error(str(error), names, values)}"
 
 
 def load_options(kind: type[P], game: str, data: bytes) -> P | str:
-    """Return encoded options, the usual ones of no bytes, or what is wrong with them."""
+    """Decode an options record, or return an error message. Empty bytes mean the defaults."""
     if not data:
         return kind()
     try:

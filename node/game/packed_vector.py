@@ -1,8 +1,9 @@
-"""Vectors of integers, each packed into one: to add two is one addition.
+"""Integer vectors packed into one Python int, so that adding two vectors is one addition.
 
-A session adds a vector for each bet that comes or goes, one entry for each outcome of its game, so
-this is the hottest arithmetic of a table. A packed vector is the sum of its entries, each shifted by
-its lane; entries may be negative, for addition carries and borrows across lanes and comes out right.
+A session adds or subtracts an exposure vector, with one entry per outcome, whenever a bet changes.
+This is the hottest arithmetic in the game. A packed vector is the sum of its entries, each shifted
+into its own fixed-width lane. Entries may be negative: carries and borrows between lanes cancel out
+on unpacking.
 """
 
 import struct
@@ -10,19 +11,19 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 LANE_BYTES = 16
-"""A lane holds -2^127 to 2^127 - 1: all chips of a table at any odds stay far inside."""
+"""A lane holds -2^127 to 2^127 - 1, far more than all of a table's chips at any payout."""
 _LANE_BITS = 8 * LANE_BYTES
 _HALF = 1 << (_LANE_BITS - 1)
 
 
 @lru_cache
-def _form(lanes: int) -> tuple[struct.Struct, int]:
-    """Return what cuts so many lanes apart, and what added makes every lane positive."""
+def _lane_format(lanes: int) -> tuple[struct.Struct, int]:
+    """Return a struct that splits a vector into lanes, and a bias that makes them unsigned."""
     return struct.Struct(f"{LANE_BYTES}s" * lanes), pack([_HALF] * lanes)
 
 
 def pack(values: Iterable[int]) -> int:
-    """Return the vector of these entries, the first in the highest lane."""
+    """Pack integers into one vector, with the first value in the most significant lane."""
     packed = 0
     for value in values:
         packed = (packed << _LANE_BITS) + value
@@ -30,15 +31,15 @@ def pack(values: Iterable[int]) -> int:
 
 
 def unpack(packed: int, lanes: int) -> list[int]:
-    """Return the entries of a vector of so many."""
-    return [int.from_bytes(lane, "big") - _HALF for lane in _cut(packed, lanes)]
+    """Return the entries of a packed vector that has `lanes` entries."""
+    return [int.from_bytes(lane, "big") - _HALF for lane in _split_lanes(packed, lanes)]
 
 
-def greatest(packed: int, lanes: int) -> int:
-    """Return the greatest entry of a vector of so many."""
-    return int.from_bytes(max(_cut(packed, lanes)), "big") - _HALF
+def max_entry(packed: int, lanes: int) -> int:
+    """Return the largest entry of a packed vector that has `lanes` entries."""
+    return int.from_bytes(max(_split_lanes(packed, lanes)), "big") - _HALF
 
 
-def _cut(packed: int, lanes: int) -> tuple[bytes, ...]:
-    form, bias = _form(lanes)
-    return form.unpack((packed + bias).to_bytes(form.size, "big"))
+def _split_lanes(packed: int, lanes: int) -> tuple[bytes, ...]:
+    lane_struct, bias = _lane_format(lanes)
+    return lane_struct.unpack((packed + bias).to_bytes(lane_struct.size, "big"))

@@ -1,6 +1,7 @@
-"""The terms of a table that the game enforces; the descriptor carries them (PROTOCOL 15).
+"""The table parameters that the game enforces: chips, limits and timers (PROTOCOL 15).
 
-Everybody signs them before the first block, so nothing here changes while the table lives.
+They are part of the table descriptor, which every genesis member signs before the first block. They
+never change afterwards.
 """
 
 import enum
@@ -9,19 +10,20 @@ from typing import Annotated
 import msgspec
 
 from consensus.encoding import Record, decode_as, encode
+from node.game.options import RuleHelp
 
 CHIPS_MAX = 2**53 - 1
-"""All chips of a table together: what a browser still counts exactly."""
+"""The most chips a table can have in total: the largest safe integer in JavaScript."""
 PLAYERS_MAX = 1_024
 SESSIONS_MAX = 1_024
-"""Ceiling of `GameParams.max_sessions`: a slot number of an operation has ten bits."""
+"""Upper bound of `GameParams.max_sessions`. A session number in an operation has ten bits."""
 RULES_BYTES_MAX = 2_048
-"""Encoded parameters of the game itself; the descriptor holds 4,096 bytes for all of them."""
+"""Size limit of the encoded house options. The descriptor allows 4,096 bytes for all parameters."""
 BASIS = 10_000
-"""Basis points in a whole."""
+"""The number of basis points in 100%."""
 RESERVE_BP_MAX = 100 * BASIS
 RAKE_BP_MAX = 1_000
-"""A tenth of a win; more is not a friendly table."""
+"""The rake is limited to 10% of a win, which is enough for a game among friends."""
 TIMER_MS_MAX = 24 * 60 * 60 * 1_000
 
 Chips = Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)]
@@ -29,93 +31,122 @@ Timer = Annotated[int, msgspec.Meta(ge=0, le=TIMER_MS_MAX)]
 
 
 class BankMode(enum.IntEnum):
-    """Whose chips pay the winners."""
+    """The source of the chips that pay winning bets."""
 
     TABLE = 1
-    """A bank of the table's own, minted at genesis."""
+    """The table has its own bank, minted at genesis."""
     BANKER = 2
-    """One player's: the buy-in of `GameParams.banker` is the bank, and that player does not bet."""
+    """The buy-in of player `GameParams.banker` is the bank. That player cannot bet."""
     POOL = 3
-    """Players fade each other: the bank is a pool of what they put in, and gains and losses of the
-    bank are theirs in proportion."""
+    """Players fund the bank as a pool, and share its gains and losses in proportion."""
 
 
 class JoinRule(enum.IntEnum):
-    """Who lets newcomers in while the table lives."""
+    """The approval that a new player needs to join a running table."""
 
     CLOSED = 0
     ANY_VOTER = 1
     MAJORITY = 2
-    """More than half of the voters."""
+    """More than half of the validators must approve."""
 
 
 class GameParams(Record, frozen=True):
-    """Chips, caps and timers of a table. Times are agreed milliseconds, rates basis points."""
+    """A table's chips, limits and timers. Times are in milliseconds, rates in basis points."""
 
     version: Annotated[int, msgspec.Meta(ge=1, le=1)] = 1
     buy_in: Chips = 10_000
-    """Chips that every player starts with."""
+    """The chips that each player starts with."""
     bank: Chips = 1_000_000
-    """Chips that the bank starts with; 0 unless the mode is TABLE."""
+    """The chips that the bank starts with. Must be 0 unless the bank mode is TABLE."""
     bank_mode: Annotated[int, msgspec.Meta(ge=1, le=3)] = BankMode.TABLE
     banker: Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)] = 0
-    """The player who is the bank in mode BANKER; 0 in the others."""
-    reserve_bp: Annotated[int, msgspec.Meta(ge=BASIS, le=RESERVE_BP_MAX)] = BASIS
-    """How much of the worst case the bank must hold; never less than all of it (R29)."""
-    rake_bp: Annotated[int, msgspec.Meta(ge=0, le=RAKE_BP_MAX)] = 0
-    """What the bank keeps of every win, rounded down."""
-    max_sessions: Annotated[int, msgspec.Meta(ge=1, le=SESSIONS_MAX)] = 100
-    """Games at once."""
-    sessions_per_player: Annotated[int, msgspec.Meta(ge=1, le=SESSIONS_MAX)] = 32
-    """Open games that one player has created: nobody fills the table alone."""
-    operations_per_block: Annotated[int, msgspec.Meta(ge=1, le=65_536)] = 4_096
-    """Operations of one player that one block applies; further ones are refused."""
-    bets_per_seat: Annotated[int, msgspec.Meta(ge=1, le=256)] = 64
-    betting_min_ms: Timer = 3_000
-    """How long others have before the thrower may throw, unless all say that they are ready."""
-    betting_max_ms: Timer = 60_000
-    """After this the dice are thrown whether or not anybody asks."""
-    thrower_ms: Timer = 20_000
-    """After this the dice go to the next seat that may throw (R5)."""
-    absent_ms: Timer = 180_000
-    """A seat that does nothing for so long while bets wait leaves the session (R30)."""
-    join_rule: Annotated[int, msgspec.Meta(ge=0, le=2)] = JoinRule.MAJORITY
-    """How newcomers come to the table; each is given a buy-in (R29)."""
+    """The player who acts as the bank in mode BANKER. Must be 0 in the other modes."""
+    reserve_bp: Annotated[
+        int,
+        msgspec.Meta(ge=BASIS, le=RESERVE_BP_MAX),
+        RuleHelp("basis points", "Share of its worst possible loss that the bank must hold (R29)."),
+    ] = BASIS
+    rake_bp: Annotated[
+        int,
+        msgspec.Meta(ge=0, le=RAKE_BP_MAX),
+        RuleHelp("basis points", "Share of every win that the bank keeps, rounded down."),
+    ] = 0
+    max_sessions: Annotated[
+        int,
+        msgspec.Meta(ge=1, le=SESSIONS_MAX),
+        RuleHelp("games", "Maximum number of games open at the same time."),
+    ] = 100
+    sessions_per_player: Annotated[
+        int,
+        msgspec.Meta(ge=1, le=SESSIONS_MAX),
+        RuleHelp("games", "Maximum number of open games that one player has created."),
+    ] = 32
+    operations_per_block: Annotated[
+        int,
+        msgspec.Meta(ge=1, le=65_536),
+        RuleHelp("operations", "Maximum per player in one block; further ones are rejected."),
+    ] = 4_096
+    bets_per_seat: Annotated[
+        int,
+        msgspec.Meta(ge=1, le=256),
+        RuleHelp("bets", "Maximum number of bets that one seat has on the layout."),
+    ] = 64
+    betting_min_ms: Annotated[
+        Timer, RuleHelp("ms", "Time to bet before the shooter may roll, unless everyone is ready.")
+    ] = 3_000
+    betting_max_ms: Annotated[
+        Timer, RuleHelp("ms", "Time after which the dice are rolled automatically.")
+    ] = 60_000
+    shooter_ms: Annotated[
+        Timer, RuleHelp("ms", "Time the shooter has to roll before the dice pass on (R5).")
+    ] = 20_000
+    absent_ms: Annotated[
+        Timer,
+        RuleHelp("ms", "Idle time, while bets are up, after which a player loses the seat (R30)."),
+    ] = 180_000
+    join_rule: Annotated[
+        int,
+        msgspec.Meta(ge=0, le=2),
+        RuleHelp(
+            "choice",
+            "Approval needed to join later: 0 table closed, 1 any validator, 2 a majority.",
+        ),
+    ] = JoinRule.MAJORITY
     rules: Annotated[bytes, msgspec.Meta(max_length=RULES_BYTES_MAX)] = b""
-    """The game's own parameters, encoded; empty means its defaults."""
+    """The encoded choice of game and house options. Empty means the defaults."""
 
 
 def encode_params(params: GameParams) -> bytes:
-    """Return what the descriptor carries."""
+    """Encode the game parameters for the table descriptor."""
     return encode(params)
 
 
 def decode_params(data: bytes) -> GameParams:
-    """Return the terms that a descriptor carries; raises `DecodeError`."""
+    """Decode the game parameters from a table descriptor; raises `DecodeError`."""
     return decode_as(data, GameParams)
 
 
 def validate_params(params: GameParams, players: int) -> str | None:
-    """Return why a table of so many players cannot have these terms, or None."""
+    """Return an error message if `params` are invalid for this number of players, or None."""
     if not 1 <= players <= PLAYERS_MAX:
-        return f"{players} players; a table has 1 to {PLAYERS_MAX}"
+        return f"{players} players; a table must have 1 to {PLAYERS_MAX}"
     total = params.bank + players * params.buy_in
     if not 1 <= total <= CHIPS_MAX:
-        return f"{total} chips in all; a table has 1 to {CHIPS_MAX}"
+        return f"{total} chips in total; a table must have 1 to {CHIPS_MAX}"
     if params.bank_mode != BankMode.TABLE and params.bank:
-        return f"a bank of {params.bank} chips that no player owns; it must be 0 in this bank mode"
+        return f"bank is {params.bank} chips, but must be 0 when players fund the bank"
     if params.banker >= players:
-        return f"player {params.banker} is the bank, but there are only {players}"
+        return f"player {params.banker} is the bank, but there are only {players} players"
     if params.banker and params.bank_mode != BankMode.BANKER:
-        return f"player {params.banker} is named as the bank, but the bank mode has none"
-    if params.betting_min_ms > params.thrower_ms:
+        return f"player {params.banker} is named as the banker, but this bank mode has no banker"
+    if params.betting_min_ms > params.shooter_ms:
         return (
-            f"a thrower time-out of {params.thrower_ms} ms is shorter than the "
-            f"{params.betting_min_ms} ms before a throw"
+            f"the shooter timeout of {params.shooter_ms} ms is shorter than the "
+            f"minimum betting time of {params.betting_min_ms} ms"
         )
-    if params.thrower_ms > params.betting_max_ms:
+    if params.shooter_ms > params.betting_max_ms:
         return (
-            f"a thrower time-out of {params.thrower_ms} ms never comes: the dice are thrown "
-            f"after {params.betting_max_ms} ms"
+            f"the shooter timeout of {params.shooter_ms} ms never expires: the dice are rolled "
+            f"automatically after {params.betting_max_ms} ms"
         )
     return None

@@ -1,6 +1,6 @@
-"""What is replicated of a player: the rack, the count of signed actions, and a short past.
+"""A player's replicated account: chips, action counter and recent roll history.
 
-What is local (connection, rate limit) lives with the node; a view joins both for people.
+Node-local data, such as connections and rate limits, is kept elsewhere. The views combine both.
 """
 
 import struct
@@ -11,19 +11,22 @@ import msgspec
 from consensus.encoding import INT_MAX, Uint, decode_as, encode_values
 from node.game.params import Chips
 
-HISTORY = 16
-"""Settled rolls that an account remembers: enough for a page, little in every leaf."""
-WORD_MS = 10
-"""Agreed time that an operation costs its player if it moves no chips, refused ones above all: who says
-nothing else fills a disk with 7 MB an hour, not with a gigabyte."""
-PATIENCE_MS = 1_000
-"""Time owed for which nobody has to wait: a hundred such operations at once, more than hands give."""
+HISTORY_ROLLS = 16
+"""The number of rolls in an account's history: enough for the UI, and small in a Merkle leaf."""
+OPERATION_COST_MS = 10
+"""Rate-limit cost, in block time, of an operation that moves no chips, such as a refused one.
+
+It limits the disk space that a player can fill with such operations to 7 MB an hour, instead of a
+gigabyte.
+"""
+BURST_ALLOWANCE_MS = 1_000
+"""Rate-limit debt allowed without a delay: 100 operations at once, more than a person can enter."""
 _ENTRY = struct.Struct(">QQQQ")
-_KEPT_BYTES = (HISTORY - 1) * _ENTRY.size
+_OLDER_HISTORY_BYTES = (HISTORY_ROLLS - 1) * _ENTRY.size
 
 
 class RollHistoryEntry(NamedTuple):
-    """What one settled roll brought a player: chips won from the bank and lost to it."""
+    """The chips that a player won from the bank and lost to it on one roll."""
 
     session: int
     number: int
@@ -32,29 +35,29 @@ class RollHistoryEntry(NamedTuple):
 
 
 class Account(msgspec.Struct, gc=False):
-    """One player's replicated half. A state copies it before it writes to it.
+    """The replicated state of one player. `SharedState` copies an account before changing it.
 
-    The counters stop at the greatest integer of the protocol; chips are exact.
+    The statistics counters saturate at the protocol's largest integer. Chip balances are exact.
     """
 
     chips: int
     seq: int = 0
-    """Number of the last action applied."""
+    """The sequence number of the player's last applied action."""
     open_bets: int = 0
-    """Bets on all layouts."""
+    """The number of bets that the player has up, across all sessions."""
     rolls: int = 0
-    """Settled rolls that did something to a bet of this player."""
+    """The number of settled rolls that affected one of the player's bets."""
     won: int = 0
     lost: int = 0
     pooled: int = 0
-    """This player's part of the bank, in bank mode POOL: a claim, not chips of the rack."""
+    """The player's share of the bank in mode POOL. These chips are not in the rack."""
     owed_ms: int = 0
-    """Agreed time at which the operations that moved no chips are paid for (PROTOCOL 11.9)."""
+    """The block time at which the player's rate-limit debt is paid off (PROTOCOL 11.9)."""
     history: bytes = b""
-    """The last rolls, oldest first, packed: a leaf is encoded far more often than this is read."""
+    """Recent rolls, oldest first. They are kept packed, because they are encoded more than read."""
 
     def leaf(self) -> bytes:
-        """Return what the accounts root commits to."""
+        """Encode the account as its leaf in the accounts Merkle tree."""
         return encode_values(
             (
                 self.chips,
@@ -71,26 +74,28 @@ class Account(msgspec.Struct, gc=False):
 
     @property
     def free_ms(self) -> int:
-        """Agreed time from which a block may hold an action of this player."""
-        return max(self.owed_ms - PATIENCE_MS, 0)
+        """The earliest block time at which the rate limit allows this player's next action."""
+        return max(self.owed_ms - BURST_ALLOWANCE_MS, 0)
 
-    def owe(self, operations: int, time_ms: int) -> None:
-        """Count operations that moved no chips."""
-        self.owed_ms = min(max(self.owed_ms, time_ms) + operations * WORD_MS, INT_MAX)
+    def charge(self, operations: int, time_ms: int) -> None:
+        """Add rate-limit debt for a number of operations that moved no chips."""
+        self.owed_ms = min(max(self.owed_ms, time_ms) + operations * OPERATION_COST_MS, INT_MAX)
 
-    def remember(self, session: int, number: int, won: int, lost: int) -> None:
-        """Count a settled roll and note it as a `RollHistoryEntry`, forgetting the oldest beyond `HISTORY`."""
-        rolls, won_all, lost_all = self.rolls + 1, self.won + won, self.lost + lost
-        if rolls | won_all | lost_all > INT_MAX:
-            rolls, won_all, lost_all = (min(n, INT_MAX) for n in (rolls, won_all, lost_all))
-        self.rolls, self.won, self.lost = rolls, won_all, lost_all
-        self.history = self.history[-_KEPT_BYTES:] + _ENTRY.pack(session, number, won, lost)
+    def record_roll(self, session: int, number: int, won: int, lost: int) -> None:
+        """Add a settled roll to the totals and the history, keeping the last `HISTORY_ROLLS`."""
+        rolls, total_won, total_lost = self.rolls + 1, self.won + won, self.lost + lost
+        if rolls | total_won | total_lost > INT_MAX:
+            rolls, total_won, total_lost = (min(n, INT_MAX) for n in (rolls, total_won, total_lost))
+        self.rolls, self.won, self.lost = rolls, total_won, total_lost
+        self.history = self.history[-_OLDER_HISTORY_BYTES:] + _ENTRY.pack(
+            session, number, won, lost
+        )
 
-    def past(self) -> tuple[RollHistoryEntry, ...]:
-        """Return the rolls that the account remembers, oldest first."""
+    def roll_history(self) -> tuple[RollHistoryEntry, ...]:
+        """Return the player's most recent settled rolls, oldest first."""
         return tuple(RollHistoryEntry(*entry) for entry in _ENTRY.iter_unpack(self.history))
 
 
 def parse_account(leaf: bytes) -> Account:
-    """Return the account of a leaf; raises `DecodeError`."""
+    """Decode an account from its Merkle leaf; raises `DecodeError`."""
     return Account(*decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, Uint, bytes]))

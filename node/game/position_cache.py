@@ -1,15 +1,17 @@
-"""What a seat has on the layout as one value, and what becomes of it, worked out once.
+"""Cache of stake changes and roll settlements, keyed by a seat's set of bets.
 
-The bets of a seat without their ids are a `Position`. What chips more or less make of it, and what a
-roll does to it, follow from the rules, the position and what its bets see of the board, and from
-nothing else; so players who bet alike, and one who bets as before, are answered from memory. Equal
-positions are one object for as long as they are remembered, so to find one compares no bets.
+A `Position` is a seat's bets without their ids. The result of a stake change or a roll depends only
+on the rules, the position and `GameRules.board_key`. Players who bet alike, or who repeat their
+bets, therefore share cached results. Positions are interned, so a lookup compares identities
+instead of bets.
 
-To remember costs more than to work out, so only what is asked twice is remembered. A seat whose
-last step was not has no position until it is empty, and is worked out bet by bet: who never does
-the same again pays nearly nothing for it. Memory is bounded: a full one takes nothing new until so
-much was missed that it had better be filled anew. A position that a seat still holds then is a
-value as before, only nobody else finds it.
+Storing a result costs more than computing it, so a result is cached only when it is requested a
+second time. After an uncached step, a seat has no position until it has no bets again, and its
+results are computed bet by bet. A player who never repeats a pattern thus pays almost nothing for
+the cache.
+
+The cache is bounded. When full, it accepts no new entries until `MISSES_BEFORE_RESET` misses, and
+is then cleared. A position that a seat still holds stays valid, but is no longer shared.
 """
 
 from collections.abc import Hashable, Sequence
@@ -18,208 +20,231 @@ from typing import Final
 
 import msgspec
 
-from node.game.operations import PlaceBet, Restaking, TakeDown
+from node.game.operations import PlaceBet, StakeOperation, TakeDown
 from node.game.params import BASIS, CHIPS_MAX
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Refusal, Settlement, key_of
+from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Refusal, Settlement, intern_key
 
-REMEMBERED: Final = 1 << 14
-"""What is kept at most: bets of positions, answers, questions asked once; some MiB."""
-MISSED: Final = 1 << 18
-"""Questions that a full memory does not answer before all of it is forgotten."""
-TABLES: Final = 8
-"""Rules under a rake whose answers are kept: a process has few tables."""
+CACHE_SIZE_MAX: Final = 1 << 14
+"""Capacity, counting bets in positions, results and requests seen once; a few MiB."""
+MISSES_BEFORE_RESET: Final = 1 << 18
+"""The number of misses after which a full cache is cleared."""
+CACHES_MAX: Final = 8
+"""The number of (rules, rake) pairs with a cache. A process runs only a few tables."""
 
 
 class Position:
-    """The bets of one seat, their ids left out (0), none far-sighted. Equal to itself alone."""
+    """An interned set of bets with all ids set to 0, compared by identity.
+
+    It never contains `history_dependent_bets`.
+    """
 
     __slots__ = ("bets",)
 
     def __init__(self, bets: Bets) -> None:
-        """Take bets that nobody changes."""
+        """Wrap `bets`, which must not be modified afterwards."""
         self.bets = bets
 
 
-class Restaked(msgspec.Struct, frozen=True, gc=False):
-    """What more or fewer chips on a bet do: the bet as it is then, and what changes by it."""
+class StakeChange(msgspec.Struct, frozen=True, gc=False):
+    """The effect of adding chips to a bet or removing them: the new stake, and the deltas."""
 
     key: BetKey
     stake: int
     vig: int
     chips: int
-    """From the rack to the layout, vig included; negative the other way."""
+    """Chips moved from the rack to the layout, including vig; negative for a refund."""
     prize: int
-    """What can be won more."""
+    """The change in the seat's maximum possible winnings."""
     bets: int
-    """Bets more than before."""
-    gone: tuple[BetKey, ...] = ()
-    """The bet if nothing is left of it, and those that come down with it."""
+    """The change in the seat's number of bets."""
+    removed: tuple[BetKey, ...] = ()
+    """The bets removed: `key` if it is taken down completely, and its dependents."""
     receipt: Receipt = DONE
     after: Position | None = None
 
     def apply(self, bets: dict[BetKey, Bet], now: int) -> None:
-        """Do it to these bets, at this moment."""
-        if self.gone:
-            for key in self.gone:
+        """Apply the change to `bets` in place. A new bet gets the ordinal `now` as its id."""
+        if self.removed:
+            for key in self.removed:
                 del bets[key]
         elif self.bets:
             bets[self.key] = Bet(self.stake, now, 0, self.vig)
         else:
-            there = bets[self.key]
-            bets[self.key] = Bet(self.stake, there.id, there.working, self.vig)
+            existing = bets[self.key]
+            bets[self.key] = Bet(self.stake, existing.id, existing.working, self.vig)
 
 
 class SeatSettlement(msgspec.Struct, frozen=True, gc=False):
-    """What a roll does to all bets of a seat: bet by bet, and in sums."""
+    """The result of one roll for all bets of a seat, per bet and as totals."""
 
     rows: Sequence[Settlement]
     collected: int
-    """From the layout to the bank: what is lost, and vig."""
+    """Chips moved from the layout to the bank: lost stakes and vig."""
     stakes: int
-    """From the layout to the rack; negative when the next vig of a bet comes out of its win."""
+    """Chips moved from the layout to the rack; negative if a win pays the bet's next vig."""
     won: int
-    """From the bank to the rack, rake taken."""
+    """Chips moved from the bank to the rack, after the rake."""
     vig: int
     rake: int
     chips: int
-    """What lies on the layout more than before, counted from the bets."""
+    """The change in the seat's chips on the layout, computed from its bets."""
     prizes: int
-    """What can be won more than before."""
+    """The change in the seat's maximum possible winnings."""
     bets: int
-    """Bets more than before."""
+    """The change in the seat's number of bets."""
     moves: Sequence[Settlement] = ()
-    """Rows whose bets have yet to be taken from where they lie (see `move`)."""
+    """Settlements that the caller must still apply to the seat's bets with `apply_settlement`."""
     after: Position | None = None
 
 
-class Positions:
-    """The positions of one game under one rake, and the answers about them."""
+class PositionCache:
+    """Computes and caches stake changes and settlements for one set of rules and one rake."""
 
     def __init__(self, rules: GameRules, rake_bp: int) -> None:
-        """Remember nothing yet."""
+        """Create an empty cache."""
         self.rules = rules
         self._rake_bp = rake_bp
-        self._glance = rules.glance
+        self._board_key = rules.board_key
         self._empty = Position({})
-        self._known: dict[Hashable, Position] = {}
-        self._restaked: dict[Hashable, Restaked] = {}
-        self._settled: dict[Hashable, dict[Position | None, SeatSettlement]] = {}
-        self._asked: dict[Hashable, None] = {}
-        self._kept = self._missed = 0
+        self._positions: dict[Hashable, Position] = {}
+        self._stake_changes: dict[Hashable, StakeChange] = {}
+        self._settlements: dict[Hashable, dict[Position | None, SeatSettlement]] = {}
+        self._requested_once: dict[Hashable, None] = {}
+        self._size = self._misses = 0
 
-    def restake(
-        self, bets: Bets, position: Position | None, board: Board, operation: Restaking
-    ) -> Restaked | Refusal:
-        """Return what an operation makes of these bets, or why the rules do not let it.
+    def stake_change(
+        self, bets: Bets, position: Position | None, board: Board, operation: StakeOperation
+    ) -> StakeChange | Refusal:
+        """Return the effect of a stake operation on `bets`, or a `Refusal`.
 
-        `position` is that of the bets, if it is known.
+        `position` is the interned position of `bets`, or None if it is unknown.
         """
         if position is None and not bets:
             position = self._empty
         amount = None if type(operation) is TakeDown else operation.amount
-        glance = self._glance(board)
-        name = (position, glance, type(operation), operation.kind, operation.number, amount)
-        known = self._restaked.get(name)
-        if known is not None:
-            return known
-        key = key_of(operation.kind, operation.number)
+        board_key = self._board_key(board)
+        cache_key = (position, board_key, type(operation), operation.kind, operation.number, amount)
+        cached = self._stake_changes.get(cache_key)
+        if cached is not None:
+            return cached
+        key = intern_key(operation.kind, operation.number)
         if type(operation) is PlaceBet:
-            found = self._raised(bets, board, key, operation.amount)
+            change = self._increase(bets, board, key, operation.amount)
         else:
-            found = self._lowered(bets, board, key, amount)
-        if position is None or type(found) is Refusal or key in self.rules.history_dependent_bets:
-            return found
-        if self._is_asked_again(name):
+            change = self._decrease(bets, board, key, amount)
+        if position is None or type(change) is Refusal or key in self.rules.history_dependent_bets:
+            return change
+        if self._should_cache(cache_key):
             after = dict(position.bets)
-            found.apply(after, 0)
-            found = self._restaked[name] = msgspec.structs.replace(found, after=self._of(after))
-            self._kept += 1
-        return found
+            change.apply(after, 0)
+            change = self._stake_changes[cache_key] = msgspec.structs.replace(
+                change, after=self._intern(after)
+            )
+            self._size += 1
+        return change
 
-    def _raised(self, bets: Bets, board: Board, key: BetKey, amount: int) -> Restaked | Refusal:
-        """Work out `amount` more on a bet."""
+    def _increase(
+        self, bets: Bets, board: Board, key: BetKey, amount: int
+    ) -> StakeChange | Refusal:
+        """Compute the effect of adding `amount` chips to a bet."""
         if not 0 < amount <= CHIPS_MAX:
-            return Refusal(ReceiptCode.AMOUNT, (max(amount, 0), CHIPS_MAX))
-        rules, there = self.rules, bets.get(key)
+            return Refusal(ReceiptCode.INVALID_AMOUNT, (max(amount, 0), CHIPS_MAX))
+        rules, existing = self.rules, bets.get(key)
         if refusal := rules.check_bet(board, bets, key, amount):
             return refusal
-        if there is not None:
-            return self._staked(key, there, there.stake + amount)
+        if existing is not None:
+            return self._set_stake(key, existing, existing.stake + amount)
         vig = rules.vig(key, amount)
-        return Restaked(key, amount, vig, amount + vig, rules.prize(key, amount), 1)
+        return StakeChange(key, amount, vig, amount + vig, rules.prize(key, amount), 1)
 
-    def _lowered(
+    def _decrease(
         self, bets: Bets, board: Board, key: BetKey, amount: int | None
-    ) -> Restaked | Refusal:
-        """Work out `amount` off a bet, or all of it; what depends on a whole bet comes down too."""
-        rules, there = self.rules, bets.get(key)
-        if there is None:
+    ) -> StakeChange | Refusal:
+        """Compute the effect of taking `amount` chips off a bet, or all chips if it is None.
+
+        Removing a whole bet also removes the bets that depend on it.
+        """
+        rules, existing = self.rules, bets.get(key)
+        if existing is None:
             return Refusal(ReceiptCode.NO_BET)
-        amount = there.stake if amount is None else amount
-        if not 0 < amount <= there.stake:
-            return Refusal(ReceiptCode.STAKE, (max(amount, 0), there.stake))
+        amount = existing.stake if amount is None else amount
+        if not 0 < amount <= existing.stake:
+            return Refusal(ReceiptCode.EXCEEDS_STAKE, (max(amount, 0), existing.stake))
         if refusal := rules.check_reduce(board, bets, key, amount):
             return refusal
-        if amount < there.stake:
-            return self._staked(key, there, there.stake - amount)
-        gone, chips, prize = (key, *rules.dependents(bets, key)), 0, 0
-        for each in gone:
-            chips += bets[each].stake + bets[each].vig
-            prize += rules.prize(each, bets[each].stake)
-        return Restaked(key, 0, 0, -chips, -prize, -len(gone), gone, _came_back(chips))
-
-    def _staked(self, key: BetKey, there: Bet, stake: int) -> Restaked:
-        """Work out another stake for a bet that stays."""
-        vig, prize = self.rules.vig(key, stake), self.rules.prize
-        chips = stake + vig - there.stake - there.vig
-        receipt = DONE if stake > there.stake else _came_back(-chips)
-        return Restaked(
-            key, stake, vig, chips, prize(key, stake) - prize(key, there.stake), 0, (), receipt
+        if amount < existing.stake:
+            return self._set_stake(key, existing, existing.stake - amount)
+        removed, chips, prize = (key, *rules.dependents(bets, key)), 0, 0
+        for removed_key in removed:
+            chips += bets[removed_key].stake + bets[removed_key].vig
+            prize += rules.prize(removed_key, bets[removed_key].stake)
+        return StakeChange(
+            key, 0, 0, -chips, -prize, -len(removed), removed, _refund_receipt(chips)
         )
 
-    def remembered(self, board: Board, outcome: int) -> dict[Position | None, SeatSettlement]:
-        """Return what is remembered of an outcome; a seat without a position finds nothing."""
-        view = self._glance(board), outcome
-        page = self._settled.get(view)
-        if page is None:
-            self._kept += 1
-            page = self._settled[view] = {}
-        return page
+    def _set_stake(self, key: BetKey, existing: Bet, stake: int) -> StakeChange:
+        """Compute the effect of changing the stake of a bet that stays on the layout."""
+        vig, prize = self.rules.vig(key, stake), self.rules.prize
+        chips = stake + vig - existing.stake - existing.vig
+        receipt = DONE if stake > existing.stake else _refund_receipt(-chips)
+        return StakeChange(
+            key, stake, vig, chips, prize(key, stake) - prize(key, existing.stake), 0, (), receipt
+        )
 
-    def learn(
+    def cached_settlements(
+        self, board: Board, outcome: int
+    ) -> dict[Position | None, SeatSettlement]:
+        """Return the cached settlements for a board and an outcome, keyed by position.
+
+        The key None is never present, so a seat without a position always misses.
+        """
+        cache_key = self._board_key(board), outcome
+        by_position = self._settlements.get(cache_key)
+        if by_position is None:
+            self._size += 1
+            by_position = self._settlements[cache_key] = {}
+        return by_position
+
+    def cache_settlement(
         self,
         position: Position,
         board: Board,
         outcome: int,
         rows: Sequence[Settlement],
     ) -> SeatSettlement | None:
-        """Remember what an outcome does to a position, and return it; None the first time."""
-        name = (position, self._glance(board), outcome)
-        if not self._is_asked_again(name):
+        """Cache and return a position's settlement for an outcome; None on the first request.
+
+        Also returns None while the cache is full.
+        """
+        cache_key = (position, self._board_key(board), outcome)
+        if not self._should_cache(cache_key):
             return None
         bets = dict(position.bets)
-        settled = self.apply(bets, rows, 0)
-        settled = msgspec.structs.replace(settled, moves=rows, after=self._of(bets))
-        self._kept += 1 + len(rows)
-        self.remembered(board, outcome)[position] = settled
-        return settled
+        settlement = self.apply(bets, rows, 0)
+        settlement = msgspec.structs.replace(settlement, moves=rows, after=self._intern(bets))
+        self._size += 1 + len(rows)
+        self.cached_settlements(board, outcome)[position] = settlement
+        return settlement
 
     def apply(
         self, bets: dict[BetKey, Bet], rows: Sequence[Settlement], now: int
     ) -> SeatSettlement:
-        """Do to bets what their settlement says, at this moment; return what that comes to.
+        """Apply settlements to `bets` in place and return the seat's totals.
 
-        The exposure is not counted here: after a roll every bet may ask for something else.
+        `now` is the ordinal given to bets that stay up or move. The exposure is not updated here,
+        because a roll can change the exposure of every bet.
         """
         prize, rake_bp, count = self.rules.prize, self._rake_bp, len(bets)
         collected = stakes = won = vigs = rakes = chips = prizes = 0
         for row in rows:
             before, profit, vig, left = row.before, row.profit, row.vig, row.left
             bet = bets[before]
-            lay, lies = bet.stake + bet.vig, left + row.left_vig
-            after = row.returned + row.lost + vig + lies
-            assert lay + profit == after, f"{row} of {bet} makes {after} of {lay} chips"
+            chips_before, chips_left = bet.stake + bet.vig, left + row.left_vig
+            after = row.returned + row.lost + vig + chips_left
+            assert chips_before + profit == after, (
+                f"{row} of {bet} turns {chips_before} chips into {after}"
+            )
             collected += row.lost + vig
             stakes += row.returned - profit
             vigs += vig
@@ -227,74 +252,83 @@ class Positions:
                 rake = rake_of(row, rake_bp) if rake_bp else 0
                 won += profit - rake
                 rakes += rake
-            move(bets, row, now)
-            chips += lies - lay
+            apply_settlement(bets, row, now)
+            chips += chips_left - chips_before
             prizes -= prize(before, bet.stake)
             if left:
-                whole = bets[row.key].stake
-                prizes += prize(row.key, whole) - prize(row.key, whole - left)
-        more = len(bets) - count
-        return SeatSettlement(rows, collected, stakes, won, vigs, rakes, chips, prizes, more)
+                merged_stake = bets[row.key].stake
+                prizes += prize(row.key, merged_stake) - prize(row.key, merged_stake - left)
+        bet_count_change = len(bets) - count
+        return SeatSettlement(
+            rows, collected, stakes, won, vigs, rakes, chips, prizes, bet_count_change
+        )
 
-    def _of(self, bets: Bets) -> Position | None:
-        """Return the position of these bets, whatever their order and ids; None if one sees far."""
+    def _intern(self, bets: Bets) -> Position | None:
+        """Return the interned position of `bets`, or None if any is history-dependent."""
         if not self.rules.history_dependent_bets.isdisjoint(bets):
             return None
-        name = tuple(
+        cache_key = tuple(
             (key, bets[key].stake, bets[key].working, bets[key].vig) for key in sorted(bets)
         )
-        position = self._known.get(name) if name else self._empty
+        position = self._positions.get(cache_key) if cache_key else self._empty
         if position is None:
-            self._kept += 1 + len(name)
-            plain = {key: Bet(stake, 0, working, vig) for key, stake, working, vig in name}
-            position = self._known[name] = Position(plain)
+            self._size += 1 + len(cache_key)
+            bets_without_ids = {
+                key: Bet(stake, 0, working, vig) for key, stake, working, vig in cache_key
+            }
+            position = self._positions[cache_key] = Position(bets_without_ids)
         return position
 
-    def _is_asked_again(self, name: Hashable) -> bool:
-        """Say whether to remember the answer: it was asked for before, and there is room."""
-        if self._kept >= REMEMBERED:
-            self._missed += 1
-            if self._missed < MISSED:
+    def _should_cache(self, cache_key: Hashable) -> bool:
+        """Record a request, and return True if it was seen before and the cache has room."""
+        if self._size >= CACHE_SIZE_MAX:
+            self._misses += 1
+            if self._misses < MISSES_BEFORE_RESET:
                 return False
-            self._known, self._restaked, self._settled, self._asked = {}, {}, {}, {}
-            self._kept = self._missed = 0
-        if name in self._asked:
-            del self._asked[name]
-            self._kept -= 1
+            self._positions, self._stake_changes, self._settlements, self._requested_once = (
+                {},
+                {},
+                {},
+                {},
+            )
+            self._size = self._misses = 0
+        if cache_key in self._requested_once:
+            del self._requested_once[cache_key]
+            self._size -= 1
             return True
-        self._asked[name] = None
-        self._kept += 1
+        self._requested_once[cache_key] = None
+        self._size += 1
         return False
 
 
 @lru_cache
-def _came_back(chips: int) -> Receipt:
+def _refund_receipt(chips: int) -> Receipt:
     return Receipt(DONE.code, (chips,))
 
 
-def move(bets: dict[BetKey, Bet], row: Settlement, now: int) -> None:
-    """Take a bet from where it lies and leave what its settlement leaves where that says.
+def apply_settlement(bets: dict[BetKey, Bet], row: Settlement, now: int) -> None:
+    """Apply one settlement to `bets`: remove the bet, and put any remainder at its new key.
 
-    A bet that comes to where one lies already becomes part of it.
+    If the seat already has a bet at that key, the two are merged.
     """
     bet = bets.pop(row.before)
     if not row.left:
         return
     key, stake, vig, bet_id = row.key, row.left, row.left_vig, now
     working = bet.working if key == row.before else 0
-    there = bets.get(key)
-    if there is not None:
-        stake, vig = stake + there.stake, vig + there.vig
-        bet_id, working = there.id, there.working
+    existing = bets.get(key)
+    if existing is not None:
+        stake, vig = stake + existing.stake, vig + existing.vig
+        bet_id, working = existing.id, existing.working
     bets[key] = Bet(stake, bet_id, working, vig)
 
 
 def rake_of(row: Settlement, rake_bp: int) -> int:
-    """Return the rake of what a win brings to the rack: a vig may have taken most of it."""
+    """Return the rake on a win. It is charged only on profit that is left after the vig."""
     return min(row.profit, row.returned) * rake_bp // BASIS
 
 
-@lru_cache(maxsize=TABLES)
-def positions_under(rules: GameRules, rake_bp: int) -> Positions:
-    """Return the positions under these rules and this rake, for all states of a process."""
-    return Positions(rules, rake_bp)
+@lru_cache(maxsize=CACHES_MAX)
+def position_cache_for(rules: GameRules, rake_bp: int) -> PositionCache:
+    """Return the process-wide `PositionCache` for these rules and this rake."""
+    return PositionCache(rules, rake_bp)

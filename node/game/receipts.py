@@ -1,7 +1,8 @@
-"""What became of operations and rolls: codes, values, and the one sentence for a player.
+"""Results of operations and rolls, and the player-facing message for each receipt code.
 
-A receipt is small because a block holds thousands; the sentence is made where somebody reads it.
-Codes from 100 on belong to the game, whose rules make their sentences.
+A block can have thousands of receipts, so a receipt holds only a code and integers. `describe`
+formats the message when it is displayed. Codes from 100 up are game-specific, and the game's rules
+format those.
 """
 
 import enum
@@ -14,84 +15,88 @@ from consensus.encoding import Bytes32, Record
 from node.game.rules import GameRules, Refusal
 
 GAME_CODES = 100
-"""The first code that belongs to the rules of the game."""
+"""The first game-specific receipt code."""
 FAILURE_CHARS_MAX = 64
 
 
 class ReceiptCode(enum.IntEnum):
-    """Why an operation changed nothing. Numbers are on the wire and never reused."""
+    """The result of an operation: DONE, or why it was refused.
+
+    Codes are on the wire; never reuse one.
+    """
 
     DONE = 0
-    STRANGER = 1
+    NOT_A_MEMBER = 1
     UNKNOWN_OPERATION = 2
     BLOCK_FULL = 3
-    OPERATIONS = 4
+    TOO_MANY_OPERATIONS = 4
     NO_GAME = 5
-    SESSIONS = 6
-    SESSIONS_OF_PLAYER = 7
+    TOO_MANY_SESSIONS = 6
+    TOO_MANY_OWN_SESSIONS = 7
     NO_SESSION = 8
-    SEATED = 9
+    ALREADY_SEATED = 9
     NOT_SEATED = 10
     NO_MORE_BETS = 11
-    AMOUNT = 12
-    RACK = 13
-    BANK = 14
-    BETS = 15
+    INVALID_AMOUNT = 12
+    NOT_ENOUGH_CHIPS = 13
+    BANK_CANNOT_COVER = 14
+    TOO_MANY_BETS = 15
     NO_BET = 16
-    STAKE = 17
-    WORKING = 18
-    NOT_THROWER = 19
-    NOBODY_THROWS = 20
+    EXCEEDS_STAKE = 17
+    INVALID_CALL = 18
+    NOT_SHOOTER = 19
+    SHOOTER_NEEDS_BET = 20
     TOO_EARLY = 21
     NO_DICE = 22
-    NOTHING_LIES = 23
+    NO_BETS_PLACED = 23
     ROLL_CALLED = 24
     OWN_ROLL = 25
-    HAND_GOES_ON = 26
-    NOBODY_ELSE = 27
+    CANNOT_PASS_DICE = 26
+    NO_OTHER_SHOOTER = 27
     NOT_DUE = 28
     NOT_EMPTY = 29
     NOT_IDLE = 30
     BANKER = 31
     NO_POOL = 32
-    POOL_PART = 33
+    EXCEEDS_POOL_SHARE = 33
     NO_TIMER = 34
-    POOL_PROMISED = 35
-    POOL_WAITS = 36
-    SHARE = 37
+    POOL_RESERVED = 35
+    POOL_LOCKED = 36
+    EXCEEDS_BANK_SHARE = 37
     CHEATED = 60
-    LAST_VOTER = 61
-    KEYS_OF_EPOCH = 62
+    LAST_VALIDATOR = 61
+    KEYS_FOR_WRONG_EPOCH = 62
     KEYS_IN_USE = 63
-    NO_VOTE = 64
+    NOT_A_VALIDATOR = 64
     TABLE_FULL = 65
-    NEWCOMER_KNOWN = 66
+    DUPLICATE_MEMBER = 66
     APPROVED_ALREADY = 67
     CLOSED_TABLE = 69
     JOIN_INVALID = 70
     HAS_LEFT = 71
-    VOTERS_CHANGE = 72
+    VALIDATORS_CHANGING = 72
     STILL_SEATED = 73
     GUEST = 74
-    OWN_LOSS = 90
-    """From here on never in a block: a player's own node refused."""
-    OWN_TIME = 91
+    LOSS_LIMIT = 90
+    """Codes from this one on are refusals by the player's own node, and never appear in a block."""
+    TIME_LIMIT = 91
     OTHER_DEVICE = 92
 
 
 @final
 class Receipt(Record, frozen=True, cache_hash=True):
-    """What became of one operation. Code 0 is done; `values` are named by `describe`."""
+    """The result of one operation. Code 0 is success; `values` fill in the code's message."""
 
     code: int
     values: tuple[int, ...] = ()
 
 
 class BetResult(Record, frozen=True):
-    """What a roll did to one bet.
+    """The result of one roll for one player's bet.
 
-    `returned` went to the rack (the win less `rake` is in it), `profit` came from the bank, `lost`,
-    `vig` and `rake` went to the bank; `left` and `left_vig` stay under the new kind and number.
+    `returned` went to the rack, and includes the profit minus the `rake`. `profit` came from the
+    bank. `lost`, `vig` and `rake` went to the bank. `left` and `left_vig` stay on the layout under
+    `new_kind` and `new_number`.
     """
 
     player: int
@@ -109,7 +114,7 @@ class BetResult(Record, frozen=True):
 
 
 class ReturnedBet(Record, frozen=True):
-    """A bet that a roll sent back to its player: the bank cannot cover it again, or the game failed."""
+    """A bet refunded after a roll, because the bank cannot cover it or the game's rules crashed."""
 
     session: int
     player: int
@@ -119,7 +124,7 @@ class ReturnedBet(Record, frozen=True):
 
 
 class Posting(Record, frozen=True):
-    """Chips from one account of the treasury to another: `treasury.BANK`, `LAYOUT`, racks."""
+    """A transfer of chips between two ledger accounts: `treasury.BANK`, `LAYOUT` or a rack."""
 
     debit: int
     credit: int
@@ -127,13 +132,18 @@ class Posting(Record, frozen=True):
 
 
 class RollResult(Record, frozen=True):
-    """A settled roll: `number` counts the rolls of the session, `serial` names the session.
+    """The result of one settled roll.
 
-    `thrower` and `next_thrower` hold the player who threw and the one who has the dice now, or
-    nobody. `hand_ended` is 1 when the dice moved on (R4). `seed` is the hash of the proof from which
-    the dice follow (PROTOCOL 11.6), so that no other proof can be shown for them. `failure` names the
-    error that the rules of the game raised instead of paying: then nothing is won or lost, and every
-    bet goes back.
+    Attributes:
+        serial: The session's unique id.
+        number: The count of rolls in the session, including this one.
+        shooter: A tuple with the player who rolled, or empty if there was none.
+        next_shooter: A tuple with the player who has the dice now, or empty.
+        hand_ended: 1 if the roll ended the shooter's hand (R4).
+        seed: The hash of the beacon proof that determined the dice (PROTOCOL 11.6). It prevents
+            anyone from presenting a different proof for this roll.
+        failure: The type of the exception that the game's rules raised during settlement, or "".
+            After a failure, nothing is won or lost, and every bet is refunded.
     """
 
     session: int
@@ -143,8 +153,8 @@ class RollResult(Record, frozen=True):
     dice: tuple[int, ...]
     board_before: tuple[int, ...]
     board: tuple[int, ...]
-    thrower: tuple[int, ...]
-    next_thrower: tuple[int, ...]
+    shooter: tuple[int, ...]
+    next_shooter: tuple[int, ...]
     hand_ended: int
     bets: tuple[BetResult, ...]
     returned: tuple[ReturnedBet, ...]
@@ -154,10 +164,15 @@ class RollResult(Record, frozen=True):
 
 
 class BlockResult(Record, frozen=True):
-    """What a block did: (player, sequence number, receipts) of each action, rolls, closings.
+    """The result of executing one block.
 
-    `voters` are the voting keys of the next epoch, if this block seals one. `failures` tell a
-    developer what the rules of a game raised: their text is this node's own, agreed on by nobody.
+    Attributes:
+        actions: The player, sequence number and receipts of each action.
+        rolls: The rolls that the block settled.
+        closed: The sessions whose betting closed in this block.
+        voters: The validator keys of the next epoch, if this block seals an epoch.
+        failures: Descriptions of exceptions raised by a game's rules. They are for the local log
+            only, and are not part of the replicated state.
     """
 
     height: int
@@ -171,86 +186,130 @@ class BlockResult(Record, frozen=True):
 
 DONE = Receipt(ReceiptCode.DONE)
 
-_SENTENCES: Mapping[int, str] = {
+_MESSAGES: Mapping[int, str] = {
     ReceiptCode.DONE: "done",
-    ReceiptCode.STRANGER: "only players of this table may act, and there is no player {}: "
-    "ask for a seat when the next table is made",
-    ReceiptCode.UNKNOWN_OPERATION: "this version of the rules has no such operation: "
-    "update the node that sent it",
-    ReceiptCode.BLOCK_FULL: "this block holds no more operations: submit it again for the next one",
-    ReceiptCode.OPERATIONS: "a block takes {} operations of one player: submit the rest again",
-    ReceiptCode.NO_GAME: "there is no game number {} at this table: choose one that `help` lists",
-    ReceiptCode.SESSIONS: "{} games are open and the table allows no more: join one, or wait until one "
-    "ends",
-    ReceiptCode.SESSIONS_OF_PLAYER: "you have opened {} games that still run, which is the limit: "
-    "finish one first",
-    ReceiptCode.NO_SESSION: "there is no game {}: it has ended or was never opened",
-    ReceiptCode.SEATED: "you have a seat in this game already: bet, or leave it first",
+    ReceiptCode.NOT_A_MEMBER: "player {} is not a member of this table: ask for an invite",
+    ReceiptCode.UNKNOWN_OPERATION: (
+        "this version does not support that operation: update the node that sent it"
+    ),
+    ReceiptCode.BLOCK_FULL: "the block is full: try again",
+    ReceiptCode.TOO_MANY_OPERATIONS: (
+        "the limit is {} operations per player in one block: send the rest again"
+    ),
+    ReceiptCode.NO_GAME: "this table has no game type {}: type `help` to see what it offers",
+    ReceiptCode.TOO_MANY_SESSIONS: (
+        "the table is at its limit of {} open games: join one, or wait for one to end"
+    ),
+    ReceiptCode.TOO_MANY_OWN_SESSIONS: "you are at your limit of {} open games: finish one first",
+    ReceiptCode.NO_SESSION: "game {} does not exist: it has ended or was never opened",
+    ReceiptCode.ALREADY_SEATED: "you already have a seat in this game: place a bet, or leave first",
     ReceiptCode.NOT_SEATED: "you have no seat in this game: sit down first",
-    ReceiptCode.NO_MORE_BETS: "no more bets: the dice are out, wait for the roll to be paid",
-    ReceiptCode.AMOUNT: "{} is not an amount of chips: bet 1 to {}",
-    ReceiptCode.RACK: "this takes {} chips and your rack holds {}: bet less",
-    ReceiptCode.BANK: "the bank would have to hold {} chips more and has {} free: bet less, or wait until "
-    "other bets are decided",
-    ReceiptCode.SHARE: "your bets could win {} chips more than lie on them, and your share of the bank is "
-    "{}: bet less, or wait until some are decided",
-    ReceiptCode.BETS: "a seat may have {} bets at once: take one down first",
-    ReceiptCode.NO_BET: "you have no such bet here: look at your bets on the table",
-    ReceiptCode.STAKE: "the bet holds {1} chips and you asked for {0} of them: take down at most that",
-    ReceiptCode.WORKING: "a bet is called on (1), off (2) or left to the rules (0), not {}",
-    ReceiptCode.NOT_THROWER: "player {} has the dice: wait for your turn",
-    ReceiptCode.NOBODY_THROWS: "nobody may throw yet: the thrower needs {needs} first",
-    ReceiptCode.TOO_EARLY: "others have {} ms left to bet: throw then, or when all are ready",
-    ReceiptCode.NO_DICE: "the players are still preparing dice together: throw again in a moment",
-    ReceiptCode.NOTHING_LIES: "no bet lies on the layout, so there is nothing to roll for: bet first",
-    ReceiptCode.ROLL_CALLED: "the roll has been called already: the dice come when this block is final",
-    ReceiptCode.OWN_ROLL: "you have called the roll, so your own bets stay as they are: wait for it",
-    ReceiptCode.HAND_GOES_ON: "the dice may not be passed now: throw, or leave",
-    ReceiptCode.NOBODY_ELSE: "nobody else is there to take the dice: throw, or wait for company",
-    ReceiptCode.NOT_DUE: "no timer of this game has run out: the next one does in {} ms",
-    ReceiptCode.NO_TIMER: "no timer of this game runs: they do only while a bet lies on the layout",
-    ReceiptCode.NOT_EMPTY: "the game is not empty: {} seats are taken and {} chips lie on the layout",
-    ReceiptCode.NOT_IDLE: "only who opened an empty game may end it now; others may in {} ms",
-    ReceiptCode.BANKER: "you are the bank of this table: you do not bet against yourself",
-    ReceiptCode.NO_POOL: "the players of this table own no pool: its bank has another owner",
-    ReceiptCode.POOL_PART: "your part of the pool is {1} chips and you asked for {0}: ask for 1 to {1}",
-    ReceiptCode.POOL_PROMISED: "the pool stands for bets on the table and has {} chips free: take out at "
-    "most that, or wait until bets are decided",
-    ReceiptCode.POOL_WAITS: "dice are out, so nobody moves chips of the pool: wait until the roll is paid",
-    ReceiptCode.CHEATED: "this seat signed two votes that exclude each other, so it votes no more: "
-    "it may still play",
-    ReceiptCode.LAST_VOTER: "somebody has to vote, and the others could not go on without this seat: let "
-    "another player ask for a vote first",
-    ReceiptCode.KEYS_OF_EPOCH: "keys for epoch {} were sent, the next one is {}: send them again for it",
-    ReceiptCode.KEYS_IN_USE: "these keys are not acceptable or known at the table: make new ones",
-    ReceiptCode.NO_VOTE: "only who votes may let newcomers in: ask one who does",
-    ReceiptCode.TABLE_FULL: "the table has had {} members and takes no more: make a new table",
-    ReceiptCode.NEWCOMER_KNOWN: "a member of this table has this name or these keys: take others",
-    ReceiptCode.APPROVED_ALREADY: "you have approved this newcomer: others have to as well",
-    ReceiptCode.CLOSED_TABLE: "this table takes no newcomers: make a new table",
-    ReceiptCode.JOIN_INVALID: "the request to join is not one for this table: ask for a new invite",
-    ReceiptCode.HAS_LEFT: "this seat has left the table for good: join again under new keys",
-    ReceiptCode.GUEST: "a guest plays and has no vote, for a vote takes a computer that is always there: "
-    "join with a node of your own to vote",
-    ReceiptCode.STILL_SEATED: "you have a seat in game {}: leave it first",
-    ReceiptCode.OWN_LOSS: "your own loss limit is {} chips in 24 hours: {} are lost or at stake, so a bet "
-    "of {} goes beyond it: bet less, or wait {} minutes",
-    ReceiptCode.OWN_TIME: "your own time limit of {} minutes in 24 hours is over: bet again in {} minutes",
-    ReceiptCode.OTHER_DEVICE: "this key also plays on another device: action {} was used there, so what you "
-    "asked here was not done: ask again, and play on one device",
-    ReceiptCode.VOTERS_CHANGE: "the table is changing who votes: throw again in a moment",
+    ReceiptCode.NO_MORE_BETS: "no more bets: the dice are out, so wait for the roll",
+    ReceiptCode.INVALID_AMOUNT: "{} is not a valid amount: bet 1 to {} chips",
+    ReceiptCode.NOT_ENOUGH_CHIPS: "you need {} chips but have only {}: bet less",
+    ReceiptCode.BANK_CANNOT_COVER: (
+        "the bank needs {} more chips to cover this bet but has only {} available: bet less, or "
+        "wait for other bets to be decided"
+    ),
+    ReceiptCode.EXCEEDS_BANK_SHARE: (
+        "your bets would tie up {} chips of the bank, and your share is {}: bet less, or wait for "
+        "some of them to be decided"
+    ),
+    ReceiptCode.TOO_MANY_BETS: "you can have at most {} bets up at once: take one down first",
+    ReceiptCode.NO_BET: "you don't have that bet up: check your bets",
+    ReceiptCode.EXCEEDS_STAKE: "you can't take down {0} chips: the bet is only {1}",
+    ReceiptCode.INVALID_CALL: "{} is not a valid call: use 1 (on), 2 (off) or 0 (table default)",
+    ReceiptCode.NOT_SHOOTER: "player {} is the shooter: wait for your turn",
+    ReceiptCode.SHOOTER_NEEDS_BET: "you can't roll yet: the shooter needs {needs} first",
+    ReceiptCode.TOO_EARLY: (
+        "the other players have {} ms left to bet: roll after that, or once everyone is ready"
+    ),
+    ReceiptCode.NO_DICE: "the dice are not ready yet: roll again in a moment",
+    ReceiptCode.NO_BETS_PLACED: "there are no bets on the table: place a bet to roll",
+    ReceiptCode.ROLL_CALLED: "the roll has already been called: wait for the dice",
+    ReceiptCode.OWN_ROLL: (
+        "you have called the roll, so you can't change your bets: wait for the dice"
+    ),
+    ReceiptCode.CANNOT_PASS_DICE: "you can't pass the dice now: roll, or leave the game",
+    ReceiptCode.NO_OTHER_SHOOTER: (
+        "no other player can take the dice: roll, or wait for someone to join"
+    ),
+    ReceiptCode.NOT_DUE: "no timer has expired in this game: the next one expires in {} ms",
+    ReceiptCode.NO_TIMER: "no timer is running in this game: timers run only while there are bets",
+    ReceiptCode.NOT_EMPTY: "the game is not empty: it has {} occupied seats and {} chips in bets",
+    ReceiptCode.NOT_IDLE: (
+        "only the player who opened this game can end it now; anyone can in {} ms"
+    ),
+    ReceiptCode.BANKER: "you are the banker at this table, so you can't bet",
+    ReceiptCode.NO_POOL: "this table has no pool: its bank is not funded by the players",
+    ReceiptCode.EXCEEDS_POOL_SHARE: (
+        "you can't withdraw {0} chips: your share of the pool is {1}, so enter 1 to {1}"
+    ),
+    ReceiptCode.POOL_RESERVED: (
+        "the pool is covering bets and has only {} chips available: withdraw less, or wait for "
+        "bets to be decided"
+    ),
+    ReceiptCode.POOL_LOCKED: "the pool is locked while the dice are out: wait for the roll",
+    ReceiptCode.CHEATED: (
+        "this seat signed two conflicting votes, so it can no longer vote; it can still play"
+    ),
+    ReceiptCode.LAST_VALIDATOR: (
+        "the table can't continue without this seat's vote: ask another player to start voting "
+        "first"
+    ),
+    ReceiptCode.KEYS_FOR_WRONG_EPOCH: (
+        "these keys are for epoch {}, but the next epoch is {}: send keys for that epoch"
+    ),
+    ReceiptCode.KEYS_IN_USE: (
+        "these keys are invalid or already in use at this table: generate new ones"
+    ),
+    ReceiptCode.NOT_A_VALIDATOR: "only voting players can admit new players: ask one of them",
+    ReceiptCode.TABLE_FULL: (
+        "the table has reached its lifetime limit of {} members: start a new table"
+    ),
+    ReceiptCode.DUPLICATE_MEMBER: (
+        "a member of this table already uses this name or these keys: choose different ones"
+    ),
+    ReceiptCode.APPROVED_ALREADY: (
+        "you have already approved this player: more approvals are needed"
+    ),
+    ReceiptCode.CLOSED_TABLE: "this table is closed to new players: start a new table",
+    ReceiptCode.JOIN_INVALID: "the join request is not valid for this table: ask for a new invite",
+    ReceiptCode.HAS_LEFT: "this seat has left the table permanently: join again with new keys",
+    ReceiptCode.GUEST: (
+        "guests can't vote, because voting needs a computer that stays online: join with your own "
+        "node to vote"
+    ),
+    ReceiptCode.STILL_SEATED: "you still have a seat in game {}: leave it first",
+    ReceiptCode.LOSS_LIMIT: (
+        "your loss limit is {} chips in 24 hours, and you have lost or bet {}, so a bet of {} "
+        "would exceed it: bet less, or wait {} minutes"
+    ),
+    ReceiptCode.TIME_LIMIT: (
+        "you have reached your time limit of {} minutes in 24 hours: you can bet again in {} "
+        "minutes"
+    ),
+    ReceiptCode.OTHER_DEVICE: (
+        "another device is playing with your key and already used action number {}, so your "
+        "request was dropped: try again, and use only one device"
+    ),
+    ReceiptCode.VALIDATORS_CHANGING: (
+        "the table is changing its voting players: roll again in a moment"
+    ),
 }
 
 
 def describe(receipt: Receipt, rules: GameRules | None = None) -> str:
-    """Return the sentence for a player: what was refused, why, and what to do.
+    """Return the player-facing message for a receipt: why it was refused, and what to do.
 
-    `rules` are those of the operation's session; without them a refusal of the game has only its
-    number.
+    Args:
+        receipt: The receipt to describe.
+        rules: The rules of the operation's session. Without them, a game-specific refusal is
+            reported only by its code.
     """
     if receipt.code >= GAME_CODES:
         if rules is not None:
             return rules.describe(Refusal(receipt.code, receipt.values))
-        return f"the rules of the game refuse this (code {receipt.code})"
-    needs = "the bet that the game asks for" if rules is None else rules.thrower_needs
-    return _SENTENCES[receipt.code].format(*receipt.values, needs=needs)
+        return f"refused by the rules of the game (code {receipt.code})"
+    needs = "a qualifying bet" if rules is None else rules.shooter_requirement
+    return _MESSAGES[receipt.code].format(*receipt.values, needs=needs)

@@ -1,7 +1,8 @@
-"""The games that a table can play, by the number that an operation names.
+"""Registry of the available games, keyed by the game number used on the wire.
 
-A table plays one game, in as many sessions as its terms allow. Which one, and under which options,
-stands in `GameParams.rules`: nothing for the usual table of the first game, else number and options.
+A table plays one game, possibly in several sessions at once. `GameParams.rules` selects the game
+and its house options. It is empty for the first game with default options, and an encoded
+`GameChoice` otherwise.
 """
 
 from collections.abc import Callable, Mapping
@@ -10,7 +11,7 @@ from typing import Annotated, TypeAlias
 import msgspec
 
 from consensus.encoding import DecodeError, Record, decode_as, encode
-from node.game.craps.option_format import SPELLINGS as CRAPS_SPELLINGS
+from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
 from node.game.options import OptionFormat, parse_options
@@ -19,71 +20,71 @@ from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
 
 GameFactory: TypeAlias = Callable[[bytes], GameRules | str]
-"""Makes rules from their encoded options (empty: the usual ones), or says what is wrong."""
+"""Builds rules from encoded options (empty for the defaults), or returns an error message."""
 
 CRAPS = 1
 SICBO = 2
 
 GAMES: Mapping[int, GameFactory] = {CRAPS: load_craps, SICBO: load_sicbo}
 OPTIONS: Mapping[int, type[Record]] = {CRAPS: CrapsParams, SICBO: SicboParams}
-SPELLINGS: Mapping[int, Mapping[str, OptionFormat]] = {CRAPS: CRAPS_SPELLINGS, SICBO: {}}
-"""How people write those options of a game that are no plain numbers, by name."""
+OPTION_FORMATS: Mapping[int, Mapping[str, OptionFormat]] = {CRAPS: CRAPS_FORMATS, SICBO: {}}
+"""Text formats of the options that are not simple numbers, by game number and option name."""
 NUMBERS: Mapping[str, int] = {CRAPS_NAME: CRAPS, SICBO_NAME: SICBO}
-"""The number of each game by its name."""
+"""Game numbers by game name."""
 
 
-class Choice(Record, frozen=True):
-    """A table's game, and its encoded options (empty: the usual ones)."""
+class GameChoice(Record, frozen=True):
+    """A table's game number and its encoded house options (empty for the defaults)."""
 
     game: Annotated[int, msgspec.Meta(ge=1, le=255)]
     options: bytes = b""
 
 
 def encode_choice(game: int, options: Record | None = None) -> bytes:
-    """Return `GameParams.rules` of a table that plays this game, under options or the usual ones."""
-    usual = options is None or options == type(options)()
-    choice = Choice(game, b"" if usual else encode(options))
-    return b"" if choice == Choice(CRAPS) else encode(choice)
+    """Encode a game and its house options as the value of `GameParams.rules`."""
+    is_default = options is None or options == type(options)()
+    choice = GameChoice(game, b"" if is_default else encode(options))
+    return b"" if choice == GameChoice(CRAPS) else encode(choice)
 
 
-def choice_of(rules: bytes, games: Mapping[int, GameFactory] = GAMES) -> Choice | str:
-    """Return the game that `GameParams.rules` name, or what is wrong with them."""
-    first = next(iter(games))
+def decode_choice(rules: bytes, games: Mapping[int, GameFactory] = GAMES) -> GameChoice | str:
+    """Decode `GameParams.rules` into a `GameChoice`, or return an error message."""
+    default_game = next(iter(games))
     if not rules:
-        return Choice(first)
+        return GameChoice(default_game)
     try:
-        choice = decode_as(rules, Choice)
+        choice = decode_as(rules, GameChoice)
     except DecodeError as error:
-        return f"the table's game: {error}"
+        return f"invalid game choice: {error}"
     if choice.game not in games:
-        return f"this version knows no game number {choice.game}"
-    if choice == Choice(first):
-        return "the table's game: the usual one is named, so that two texts would mean one table"
+        return f"this version does not support game number {choice.game}"
+    if choice == GameChoice(default_game):
+        return "non-canonical game choice: the default game must be encoded as empty bytes"
     return choice
 
 
 def load_games(
     rules: bytes, games: Mapping[int, GameFactory] = GAMES
 ) -> Mapping[int, GameRules] | str:
-    """Return the rules of the table's game under its number, or why these bytes make none."""
-    choice = choice_of(rules, games)
+    """Load `GameParams.rules` as a {game number: rules} mapping, or return an error message."""
+    choice = decode_choice(rules, games)
     if isinstance(choice, str):
         return choice
-    found = games[choice.game](choice.options)
-    if isinstance(found, str):
-        return found
-    if choice.options and found.options == type(found.options)():
-        return "the table's game: usual options are given, so that two texts would mean one table"
-    return {choice.game: found}
+    game_rules = games[choice.game](choice.options)
+    if isinstance(game_rules, str):
+        return game_rules
+    if choice.options and game_rules.options == type(game_rules.options)():
+        return "non-canonical game choice: the default options must be encoded as empty bytes"
+    return {choice.game: game_rules}
 
 
 def rules_of_table(rules: bytes) -> GameRules | str:
-    """Return the rules of the table's one game, or why these bytes make none."""
+    """Load the rules of the table's game from `GameParams.rules`, or return an error message."""
     loaded = load_games(rules)
     return loaded if isinstance(loaded, str) else next(iter(loaded.values()))
 
 
-def named_options(game: int, named: Mapping[str, object]) -> Record | str:
-    """Return a game's options of these names (the rest as usual), or what is wrong with one."""
+def named_options(game: int, overrides: Mapping[str, object]) -> Record | str:
+    """Build a game's options from values by name and defaults, or return an error message."""
     name = next(name for name, number in NUMBERS.items() if number == game)
-    return parse_options(OPTIONS[game], name, named)
+    return parse_options(OPTIONS[game], name, overrides)

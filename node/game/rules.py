@@ -1,18 +1,19 @@
-"""The seam on which a game stands: what a session needs to know of its rules (PROTOCOL 12).
+"""The `GameRules` interface that each game implements, and its value types (PROTOCOL 12).
 
-Everything is a pure function of values. A game has a public `Board` (what it remembers between
-rolls), seats with bets, and a finite list of outcomes with weights; it says what a bet may be, what
-each outcome would pay, and what a settled outcome leaves behind. How a game is written is told in
-`docs/writing-a-game.md`.
+Every method is a pure function. A game has a public `Board` (its state between rolls), seats with
+bets, and a finite list of weighted outcomes. The rules validate bets, report what each outcome
+would cost the bank, and settle bets after a roll. See `docs/writing-a-game.md` for a guide.
 
-The dice lie before one seat, the thrower's, who closes the betting. A game without that office says
-that whoever has a bet may throw, and ends its hand with every roll, so that the dice go round.
+One seat, the shooter, holds the dice and closes the betting by rolling. A game that has no real
+shooter lets any player with a bet roll and ends the hand after every roll, so that the dice rotate.
 
-Money. A bet holds `stake` and `vig` on the layout, both paid by the rack on entry; `vig` is what
-`GameRules.vig` says for the stake, so a player who puts more on a bet pays the difference and one
-who takes some down gets it back. Pays are exact: a stake is always a multiple of the unit of its
-bet, whatever an outcome pays is linear in the stake, and so a session keeps the sum of the exposure
-vectors of its bets up to date by addition and subtraction.
+A player pays a bet's `stake` and `vig` (commission) from their rack, and both stay on the layout.
+The vig is always `GameRules.vig` of the current stake: raising a bet costs the difference in vig,
+and reducing it refunds the difference.
+
+Payouts are never rounded. A stake is a multiple of the bet's unit, and every payout is linear in
+the stake. A session can therefore update its total exposure by adding and subtracting one vector
+per bet.
 """
 
 from collections.abc import Hashable, Mapping, Sequence, Set as AbstractSet
@@ -23,39 +24,46 @@ from consensus.encoding import Record
 from node.game.packed_vector import pack
 
 Board: TypeAlias = tuple[int, ...]
-"""A game's public state: small integers only, encoded as they are into the session's leaf."""
+"""A game's public state between rolls: small integers, stored in the session's Merkle leaf."""
 
 
 class BetKey(NamedTuple):
-    """Bets of one seat with the same kind and number are one bet."""
+    """Identifies a bet within a seat. Chips with the same kind and number form one bet."""
 
     kind: int
     number: int
 
 
 @lru_cache(None)
-def key_of(kind: int, number: int) -> BetKey:
-    """Return the key of these numbers, made once: an operation has bytes for them, so they are few.
+def intern_key(kind: int, number: int) -> BetKey:
+    """Return the cached `BetKey` for a kind and number.
 
-    In plain integers, whatever came first: what is remembered must not depend on who asked before.
+    The cache is bounded in practice, because both values are single bytes in an operation. Enum
+    arguments are converted to plain integers, so the result does not depend on the first caller.
     """
     return BetKey(int(kind), int(number))
 
 
 def ordinal(height: int, index: int = -1) -> int:
-    """Return the place in the history of a table of the operation at `index` of a block.
+    """Return an integer that orders an operation within the table's whole history.
 
-    Without an index it is that of the rolls which the block paid before its operations.
+    Args:
+        height: The height of the operation's block.
+        index: The operation's index in that block. The default, -1, stands for the rolls that the
+            block settles before its first operation.
     """
     return (height << 16) + index
 
 
 class Bet(Record, frozen=True):
-    """Chips on the layout. `working`: 0 as the rules say, 1 called on, 2 called off.
+    """One bet on the layout.
 
-    `id` is the `ordinal` since which chips lie there and no roll did anything to them: that of the
-    operation with the first of them, or that of the last roll which paid or moved them. So it
-    names the bet, and shows that a win which stays up is a new one.
+    Attributes:
+        stake: The chips wagered, excluding the vig.
+        id: The `ordinal` of the operation that made the bet, or of the last roll that paid or moved
+            it. A bet that wins and stays up therefore gets a new id.
+        working: 0 for the game's default, 1 if called on, 2 if called off.
+        vig: The commission paid up front, in chips.
     """
 
     stake: int
@@ -65,32 +73,32 @@ class Bet(Record, frozen=True):
 
 
 Bets: TypeAlias = Mapping[BetKey, Bet]
-"""One seat's bets. No rule depends on their order, nor on their ids."""
+"""The bets of one seat. Rules must not depend on their order or on their ids."""
 
 
 class Odds(NamedTuple):
-    """`win` chips of profit for every `per` chips of stake; a stake pays only in whole `per`."""
+    """A payout ratio: `win` chips of profit for every `per` chips staked."""
 
     win: int
     per: int
 
     @property
     def text(self) -> str:
-        """The ratio as players read it: `7:6`."""
+        """The ratio formatted for players, such as `7:6`."""
         return f"{self.win}:{self.per}"
 
     def profit(self, stake: int) -> int:
-        """Return what a stake wins; the stake is a multiple of `per`."""
-        profit, rest = divmod(stake * self.win, self.per)
-        assert rest == 0, f"{stake} chips at {self.text} do not pay exactly"
+        """Return the profit on `stake`, which must be a multiple of `per`."""
+        profit, remainder = divmod(stake * self.win, self.per)
+        assert remainder == 0, f"{stake} chips at {self.text} do not pay exactly"
         return profit
 
 
 @final
 class Refusal(Record, frozen=True):
-    """Why an operation changes nothing: a code and the values it speaks of.
+    """The reason an operation was rejected: an error code and the values for its message.
 
-    Codes from 100 on belong to the game, whose `GameRules.describe` makes the sentence.
+    Codes from 100 up are game-specific, and `GameRules.describe` formats their messages.
     """
 
     code: int
@@ -98,32 +106,39 @@ class Refusal(Record, frozen=True):
 
 
 class Exposure:
-    """What the bank must hold for a bet: `stake // unit * per_unit[outcome]`; may be negative.
+    """The chips that the bank must hold to cover one bet, for each outcome of the next roll.
 
-    `packed` is `per_unit` as one integer; `alone` is the same of a bet that offsets nothing, because
-    its player may take it back: no entry is negative.
+    The amount for an outcome is `stake // unit * per_unit[outcome]`. It is negative if the bank
+    wins.
+
+    Attributes:
+        packed: `per_unit` as a packed vector (see `packed_vector`).
+        packed_nonnegative: The same with negative entries set to 0. It is used for a bet that the
+            player may take down, because the bank cannot count on winning that bet.
     """
 
-    __slots__ = ("alone", "packed", "per_unit", "unit")
+    __slots__ = ("packed", "packed_nonnegative", "per_unit", "unit")
 
     def __init__(self, unit: int, per_unit: tuple[int, ...]) -> None:
-        """Pack the vector."""
+        """Store `per_unit` and precompute its two packed forms."""
         self.unit = unit
         self.per_unit = per_unit
         self.packed = pack(per_unit)
-        self.alone = pack(max(entry, 0) for entry in per_unit)
+        self.packed_nonnegative = pack(max(entry, 0) for entry in per_unit)
 
 
 class Settlement(Record, frozen=True):
-    """What one outcome did to one bet.
+    """The result of one roll for one bet.
 
-    `returned` goes to the rack, `profit` comes from the bank, `lost` and `vig` go to the bank;
-    `left` and `left_vig` stay on the layout under `key` (nothing stays when `left` is 0). Chips are
-    conserved: stake + vig of the bet + profit = returned + lost + vig + left + left_vig.
+    `returned` goes to the player's rack, `profit` comes from the bank, and `lost` and `vig` go to
+    the bank. `left` and `left_vig` stay on the layout under `key`; `before` is the key before the
+    roll. Nothing stays if `left` is 0. Chips are conserved: the bet's stake + its vig + profit =
+    returned + lost + vig + left + left_vig.
 
-    A row with both `profit` and `left` is a bet that won and stays up: a new acceptance that the
-    exposure before the roll did not count. If the bank does not cover it after the roll, the
-    session returns `left` and `left_vig` to the rack as well; so a contract bet never stays up.
+    If both `profit` and `left` are nonzero, the bet won and stays up. It counts as a new bet, which
+    the exposure before the roll did not include. If the bank cannot cover it, the session also
+    returns `left` and `left_vig` to the rack. For this reason, a contract bet must never stay up
+    after a win.
     """
 
     before: BetKey
@@ -136,11 +151,16 @@ class Settlement(Record, frozen=True):
     left_vig: int
 
 
-class Offer(NamedTuple):
-    """A bet as the table of odds lists it, and how its odds are worked out.
+class CatalogEntry(NamedTuple):
+    """One bet in a game's odds table, with the starting position for computing its odds.
 
-    `bets` lie on the layout, all made at the moment of `board`, with the least stakes that pay
-    exactly; they are followed until each is decided.
+    Attributes:
+        name: The name of the bet, as a player types it.
+        pays: The payout, formatted for players.
+        rule: A one-line description of the bet.
+        board: The board on which the bets are made.
+        bets: The bets, at the smallest stakes that pay in whole chips. The analyzer follows them
+            until all are decided.
     """
 
     name: str
@@ -151,162 +171,172 @@ class Offer(NamedTuple):
 
 
 class GameRules(Hashable, Protocol):
-    """One game under one set of parameters. Outcomes are indices into `outcome_names`."""
+    """The rules of one dice game under one set of house options.
+
+    An outcome is an index into `outcome_names`.
+    """
 
     @property
     def name(self) -> str:
-        """The word that players and the descriptor use."""
+        """The game's name, as used on the command line and shown to players."""
         ...
 
     @property
     def options(self) -> Record:
-        """The house options, one record; its defaults are the usual table."""
+        """The house options. The record's default values are the game's standard rules."""
         ...
 
     @property
     def allows_unsound(self) -> bool:
-        """Whether the table takes bets whose edge is for the player, or beyond what is usual."""
+        """True if the table allows bets whose house edge is negative or above 25%."""
         ...
 
     @property
-    def thrower_needs(self) -> str:
-        """What a seat needs before it may throw, as a thing: `a bet`."""
+    def shooter_requirement(self) -> str:
+        """The bet a player needs in order to roll, as a phrase for messages, such as `a bet`."""
         ...
 
     @property
     def outcome_names(self) -> tuple[str, ...]:
-        """What each outcome is called, by index."""
+        """The display name of each outcome, by index."""
         ...
 
     @property
     def outcome_weights(self) -> tuple[int, ...]:
-        """How many equally likely throws each outcome stands for."""
+        """The number of equally likely dice combinations that produce each outcome."""
         ...
 
     @property
     def kind_names(self) -> Mapping[int, str]:
-        """What each kind of bet is called."""
+        """The display name of each kind of bet."""
         ...
 
     @property
     def history_dependent_bets(self) -> AbstractSet[BetKey]:
-        """The bets over which more of the board decides than `glance` tells."""
+        """The bets that depend on more of the board than `board_key` captures."""
         ...
 
     @property
-    def bet_words(self) -> Sequence[tuple[str, str]]:
-        """What a player may type to bet, with what each bet pays, for the help text."""
+    def bet_help(self) -> Sequence[tuple[str, str]]:
+        """The help table: the syntax of each bet command, and its payout and description."""
         ...
 
     def opening_board(self) -> Board:
         """Return the board before the first roll."""
         ...
 
-    def board_texts(self, board: Board) -> tuple[str, ...]:
-        """Return what a player sees of the board, what changes the game first; may be empty."""
+    def board_labels(self, board: Board) -> tuple[str, ...]:
+        """Return display strings for the board, most important first; may be empty."""
         ...
 
-    def glance(self, board: Board) -> Hashable:
-        """Return what the bets that are not `history_dependent_bets` see of a board, nearly always little.
+    def board_key(self, board: Board) -> Hashable:
+        """Return a cache key holding the part of the board that ordinary bets depend on.
 
-        To a seat with no other bets, `check_bet`, `check_reduce` and `settle` say the same on all boards
-        with one glance: what they said is remembered by it.
+        For a seat without `history_dependent_bets`, the methods `check_bet`, `check_reduce` and
+        `settle` must give the same results on all boards with the same key. Their results are
+        cached under it.
         """
         ...
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
-        """Return (outcome index, dice shown) of a 32-byte seed, by rejection sampling."""
+        """Derive the outcome index and the dice from a 32-byte seed, by rejection sampling."""
         ...
 
     def check_bet(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
-        """Say why `amount` more may not be put on `key`, or None. Does not know the bank.
+        """Return a `Refusal` if `amount` chips cannot be added to bet `key`, or None.
 
-        Who refuses because too few or too many chips would lie there names four values: kind,
-        number, that sum, and the limit.
+        The caller checks whether the bank can cover the bet. A refusal for a minimum or maximum
+        must have four values: the kind, the number, the total stake and the limit.
         """
         ...
 
     def check_reduce(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
-        """Say why `amount` may not come down from `key` (the whole stake = take down), or None."""
+        """Return a `Refusal` if `amount` chips cannot be taken off bet `key`, or None.
+
+        An amount equal to the stake takes the whole bet down.
+        """
         ...
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
-        """Say why the bet may not be called on (1), off (2) or as the rules say (0), or None."""
+        """Return a `Refusal` if the bet cannot be called on (1), off (2) or default (0)."""
         ...
 
     def vig(self, key: BetKey, stake: int) -> int:
-        """Return the vig that lies on the layout beside a bet of this stake (often 0)."""
+        """Return the commission paid up front for a bet of this stake; 0 for most bets."""
         ...
 
     def dependents(self, bets: Bets, key: BetKey) -> tuple[BetKey, ...]:
-        """Return the bets that come down with `key` (odds with their flat bet, R20)."""
+        """Return the bets that are taken down together with `key`, such as its odds (R20)."""
         ...
 
-    def may_throw(self, board: Board, bets: Bets) -> bool:
-        """Say whether a seat with these bets may throw now (R2)."""
+    def may_shoot(self, board: Board, bets: Bets) -> bool:
+        """Return True if a seat with these bets qualifies to roll the dice now (R2)."""
         ...
 
     def may_pass_dice(self, board: Board) -> bool:
-        """Say whether the thrower may pass the dice now (R5)."""
+        """Return True if the shooter may pass the dice to another player now (R5)."""
         ...
 
     def is_contract(self, board: Board, key: BetKey) -> bool:
-        """Say whether the bet rides to its decision when its player leaves (R30)."""
+        """Return True if the bet must stay up until decided, even if its player leaves (R30)."""
         ...
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
-        """Return what the bank must hold for each unit of stake on a bet, by outcome (R29).
+        """Return the chips the bank must hold per unit of this bet, for each outcome (R29).
 
-        That is the profit to pay plus the full prize of what stays undecided on the layout, minus
-        the stake that the bank wins, which a session believes of contract bets alone; vig is not
-        counted. The result is cached: a lookup.
+        An entry is the profit to pay, plus the top prize of any part that stays undecided, minus
+        the stake that the bank wins. It excludes the vig. The session credits the bank with a won
+        stake only for contract bets. Implementations cache the result, because this is called very
+        often.
         """
         ...
 
     def prize(self, key: BetKey, stake: int) -> int:
-        """Return the most that a bet of this stake can ask of the bank, whatever the board shows.
+        """Return the most that a bet of this stake can win, on any board.
 
-        Never less than any entry of `exposure` says, and a lookup: a bank that holds the sum of all
-        prizes need not know which of them exclude each other.
+        The result must be at least every entry of the bet's `exposure`, and cheap to compute. While
+        the bank holds the sum of all prizes, the session skips the exact exposure calculation.
         """
         ...
 
     def settle(self, board: Board, bets: Bets, outcome: int) -> tuple[Settlement, ...]:
-        """Return what the outcome does to the bets of one seat (R8); untouched bets have no row.
+        """Return one `Settlement` for each bet of a seat that the outcome affects (R8).
 
-        Rows may be applied one after the other: a bet that moves comes after the one it replaces.
+        The caller applies them in order, so a bet that moves must come after the bet that it
+        replaces.
         """
         ...
 
     def advance(self, board: Board, outcome: int) -> tuple[Board, bool]:
-        """Return the board after the outcome, and whether the hand ended (the dice move, R4)."""
+        """Return the board after the outcome, and True if the shooter's hand ended (R4)."""
         ...
 
     def describe(self, refusal: Refusal) -> str:
-        """Return the sentence of one of the game's own refusals, for a player."""
+        """Return the player-facing message for one of this game's refusal codes."""
         ...
 
     def bet_name(self, key: BetKey) -> str:
-        """Return what a player types to make this bet, without the amount."""
+        """Return the command that makes this bet, without the amount."""
         ...
 
     def parse_bet(
-        self, words: Sequence[str], board: Board, bets: Bets
+        self, tokens: Sequence[str], board: Board, bets: Bets
     ) -> Sequence[tuple[BetKey, int]] | str:
-        """Return the bets that typed words ask for, or the sentence why they mean none."""
+        """Parse a tokenized bet command into (key, chips) pairs, or return an error message."""
         ...
 
-    def own_bets(self, words: Sequence[str], bets: Bets) -> Sequence[BetKey]:
-        """Return which of these bets typed words speak of; none if they speak of no such bet."""
+    def match_bets(self, tokens: Sequence[str], bets: Bets) -> Sequence[BetKey]:
+        """Return the keys in `bets` that the player's tokens refer to; empty if none match."""
         ...
 
-    def offers(self) -> Sequence[Offer]:
-        """Return every bet that this table takes, for its table of odds."""
+    def bet_catalog(self) -> Sequence[CatalogEntry]:
+        """Return every bet that this table offers, as input for the odds analyzer."""
         ...
 
-    def seen(self, board: Board, keys: Sequence[BetKey]) -> Board:
-        """Return one board for all that treat these bets alike, now and after any roll.
+    def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
+        """Return a canonical board that keeps only the state the bets in `keys` depend on.
 
-        The analyser follows boards through this, so that a game with a long memory still has few.
+        Boards may map to the same result only if they treat those bets alike, now and after any
+        rolls. This keeps the odds analyzer's state space small in a game with a long history.
         """
         ...

@@ -1,4 +1,4 @@
-"""A player's place in a session, and the leaf that the table's root commits to for it (PROTOCOL 12.2)."""
+"""A player's seat in a session, and its encoding as a Merkle leaf (PROTOCOL 12.2)."""
 
 from functools import lru_cache
 from typing import Annotated
@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 
 from consensus.encoding import (
-    ENCODINGS_REMEMBERED,
+    ENCODING_CACHE_SIZE,
     Uint,
     array_head,
     decode_as,
@@ -17,59 +17,74 @@ from node.game.position_cache import Position
 from node.game.rules import Bet, BetKey, Bets
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
-_SIX = array_head(6)
-"""A seat has so many fields, and so has a bet."""
+_SIX_FIELDS = array_head(6)
+"""The CBOR header of a six-element array. A seat and a bet each have six fields."""
 
 
 class Seat(msgspec.Struct, gc=False):
-    """A player's place. `riding`: the player left, contract bets stay to their decision (R30)."""
+    """A player's seat and bets in one session.
+
+    `riding` is True if the player has left, but still has undecided contract bets (R30).
+    """
 
     player: int
     last_ms: int
-    """Agreed time of the player's last operation here."""
+    """The block time of the player's last operation in this session."""
     riding: bool = False
     ready: bool = False
-    out: bool = False
-    """Sits out: nobody waits for the player, who let a window pass without a word (PROTOCOL 12.4)."""
+    sitting_out: bool = False
+    """True if the player missed a betting window, so the game does not wait for them
+    (PROTOCOL 12.4).
+    """
     bets: dict[BetKey, Bet] = {}
     position: Position | None = None
-    """That of the bets, None while nobody asked since they changed in a way of its own."""
+    """The interned position of `bets`, or None after an uncached change."""
     reserved: int | None = None
-    """What the bets could win beyond the chips on them, None while nobody asked since they changed."""
+    """Cached total by which the bets' prizes exceed their stakes; None after a change."""
 
     def leaf(self) -> bytes:
-        """Return what the session's seats root commits to; bets in key order."""
+        """Encode the seat as its leaf in the session's Merkle tree, with bets in key order."""
         bets, position = self.bets, self.position
-        leaf = _head(self.player, self.last_ms, self.riding, self.ready, self.out, len(bets))
-        for key, before, behind in _around_ids(bets) if position is None else _known(position):
-            leaf += before + encode_uint(bets[key].id) + behind
+        leaf = _encode_header(
+            self.player, self.last_ms, self.riding, self.ready, self.sitting_out, len(bets)
+        )
+        for key, prefix, suffix in (
+            _encode_bet_parts(bets) if position is None else _cached_bet_parts(position)
+        ):
+            leaf += prefix + encode_uint(bets[key].id) + suffix
         return leaf
 
 
-@lru_cache(ENCODINGS_REMEMBERED)
-def _head(*fields: int) -> bytes:
-    """Return a leaf up to its bets, whose number comes last: a player's seats in all games are alike."""
-    return _SIX + b"".join(map(encode_uint, fields[:-1])) + array_head(fields[-1])
+@lru_cache(ENCODING_CACHE_SIZE)
+def _encode_header(*fields: int) -> bytes:
+    """Encode the start of a seat's leaf; the last field is the number of bets.
+
+    The result is cached, because a player's seats in different sessions often have the same values.
+    """
+    return _SIX_FIELDS + b"".join(map(encode_uint, fields[:-1])) + array_head(fields[-1])
 
 
-def _around_ids(bets: Bets) -> list[tuple[BetKey, bytes, bytes]]:
-    """Return bets as a leaf has them, but for their ids: in all else they are like many others."""
+def _encode_bet_parts(bets: Bets) -> list[tuple[BetKey, bytes, bytes]]:
+    """Encode each bet as its key, the bytes before its id and the bytes after its id.
+
+    The ids are left out so that seats with the same position can share the result.
+    """
     return [
-        (key, _SIX + encode_items(*key, bet.stake), encode_items(bet.working, bet.vig))
+        (key, _SIX_FIELDS + encode_items(*key, bet.stake), encode_items(bet.working, bet.vig))
         for key, bet in sorted(bets.items())
     ]
 
 
-@lru_cache(ENCODINGS_REMEMBERED)
-def _known(position: Position) -> list[tuple[BetKey, bytes, bytes]]:
-    return _around_ids(position.bets)
+@lru_cache(ENCODING_CACHE_SIZE)
+def _cached_bet_parts(position: Position) -> list[tuple[BetKey, bytes, bytes]]:
+    return _encode_bet_parts(position.bets)
 
 
 def parse_seat(leaf: bytes) -> Seat | None:
-    """Return the seat of a leaf, None for a free one; raises `DecodeError`."""
+    """Decode a seat from its Merkle leaf, or None if the seat is free; raises `DecodeError`."""
     if not leaf:
         return None
-    player, last_ms, riding, ready, out, bets = decode_as(
+    player, last_ms, riding, ready, sitting_out, bets = decode_as(
         leaf,
         tuple[Uint, Uint, Bit, Bit, Bit, tuple[tuple[Uint, Uint, Uint, Uint, Uint, Uint], ...]],
     )
@@ -78,6 +93,6 @@ def parse_seat(leaf: bytes) -> Seat | None:
         last_ms,
         bool(riding),
         bool(ready),
-        bool(out),
+        bool(sitting_out),
         {BetKey(kind, number): Bet(*values) for kind, number, *values in bets},
     )

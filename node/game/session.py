@@ -1,15 +1,19 @@
-"""One game on a table: seats, bets, the dice and the timers, by agreed time only (PROTOCOL 12).
+"""One running game at a table: its seats, bets, shooter and timers (PROTOCOL 12).
 
-The life of a session is `MACHINE`, one literal table. A session holds no rack: what it takes and
-gives back is returned as a number of chips, and the state posts it.
+The transition table `TRANSITIONS` defines a session's life cycle. A session does not hold racks. It
+reports chip movements to `GameState`, which records them in the ledger.
 
-Dice. They lie before one seat. Once it has thrown, they are its own to the end of the hand, whether or
-not it has a bet yet (R4). Before that who may throw is the first seat from there, clockwise, whose
-bets let it throw (R2); if none do, the dice wait where they are. They move on when the hand ends, when
-they are passed, when their seat leaves or is too slow (R5). A seat that sits out has them only if all do.
+One seat has the dice. After rolling once, that seat keeps them until the hand ends, even while it
+has no bet (R4). Before that, the shooter is the first seat clockwise from there that has a
+qualifying bet (R2). If no seat qualifies, the dice stay where they are. They move on when the hand
+ends, or when the shooter passes them, leaves or times out (R5). A player who is sitting out gets
+the dice only if all players are sitting out.
 
-Timers run only while a bet lies on the layout: the betting window from the later of the last
-payment and the first bet, the thrower's from when the dice came, a seat's from its last operation.
+Timers use block time, and run only while there are bets on the layout:
+
+- The betting window starts at the last payout or the first bet, whichever is later.
+- The shooter's timer starts with the window, or later when the seat receives the dice.
+- A player's absence timer starts at their last operation.
 """
 
 import enum
@@ -29,9 +33,9 @@ from consensus.encoding import (
     decode_as,
     encode_items,
 )
-from node.game.packed_vector import greatest, unpack
+from node.game.packed_vector import max_entry, unpack
 from node.game.params import GameParams
-from node.game.position_cache import Restaked
+from node.game.position_cache import StakeChange
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Bit, Seat, parse_seat
@@ -41,63 +45,66 @@ NOBODY = -1
 
 
 class Phase(enum.IntEnum):
-    """Where a session stands. Numbers are in its leaf; CLOSING and SETTLING end with the block."""
+    """The phase of a session, as stored in its Merkle leaf.
+
+    CLOSING and SETTLING occur only while a block is being executed.
+    """
 
     OPEN = 1
-    """Bets are taken; none lies on the layout, so no timer runs."""
+    """Betting is open, but there are no bets yet, so no timers run."""
     BETTING = 2
-    """Bets are taken, timers run."""
+    """Betting is open, there are bets, and the timers run."""
     CLOSING = 3
-    """The roll has been called; bets are taken until the block ends (R7)."""
+    """The roll has been called. Bets are accepted until the end of this block (R7)."""
     CLOSED = 4
-    """No more bets, no change, no leave: waiting for the dice."""
+    """Waiting for the dice. Players cannot bet, change bets or leave."""
     SETTLING = 5
-    """The dice are known, bets are being paid (R8)."""
+    """The dice are known and bets are being paid (R8)."""
     FINISHED = 6
-    """Its slot is free."""
+    """The session has ended and its slot is free."""
 
 
-# Looked at in every block, and a member of an Enum is found slowly.
+# Enum member lookup is slow, and these members are read in every block.
 _BETTING, _WITHIN_BLOCK = Phase.BETTING, (Phase.CLOSING, Phase.SETTLING)
 
 
 class SessionEvent(enum.Enum):
-    """What happens to a session."""
+    """An event that drives a session's state machine."""
 
     BET = "bet"
     EMPTIED = "emptied"
     ROLL = "roll"
     WINDOW_OVER = "window over"
-    THROWER_SLOW = "thrower slow"
+    SHOOTER_TIMEOUT = "shooter timeout"
     DECLINE = "decline"
     BLOCK_END = "block end"
     DICE = "dice"
     PAID = "paid"
     FINISH = "finish"
 
-    # A member is equal to itself alone, and looked up for every roll: Enum's own hash is slow.
+    # Enum's default hash is slow, and events are hashed on every roll. Identity is equivalent.
     __hash__ = object.__hash__
 
 
 class SessionEffect(enum.Enum):
-    """What a transition asks its session to do."""
+    """A side effect that a session performs as part of a phase transition."""
 
     START_TIMERS = "start timers"
     TAKE_DICE = "take dice"
-    NOTE_CALLER = "note caller"
-    FORGET_CALLER = "forget caller"
+    SET_CALLER = "set caller"
+    CLEAR_CALLER = "clear caller"
     MOVE_DICE = "move dice"
-    SKIP_THROWER = "skip thrower"
-    MISS_SILENT = "miss silent"
+    SKIP_SHOOTER = "skip shooter"
+    SIT_OUT_IDLE = "sit out idle"
     OPEN_WINDOW = "open window"
 
-    __hash__ = object.__hash__  # as for events
+    __hash__ = object.__hash__  # faster than Enum's default hash
 
 
 class GuardContext(msgspec.Struct, frozen=True, gc=False):
-    """What the guards of a session read: the session, who acts (a seat or NOBODY), when.
+    """The input to a session's guards and effects. `seat` is the acting seat, or NOBODY.
 
-    One is made for every event, so it is the cheapest kind of record.
+    It is created for every event, so it is a `msgspec.Struct`, the cheapest record to build.
     """
 
     session: "GameSession"
@@ -107,83 +114,89 @@ class GuardContext(msgspec.Struct, frozen=True, gc=False):
     params: GameParams
 
 
-def guard_dice(moment: GuardContext) -> Refusal | None:
-    """The players must have dealt enough to make dice from (PROTOCOL 10)."""
-    return None if moment.can_close else Refusal(ReceiptCode.NO_DICE)
+def guard_dice_ready(context: GuardContext) -> Refusal | None:
+    """Refuse to roll until the beacon has enough dealings to generate dice (PROTOCOL 10)."""
+    return None if context.can_close else Refusal(ReceiptCode.NO_DICE)
 
 
-def guard_holder(moment: GuardContext) -> Refusal | None:
-    """Only the seat that has the dice decides over them."""
-    holder = moment.session.holder()
-    if holder == moment.seat:
+def guard_is_shooter(context: GuardContext) -> Refusal | None:
+    """Refuse the event unless the acting seat is the shooter."""
+    shooter = context.session.shooter_seat()
+    if shooter == context.seat:
         return None
-    return Refusal(ReceiptCode.NOT_THROWER, (moment.session.player_at(holder),))
+    return Refusal(ReceiptCode.NOT_SHOOTER, (context.session.player_at(shooter),))
 
 
-def guard_willing(moment: GuardContext) -> Refusal | None:
-    """R2: who throws has a bet that lets it."""
-    return None if moment.session.is_willing(moment.seat) else Refusal(ReceiptCode.NOBODY_THROWS)
+def guard_qualifying_bet(context: GuardContext) -> Refusal | None:
+    """Refuse the roll unless the shooter has a qualifying bet (R2)."""
+    return (
+        None if context.session.can_shoot(context.seat) else Refusal(ReceiptCode.SHOOTER_NEEDS_BET)
+    )
 
 
-def guard_window(moment: GuardContext) -> Refusal | None:
-    """R7: the others had time to bet, or said that they need none."""
-    session = moment.session
-    wait_ms = session.since_ms + moment.params.betting_min_ms - moment.time_ms
-    if wait_ms <= 0 or session.all_ready(but=moment.seat):
+def guard_min_betting_time(context: GuardContext) -> Refusal | None:
+    """Refuse the roll until the minimum betting time is over or all others are ready (R7)."""
+    session = context.session
+    wait_ms = session.since_ms + context.params.betting_min_ms - context.time_ms
+    if wait_ms <= 0 or session.all_ready(except_seat=context.seat):
         return None
     return Refusal(ReceiptCode.TOO_EARLY, (wait_ms,))
 
 
-def guard_window_over(moment: GuardContext) -> Refusal | None:
-    """The betting window has its greatest length."""
-    return _due(moment, moment.session.window_over_ms(moment.params))
+def guard_window_over(context: GuardContext) -> Refusal | None:
+    """Refuse the automatic roll until the maximum betting time is over."""
+    return _check_deadline(context, context.session.window_over_ms(context.params))
 
 
-def guard_thrower_slow(moment: GuardContext) -> Refusal | None:
-    """R5: the thrower had its time, and somebody else may throw."""
-    return _due(moment, moment.session.thrower_slow_ms(moment.params))
+def guard_shooter_timeout(context: GuardContext) -> Refusal | None:
+    """Refuse to skip the shooter unless they timed out and another player can shoot (R5)."""
+    return _check_deadline(context, context.session.shooter_timeout_ms(context.params))
 
 
-def _due(moment: GuardContext, due_ms: int | None) -> Refusal | None:
-    if due_ms is not None and due_ms <= moment.time_ms:
+def _check_deadline(context: GuardContext, due_ms: int | None) -> Refusal | None:
+    if due_ms is not None and due_ms <= context.time_ms:
         return None
-    next_ms = moment.session.due_ms(moment.params)
-    assert next_ms is not None, "a timer runs while bets are taken"
-    return Refusal(ReceiptCode.NOT_DUE, (next_ms - moment.time_ms,))
+    next_ms = context.session.due_ms(context.params)
+    assert next_ms is not None, "a timer always runs in the BETTING phase"
+    return Refusal(ReceiptCode.NOT_DUE, (next_ms - context.time_ms,))
 
 
-def guard_may_pass(moment: GuardContext) -> Refusal | None:
-    """R5: dice are passed only when the game lets them."""
-    session = moment.session
-    return None if session.rules.may_pass_dice(session.board) else Refusal(ReceiptCode.HAND_GOES_ON)
+def guard_may_pass(context: GuardContext) -> Refusal | None:
+    """Refuse to pass the dice unless the game's rules allow it now (R5)."""
+    session = context.session
+    return (
+        None
+        if session.rules.may_pass_dice(session.board)
+        else Refusal(ReceiptCode.CANNOT_PASS_DICE)
+    )
 
 
-def guard_company(moment: GuardContext) -> Refusal | None:
-    """Somebody else is there to take the dice."""
-    other = moment.session.next_seat(moment.seat)
-    is_there = other != moment.seat and not moment.session.sits_out(other)
-    return None if is_there else Refusal(ReceiptCode.NOBODY_ELSE)
+def guard_other_player(context: GuardContext) -> Refusal | None:
+    """Refuse to pass the dice unless another player is seated and not sitting out."""
+    other = context.session.next_seat(context.seat)
+    is_active = other != context.seat and not context.session.sits_out(other)
+    return None if is_active else Refusal(ReceiptCode.NO_OTHER_SHOOTER)
 
 
-def guard_empty(moment: GuardContext) -> Refusal | None:
-    """Nobody is seated; that nothing lies on the layout is the phase."""
-    taken, layout = moment.session.occupancy()
+def guard_empty(context: GuardContext) -> Refusal | None:
+    """Refuse to end the session while a seat is taken. Phase OPEN already implies no bets."""
+    taken, layout = context.session.occupancy()
     return Refusal(ReceiptCode.NOT_EMPTY, (taken, layout)) if taken else None
 
 
-_EMPTY_LAYOUT = Refusal(ReceiptCode.NOTHING_LIES)
+_EMPTY_LAYOUT = Refusal(ReceiptCode.NO_BETS_PLACED)
 _NO_TIMER = Refusal(ReceiptCode.NO_TIMER)
-_CALLED = Refusal(ReceiptCode.ROLL_CALLED)
-_OUT = Refusal(ReceiptCode.NO_MORE_BETS)
-_BUSY = Refusal(ReceiptCode.NOT_EMPTY)
+_ROLL_CALLED = Refusal(ReceiptCode.ROLL_CALLED)
+_NO_MORE_BETS = Refusal(ReceiptCode.NO_MORE_BETS)
+_NOT_EMPTY = Refusal(ReceiptCode.NOT_EMPTY)
 
-_PASS_GUARDS = (guard_holder, guard_may_pass, guard_company)
+_PASS_GUARDS = (guard_is_shooter, guard_may_pass, guard_other_player)
 
-TABLE: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
+TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
     (Phase.OPEN, SessionEvent.BET): Transition(Phase.BETTING, (), (SessionEffect.START_TIMERS,)),
     (Phase.OPEN, SessionEvent.ROLL): _EMPTY_LAYOUT,
     (Phase.OPEN, SessionEvent.WINDOW_OVER): _NO_TIMER,
-    (Phase.OPEN, SessionEvent.THROWER_SLOW): _NO_TIMER,
+    (Phase.OPEN, SessionEvent.SHOOTER_TIMEOUT): _NO_TIMER,
     (Phase.OPEN, SessionEvent.DECLINE): Transition(
         Phase.OPEN, _PASS_GUARDS, (SessionEffect.MOVE_DICE,)
     ),
@@ -191,38 +204,38 @@ TABLE: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
     (Phase.BETTING, SessionEvent.EMPTIED): Transition(Phase.OPEN),
     (Phase.BETTING, SessionEvent.ROLL): Transition(
         Phase.CLOSING,
-        (guard_holder, guard_willing, guard_window, guard_dice),
-        (SessionEffect.TAKE_DICE, SessionEffect.NOTE_CALLER, SessionEffect.MISS_SILENT),
+        (guard_is_shooter, guard_qualifying_bet, guard_min_betting_time, guard_dice_ready),
+        (SessionEffect.TAKE_DICE, SessionEffect.SET_CALLER, SessionEffect.SIT_OUT_IDLE),
     ),
     (Phase.BETTING, SessionEvent.WINDOW_OVER): Transition(
         Phase.CLOSING,
-        (guard_window_over, guard_dice),
-        (SessionEffect.TAKE_DICE, SessionEffect.MISS_SILENT),
+        (guard_window_over, guard_dice_ready),
+        (SessionEffect.TAKE_DICE, SessionEffect.SIT_OUT_IDLE),
     ),
-    (Phase.BETTING, SessionEvent.THROWER_SLOW): Transition(
-        Phase.BETTING, (guard_thrower_slow,), (SessionEffect.SKIP_THROWER,)
+    (Phase.BETTING, SessionEvent.SHOOTER_TIMEOUT): Transition(
+        Phase.BETTING, (guard_shooter_timeout,), (SessionEffect.SKIP_SHOOTER,)
     ),
     (Phase.BETTING, SessionEvent.DECLINE): Transition(
         Phase.BETTING, _PASS_GUARDS, (SessionEffect.MOVE_DICE,)
     ),
-    (Phase.BETTING, SessionEvent.FINISH): _BUSY,
+    (Phase.BETTING, SessionEvent.FINISH): _NOT_EMPTY,
     (Phase.CLOSING, SessionEvent.EMPTIED): Transition(
-        Phase.OPEN, (), (SessionEffect.FORGET_CALLER,)
+        Phase.OPEN, (), (SessionEffect.CLEAR_CALLER,)
     ),
-    (Phase.CLOSING, SessionEvent.ROLL): _CALLED,
-    (Phase.CLOSING, SessionEvent.WINDOW_OVER): _CALLED,
-    (Phase.CLOSING, SessionEvent.THROWER_SLOW): _CALLED,
-    (Phase.CLOSING, SessionEvent.DECLINE): _CALLED,
+    (Phase.CLOSING, SessionEvent.ROLL): _ROLL_CALLED,
+    (Phase.CLOSING, SessionEvent.WINDOW_OVER): _ROLL_CALLED,
+    (Phase.CLOSING, SessionEvent.SHOOTER_TIMEOUT): _ROLL_CALLED,
+    (Phase.CLOSING, SessionEvent.DECLINE): _ROLL_CALLED,
     (Phase.CLOSING, SessionEvent.BLOCK_END): Transition(
-        Phase.CLOSED, (), (SessionEffect.FORGET_CALLER,)
+        Phase.CLOSED, (), (SessionEffect.CLEAR_CALLER,)
     ),
-    (Phase.CLOSING, SessionEvent.FINISH): _BUSY,
-    (Phase.CLOSED, SessionEvent.ROLL): _OUT,
-    (Phase.CLOSED, SessionEvent.WINDOW_OVER): _OUT,
-    (Phase.CLOSED, SessionEvent.THROWER_SLOW): _OUT,
-    (Phase.CLOSED, SessionEvent.DECLINE): _OUT,
+    (Phase.CLOSING, SessionEvent.FINISH): _NOT_EMPTY,
+    (Phase.CLOSED, SessionEvent.ROLL): _NO_MORE_BETS,
+    (Phase.CLOSED, SessionEvent.WINDOW_OVER): _NO_MORE_BETS,
+    (Phase.CLOSED, SessionEvent.SHOOTER_TIMEOUT): _NO_MORE_BETS,
+    (Phase.CLOSED, SessionEvent.DECLINE): _NO_MORE_BETS,
     (Phase.CLOSED, SessionEvent.DICE): Transition(Phase.SETTLING),
-    (Phase.CLOSED, SessionEvent.FINISH): _BUSY,
+    (Phase.CLOSED, SessionEvent.FINISH): _NOT_EMPTY,
     (Phase.SETTLING, SessionEvent.PAID): Transition(
         Phase.BETTING, (), (SessionEffect.OPEN_WINDOW,)
     ),
@@ -230,11 +243,11 @@ TABLE: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
         Phase.OPEN, (), (SessionEffect.OPEN_WINDOW,)
     ),
 }
-MACHINE = StateMachine(TABLE)
+MACHINE = StateMachine(TRANSITIONS)
 
 
 class _SessionLeaf(Record, frozen=True):
-    """What the sessions root commits to for one session."""
+    """The fields of one session's leaf in the sessions Merkle tree."""
 
     game: Uint
     serial: Uint
@@ -252,58 +265,61 @@ class _SessionLeaf(Record, frozen=True):
 
 
 _LEAF_HEAD = array_head(len(_SessionLeaf.__struct_fields__))
-_ROOT_HEAD = b"\x58\x20"  # 32 bytes follow
+_ROOT_HEAD = b"\x58\x20"  # CBOR header of a 32-byte string
 
 
 class GameSession(msgspec.Struct, gc=False):
-    """One game. Lists, the tree and the seats are shared between copies until `own_seat`.
+    """The state of one running game: its phase, board, seats and timers.
 
-    `touched` holds the seats that this copy made or copied since the seats root was last taken:
-    those, and no others, may be written to in place.
+    Seats are copy-on-write: copies of a session share them until `writable_seat` is called.
+    `touched` lists the seats that this copy has created or copied since the last call to `leaf`.
+    Only those may be modified in place.
     """
 
     rules: GameRules
     game: int
     serial: int
-    """Creation height << 16 | index: names the session for good, while slots are used again."""
+    """The session's unique id, `ordinal` of the operation that created it. Slots are reused."""
     creator: int
     board: Board
     phase: Phase = Phase.OPEN
     rolls: int = 0
-    """Rolls settled."""
+    """The number of settled rolls."""
     dice: int = 0
-    """The seat before which the dice lie."""
+    """The index of the seat that has the dice."""
     held: bool = False
-    """Whether that seat has thrown in this hand, and so keeps them."""
+    """True if that seat has rolled in this hand, and therefore keeps the dice."""
     caller: int = NOBODY
-    """The seat that called the roll of this block, if one did."""
+    """The seat that called the roll in the current block, or NOBODY."""
     since_ms: int = 0
-    """Start of the betting window."""
+    """The block time at which the current betting window started."""
     dice_ms: int = 0
-    """When the dice last changed their seat."""
+    """The block time at which the dice last moved to another seat."""
     active_ms: int = 0
-    """When the layout last stopped being empty."""
+    """The block time at which a bet was last placed on an empty layout."""
     idle_ms: int = 0
-    """When it was opened, or somebody last left."""
+    """The block time at which the session was opened or a player last left."""
     layout: int = 0
-    """Chips on it, vig included."""
+    """The total chips on the layout, including vig."""
     seats: list[Seat | None] = []
     seat_of: dict[int, int] = {}
-    """Seat of each player here, riding ones included. Replaced, never changed."""
+    """Seat index by player, including players with riding bets. Replaced, never modified in
+    place.
+    """
     prizes: int = 0
-    """What the bets here could win, each for itself: at least `worst`."""
-    known: tuple[int, int] | None = None
-    """`exposure` and `worst`, None while nobody asked since the roll."""
+    """The sum of the top prizes of all bets; an upper bound of `worst_case`."""
+    exposure_cache: tuple[int, int] | None = None
+    """Cached `exposure` and `worst_case`, or None if not computed since the last roll."""
     touched: dict[int, None] = {}
     tree: MerkleTree = msgspec.field(default_factory=MerkleTree)
-    due_known: bool = False
+    is_due_cached: bool = False
     due_cache: int | None = None
 
     @classmethod
-    def opened(
+    def create(
         cls, rules: GameRules, game: int, serial: int, creator: int, time_ms: int
     ) -> "GameSession":
-        """Return a session with nobody seated."""
+        """Create a new session with no seated players."""
         return cls(
             rules,
             game,
@@ -314,113 +330,121 @@ class GameSession(msgspec.Struct, gc=False):
         )
 
     def copy(self) -> "GameSession":
-        """Return a session that may be changed while this one stays as it is.
+        """Return a copy-on-write copy that can be modified without affecting this session.
 
-        Neither may have seats touched since its last `seats_root`.
+        This session must have no seat changes since the last call to `leaf`.
         """
-        assert not self.touched, "copied between two roots"
-        twin = replace(self)
-        twin.seats = self.seats.copy()
-        twin.touched = {}
-        return twin
+        assert not self.touched, "session copied with unhashed seat changes"
+        clone = replace(self)
+        clone.seats = self.seats.copy()
+        clone.touched = {}
+        return clone
 
     def snapshot(self) -> "GameSession":
-        """Return a session that stays as this one is, whatever is written to this one."""
-        twin = replace(self)
-        twin.seats = [seat and replace(seat, bets=dict(seat.bets)) for seat in self.seats]
-        twin.touched = dict.fromkeys(range(len(self.seats)))
-        return twin
+        """Return a copy with its own seats and bets, unaffected by changes to this session."""
+        clone = replace(self)
+        clone.seats = [seat and replace(seat, bets=dict(seat.bets)) for seat in self.seats]
+        clone.touched = dict.fromkeys(range(len(self.seats)))
+        return clone
 
     # Events.
 
     def perform(
-        self, step: Transition[Phase, GuardContext, SessionEffect], moment: GuardContext
+        self, transition: Transition[Phase, GuardContext, SessionEffect], context: GuardContext
     ) -> None:
-        """Do what a transition of the table says."""
-        self.phase = step.target
-        for effect in step.effects:
-            self._PERFORM[effect](self, moment)
+        """Enter the transition's target phase and perform its effects in order."""
+        self.phase = transition.target
+        for effect in transition.effects:
+            self._EFFECT_HANDLERS[effect](self, context)
 
-    def _start_timers(self, moment: GuardContext) -> None:
-        self.since_ms = self.active_ms = moment.time_ms
+    def _start_timers(self, context: GuardContext) -> None:
+        self.since_ms = self.active_ms = context.time_ms
 
-    def _take_dice(self, moment: GuardContext) -> None:
-        holder = self.holder()
-        if holder != NOBODY:
-            self._give_dice(holder, moment.time_ms)
-            self.held = self.is_willing(holder)
+    def _take_dice(self, context: GuardContext) -> None:
+        shooter = self.shooter_seat()
+        if shooter != NOBODY:
+            self._give_dice(shooter, context.time_ms)
+            self.held = self.can_shoot(shooter)
 
-    def _note_caller(self, moment: GuardContext) -> None:
-        self.caller = moment.seat
+    def _set_caller(self, context: GuardContext) -> None:
+        self.caller = context.seat
 
-    def _forget_caller(self, _moment: GuardContext) -> None:
+    def _clear_caller(self, _context: GuardContext) -> None:
         self.caller = NOBODY
 
-    def _move_dice(self, moment: GuardContext) -> None:
-        self._give_dice(self.next_seat(self.holder()), moment.time_ms)
+    def _move_dice(self, context: GuardContext) -> None:
+        self._give_dice(self.next_seat(self.shooter_seat()), context.time_ms)
 
-    def _skip_thrower(self, moment: GuardContext) -> None:
-        """Let the next seat throw; who had the dice sits out, whatever else it did meanwhile.
+    def _skip_shooter(self, context: GuardContext) -> None:
+        """Make the timed-out shooter sit out, and give the dice to the next seat.
 
-        If somebody is there who said something lately, those who did not are passed over.
+        If some player was active in the last half of the shooter timeout, the players who were not
+        also sit out, so that the dice skip them.
         """
-        slow = self.holder()
-        self.own_seat(slow).out = True
-        silent = self._silent(moment.time_ms - moment.params.thrower_ms // 2)
-        if len(silent) < sum(
-            seat is not None and not (seat.out or seat.riding) for seat in self.seats
+        timed_out = self.shooter_seat()
+        self.writable_seat(timed_out).sitting_out = True
+        idle_seats = self._idle_seats(context.time_ms - context.params.shooter_ms // 2)
+        if len(idle_seats) < sum(
+            seat is not None and not (seat.sitting_out or seat.riding) for seat in self.seats
         ):
-            self._miss(silent)
-        self._give_dice(self.next_seat(slow), moment.time_ms)
+            self._sit_out(idle_seats)
+        self._give_dice(self.next_seat(timed_out), context.time_ms)
 
-    def _miss_silent(self, moment: GuardContext) -> None:
-        """Let those sit out who said nothing in this window, nor for as long as a thrower has."""
-        self._miss(self._silent(min(self.since_ms - 1, moment.time_ms - moment.params.thrower_ms)))
+    def _sit_out_idle(self, context: GuardContext) -> None:
+        """Make players sit out if they were idle for this whole window and a shooter timeout."""
+        self._sit_out(
+            self._idle_seats(min(self.since_ms - 1, context.time_ms - context.params.shooter_ms))
+        )
 
-    def _silent(self, heard_ms: int) -> Sequence[int]:
-        """Return the seats that are there and said nothing after that; who is ready needs not."""
+    def _idle_seats(self, cutoff_ms: int) -> Sequence[int]:
+        """Return the seats with no operation after `cutoff_ms`.
+
+        Seats that are ready, sitting out or riding are excluded.
+        """
         return [
             index
             for index, seat in enumerate(self.seats)
             if seat is not None
-            and seat.last_ms <= heard_ms
-            and not (seat.out or seat.ready or seat.riding)
+            and seat.last_ms <= cutoff_ms
+            and not (seat.sitting_out or seat.ready or seat.riding)
         ]
 
-    def _miss(self, silent: Sequence[int]) -> None:
-        for index in silent:
-            self.own_seat(index).out = True
+    def _sit_out(self, idle_seats: Sequence[int]) -> None:
+        for index in idle_seats:
+            self.writable_seat(index).sitting_out = True
 
     def _give_dice(self, index: int, time_ms: int) -> None:
         if index != self.dice:
             self.dice, self.dice_ms, self.held = index, time_ms, False
 
-    def _open_window(self, moment: GuardContext) -> None:
-        """Start betting for the next roll: nobody is ready, and vacated seats are free (R7)."""
-        self.since_ms = moment.time_ms
+    def _open_window(self, context: GuardContext) -> None:
+        """Start the next betting window: clear the ready flags and free vacated seats (R7)."""
+        self.since_ms = context.time_ms
         for index, seat in enumerate(self.seats):
             if seat is None:
                 continue
             if seat.ready:
-                self.own_seat(index).ready = False
+                self.writable_seat(index).ready = False
             if seat.riding:
                 self.free_if_done(index)
 
-    _PERFORM: ClassVar[Mapping[SessionEffect, Callable[["GameSession", GuardContext], None]]] = {
+    _EFFECT_HANDLERS: ClassVar[
+        Mapping[SessionEffect, Callable[["GameSession", GuardContext], None]]
+    ] = {
         SessionEffect.START_TIMERS: _start_timers,
         SessionEffect.TAKE_DICE: _take_dice,
-        SessionEffect.NOTE_CALLER: _note_caller,
-        SessionEffect.FORGET_CALLER: _forget_caller,
+        SessionEffect.SET_CALLER: _set_caller,
+        SessionEffect.CLEAR_CALLER: _clear_caller,
         SessionEffect.MOVE_DICE: _move_dice,
-        SessionEffect.SKIP_THROWER: _skip_thrower,
-        SessionEffect.MISS_SILENT: _miss_silent,
+        SessionEffect.SKIP_SHOOTER: _skip_shooter,
+        SessionEffect.SIT_OUT_IDLE: _sit_out_idle,
         SessionEffect.OPEN_WINDOW: _open_window,
     }
 
     # Seats.
 
-    def own_seat(self, index: int) -> Seat:
-        """Return a seat to write to, a copy of it if another session may share it."""
+    def writable_seat(self, index: int) -> Seat:
+        """Return a seat for modification, copying it first if another session may share it."""
         seat = self.seats[index]
         assert seat is not None, f"seat {index} is free"
         if index not in self.touched:
@@ -431,11 +455,14 @@ class GameSession(msgspec.Struct, gc=False):
         return seat
 
     def sit(self, player: int, time_ms: int) -> int:
-        """Give a player the seat where their bets ride, or the lowest free one; return it."""
+        """Seat a player and return the seat index.
+
+        A player whose bets are still riding gets that seat back. Others get the lowest free seat.
+        """
         index = self.seat_of.get(player)
         if index is not None:
-            seat = self.own_seat(index)
-            seat.riding, seat.out, seat.last_ms = False, False, time_ms
+            seat = self.writable_seat(index)
+            seat.riding, seat.sitting_out, seat.last_ms = False, False, time_ms
         else:
             index = self.seats.index(None) if None in self.seats else len(self.seats)
             if index == len(self.seats):
@@ -446,23 +473,23 @@ class GameSession(msgspec.Struct, gc=False):
         return index
 
     def vacate(self, index: int, time_ms: int) -> list[Bet]:
-        """Let the player of a seat leave (R30); return the bets that go back to the rack.
+        """Remove a seat's player from the game and return the bets to refund (R30).
 
-        Contract bets ride on; the dice go to the next seat (R5).
+        Contract bets stay up. If the seat has the dice, they go to the next seat (R5).
         """
-        seat = self.own_seat(index)
+        seat = self.writable_seat(index)
         if self.dice == index:
             self._give_dice(self.next_seat(index), time_ms)
             self.held = False
-        free = [key for key in seat.bets if not self.rules.is_contract(self.board, key)]
-        back = [self.remove(seat, key) for key in free]
-        seat.riding, seat.ready, seat.out = True, False, False
+        removable = [key for key in seat.bets if not self.rules.is_contract(self.board, key)]
+        refunded = [self.remove(seat, key) for key in removable]
+        seat.riding, seat.ready, seat.sitting_out = True, False, False
         self.idle_ms = time_ms
         self.free_if_done(index)
-        return back
+        return refunded
 
     def free_if_done(self, index: int) -> None:
-        """Free a seat whose player left and whose last bet is gone."""
+        """Free the seat if its player has left and it has no bets."""
         seat = self.seats[index]
         if seat is not None and seat.riding and not seat.bets:
             self.seats[index] = None
@@ -470,165 +497,180 @@ class GameSession(msgspec.Struct, gc=False):
             self.seat_of = {p: i for p, i in self.seat_of.items() if i != index}
 
     def player_at(self, index: int) -> int:
-        """Return the player of a taken seat."""
+        """Return the player in an occupied seat."""
         seat = self.seats[index]
         assert seat is not None, f"seat {index} is free"
         return seat.player
 
     def is_seated(self, index: int) -> bool:
-        """Say whether somebody sits there who has not left."""
+        """Return True if the seat has a player who has not left the game."""
         seat = self.seats[index]
         return seat is not None and not seat.riding
 
     def sits_out(self, index: int) -> bool:
-        """Say whether nobody waits for who sits there (PROTOCOL 12.4)."""
+        """Return True if the seat's player is sitting out (PROTOCOL 12.4)."""
         seat = self.seats[index]
-        return seat is not None and seat.out
+        return seat is not None and seat.sitting_out
 
-    def is_willing(self, index: int) -> bool:
-        """Say whether the seat may throw with the bets it has (R2)."""
+    def can_shoot(self, index: int) -> bool:
+        """Return True if the seat's player is present and has a qualifying bet to roll (R2)."""
         seat = self.seats[index]
-        return seat is not None and not seat.riding and self.rules.may_throw(self.board, seat.bets)
+        return seat is not None and not seat.riding and self.rules.may_shoot(self.board, seat.bets)
 
     def occupancy(self) -> tuple[int, int]:
-        """Return how many seats are taken and how many chips lie on the layout."""
+        """Return the number of occupied seats and the total chips on the layout."""
         return sum(seat is not None for seat in self.seats), self.layout
 
-    def all_ready(self, but: int) -> bool:
-        """Say whether every seated player but one has said that they need no more time."""
+    def all_ready(self, except_seat: int) -> bool:
+        """Return True if every seated player, other than in `except_seat`, is ready."""
         return all(
-            seat is None or seat.riding or seat.ready or index == but
+            seat is None or seat.riding or seat.ready or index == except_seat
             for index, seat in enumerate(self.seats)
         )
 
     # Dice.
 
-    def holder(self) -> int:
-        """Return the seat that has the dice: who threw last in this hand, or the first willing one.
+    def shooter_seat(self) -> int:
+        """Return the shooter's seat index, or NOBODY if no player is seated.
 
-        If nobody from there on is willing, the first seated one is offered them; NOBODY if none is.
-        Who sits out comes behind all others.
+        A seat that has rolled in this hand keeps the dice. Otherwise the shooter is the first seat
+        clockwise with a qualifying bet, or else the first seated player. Players who are sitting
+        out rank after all others.
         """
         dice, seats = self.dice, self.seats
-        may_throw, board = self.rules.may_throw, self.board
+        may_shoot, board = self.rules.may_shoot, self.board
         seat = seats[dice] if dice < len(seats) else None
-        is_there = seat is not None and not (seat.riding or seat.out)
-        if seat is not None and is_there and (self.held or may_throw(board, seat.bets)):
-            return dice  # nearly always: who has the dice throws them
-        found, best = NOBODY, (False, False)
+        is_active = seat is not None and not (seat.riding or seat.sitting_out)
+        if seat is not None and is_active and (self.held or may_shoot(board, seat.bets)):
+            return dice  # common case: the dice stay with the same seat
+        shooter, best_rank = NOBODY, (False, False)
         for index in (*range(dice, len(seats)), *range(min(dice, len(seats)))):
             seat = seats[index]
             if seat is None or seat.riding:
                 continue
-            claim = not seat.out, may_throw(board, seat.bets)
-            if found == NOBODY or claim > best:
-                found, best = index, claim
-        return found
+            rank = not seat.sitting_out, may_shoot(board, seat.bets)
+            if shooter == NOBODY or rank > best_rank:
+                shooter, best_rank = index, rank
+        return shooter
 
-    def is_thrown(self) -> bool:
-        """Say whether somebody throws: a session of riding bets alone is thrown by its timer."""
+    def has_shooter(self) -> bool:
+        """Return True if a player sits at the dice. With only riding bets, the timer rolls."""
         return self.dice < len(self.seats) and self.is_seated(self.dice)
 
     def end_hand(self, time_ms: int) -> None:
-        """Give the dice to the next seat (R4)."""
+        """End the shooter's hand and give the dice to the next seat (R4)."""
         self._give_dice(self.next_seat(self.dice), time_ms)
         self.held = False
 
     def next_seat(self, index: int) -> int:
-        """Return the next seat clockwise that is there, else one that sits out, else `index` itself."""
+        """Return the next seated player clockwise from `index`, preferring active players.
+
+        Falls back to a player who is sitting out, and then to `index` itself.
+        """
         order: tuple[int, ...] = (*range(index + 1, len(self.seats)), *range(index))
         seated = [other for other in order if self.is_seated(other)]
-        there = [other for other in seated if not self.sits_out(other)]
-        return (there or seated or [index])[0]
+        active = [other for other in seated if not self.sits_out(other)]
+        return (active or seated or [index])[0]
 
     # Bets.
 
     @property
     def exposure(self) -> int:
-        """What each outcome asks of the bank, all bets together, packed (see `lanes`)."""
-        return (self.known or self._count_exposure())[0]
+        """The bank's total liability for each outcome, as a packed vector (see `packed_vector`)."""
+        return (self.exposure_cache or self._compute_exposure())[0]
 
     @property
-    def worst(self) -> int:
-        """The most that an outcome asks, at least 0."""
-        return (self.known or self._count_exposure())[1]
+    def worst_case(self) -> int:
+        """The bank's liability for the most expensive outcome; at least 0."""
+        return (self.exposure_cache or self._compute_exposure())[1]
 
-    def asked(self, key: BetKey, working: int, stake: int) -> int:
-        """Return what so many chips on a bet ask of the bank, packed; negative for fewer chips.
+    def bet_exposure(self, key: BetKey, working: int, stake: int) -> int:
+        """Return the packed exposure of `stake` chips on a bet; a negative stake removes chips.
 
-        What the bank would win counts if the bet is a contract: any other may be gone by then.
+        The bank is credited with a losing stake only for contract bets, because any other bet can
+        be taken down before the roll.
         """
-        one = self.rules.exposure(self.board, key, working)
-        packed = one.packed if self.rules.is_contract(self.board, key) else one.alone
-        return stake // one.unit * packed
+        exposure = self.rules.exposure(self.board, key, working)
+        packed = (
+            exposure.packed
+            if self.rules.is_contract(self.board, key)
+            else exposure.packed_nonnegative
+        )
+        return stake // exposure.unit * packed
 
     def reserved_by(self, index: int) -> int:
-        """Return what the bets of a seat could win beyond the chips on them, each for itself."""
+        """Return the sum of `excess_prize` over a seat's bets, which counts against its share."""
         seat = self.seats[index]
         assert seat is not None, f"seat {index} is free"
         if seat.reserved is None:
-            seat.reserved = sum(self.beyond(key, bet.stake) for key, bet in seat.bets.items())
+            seat.reserved = sum(self.excess_prize(key, bet.stake) for key, bet in seat.bets.items())
         return seat.reserved
 
-    def beyond(self, key: BetKey, stake: int) -> int:
-        """Return how much more than its own chips a bet of this stake could win."""
+    def excess_prize(self, key: BetKey, stake: int) -> int:
+        """Return the amount by which a bet's top prize exceeds its stake, or 0."""
         return max(self.rules.prize(key, stake) - stake, 0)
 
     def remove(self, seat: Seat, key: BetKey) -> Bet:
-        """Take a whole bet of an own seat off the layout; the caller gives its chips back."""
+        """Remove a bet from a writable seat and return it. The caller refunds the chips."""
         bet = seat.bets.pop(key)
         seat.position = seat.reserved = None
-        if self.known is not None:
-            self.set_exposure(self.exposure + self.asked(key, bet.working, -bet.stake))
+        if self.exposure_cache is not None:
+            self.set_exposure(self.exposure + self.bet_exposure(key, bet.working, -bet.stake))
         self.prizes -= self.rules.prize(key, bet.stake)
         self.layout -= bet.stake + bet.vig
         return bet
 
-    def restaked(self, seat: Seat, change: Restaked) -> int:
-        """Return the exposure with more or fewer chips on a bet of a seat."""
+    def exposure_after_stake_change(self, seat: Seat, change: StakeChange) -> int:
+        """Return the packed exposure that the session would have after a stake change."""
         exposure = self.exposure
-        for key in change.gone or (change.key,):
+        for key in change.removed or (change.key,):
             bet = seat.bets.get(key) or Bet(0, 0)
-            exposure += self.asked(key, bet.working, change.stake - bet.stake)
+            exposure += self.bet_exposure(key, bet.working, change.stake - bet.stake)
         return exposure
 
     def exposure_after_working_call(self, key: BetKey, bet: Bet, working: int) -> int:
-        """Return the exposure with a bet called on, off, or as the rules say."""
-        before, after = (self.asked(key, call, bet.stake) for call in (bet.working, working))
+        """Return the packed exposure that the session would have after an on or off call."""
+        before, after = (self.bet_exposure(key, call, bet.stake) for call in (bet.working, working))
         return self.exposure + after - before
 
-    def worst_of(self, exposure: int) -> int:
-        """Return the most that an outcome asks with this exposure, at least 0."""
-        return max(greatest(exposure, len(self.rules.outcome_names)), 0)
+    def worst_case_of(self, exposure: int) -> int:
+        """Return the largest entry of a packed exposure vector, or 0 if all are negative."""
+        return max(max_entry(exposure, len(self.rules.outcome_names)), 0)
 
     def set_exposure(self, exposure: int) -> tuple[int, int]:
-        """Replace what each outcome asks of the bank; return it with the worst of it."""
-        self.known = known = exposure, self.worst_of(exposure)
-        return known
+        """Cache a new packed exposure, and return it together with its worst case."""
+        self.exposure_cache = cached = exposure, self.worst_case_of(exposure)
+        return cached
 
-    def count_layout(self) -> None:
-        """Compute layout and prizes from the bets themselves."""
+    def recompute_totals(self) -> None:
+        """Recompute `layout` and `prizes` from the seats' bets."""
         bets = [item for seat in self.seats if seat is not None for item in seat.bets.items()]
         self.layout = sum(bet.stake + bet.vig for _, bet in bets)
         self.prizes = sum(self.rules.prize(key, bet.stake) for key, bet in bets)
 
-    def _count_exposure(self) -> tuple[int, int]:
-        """Compute the exposure from the bets themselves."""
+    def _compute_exposure(self) -> tuple[int, int]:
+        """Recompute and cache the exposure from the seats' bets."""
         stakes: dict[tuple[BetKey, int], int] = {}
         for seat in self.seats:
             for key, bet in () if seat is None else seat.bets.items():
-                name = key, bet.working
-                stakes[name] = stakes.get(name, 0) + bet.stake
+                group = key, bet.working
+                stakes[group] = stakes.get(group, 0) + bet.stake
         return self.set_exposure(
-            sum(self.asked(key, working, stake) for (key, working), stake in stakes.items())
+            sum(self.bet_exposure(key, working, stake) for (key, working), stake in stakes.items())
         )
 
-    def to_return(
+    def bet_to_refund(
         self, won: Iterable[tuple[int, BetKey]], before: "GameSession"
     ) -> tuple[int, BetKey] | None:
-        """Return the newest of these bets, by seat and key, that the worst outcome pays, or None.
+        """Choose which winning bet to refund when the bank cannot cover the bets that stay up.
 
-        A win that stays up is as new as any other of the roll, so `before` it tells their age.
+        Args:
+            won: The seat index and key of each bet that won and stays up.
+            before: The session before the roll. It gives each bet's age, because the roll assigned
+                the same new id to all winners.
+
+        Returns:
+            The seat index and key of the newest such bet that adds to the worst case, or None.
         """
         exposure = unpack(self.exposure, len(self.rules.outcome_names))
         outcome = exposure.index(max(exposure))
@@ -644,50 +686,53 @@ class GameSession(msgspec.Struct, gc=False):
                 newest = max(newest or (0, 0, key), (age, index, key))
         return None if newest is None else newest[1:]
 
-    def call_off(self) -> list[tuple[int, BetKey, Bet]]:
-        """Take every bet off the layout without asking the rules; return each with its player."""
-        back = []
+    def remove_all_bets(self) -> list[tuple[int, BetKey, Bet]]:
+        """Remove all bets and reset the board, without settling anything.
+
+        Returns the player, key and bet of each removed bet. The caller refunds the chips.
+        """
+        removed = []
         for index, seat in enumerate(self.seats):
             if seat is not None and seat.bets:
-                back += [(seat.player, key, bet) for key, bet in sorted(seat.bets.items())]
-                own = self.own_seat(index)
-                own.bets, own.position, own.reserved = {}, None, None
-        self.board, self.known = self.rules.opening_board(), (0, 0)
+                removed += [(seat.player, key, bet) for key, bet in sorted(seat.bets.items())]
+                writable = self.writable_seat(index)
+                writable.bets, writable.position, writable.reserved = {}, None, None
+        self.board, self.exposure_cache = self.rules.opening_board(), (0, 0)
         self.layout = self.prizes = 0
-        return back
+        return removed
 
     # Timers.
 
     def window_over_ms(self, params: GameParams) -> int | None:
-        """Return when the dice are thrown without being asked for, None while no timer runs."""
+        """Return the block time of the automatic roll, or None if no timers are running."""
         return self.since_ms + params.betting_max_ms if self.phase == _BETTING else None
 
-    def thrower_slow_ms(self, params: GameParams) -> int | None:
-        """Return when the dice go on, None if nobody else would throw them."""
+    def shooter_timeout_ms(self, params: GameParams) -> int | None:
+        """Return when the shooter times out, or None if no other player could take the dice."""
         if self.phase != _BETTING:
             return None
-        willing = [
+        eligible = [
             index
             for index, seat in enumerate(self.seats)
             if seat
-            and not (seat.out or seat.riding)
-            and self.rules.may_throw(self.board, seat.bets)
+            and not (seat.sitting_out or seat.riding)
+            and self.rules.may_shoot(self.board, seat.bets)
         ]
-        if not willing or willing == [self.holder()]:
+        if not eligible or eligible == [self.shooter_seat()]:
             return None
-        return max(self.since_ms, self.dice_ms) + params.thrower_ms
+        return max(self.since_ms, self.dice_ms) + params.shooter_ms
 
     def _absent_ms(self, last_ms: int, params: GameParams) -> int:
-        """Return when a player counts as absent whose last operation was then."""
+        """Return the time at which a player who last acted at `last_ms` counts as absent."""
         return max(last_ms, self.active_ms) + params.absent_ms
 
     def _first_absent_ms(self, params: GameParams) -> int | None:
-        """Return when the first of the seated counts as absent if nobody does anything."""
+        """Return the earliest time at which a seated player becomes absent, or None."""
         last_ms = [seat.last_ms for seat in self.seats if seat is not None and not seat.riding]
         return self._absent_ms(min(last_ms), params) if last_ms else None
 
-    def absent(self, time_ms: int, params: GameParams) -> tuple[int, ...]:
-        """Return the seats whose players are absent at this time, lowest first."""
+    def absent_seats(self, time_ms: int, params: GameParams) -> tuple[int, ...]:
+        """Return the seats whose players count as absent at `time_ms`, in ascending order."""
         if self.phase != Phase.BETTING:
             return ()
         return tuple(
@@ -699,46 +744,47 @@ class GameSession(msgspec.Struct, gc=False):
         )
 
     def due_ms(self, params: GameParams) -> int | None:
-        """Return the agreed time of the next timer, None while none runs."""
-        if not self.due_known:
-            self.due_known, self.due_cache = True, self._find_due_ms(params)
+        """Return the block time at which the next timer expires, or None if none is running."""
+        if not self.is_due_cached:
+            self.is_due_cached, self.due_cache = True, self._find_due_ms(params)
         return self.due_cache
 
     def _find_due_ms(self, params: GameParams) -> int | None:
         due = self.window_over_ms(params)
         if due is None:
             return None
-        slow = self.thrower_slow_ms(params)
-        if slow is not None and slow < due:
-            due = slow
+        timeout_ms = self.shooter_timeout_ms(params)
+        if timeout_ms is not None and timeout_ms < due:
+            due = timeout_ms
         absent = self._first_absent_ms(params)
         return due if absent is None else min(due, absent)
 
-    def due_diceless_ms(self, time_ms: int, params: GameParams) -> int | None:
-        """Return the same if no roll can be called: absent seats leave, and a slow thrower's dice go on.
+    def due_without_roll_ms(self, time_ms: int, params: GameParams) -> int | None:
+        """Return the next timer deadline for a table that cannot roll at present, or None.
 
-        The latter only while the window is not over at `time_ms`.
+        Only the absence timers and the shooter timeout apply. The shooter timeout applies only
+        until the betting window is over.
         """
         over_ms = self.window_over_ms(params)
         if over_ms is None:
             return None
-        absent_ms, slow_ms = self._first_absent_ms(params), self.thrower_slow_ms(params)
-        if slow_ms is None or max(slow_ms, time_ms) >= over_ms:
+        absent_ms, timeout_ms = self._first_absent_ms(params), self.shooter_timeout_ms(params)
+        if timeout_ms is None or max(timeout_ms, time_ms) >= over_ms:
             return absent_ms
-        return slow_ms if absent_ms is None else min(absent_ms, slow_ms)
+        return timeout_ms if absent_ms is None else min(absent_ms, timeout_ms)
 
     def is_idle(self, time_ms: int, params: GameParams) -> bool:
-        """Say whether nothing lies here and nobody did anything for the time of an absent seat."""
+        """Return True if the session has no bets and no activity for `params.absent_ms`."""
         last = max((seat.last_ms for seat in self.seats if seat is not None), default=0)
         return self.phase == Phase.OPEN and max(last, self.idle_ms) + params.absent_ms <= time_ms
 
-    # Roots.
+    # Merkle leaves.
 
     def leaf(self) -> bytes:
-        """Return what the sessions root commits to: a `_SessionLeaf`."""
+        """Update the seats tree, and encode the session as a `_SessionLeaf`."""
         assert self.phase not in _WITHIN_BLOCK, self.phase
         if self.touched:
-            self.tree = self.tree.changed(
+            self.tree = self.tree.updated(
                 {at: seat.leaf() if (seat := self.seats[at]) else b"" for at in self.touched}
             )
             self.touched = {}
@@ -756,25 +802,28 @@ class GameSession(msgspec.Struct, gc=False):
         )
 
     def seat_leaves(self) -> tuple[bytes, ...]:
-        """Return the leaves under the seats root; a free seat's is empty."""
+        """Return the Merkle leaf of each seat; a free seat has an empty leaf."""
         return tuple(b"" if seat is None else seat.leaf() for seat in self.seats)
 
 
 def seats_root_of(leaf: bytes) -> bytes:
-    """Return the root that a session's leaf holds over its seats; raises `DecodeError`."""
+    """Return the root of the seats tree stored in a session leaf; raises `DecodeError`."""
     return decode_as(leaf, _SessionLeaf).seats_root
 
 
 def parse_session(
     rules: Mapping[int, GameRules], leaf: bytes, seats: Sequence[bytes]
 ) -> GameSession:
-    """Return the session of its leaf and the leaves of its seats; raises `DecodeError`.
+    """Decode a session from its Merkle leaf and the leaves of its seats.
 
-    Only the form is checked here: the leaves are under roots that somebody certified.
+    Only the format is checked, because the caller has verified the leaves against a certified root.
+
+    Raises:
+        DecodeError: A leaf is malformed, or has an unknown game or an invalid phase.
     """
     fields = decode_as(leaf, _SessionLeaf)
     if fields.game not in rules or not Phase.OPEN <= fields.phase <= Phase.CLOSED:
-        raise DecodeError(f"session of game {fields.game} in phase {fields.phase}")
+        raise DecodeError(f"invalid session of game {fields.game} in phase {fields.phase}")
     session = GameSession(
         rules[fields.game],
         fields.game,
@@ -796,5 +845,5 @@ def parse_session(
     session.seat_of = {
         seat.player: index for index, seat in enumerate(session.seats) if seat is not None
     }
-    session.count_layout()
+    session.recompute_totals()
     return session

@@ -1,11 +1,11 @@
-"""What is replicated of a game, shared between the states of blocks until somebody writes (PROTOCOL 12).
+"""Copy-on-write storage and Merkle trees of the replicated game state (PROTOCOL 12).
 
-A state is forked for every block and copies what it writes to, once: an account, a session, a seat
-that this state has `touched` since its roots were last taken is its own, everything else may be
-shared.
+The state is forked for every block. A fork copies an account, session or seat the first time it
+modifies it, and marks it as touched. Everything that has not been touched since the Merkle roots
+were last computed may be shared with other states.
 
-Slots never move. A finished session leaves an empty leaf, and its slot is used again under a new
-serial number.
+Session slots never move. A finished session leaves an empty leaf, and a later session reuses the
+slot under a new serial number.
 """
 
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, BankMode, Chips, GameParams, validate_params
 from node.game.players import Account, parse_account
-from node.game.position_cache import Positions, positions_under
+from node.game.position_cache import PositionCache, position_cache_for
 from node.game.registry import GAMES, GameFactory, load_games
 from node.game.rules import GameRules, Refusal
 from node.game.session import (
@@ -33,12 +33,12 @@ from node.game.treasury import TreasuryManager
 
 
 class SharedState:
-    """All chips and games of a table after some block, or while one is applied."""
+    """The accounts, sessions and bank of a table, after a block or during its execution."""
 
     __slots__ = (
         "_account_tree",
-        "_counts",
         "_games",
+        "_operation_counts",
         "_seqs",
         "_session_tree",
         "_touched_accounts",
@@ -56,11 +56,11 @@ class SharedState:
     def __init__(
         self,
         params: GameParams,
-        games: Mapping[int, Positions],
+        games: Mapping[int, PositionCache],
         accounts: list[Account],
         treasury: TreasuryManager,
     ) -> None:
-        """Take the parts of a state without sessions; use `genesis`, `fork` or `from_leaves`."""
+        """Create a state with no sessions. Callers use `genesis`, `fork` or `from_leaves`."""
         self.params = params
         self._games = games
         self.accounts = accounts
@@ -69,8 +69,8 @@ class SharedState:
         self.height = self.time_ms = 0
         self.can_close = False
         self.failures: list[str] = []
-        """What the rules of games raised in this block, for this node's log."""
-        self._counts: dict[int, int] = {}
+        """Exceptions raised by game rules in this block, formatted for the local log."""
+        self._operation_counts: dict[int, int] = {}
         self._seqs: tuple[int, ...] | None = None
         self._account_tree = MerkleTree()
         self._session_tree = MerkleTree()
@@ -81,59 +81,59 @@ class SharedState:
     def genesis(
         cls, params: GameParams, players: int, games: Mapping[int, GameFactory] = GAMES
     ) -> Self:
-        """Return the state before the first block: all chips that will ever be are minted here."""
-        problem = validate_params(params, players)
-        assert problem is None, problem
+        """Create the state before the first block, minting the bank and the players' buy-ins."""
+        error = validate_params(params, players)
+        assert error is None, error
         accounts = [Account(params.buy_in) for _ in range(players)]
         bank, minted = params.bank, params.bank + players * params.buy_in
         if params.bank_mode == BankMode.BANKER:
             bank, accounts[params.banker].chips = params.buy_in, 0
         treasury = TreasuryManager(bank, minted, params.reserve_bp)
-        return cls(params, _load(params, games), accounts, treasury)
+        return cls(params, _load_position_caches(params, games), accounts, treasury)
 
     def fork(self) -> Self:
-        """Return a state that may be changed while this one stays as it is."""
-        self._take_leaves()
-        twin: Self = type(self).__new__(type(self))
-        twin.params, twin._games = self.params, self._games
-        twin.accounts, twin.sessions = list(self.accounts), list(self.sessions)
-        twin.treasury = self.treasury.fork()
-        twin.height, twin.time_ms, twin.can_close = self.height, self.time_ms, False
-        twin.failures, twin._counts, twin._seqs = [], {}, self._seqs
-        twin._account_tree, twin._session_tree = self._account_tree, self._session_tree
-        twin._touched_accounts, twin._touched_sessions = {}, {}
-        return twin
+        """Return a copy-on-write copy that can be modified without affecting this state."""
+        self._update_trees()
+        clone: Self = type(self).__new__(type(self))
+        clone.params, clone._games = self.params, self._games
+        clone.accounts, clone.sessions = list(self.accounts), list(self.sessions)
+        clone.treasury = self.treasury.fork()
+        clone.height, clone.time_ms, clone.can_close = self.height, self.time_ms, False
+        clone.failures, clone._operation_counts, clone._seqs = [], {}, self._seqs
+        clone._account_tree, clone._session_tree = self._account_tree, self._session_tree
+        clone._touched_accounts, clone._touched_sessions = {}, {}
+        return clone
 
     @property
     def bank(self) -> int:
-        """Chips of the bank."""
+        """The number of chips in the bank."""
         return self.treasury.bank
 
     @property
     def minted(self) -> int:
-        """All chips of the table."""
+        """The total number of chips at the table."""
         return self.treasury.minted
 
     def next_seq(self, player: int) -> int:
-        """Count an action of a player; return its number."""
-        account = self._own_account(player)
+        """Increment and return a player's action sequence number."""
+        account = self._writable_account(player)
         account.seq += 1
         self._seqs = None
         return account.seq
 
     def seqs(self) -> tuple[int, ...]:
-        """Return the number of every player's last action."""
+        """Return the sequence number of each player's last applied action."""
         if self._seqs is None:
             self._seqs = tuple([account.seq for account in self.accounts])
         return self._seqs
 
-    def has_place(self) -> bool:
-        """Say whether one more player fits, with a buy-in, into the bounds of a table."""
+    def has_room(self) -> bool:
+        """Return True if one more player and buy-in fit within the player and chip limits."""
         minted = self.treasury.minted + self.params.buy_in
         return len(self.accounts) < PLAYERS_MAX and minted <= CHIPS_MAX
 
     def seated_in(self, player: int) -> int | None:
-        """Return the lowest session in which a player has a seat, None without one."""
+        """Return the lowest session slot in which the player is seated, or None."""
         for slot, session in enumerate(self.sessions):
             index = None if session is None else session.seat_of.get(player)
             if session is not None and index is not None and session.is_seated(index):
@@ -141,7 +141,7 @@ class SharedState:
         return None
 
     def admit(self) -> int | None:
-        """Mint the buy-in of a newcomer; return its player number, None if the table is full."""
+        """Add an account with a newly minted buy-in; return its number, or None if full."""
         minted = self.treasury.minted + self.params.buy_in
         if len(self.accounts) >= PLAYERS_MAX or minted > CHIPS_MAX:
             return None
@@ -152,51 +152,61 @@ class SharedState:
         self._touched_accounts[player] = None
         return player
 
-    # What nodes ask.
+    # Queries.
 
     def has_bets(self) -> bool:
-        """Say whether a bet lies on any layout."""
+        """Return True if any session has a bet on its layout."""
         return self.treasury.layout > 0
 
     def due(self, *, can_close: bool = True) -> tuple[int, int] | None:
-        """Return time and session of the next timer; unless betting `can_close`, of one without dice."""
-        params, now_ms, first = self.params, self.time_ms, None
-        for slot, one in enumerate(self.sessions):
-            if one is not None and one.layout:
-                due_ms = one.due_ms(params) if can_close else one.due_diceless_ms(now_ms, params)
-                if due_ms is not None and (first is None or due_ms < first[0]):
-                    first = due_ms, slot
-        return first
+        """Return the deadline and session slot of the next timer, or None if none is running.
 
-    def exposed(self) -> int:
-        """Return what the bank must hold: the sum of the worst cases of all sessions (R29)."""
-        return sum(session.worst for session in self.sessions if session is not None)
+        If `can_close` is False, the table cannot roll, so the automatic roll is ignored.
+        """
+        params, now_ms, earliest = self.params, self.time_ms, None
+        for slot, session in enumerate(self.sessions):
+            if session is not None and session.layout:
+                due_ms = (
+                    session.due_ms(params)
+                    if can_close
+                    else session.due_without_roll_ms(now_ms, params)
+                )
+                if due_ms is not None and (earliest is None or due_ms < earliest[0]):
+                    earliest = due_ms, slot
+        return earliest
+
+    def total_exposure(self) -> int:
+        """Return the bank's total exposure: the sum of all sessions' worst cases (R29)."""
+        return sum(session.worst_case for session in self.sessions if session is not None)
 
     def covers(self) -> bool:
-        """Say whether the bank holds what it must. That it could pay every prize says so too."""
+        """Return True if the bank holds the required reserve for all bets.
+
+        The cheap upper bound, the sum of all prizes, is tried before the exact exposure.
+        """
         treasury = self.treasury
-        return treasury.covers(treasury.prizes) or treasury.covers(self.exposed())
+        return treasury.covers(treasury.prizes) or treasury.covers(self.total_exposure())
 
     def is_solvent(self) -> bool:
-        """Say whether the bank could pay the worst throw of every game, whatever else it must hold."""
+        """Return True if the bank can pay all sessions' worst cases, ignoring the reserve ratio."""
         bank = self.treasury.bank
-        return self.treasury.prizes <= bank or self.exposed() <= bank
+        return self.treasury.prizes <= bank or self.total_exposure() <= bank
 
-    def thrower(self, slot: int) -> int | None:
-        """Return the player who has the dice of a session, or to whom they are offered."""
+    def shooter(self, slot: int) -> int | None:
+        """Return the player who is the shooter in a session, or None if nobody is seated."""
         session = self.sessions[slot]
         assert session is not None, f"no session {slot}"
-        holder = session.holder()
-        return None if holder == NOBODY else session.player_at(holder)
+        seat_index = session.shooter_seat()
+        return None if seat_index == NOBODY else session.player_at(seat_index)
 
     def rules_of(self, slot: int) -> GameRules | None:
-        """Return the rules of an open session."""
+        """Return the rules of the session in `slot`, or None if there is no such session."""
         session = self.sessions[slot] if 0 <= slot < len(self.sessions) else None
         return None if session is None else session.rules
 
-    # Writing.
+    # Copy-on-write access.
 
-    def _own_account(self, player: int) -> Account:
+    def _writable_account(self, player: int) -> Account:
         account = self.accounts[player]
         if player not in self._touched_accounts:
             self._touched_accounts[player] = None
@@ -204,14 +214,14 @@ class SharedState:
             self.accounts[player] = account
         return account
 
-    def _own_session(self, slot: int) -> GameSession:
+    def _writable_session(self, slot: int) -> GameSession:
         session = self.sessions[slot]
         assert session is not None, f"no session {slot}"
         if slot not in self._touched_sessions:
             self._touched_sessions[slot] = None
             session = session.copy()
             self.sessions[slot] = session
-        session.due_known = False
+        session.is_due_cached = False
         return session
 
     def _session(self, slot: int) -> GameSession | None:
@@ -224,58 +234,61 @@ class SharedState:
         self._touched_sessions[slot] = None
 
     def _fire(self, slot: int, event: SessionEvent, seat: int = NOBODY) -> Refusal | None:
-        """Let a session's table decide on an event; nothing is copied or changed by a refusal."""
+        """Send an event to a session's state machine, and return the refusal if there is one.
+
+        A refused event copies and changes nothing.
+        """
         session = self.sessions[slot]
         assert session is not None, f"no session {slot}"
-        moment = GuardContext(session, seat, self.time_ms, self.can_close, self.params)
-        step = MACHINE.fire(session.phase, event, moment)
-        if type(step) is Refusal:
-            return step
-        self._own_session(slot).perform(step, moment)
+        context = GuardContext(session, seat, self.time_ms, self.can_close, self.params)
+        transition = MACHINE.fire(session.phase, event, context)
+        if type(transition) is Refusal:
+            return transition
+        self._writable_session(slot).perform(transition, context)
         return None
 
-    def _must(self, slot: int, event: SessionEvent) -> GameSession:
-        """Perform what follows from an event that nothing can stand against."""
-        session = self._own_session(slot)
-        moment = GuardContext(session, NOBODY, self.time_ms, self.can_close, self.params)
-        step = MACHINE.fire(session.phase, event, moment)
-        assert type(step) is not Refusal, step
-        session.perform(step, moment)
+    def _force(self, slot: int, event: SessionEvent) -> GameSession:
+        """Send an event that cannot be refused to a session, and return the writable session."""
+        session = self._writable_session(slot)
+        context = GuardContext(session, NOBODY, self.time_ms, self.can_close, self.params)
+        transition = MACHINE.fire(session.phase, event, context)
+        assert type(transition) is not Refusal, transition
+        session.perform(transition, context)
         return session
 
     # Roots and leaves.
 
-    def _take_leaves(self) -> None:
-        """Bring both trees up to date; from here on every part may be shared."""
+    def _update_trees(self) -> None:
+        """Update both Merkle trees with the touched leaves. Afterwards, all parts may be shared."""
         if self._touched_accounts:
             leaves = {player: self.accounts[player].leaf() for player in self._touched_accounts}
-            self._account_tree, self._touched_accounts = self._account_tree.changed(leaves), {}
+            self._account_tree, self._touched_accounts = self._account_tree.updated(leaves), {}
         if self._touched_sessions:
             leaves = {
                 slot: session.leaf() if (session := self.sessions[slot]) else b""
                 for slot in self._touched_sessions
             }
-            self._session_tree, self._touched_sessions = self._session_tree.changed(leaves), {}
+            self._session_tree, self._touched_sessions = self._session_tree.updated(leaves), {}
 
     def accounts_root(self) -> Digest:
-        """Return the root over the accounts, one leaf a player."""
-        self._take_leaves()
+        """Return the Merkle root of the accounts, with one leaf per player."""
+        self._update_trees()
         return self._account_tree.root()
 
     def sessions_root(self) -> Digest:
-        """Return the root over the session slots; a free slot's leaf is empty."""
-        self._take_leaves()
+        """Return the Merkle root of the session slots; a free slot has an empty leaf."""
+        self._update_trees()
         return self._session_tree.root()
 
     def leaf(self) -> bytes:
-        """Return height, time, and the treasury: bank, minted chips, what vig and rake came to."""
-        books = self.treasury
+        """Encode the treasury leaf: height, time, bank, minted chips, total vig and total rake."""
+        treasury = self.treasury
         return encode_values(
-            (self.height, self.time_ms, books.bank, books.minted, books.vig, books.rake)
+            (self.height, self.time_ms, treasury.bank, treasury.minted, treasury.vig, treasury.rake)
         )
 
     def leaves(self) -> GameLeaves:
-        """Return the whole state; `from_leaves` of it is a state that nobody can tell from this."""
+        """Serialize the whole state. `from_leaves` restores an identical state from the result."""
         return GameLeaves(
             self.leaf(),
             tuple(account.leaf() for account in self.accounts),
@@ -292,19 +305,19 @@ class SharedState:
         leaves: GameLeaves,
         games: Mapping[int, GameFactory] = GAMES,
     ) -> Self:
-        """Return the state of these leaves, between two blocks.
+        """Restore the state between two blocks from its leaves.
 
-        Leaves that came from a peer have been compared with a certified header (PROTOCOL 10).
+        The caller must have verified leaves from a peer against a certified header (PROTOCOL 10).
 
         Raises:
-            DecodeError: A leaf does not have its form, or the books do not agree.
+            DecodeError: A leaf is malformed, or the chips do not add up to the minted total.
         """
         height, time_ms, bank, minted, vig, rake = decode_as(
             leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint]
         )
         treasury = TreasuryManager(bank, minted, params.reserve_bp)
         treasury.vig, treasury.rake = vig, rake
-        loaded = _load(params, games)
+        loaded = _load_position_caches(params, games)
         rules = {number: game.rules for number, game in loaded.items()}
         state = cls(params, loaded, [parse_account(leaf) for leaf in leaves.accounts], treasury)
         state.height, state.time_ms = height, time_ms
@@ -316,11 +329,15 @@ class SharedState:
                 treasury.prizes += session.prizes
         racks = sum(account.chips for account in state.accounts)
         if racks + treasury.layout + bank != minted:
-            raise DecodeError(f"{racks} + {treasury.layout} + {bank} chips are not {minted}")
+            raise DecodeError(
+                f"{racks} + {treasury.layout} + {bank} chips do not add up to {minted}"
+            )
         return state
 
 
-def _load(params: GameParams, games: Mapping[int, GameFactory]) -> dict[int, Positions]:
+def _load_position_caches(
+    params: GameParams, games: Mapping[int, GameFactory]
+) -> dict[int, PositionCache]:
     rules = load_games(params.rules, games)
     assert not isinstance(rules, str), rules
-    return {number: positions_under(rule, params.rake_bp) for number, rule in rules.items()}
+    return {number: position_cache_for(rule, params.rake_bp) for number, rule in rules.items()}

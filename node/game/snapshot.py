@@ -1,10 +1,10 @@
-"""A whole state as bytes, and what they must add up to: how the game travels (PROTOCOL 12)."""
+"""The serialized form of the game state, used for snapshots and state sync (PROTOCOL 12)."""
 
 from consensus.encoding import Record
 
 
 class GameLeaves(Record, frozen=True):
-    """A whole state as its leaves: treasury, accounts, and of each session itself and its seats."""
+    """The whole game state as Merkle leaves: treasury, accounts, and sessions with their seats."""
 
     treasury: bytes
     accounts: tuple[bytes, ...]

@@ -1,6 +1,6 @@
-"""What operations and rolls do to the game of a table (PROTOCOL 12).
+"""Apply player operations and dice rolls to a table's game state (PROTOCOL 12).
 
-An operation is checked whole before anything is written, so a refused one changes nothing.
+Operations are atomic: a refused operation changes nothing.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.encoding import Record, digest
 from node.game import operations as op
 from node.game.params import CHIPS_MAX, BankMode
-from node.game.position_cache import Restaked
+from node.game.position_cache import StakeChange
 from node.game.receipts import (
     DONE,
     FAILURE_CHARS_MAX,
@@ -21,19 +21,19 @@ from node.game.receipts import (
     ReturnedBet,
     RollResult,
 )
-from node.game.rules import Bet, BetKey, Refusal, key_of, ordinal
+from node.game.rules import Bet, BetKey, Refusal, intern_key, ordinal
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase, SessionEvent
 from node.game.shared_state import SharedState
 from node.game.treasury import FIRST_RACK, LAYOUT, Payment, apportion
 
 INDEX_MAX = 0xFFFF
-"""Operations of a block are counted in sixteen bits (see `ordinal`)."""
+"""The highest operation index in a block; `ordinal` has 16 bits for it."""
 
-# Looked up for every bet, and a member of an Enum is found slowly.
+# Enum member lookup is slow, and these members are read for every bet.
 _OPEN, _CLOSING, _CLOSED = Phase.OPEN, Phase.CLOSING, Phase.CLOSED
 _BET, _EMPTIED = SessionEvent.BET, SessionEvent.EMPTIED
-_RESTAKING = frozenset(get_args(op.Restaking))
+_STAKE_OPERATIONS = frozenset(get_args(op.StakeOperation))
 
 _NOT_SEATED = Receipt(ReceiptCode.NOT_SEATED)
 _NO_MORE_BETS = Receipt(ReceiptCode.NO_MORE_BETS)
@@ -41,53 +41,66 @@ _OWN_ROLL = Receipt(ReceiptCode.OWN_ROLL)
 _NO_BET = Receipt(ReceiptCode.NO_BET)
 
 
-Thrown: TypeAlias = tuple[bytes, int, tuple[int, ...]]
-"""The seed of the roll, outcome and dice."""
+DiceRoll: TypeAlias = tuple[bytes, int, tuple[int, ...]]
+"""A roll's seed, outcome index and dice."""
 
 
 class GameState(SharedState):
-    """What operations and rolls do to all chips and games of a table."""
+    """The game's state transition function: applies operations and settles rolls."""
 
     __slots__ = ()
 
-    # A block.
+    # Block execution.
 
     def begin_block(self, height: int, time_ms: int, can_close: bool) -> None:
-        """Set what all operations of a block share: its height, agreed time, and dice at hand."""
+        """Start a block with its height and time. `can_close` is True if dice can be generated."""
         self.height, self.time_ms, self.can_close = height, time_ms, can_close
-        self._counts = {}
+        self._operation_counts = {}
 
     def apply(self, player: int, operation: Record, index: int) -> Receipt:
-        """Apply the operation at `index` of the block, or refuse it and change nothing."""
+        """Apply a player's operation at `index` in the block, and return its receipt.
+
+        A refused operation changes nothing.
+        """
         handler = self._HANDLERS.get(type(operation))
         if handler is None:
             return Receipt(ReceiptCode.UNKNOWN_OPERATION)
         if not 0 <= player < len(self.accounts):
-            return Receipt(ReceiptCode.STRANGER, (max(player, 0),))
+            return Receipt(ReceiptCode.NOT_A_MEMBER, (max(player, 0),))
         if index > INDEX_MAX:
             return Receipt(ReceiptCode.BLOCK_FULL)
-        count = self._counts.get(player, 0)
+        count = self._operation_counts.get(player, 0)
         if count >= self.params.operations_per_block:
-            return Receipt(ReceiptCode.OPERATIONS, (self.params.operations_per_block,))
-        self._counts[player] = count + 1
+            return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (self.params.operations_per_block,))
+        self._operation_counts[player] = count + 1
         return handler(self, player, operation, index)
 
     def apply_batch(
         self, player: int, operations: Sequence[Any], first: int
     ) -> list[Receipt] | None:
-        """Do as `apply` with each operation of a member, from index `first` on, in half the time.
+        """Apply a member's stake operations like `apply`, but in about half the time.
 
-        Returns None, with nothing done, unless all are `Restaking` and within the bounds of a block.
+        Args:
+            player: The member who submitted the operations.
+            operations: The operations, in block order.
+            first: The index in the block of the first operation.
+
+        Returns:
+            One receipt per operation. None, with nothing applied, if any operation is not a
+            `StakeOperation` or a block limit would be exceeded.
         """
-        count = self._counts.get(player, 0) + len(operations)
+        count = self._operation_counts.get(player, 0) + len(operations)
         fits = count <= self.params.operations_per_block and first + len(operations) <= INDEX_MAX
-        if not (fits and _RESTAKING.issuperset(map(type, operations))):
+        if not (fits and _STAKE_OPERATIONS.issuperset(map(type, operations))):
             return None
-        self._counts[player] = count
-        return self._restake(player, operations, first)
+        self._operation_counts[player] = count
+        return self._change_stakes(player, operations, first)
 
     def end_block(self) -> tuple[int, ...]:
-        """Close the betting where the roll was called, assert the books, return those sessions."""
+        """Close betting in the sessions that called a roll, and return their slots.
+
+        Also asserts that the ledger balances and that the bank is solvent.
+        """
         layouts = prizes = 0
         closed = []
         for slot, session in enumerate(self.sessions):
@@ -97,18 +110,21 @@ class GameState(SharedState):
                 if session.phase == _CLOSING:
                     closed.append(slot)
         for slot in closed:
-            self._must(slot, SessionEvent.BLOCK_END)
+            self._force(slot, SessionEvent.BLOCK_END)
         racks = 0
         for account in self.accounts:
             racks += account.chips
         self.treasury.check(racks, layouts, prizes)
         assert self.is_solvent(), (
-            f"a bank of {self.bank} for a worst case of {self.exposed()} (R29)"
+            f"bank of {self.bank} cannot cover a worst case of {self.total_exposure()} (R29)"
         )
         return tuple(closed)
 
-    def _change(self, player: int, slot: int) -> tuple[GameSession, int, Seat] | Receipt:
-        """Return session and seat if the player may change bets there now (R7), or why not."""
+    def _seat_for_change(self, player: int, slot: int) -> tuple[GameSession, int, Seat] | Receipt:
+        """Return (session, seat index, seat) if the player may change bets now (R7).
+
+        Otherwise return the receipt that refuses the change.
+        """
         sessions = self.sessions
         session = sessions[slot] if 0 <= slot < len(sessions) else None
         if session is None:
@@ -121,12 +137,15 @@ class GameState(SharedState):
             return _NO_MORE_BETS
         return _OWN_ROLL if session.caller == index else (session, index, seat)
 
-    def _hear(self, session: GameSession, index: int, seat: Seat) -> None:
-        """Take note that a player is there. Dice that lie before who sat out come with that word."""
-        if seat.out or seat.ready:
-            if seat.out and session.dice == index:
+    def _mark_active(self, session: GameSession, index: int, seat: Seat) -> None:
+        """Record a player's activity, and clear the seat's ready and sitting-out flags.
+
+        If the seat was sitting out and has the dice, its shooter timer restarts.
+        """
+        if seat.sitting_out or seat.ready:
+            if seat.sitting_out and session.dice == index:
                 session.dice_ms = self.time_ms
-            seat.ready = seat.out = False
+            seat.ready = seat.sitting_out = False
         seat.last_ms = self.time_ms
 
     # Sessions and seats.
@@ -135,19 +154,19 @@ class GameState(SharedState):
         game = self._games.get(operation.game)
         if game is None:
             return Receipt(ReceiptCode.NO_GAME, (max(operation.game, 0),))
-        own = sum(s is not None and s.creator == player for s in self.sessions)
-        if own >= self.params.sessions_per_player:
-            return Receipt(ReceiptCode.SESSIONS_OF_PLAYER, (own,))
+        open_count = sum(s is not None and s.creator == player for s in self.sessions)
+        if open_count >= self.params.sessions_per_player:
+            return Receipt(ReceiptCode.TOO_MANY_OWN_SESSIONS, (open_count,))
         slot = self._free_slot()
         if slot is None:
-            return Receipt(ReceiptCode.SESSIONS, (self.params.max_sessions,))
+            return Receipt(ReceiptCode.TOO_MANY_SESSIONS, (self.params.max_sessions,))
         serial = ordinal(self.height, index)
-        session = GameSession.opened(game.rules, operation.game, serial, player, self.time_ms)
+        session = GameSession.create(game.rules, operation.game, serial, player, self.time_ms)
         self._put_session(slot, session)
         return Receipt(ReceiptCode.DONE, (slot,))
 
     def _free_slot(self) -> int | None:
-        """Return the lowest free slot, a new one, or that of a game that everybody abandoned."""
+        """Return the lowest free slot, else a new slot, else an idle session's slot, or None."""
         if None in self.sessions:
             return self.sessions.index(None)
         if len(self.sessions) < self.params.max_sessions:
@@ -166,7 +185,7 @@ class GameState(SharedState):
         if player != session.creator and wait_ms > 0:
             return Receipt(ReceiptCode.NOT_IDLE, (wait_ms,))
         if refusal := self._fire(slot, SessionEvent.FINISH):
-            # What the table refuses outright has no values yet.
+            # A fixed refusal from the transition table has no values, so add them here.
             return Receipt(refusal.code, refusal.values or session.occupancy())
         self._put_session(slot, None)
         return DONE
@@ -176,7 +195,7 @@ class GameState(SharedState):
         if self.params.bank_mode == BankMode.BANKER and player == self.params.banker:
             return Receipt(ReceiptCode.BANKER)
         if slot == 0 and not any(self.sessions):
-            # Several who sit down at an empty table at one moment meet in one game.
+            # Open session 0 here, so that players who sit down at the same time share one game.
             (game,) = self._games
             self._create_session(player, op.CreateSession(game), index)
         session = self._session(slot)
@@ -184,102 +203,104 @@ class GameState(SharedState):
             return Receipt(ReceiptCode.NO_SESSION, (max(slot, 0),))
         seat = session.seat_of.get(player)
         if seat is not None and session.is_seated(seat):
-            return Receipt(ReceiptCode.SEATED)
-        return Receipt(ReceiptCode.DONE, (self._own_session(slot).sit(player, self.time_ms),))
+            return Receipt(ReceiptCode.ALREADY_SEATED)
+        return Receipt(ReceiptCode.DONE, (self._writable_session(slot).sit(player, self.time_ms),))
 
     def _leave(self, player: int, operation: op.Leave, _index: int) -> Receipt:
-        found = self._change(player, operation.session)
-        if type(found) is Receipt:
-            return found
-        return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, found[1]),))
+        seat_or_refusal = self._seat_for_change(player, operation.session)
+        if type(seat_or_refusal) is Receipt:
+            return seat_or_refusal
+        return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, seat_or_refusal[1]),))
 
     def _vacate(self, slot: int, index: int) -> int:
-        """Let a seat leave; return the chips that went back to its rack (R30)."""
-        session = self._own_session(slot)
+        """Remove a seat's player, and return the number of chips refunded to their rack (R30)."""
+        session = self._writable_session(slot)
         player = session.player_at(index)
         prizes = session.prizes
-        back = session.vacate(index, self.time_ms)
-        chips = sum(bet.stake + bet.vig for bet in back)
-        if back:
-            self._give_back(player, chips, len(back))
+        refunded = session.vacate(index, self.time_ms)
+        chips = sum(bet.stake + bet.vig for bet in refunded)
+        if refunded:
+            self._refund(player, chips, len(refunded))
             self.treasury.prizes += session.prizes - prizes
             if session.layout == 0 and session.phase != _OPEN:
-                self._must(slot, SessionEvent.EMPTIED)
+                self._force(slot, SessionEvent.EMPTIED)
         return chips
 
-    def _give_back(self, player: int, chips: int, bets: int) -> None:
-        account = self._own_account(player)
+    def _refund(self, player: int, chips: int, bets: int) -> None:
+        account = self._writable_account(player)
         self.treasury.unstake(account, chips)
         account.open_bets -= bets
 
-    def _cover(
+    def _refund_uncovered_wins(
         self, slot: int, won: Mapping[tuple[int, BetKey], None], before: GameSession
     ) -> list[ReturnedBet]:
-        """Give back what won and stays up, the newest first, until the bank covers it again.
+        """Refund winning bets that stay up, newest first, until the bank covers the rest.
 
-        `before` is the session as the dice found it.
-        Nothing else can be short: before the roll the bank held the prize of every other bet.
+        `before` is the session before the roll. No other bet can be uncovered, because the bank had
+        reserved the prize of every other bet before the roll.
         """
         returned: list[ReturnedBet] = []
         while won and not self.covers():
-            session = self._own_session(slot)
-            found = session.to_return(won, before)
-            if found is None:
+            session = self._writable_session(slot)
+            candidate = session.bet_to_refund(won, before)
+            if candidate is None:
                 break
-            index, key = found
-            seat = session.own_seat(index)
-            for each in (key, *session.rules.dependents(seat.bets, key)):
+            index, key = candidate
+            seat = session.writable_seat(index)
+            for refund_key in (key, *session.rules.dependents(seat.bets, key)):
                 prizes = session.prizes
-                bet = session.remove(seat, each)
+                bet = session.remove(seat, refund_key)
                 chips = bet.stake + bet.vig
                 self.treasury.prizes += session.prizes - prizes
-                self._give_back(seat.player, chips, 1)
-                returned.append(ReturnedBet(slot, seat.player, *each, chips))
+                self._refund(seat.player, chips, 1)
+                returned.append(ReturnedBet(slot, seat.player, *refund_key, chips))
             session.free_if_done(index)
         return returned
 
     # Bets.
 
-    def _restake_one(self, player: int, operation: op.Restaking, index: int) -> Receipt:
-        return self._restake(player, (operation,), index)[0]
+    def _change_stake(self, player: int, operation: op.StakeOperation, index: int) -> Receipt:
+        return self._change_stakes(player, (operation,), index)[0]
 
-    def _restake(
-        self, player: int, operations: Sequence[op.Restaking], first: int
+    def _change_stakes(
+        self, player: int, operations: Sequence[op.StakeOperation], first: int
     ) -> list[Receipt]:
-        """Put chips on bets and take them off; the bank covers the rest, for these had offset nothing.
+        """Apply a player's operations that raise, reduce or take down bets.
 
-        The hot path. None of it closes a session or moves the bank, so who has changed a bet at a
-        seat is not asked again whether it may.
+        Reductions need no reserve check, because a removable bet never offsets another bet's
+        exposure. This is the hot path. None of these operations closes a session or changes the
+        bank's balance, so the player's permission is checked only until the first change in each
+        session.
         """
         treasury, account, receipts = self.treasury, self.accounts[player], []
-        share = treasury.free(0) // len(self.accounts)
-        own: dict[int, tuple[GameSession, int, Seat]] = {}
+        share = treasury.spare_capacity(0) // len(self.accounts)
+        open_count: dict[int, tuple[GameSession, int, Seat]] = {}
         for now, operation in enumerate(operations, ordinal(self.height, first)):
             slot = operation.session
-            found = own.get(slot) or self._change(player, slot)
-            if type(found) is Receipt:
-                receipts.append(found)
+            seat_or_refusal = open_count.get(slot) or self._seat_for_change(player, slot)
+            if type(seat_or_refusal) is Receipt:
+                receipts.append(seat_or_refusal)
                 continue
-            session, index, seat = found
-            change = self._games[session.game].restake(
+            session, index, seat = seat_or_refusal
+            change = self._games[session.game].stake_change(
                 seat.bets, seat.position, session.board, operation
             )
             if type(change) is Refusal:
                 receipts.append(Receipt(change.code, change.values))
                 continue
             if type(operation) is op.PlaceBet and (
-                refused := self._beyond_means(session, seat, change, share)
+                refusal := self._check_affordable(session, seat, change, share)
             ):
-                receipts.append(refused)
+                receipts.append(refusal)
                 continue
-            if slot not in own:
-                account = account if own else self._own_account(player)
-                session = self._own_session(slot)
-                seat = session.own_seat(index)
-                own[slot] = session, index, seat
-                self._hear(session, index, seat)
-            if session.known is not None:
-                session.set_exposure(session.restaked(seat, change))
+            if slot not in open_count:
+                account = account if open_count else self._writable_account(player)
+                session = self._writable_session(slot)
+                seat = session.writable_seat(index)
+                open_count[slot] = session, index, seat
+                self._mark_active(session, index, seat)
+            if session.exposure_cache is not None:
+                session.set_exposure(session.exposure_after_stake_change(seat, change))
             treasury.stake(account, change.chips, change.prize)
             account.open_bets += change.bets
             session.layout += change.chips
@@ -287,101 +308,118 @@ class GameState(SharedState):
             change.apply(seat.bets, now)
             seat.position, seat.reserved = change.after, None
             if session.phase is _OPEN or not session.layout:
-                self._must(slot, _BET if session.layout else _EMPTIED)
+                self._force(slot, _BET if session.layout else _EMPTIED)
             receipts.append(change.receipt)
         return receipts
 
-    def _beyond_means(
-        self, session: GameSession, seat: Seat, change: Restaked, share: int
+    def _check_affordable(
+        self, session: GameSession, seat: Seat, change: StakeChange, share: int
     ) -> Receipt | None:
-        """Refuse more chips that seat, rack or bank have no room for; each player has a `share` of that."""
+        """Return a refusal if the seat's bet limit, the rack or the bank rules out a raise.
+
+        `share` is one player's share of the bank.
+        """
         if change.bets and len(seat.bets) >= self.params.bets_per_seat:
-            return Receipt(ReceiptCode.BETS, (self.params.bets_per_seat,))
+            return Receipt(ReceiptCode.TOO_MANY_BETS, (self.params.bets_per_seat,))
         chips = self.accounts[seat.player].chips
         if change.chips > chips:
-            return Receipt(ReceiptCode.RACK, (change.chips, chips))
+            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (change.chips, chips))
         if self.treasury.prizes + change.prize <= share:
-            return None  # one share could pay every prize
-        uncovered = self._uncovered(session, session.restaked(seat, change))
-        return uncovered or self._over_share(session, seat, change)
+            return None  # A single share covers all prizes, so the exact checks cannot fail.
+        uncovered = self._check_bank_reserve(
+            session, session.exposure_after_stake_change(seat, change)
+        )
+        return uncovered or self._check_bank_share(session, seat, change)
 
     def _place_bets(self, player: int, operation: op.PlaceBets, index: int) -> Receipt:
-        """Place every part; if one is refused, what was written for those before it is put back."""
+        """Place several bets atomically. If one is refused, roll back the earlier ones."""
         slot = operation.session
-        found = self._change(player, slot)
-        if type(found) is Receipt:
-            return found
-        at = found[1]
-        account, session = self._own_account(player), self._own_session(slot)
-        seat = session.own_seat(at)
+        seat_or_refusal = self._seat_for_change(player, slot)
+        if type(seat_or_refusal) is Receipt:
+            return seat_or_refusal
+        seat_index = seat_or_refusal[1]
+        account, session = self._writable_account(player), self._writable_session(slot)
+        seat = session.writable_seat(seat_index)
         before = replace(account), replace(session), replace(seat, bets=dict(seat.bets))
         treasury = self.treasury.fork()
-        # A block's bound on a player's operations is one on the work they make.
-        self._counts[player] += len(operation.parts) - 1
+        # The per-block operation limit bounds work, so each part counts as one operation.
+        self._operation_counts[player] += len(operation.parts) - 1
         for part in op.bets_of(operation):
-            receipt = self._restake_one(player, part, index)
+            receipt = self._change_stake(player, part, index)
             if receipt.code:
                 chips = self.accounts[player].chips
-                self.accounts[player], self.sessions[slot], session.seats[at] = before
+                self.accounts[player], self.sessions[slot], session.seats[seat_index] = before
                 self.treasury = treasury
-                return _whole(receipt, operation, before[0].chips, chips)
+                return _combined_refusal(receipt, operation, before[0].chips, chips)
         return DONE
 
     def cost(self, player: int, bet: op.PlaceBet) -> int:
-        """Return the chips that a bet would take from the rack: those on it, and more vig."""
-        found = self._change(player, bet.session)
-        if type(found) is Receipt:
+        """Return the chips that a bet would take from the player's rack, including extra vig."""
+        seat_or_refusal = self._seat_for_change(player, bet.session)
+        if type(seat_or_refusal) is Receipt:
             return bet.amount
-        session, _, seat = found
-        placed = self._games[session.game].restake(seat.bets, seat.position, session.board, bet)
+        session, _, seat = seat_or_refusal
+        placed = self._games[session.game].stake_change(
+            seat.bets, seat.position, session.board, bet
+        )
         return bet.amount if type(placed) is Refusal else placed.chips
 
-    def _over_share(self, session: GameSession, seat: Seat, change: Restaked) -> Receipt | None:
-        """Refuse what would let one player's bets reserve more of the bank than a share (R29)."""
+    def _check_bank_share(
+        self, session: GameSession, seat: Seat, change: StakeChange
+    ) -> Receipt | None:
+        """Return a refusal if the player's bets would reserve more than their bank share (R29)."""
         player, key = seat.player, change.key
         before = 0 if change.bets else seat.bets[key].stake
-        more = session.beyond(key, change.stake) - session.beyond(key, before)
+        added_reserve = session.excess_prize(key, change.stake) - session.excess_prize(key, before)
         players = len(self.accounts) - (self.params.bank_mode == BankMode.BANKER)
-        if not more or players == 1:
+        if not added_reserve or players == 1:
             return None
-        reserved = more + sum(
-            one.reserved_by(one.seat_of[player])
-            for one in self.sessions
-            if one is not None and player in one.seat_of
+        reserved = added_reserve + sum(
+            other.reserved_by(other.seat_of[player])
+            for other in self.sessions
+            if other is not None and player in other.seat_of
         )
-        share = self.treasury.free(0) // players
-        return Receipt(ReceiptCode.SHARE, (reserved, share)) if reserved > share else None
+        share = self.treasury.spare_capacity(0) // players
+        return (
+            Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share)) if reserved > share else None
+        )
 
-    def _uncovered(self, session: GameSession, exposure: int) -> Receipt | None:
-        """Refuse what would make the exposure of a session more than the bank can cover (R29)."""
-        exposed, more = self.exposed(), session.worst_of(exposure) - session.worst
-        if self.treasury.covers(exposed + more):
+    def _check_bank_reserve(self, session: GameSession, exposure: int) -> Receipt | None:
+        """Return a refusal if the bank cannot cover the session at this new exposure (R29)."""
+        exposed, added_exposure = (
+            self.total_exposure(),
+            session.worst_case_of(exposure) - session.worst_case,
+        )
+        if self.treasury.covers(exposed + added_exposure):
             return None
-        return Receipt(ReceiptCode.BANK, (more, max(self.treasury.free(exposed), 0)))
+        return Receipt(
+            ReceiptCode.BANK_CANNOT_COVER,
+            (added_exposure, max(self.treasury.spare_capacity(exposed), 0)),
+        )
 
-    def _working(self, player: int, operation: op.Working, _index: int) -> Receipt:
+    def _set_working(self, player: int, operation: op.Working, _index: int) -> Receipt:
         slot = operation.session
-        found = self._change(player, slot)
-        if type(found) is Receipt:
-            return found
-        session, index, seat = found
-        key, working = key_of(operation.kind, operation.number), operation.working
+        seat_or_refusal = self._seat_for_change(player, slot)
+        if type(seat_or_refusal) is Receipt:
+            return seat_or_refusal
+        session, index, seat = seat_or_refusal
+        key, working = intern_key(operation.kind, operation.number), operation.working
         bet = seat.bets.get(key)
         if bet is None:
             return _NO_BET
         if not 0 <= working <= 2:
-            return Receipt(ReceiptCode.WORKING, (max(working, 0),))
+            return Receipt(ReceiptCode.INVALID_CALL, (max(working, 0),))
         refusal = session.rules.check_working(session.board, seat.bets, key, working)
         if refusal is not None:
             return Receipt(refusal.code, refusal.values)
-        sure, exposure = self.treasury.covers(self.treasury.prizes), None
-        if not sure or session.known is not None:
+        covers_all_prizes, exposure = self.treasury.covers(self.treasury.prizes), None
+        if not covers_all_prizes or session.exposure_cache is not None:
             exposure = session.exposure_after_working_call(key, bet, working)
-            if not sure and (refused := self._uncovered(session, exposure)):
+            if not covers_all_prizes and (refused := self._check_bank_reserve(session, exposure)):
                 return refused
-        session = self._own_session(slot)
-        seat = session.own_seat(index)
-        self._hear(session, index, seat)
+        session = self._writable_session(slot)
+        seat = session.writable_seat(index)
+        self._mark_active(session, index, seat)
         seat.bets[key], seat.position = Bet(bet.stake, bet.id, working, bet.vig), None
         if exposure is not None:
             session.set_exposure(exposure)
@@ -391,22 +429,22 @@ class GameState(SharedState):
 
     def _ready(self, player: int, operation: op.Ready, _index: int) -> Receipt:
         slot = operation.session
-        found = self._change(player, slot)
-        if type(found) is Receipt:
-            return found
-        session, index = self._own_session(slot), found[1]
-        seat = session.own_seat(index)
-        self._hear(session, index, seat)
+        seat_or_refusal = self._seat_for_change(player, slot)
+        if type(seat_or_refusal) is Receipt:
+            return seat_or_refusal
+        session, index = self._writable_session(slot), seat_or_refusal[1]
+        seat = session.writable_seat(index)
+        self._mark_active(session, index, seat)
         seat.ready = True
         return DONE
 
     def _roll(self, player: int, operation: op.Roll, _index: int) -> Receipt:
-        return self._throw(player, operation.session, SessionEvent.ROLL)
+        return self._shooter_event(player, operation.session, SessionEvent.ROLL)
 
     def _pass_dice(self, player: int, operation: op.PassDice, _index: int) -> Receipt:
-        return self._throw(player, operation.session, SessionEvent.DECLINE)
+        return self._shooter_event(player, operation.session, SessionEvent.DECLINE)
 
-    def _throw(self, player: int, slot: int, event: SessionEvent) -> Receipt:
+    def _shooter_event(self, player: int, slot: int, event: SessionEvent) -> Receipt:
         session = self._session(slot)
         if session is None:
             return Receipt(ReceiptCode.NO_SESSION, (max(slot, 0),))
@@ -415,26 +453,26 @@ class GameState(SharedState):
             return _NOT_SEATED
         if refusal := self._fire(slot, event, index):
             return Receipt(refusal.code, refusal.values)
-        seat = self._own_session(slot).own_seat(index)
-        seat.out, seat.last_ms = False, self.time_ms
+        seat = self._writable_session(slot).writable_seat(index)
+        seat.sitting_out, seat.last_ms = False, self.time_ms
         return DONE
 
     def _tick(self, player: int, operation: op.Tick, _index: int) -> Receipt:
-        """Fire what is due: absent seats leave, then the roll is called or the dice go on."""
+        """Fire the expired timers: remove absent players, then auto-roll or skip the shooter."""
         slot = operation.session
         session = self._session(slot)
         if session is None:
             return Receipt(ReceiptCode.NO_SESSION, (max(slot, 0),))
         due_ms = session.due_ms(self.params)
         if due_ms is not None and due_ms > self.time_ms:
-            # Remembered with the session, so a flood of ticks costs little.
+            # The session caches its deadline, so a flood of early ticks is cheap to refuse.
             return Receipt(ReceiptCode.NOT_DUE, (due_ms - self.time_ms,))
-        absent = session.absent(self.time_ms, self.params)
+        absent = session.absent_seats(self.time_ms, self.params)
         for index in absent:
             self._vacate(slot, index)
         refusal = self._fire(slot, SessionEvent.WINDOW_OVER)
         if refusal is not None and refusal.code == ReceiptCode.NOT_DUE:
-            refusal = self._fire(slot, SessionEvent.THROWER_SLOW)
+            refusal = self._fire(slot, SessionEvent.SHOOTER_TIMEOUT)
         if refusal is None or absent:
             return Receipt(ReceiptCode.DONE, (len(absent),))
         return Receipt(refusal.code, refusal.values)
@@ -442,37 +480,37 @@ class GameState(SharedState):
     # The pool.
 
     def _fund(self, player: int, operation: op.Fund, _index: int) -> Receipt:
-        if code := self._pool_is_shut():
+        if code := self._check_pool_open():
             return Receipt(code)
         amount, chips = operation.amount, self.accounts[player].chips
         if not 0 < amount <= CHIPS_MAX:
-            return Receipt(ReceiptCode.AMOUNT, (max(amount, 0), CHIPS_MAX))
+            return Receipt(ReceiptCode.INVALID_AMOUNT, (max(amount, 0), CHIPS_MAX))
         if amount > chips:
-            return Receipt(ReceiptCode.RACK, (amount, chips))
-        self.treasury.fund(self._own_account(player), amount)
-        self._share_pool()
+            return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (amount, chips))
+        self.treasury.fund(self._writable_account(player), amount)
+        self._distribute_pool()
         return DONE
 
     def _withdraw(self, player: int, operation: op.Withdraw, _index: int) -> Receipt:
-        if code := self._pool_is_shut():
+        if code := self._check_pool_open():
             return Receipt(code)
         amount, part = operation.amount, self.accounts[player].pooled
         if not 0 < amount <= part:
-            return Receipt(ReceiptCode.POOL_PART, (max(amount, 0), part))
-        idle = self.treasury.idle(self.exposed())
+            return Receipt(ReceiptCode.EXCEEDS_POOL_SHARE, (max(amount, 0), part))
+        idle = self.treasury.withdrawable(self.total_exposure())
         if amount > idle:
-            return Receipt(ReceiptCode.POOL_PROMISED, (idle,))
-        self.treasury.fund(self._own_account(player), -amount)
+            return Receipt(ReceiptCode.POOL_RESERVED, (idle,))
+        self.treasury.fund(self._writable_account(player), -amount)
         return DONE
 
-    def _pool_is_shut(self) -> ReceiptCode | None:
+    def _check_pool_open(self) -> ReceiptCode | None:
         if self.params.bank_mode != BankMode.POOL:
             return ReceiptCode.NO_POOL
-        shut = any(s is not None and s.phase == Phase.CLOSED for s in self.sessions)
-        return ReceiptCode.POOL_WAITS if shut else None
+        is_locked = any(s is not None and s.phase == Phase.CLOSED for s in self.sessions)
+        return ReceiptCode.POOL_LOCKED if is_locked else None
 
-    def _share_pool(self) -> None:
-        """Give the owners of the pool what it gained or lost since it was last shared out."""
+    def _distribute_pool(self) -> None:
+        """Distribute the pool's gains or losses among its owners, in proportion to their shares."""
         if self.params.bank_mode != BankMode.POOL:
             return
         parts = [account.pooled for account in self.accounts]
@@ -480,17 +518,17 @@ class GameState(SharedState):
             return
         for player, part in enumerate(apportion(parts, self.bank)):
             if part != parts[player]:
-                self._own_account(player).pooled = part
+                self._writable_account(player).pooled = part
 
     _HANDLERS: ClassVar[Mapping[type, Callable[["GameState", int, Any, int], Receipt]]] = {
         op.CreateSession: _create_session,
         op.Sit: _sit,
         op.Leave: _leave,
-        op.PlaceBet: _restake_one,
+        op.PlaceBet: _change_stake,
         op.PlaceBets: _place_bets,
-        op.Reduce: _restake_one,
-        op.TakeDown: _restake_one,
-        op.Working: _working,
+        op.Reduce: _change_stake,
+        op.TakeDown: _change_stake,
+        op.Working: _set_working,
         op.Ready: _ready,
         op.Roll: _roll,
         op.PassDice: _pass_dice,
@@ -501,50 +539,52 @@ class GameState(SharedState):
     }
 
     def settle(self, slot: int, seed: bytes) -> RollResult:
-        """Roll and pay a closed session from the 32-byte seed of its beacon roll (R8).
+        """Roll the dice for a closed session from a 32-byte beacon seed, and pay its bets (R8).
 
-        Sessions that closed in one block share a seed; the serial and roll number make each
-        session's dice its own. Whatever the rules of the game raise costs that game its round and
-        nobody else anything: all is as before the roll, and its bets go back.
+        Sessions that closed in the same block share a seed. The seed is hashed with the session's
+        serial and roll number, so each session gets independent dice.
+
+        If the game's rules raise an exception, the state is rolled back and all bets of this
+        session are refunded. Other sessions are not affected.
         """
         session, accounts, touched = self.sessions[slot], self.accounts, self._touched_accounts
         assert session is not None, f"no session {slot}"
         before, treasury = session.snapshot(), self.treasury.fork()
-        # Accounts that are written to from here on are copied first, as at the beginning of a block.
+        # Reset the touched set, so that accounts are copied on write and can be rolled back.
         self.accounts, self._touched_accounts = list(accounts), {}
-        thrown: Thrown = (seed, 0, ())
+        dice_roll: DiceRoll = (seed, 0, ())
         try:
-            thrown = _throw(before, seed)
-            result = self._settle(slot, before, thrown)
+            dice_roll = _roll_dice(before, seed)
+            result = self._settle(slot, before, dice_roll)
         except MemoryError:
-            raise  # this computer's fault, not that of the rules: others may have paid
-        except Exception as error:  # noqa: BLE001  (a game is somebody else's program)
+            raise  # A local failure, not a bug in the rules: other nodes may have settled normally.
+        except Exception as error:  # noqa: BLE001  (game rules may be third-party code)
             self.sessions[slot], self.accounts, self.treasury = before, accounts, treasury
             self._touched_accounts, self._touched_sessions[slot] = touched, None
-            return self._call_off(slot, thrown, error)
+            return self._void_roll(slot, dice_roll, error)
         self._touched_accounts.update(touched)
         return result
 
-    def _settle(self, slot: int, before: GameSession, thrown: Thrown) -> RollResult:
-        session = self._must(slot, SessionEvent.DICE)
+    def _settle(self, slot: int, before: GameSession, dice_roll: DiceRoll) -> RollResult:
+        session = self._force(slot, SessionEvent.DICE)
         rules, board = session.rules, session.board
-        number, (seed, outcome, dice) = session.rolls + 1, thrown
-        thrower = (session.player_at(session.dice),) if session.is_thrown() else ()
+        number, (seed, outcome, dice) = session.rolls + 1, dice_roll
+        shooter = (session.player_at(session.dice),) if session.has_shooter() else ()
         now = ordinal(self.height)
         payment = Payment(self.treasury, self.params.rake_bp, now)
         self._pay(session, outcome, payment, now)
         session.rolls = number
         session.board, ended = rules.advance(board, outcome)
-        session.known = None
-        returned = self._cover(slot, payment.won, before)
+        session.exposure_cache = None
+        returned = self._refund_uncovered_wins(slot, payment.won, before)
         for bet in returned:
             payment.post(LAYOUT, FIRST_RACK + bet.player, bet.chips)
-        assert self.is_solvent(), f"{rules.name} paid more than it had said"
-        self._share_pool()
+        assert self.is_solvent(), f"{rules.name} paid more than its declared exposure"
+        self._distribute_pool()
         if ended:
             session.end_hand(self.time_ms)
-        self._must(slot, SessionEvent.PAID if session.layout else SessionEvent.EMPTIED)
-        holder = session.holder()
+        self._force(slot, SessionEvent.PAID if session.layout else SessionEvent.EMPTIED)
+        next_seat = session.shooter_seat()
         return RollResult(
             session=slot,
             serial=session.serial,
@@ -553,8 +593,8 @@ class GameState(SharedState):
             dice=dice,
             board_before=board,
             board=session.board,
-            thrower=thrower,
-            next_thrower=() if holder == NOBODY else (session.player_at(holder),),
+            shooter=shooter,
+            next_shooter=() if next_seat == NOBODY else (session.player_at(next_seat),),
             hand_ended=int(ended),
             bets=tuple(payment.bets),
             returned=tuple(returned),
@@ -562,17 +602,17 @@ class GameState(SharedState):
             seed=seed,
         )
 
-    def _call_off(self, slot: int, thrown: Thrown, error: Exception) -> RollResult:
-        """Send back every bet of a game whose rules failed; it may be played on from its beginning."""
-        session = self._must(slot, SessionEvent.DICE)
+    def _void_roll(self, slot: int, dice_roll: DiceRoll, error: Exception) -> RollResult:
+        """Refund every bet of a session whose rules raised an exception, and reset its board."""
+        session = self._force(slot, SessionEvent.DICE)
         board, session.rolls = session.board, session.rolls + 1
-        seed, outcome, dice = thrown
+        seed, outcome, dice = dice_roll
         self.treasury.prizes -= session.prizes
         returned = []
-        for player, key, bet in session.call_off():
-            self._give_back(player, bet.stake + bet.vig, 1)
+        for player, key, bet in session.remove_all_bets():
+            self._refund(player, bet.stake + bet.vig, 1)
             returned.append(ReturnedBet(slot, player, *key, bet.stake + bet.vig))
-        self._must(slot, SessionEvent.EMPTIED)
+        self._force(slot, SessionEvent.EMPTIED)
         self.failures.append(f"{session.rules.name} game={slot} roll={session.rolls}: {error!r}")
         return RollResult(
             session=slot,
@@ -582,8 +622,8 @@ class GameState(SharedState):
             dice=dice,
             board_before=board,
             board=session.board,
-            thrower=(),
-            next_thrower=(),
+            shooter=(),
+            next_shooter=(),
             hand_ended=0,
             bets=(),
             returned=tuple(returned),
@@ -593,33 +633,36 @@ class GameState(SharedState):
         )
 
     def _pay(self, session: GameSession, outcome: int, payment: Payment, now: int) -> None:
-        """Pay every seat what an outcome does to its bets."""
+        """Settle the bets of every seat for an outcome, using cached settlements if possible."""
         game, rules, board = self._games[session.game], session.rules, session.board
-        remembered = game.remembered(board, outcome)
+        cached = game.cached_settlements(board, outcome)
         for index, seat in enumerate(session.seats):
             if seat is None or not seat.bets:
                 continue
             position = seat.position
-            settled = remembered.get(position)
-            if settled is None:
+            settlement = cached.get(position)
+            if settlement is None:
                 rows = rules.settle(board, seat.bets, outcome)
                 if position is not None:
-                    settled = game.learn(position, board, outcome, rows)
-                if settled is None and rows:
-                    settled = game.apply(session.own_seat(index).bets, rows, now)
-            if settled is not None and settled.rows:
-                payment.pay_seat(session, index, self._own_account(seat.player), settled)
+                    settlement = game.cache_settlement(position, board, outcome, rows)
+                if settlement is None and rows:
+                    settlement = game.apply(session.writable_seat(index).bets, rows, now)
+            if settlement is not None and settlement.rows:
+                payment.pay_seat(session, index, self._writable_account(seat.player), settlement)
 
 
-def _throw(session: GameSession, seed: bytes) -> Thrown:
+def _roll_dice(session: GameSession, seed: bytes) -> DiceRoll:
     number = (session.rolls + 1).to_bytes(8, "big")
-    own = digest("dice", seed + session.serial.to_bytes(8, "big") + number)
-    return (seed, *session.rules.outcome(own))
+    session_seed = digest("dice", seed + session.serial.to_bytes(8, "big") + number)
+    return (seed, *session.rules.outcome(session_seed))
 
 
-def _whole(refused: Receipt, operation: op.PlaceBets, chips: int, left: int) -> Receipt:
-    """Return the refusal of a part as one of the whole: the rack of `chips` had `left` by then."""
-    if refused.code != ReceiptCode.RACK:
-        return refused
-    wanted = max(refused.values[0] + chips - left, sum(amount for *_, amount in operation.parts))
-    return Receipt(ReceiptCode.RACK, (wanted, chips))
+def _combined_refusal(refusal: Receipt, operation: op.PlaceBets, chips: int, left: int) -> Receipt:
+    """Convert one part's refusal into a refusal of the whole `PlaceBets` operation.
+
+    `chips` is the rack before the operation, and `left` is the rack when the part was refused.
+    """
+    if refusal.code != ReceiptCode.NOT_ENOUGH_CHIPS:
+        return refusal
+    needed = max(refusal.values[0] + chips - left, sum(amount for *_, amount in operation.parts))
+    return Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (needed, chips))

@@ -1,8 +1,8 @@
-"""A state machine as one literal table: what may happen, what stands against it, what follows.
+"""A generic table-driven state machine with guards and effects.
 
-The table is data, so a test can walk every pair of state and event. Guards and effects are named in
-it; a guard is a pure function that says why not, an effect is a value that the owner performs.
-Nothing is changed here, so a refused event leaves the state as it was.
+The transition table is data, so a test can enumerate every pair of state and event. A guard is a
+pure function that returns a refusal or None. An effect is a value that the caller acts on. The
+machine itself changes nothing, so a refused event has no side effects.
 """
 
 from collections.abc import Callable, Mapping
@@ -19,7 +19,7 @@ F = TypeVar("F")
 
 @dataclass(frozen=True, slots=True)
 class Transition(Generic[S, C, F]):
-    """Where an event leads if no guard objects, and what the owner then does, in order."""
+    """A target state, the guards that must pass first, and the effects to perform in order."""
 
     target: S
     guards: tuple[Callable[[C], Refusal | None], ...] = ()
@@ -27,22 +27,22 @@ class Transition(Generic[S, C, F]):
 
 
 Transitions: TypeAlias = Mapping[tuple[S, E], Transition[S, C, F] | Refusal]
-"""A pair that is missing cannot happen; one that may be asked for and is denied has its refusal."""
+"""Maps (state, event) to a transition or a fixed refusal. A missing pair is a programming error."""
 
 
 @dataclass(frozen=True, slots=True)
 class StateMachine(Generic[S, E, C, F]):
-    """Looks events up in the table. `C` is what guards read, `F` the effects."""
+    """Looks up transitions in a table. `C` is the guards' context type and `F` the effect type."""
 
     table: Transitions[S, E, C, F]
 
     def fire(self, state: S, event: E, context: C) -> Transition[S, C, F] | Refusal:
-        """Return the transition to perform, or the refusal of the table or of the first guard."""
-        step = self.table.get((state, event))
-        assert step is not None, f"{event} cannot happen in {state}"
-        if type(step) is Refusal:
-            return step
-        for guard in step.guards:
+        """Return the event's transition, or the refusal of the table or of a failed guard."""
+        transition = self.table.get((state, event))
+        assert transition is not None, f"{event} cannot happen in {state}"
+        if type(transition) is Refusal:
+            return transition
+        for guard in transition.guards:
             if refusal := guard(context):
                 return refusal
-        return step
+        return transition

@@ -1,1 +1,1 @@
-"""How nodes find, admit and reach each other: invites, lobby, addresses, links."""
+"""Peer discovery, admission and connectivity: invites, lobby, address book and mesh."""

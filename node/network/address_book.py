@@ -1,8 +1,9 @@
-"""Where members listen: what each of them said last, kept in the folder and passed on (PROTOCOL 14).
+"""Persistent address book of table members, updated by gossip (PROTOCOL 14).
 
-The table file knows where the founders listened at the start. Whoever came later, or moved, says so in
-a message signed with its identity, which its neighbours keep and pass on; so a node can dial members
-that it has never met. A wrong address costs a failed dial and nothing else.
+The table file lists the addresses that the genesis members had at the start. A member that joins
+later or changes its address signs an announcement with its identity key. Peers store and forward
+the latest announcement of each member, so a node can dial members that it has never been connected
+to. A wrong address only causes a failed dial.
 """
 
 import ipaddress
@@ -35,79 +36,100 @@ from node.storage.files import read_checksummed, write_atomic
 from node.storage.table_file import Table, validate_addresses
 
 BOOK_BYTES_MAX = 4 << 20
-"""Every slot of a table with eight addresses, signed."""
+"""Size limit of the address book file; fits eight signed addresses for every member slot."""
 ANNOUNCEMENT_BYTES_MAX = 1024
-NEWS_SECONDS = 5.0
-"""Between two announcements of one member that are passed on, in the long run; each costs a write of the
-book."""
-NEWS_AT_ONCE = 3
-"""A node that starts may say first where it is, and then that it has a door for guests."""
-DOOR_CHARS_MAX = 21
-"""Of an IPv4 address and a port."""
+ANNOUNCEMENT_INTERVAL_SECONDS = 5.0
+"""Average minimum interval between accepted announcements of one member.
+
+Each accepted announcement is forwarded and causes a write of the address book.
+"""
+ANNOUNCEMENT_BURST = 3
+"""Announcements of one member that are accepted in quick succession.
+
+A starting node may announce its addresses first and its guest server right afterwards.
+"""
+GUEST_ADDRESS_CHARS_MAX = 21
+"""Maximum length of a guest server address, which is an IPv4 address with a port."""
 _BOOK_TAG = "address-book"
 
 
 class PeerAddrs(Record, frozen=True):
-    """What a member says of itself: where it listens, since when by its clock.
+    """Payload of a member's signed address announcement.
 
-    `door` is where its guests come in with a browser, empty while nobody can.
+    Attributes:
+        issued_ms: The member's wall-clock time at signing. A later announcement replaces an earlier
+            one.
+        addresses: The addresses on which the member's node can be reached.
+        guest_address: The address of the member's guest server for browsers, or "" if it has none.
     """
 
     issued_ms: Uint
     addresses: Addresses
-    door: Annotated[str, msgspec.Meta(max_length=DOOR_CHARS_MAX)] = ""
+    guest_address: Annotated[str, msgspec.Meta(max_length=GUEST_ADDRESS_CHARS_MAX)] = ""
 
 
 class AddressEntry(Record, frozen=True):
-    """A member by its slot, as far as dialling goes. `said` is its announcement, empty without one."""
+    """One member's identity key, nickname and addresses, as stored and sent to newcomers.
+
+    `announcement` holds the member's signed address announcement, or is empty if there is none.
+    """
 
     identity: Bytes32
     nickname: Annotated[str, msgspec.Meta(max_length=24)]
     addresses: Addresses
-    said: Annotated[bytes, msgspec.Meta(max_length=ANNOUNCEMENT_BYTES_MAX)] = b""
+    announcement: Annotated[bytes, msgspec.Meta(max_length=ANNOUNCEMENT_BYTES_MAX)] = b""
 
 
 class _BookFile(Record, frozen=True):
+    """On-disk format of the address book."""
+
     version: Annotated[int, msgspec.Meta(ge=1, le=1)]
-    known: Annotated[tuple[AddressEntry, ...], msgspec.Meta(max_length=PLAYERS_MAX)]
+    entries: Annotated[tuple[AddressEntry, ...], msgspec.Meta(max_length=PLAYERS_MAX)]
 
 
 @dataclass(slots=True)
 class _Entry:
+    """The latest addresses of one member."""
+
     addresses: tuple[str, ...]
-    door: str = ""
-    said: bytes = b""
+    guest_address: str = ""
+    envelope: bytes = b""
     issued_ms: int = -1
-    paid_until: float = -math.inf
-    """Each announcement that was taken uses up `NEWS_SECONDS`."""
+    budget_used_until: float = -math.inf
+    """Rate limit state: each accepted announcement adds `ANNOUNCEMENT_INTERVAL_SECONDS`."""
 
 
 class AddressBook:
-    """Addresses by identity, and which identities have which slots as far as this node has heard."""
+    """Maps each member's identity key to its addresses, and each slot to its member."""
 
     def __init__(
-        self, chain_id: bytes, known: Sequence[AddressEntry], path: Path | None = None
+        self, chain_id: bytes, entries: Sequence[AddressEntry], path: Path | None = None
     ) -> None:
-        """Begin with what is known; with a `path` every change is written there."""
+        """Load `entries`, which are in slot order. If `path` is set, save every change there."""
         self._chain_id = chain_id
         self._path = path
         self._entries: dict[bytes, _Entry] = {}
         self.members: tuple[tuple[bytes, str], ...] = ()
-        """Identity and nickname by slot: hints, for slots that the final state here lacks."""
-        self.door = ""
-        """Where guests come in here; `follow` tells the others."""
-        for one in known:
-            entry = _Entry(one.addresses)
-            if one.said:
-                payload = decode_as(parse_envelope(one.said).payload, PeerAddrs)
-                entry = _Entry(payload.addresses, payload.door, one.said, payload.issued_ms)
-            self._entries[one.identity] = entry
-        self.members = tuple((one.identity, one.nickname) for one in known)
+        """Identity key and nickname by slot.
 
-    def known(self) -> tuple[AddressEntry, ...]:
-        """Return everything, by slot: what a newcomer is given."""
+        Slots beyond those in this node's finalized state are unverified hints.
+        """
+        self.guest_address = ""
+        """The address of this node's guest server, or "". `update_own_addresses` announces it."""
+        for member in entries:
+            entry = _Entry(member.addresses)
+            if member.announcement:
+                payload = decode_as(parse_envelope(member.announcement).payload, PeerAddrs)
+                entry = _Entry(
+                    payload.addresses, payload.guest_address, member.announcement, payload.issued_ms
+                )
+            self._entries[member.identity] = entry
+        self.members = tuple((member.identity, member.nickname) for member in entries)
+
+    def entries(self) -> tuple[AddressEntry, ...]:
+        """Return the entries of all members in slot order, for saving or sending to a newcomer."""
         return tuple(
-            AddressEntry(identity, nickname, entry.addresses, entry.said)
+            AddressEntry(identity, nickname, entry.addresses, entry.envelope)
             for (identity, nickname), entry in zip(
                 self.members,
                 (self._entries.get(identity, _Entry(())) for identity, _ in self.members),
@@ -116,142 +138,164 @@ class AddressBook:
         )
 
     def addresses_of(self, identity: bytes) -> tuple[str, ...]:
-        """Return where a member was said to listen, most likely first."""
+        """Return a member's addresses, the one most likely to work first."""
         entry = self._entries.get(identity)
         return entry.addresses if entry is not None else ()
 
-    def door_of(self, identity: bytes) -> str:
-        """Return where a member says that guests come in, "" if nowhere."""
+    def guest_address_of(self, identity: bytes) -> str:
+        """Return the address of a member's guest server, or "" if it has announced none."""
         entry = self._entries.get(identity)
-        return entry.door if entry is not None else ""
+        return entry.guest_address if entry is not None else ""
 
     def has_announced(self, identity: bytes) -> bool:
-        """Say whether a member has ever said itself where it listens."""
+        """Return True if the book holds a signed address announcement from this member."""
         entry = self._entries.get(identity)
-        return entry is not None and bool(entry.said)
+        return entry is not None and bool(entry.envelope)
 
-    def enrol(self, members: Sequence[tuple[bytes, str]]) -> None:
-        """Take note of who has which slot; what was heard of further slots stays a hint.
+    def set_members(self, members: Sequence[tuple[bytes, str]]) -> None:
+        """Set the identity key and nickname of each slot in the finalized state.
 
-        Unless it is of somebody who has another: nobody has two.
+        Hints for later slots are retained, except where the same identity appears in `members`,
+        because a member has only one slot.
         """
-        own = dict(members)
-        further = (one for one in self.members[len(members) :] if one[0] not in own)
-        enrolled = (*members, *further)
-        if enrolled != self.members:
-            self.members = enrolled
+        confirmed = dict(members)
+        hints = (hint for hint in self.members[len(members) :] if hint[0] not in confirmed)
+        updated = (*members, *hints)
+        if updated != self.members:
+            self.members = updated
             self.save()
 
-    def learn(self, identity: bytes, addresses: Sequence[str]) -> None:
-        """Take addresses that nobody signed, unless there are better ones."""
+    def add_unsigned(self, identity: bytes, addresses: Sequence[str]) -> None:
+        """Store unsigned addresses for a member, unless the book already has an entry for it."""
         if identity not in self._entries:
             self._entries[identity] = _Entry(tuple(addresses))
             self.save()
 
-    def follow(self, signer: Signer, places: Sequence[str], now_ms: int) -> bytes:
-        """Say where this node listens by now, and its guests come in, if that is news.
+    def update_own_addresses(self, signer: Signer, current: Sequence[str], now_ms: int) -> bytes:
+        """Sign a new announcement if this node's addresses or its guest server have changed.
 
-        Returns the frame that tells others. Where it was before stays behind that: some may reach it
-        there still.
+        Earlier addresses stay in the list after the current ones, because some peers may still
+        reach the node there.
+
+        Returns:
+            The frame to broadcast, or empty bytes if nothing has changed.
         """
-        addresses = self._with(signer.public_key, places)
+        addresses = self._prepend_addresses(signer.public_key, current)
         entry = self._entries.get(signer.public_key, _Entry(()))
-        if addresses is None and entry.door == self.door:
+        if addresses is None and entry.guest_address == self.guest_address:
             return b""
         self.announce(signer, addresses or entry.addresses, now_ms)
-        return frame(FrameType.PEER_ADDRS, self._entries[signer.public_key].said)
+        return frame(FrameType.PEER_ADDRS, self._entries[signer.public_key].envelope)
 
-    def meet(self, identity: bytes, places: Sequence[str]) -> None:
-        """Take where an invite says that a member is by now, until that one says so itself."""
-        if (addresses := self._with(identity, places)) is not None:
+    def prefer_addresses(self, identity: bytes, preferred: Sequence[str]) -> None:
+        """Put addresses from an invite first in a member's entry, until its next announcement."""
+        if (addresses := self._prepend_addresses(identity, preferred)) is not None:
             self._entries[identity] = _Entry(addresses)
             self.save()
 
-    def _with(self, identity: bytes, places: Sequence[str]) -> tuple[str, ...] | None:
-        """Return a member's addresses with these in front, None if they are there already."""
-        known = self.addresses_of(identity)
-        if known[: len(places)] == tuple(places):
+    def _prepend_addresses(
+        self, identity: bytes, preferred: Sequence[str]
+    ) -> tuple[str, ...] | None:
+        """Return a member's addresses with `preferred` first, or None if they are already first."""
+        stored = self.addresses_of(identity)
+        if stored[: len(preferred)] == tuple(preferred):
             return None
-        return (*places, *(one for one in known if one not in places))[:ADDRESSES_MAX]
+        return (*preferred, *(address for address in stored if address not in preferred))[
+            :ADDRESSES_MAX
+        ]
 
     def announce(self, signer: Signer, addresses: Sequence[str], now_ms: int) -> None:
-        """Say where this node listens, if that is news."""
+        """Sign and store an announcement of this node's addresses, unless it is unchanged."""
         entry = self._entries.get(signer.public_key)
-        told = tuple(addresses), self.door
-        if entry is not None and (entry.addresses, entry.door) == told and entry.said:
+        announced = tuple(addresses), self.guest_address
+        if (
+            entry is not None
+            and (entry.addresses, entry.guest_address) == announced
+            and entry.envelope
+        ):
             return
         issued_ms = now_ms if entry is None else max(now_ms, entry.issued_ms + 1)
-        payload = encode(PeerAddrs(issued_ms, *told))
-        said = sign_envelope(signer, Domain.PEER_ADDRS, self._chain_id, payload)
-        self._entries[signer.public_key] = _Entry(*told, said, issued_ms)
+        payload = encode(PeerAddrs(issued_ms, *announced))
+        envelope = sign_envelope(signer, Domain.PEER_ADDRS, self._chain_id, payload)
+        self._entries[signer.public_key] = _Entry(*announced, envelope, issued_ms)
         self.save()
 
-    def take(self, body: bytes, now: float) -> bytes | str | None:
-        """Take an announcement that came over a link, at a time in seconds.
+    def receive_announcement(self, body: bytes, now: float) -> bytes | str | None:
+        """Verify and store an address announcement received from a peer.
 
-        Returns whose it is if it is news to be passed on, a text if its sender is at fault. None is
-        for what is old, too soon after the last one, or of nobody that this node knows yet.
+        Args:
+            body: The signed announcement.
+            now: Monotonic time in seconds, for rate limiting.
+
+        Returns:
+            The signer's identity key if the announcement is new and should be forwarded. An error
+            message if it is invalid. None if it is stale, rate-limited, or from an unknown member.
         """
-        said = _read(body)
-        if isinstance(said, str):
-            return said
-        parsed, payload = said
+        decoded = _decode_announcement(body)
+        if isinstance(decoded, str):
+            return decoded
+        parsed, payload = decoded
         identity = next((key for key, _ in self.members if key_id(key) == parsed.kid), None)
         if identity is None:
             return None
         entry = self._entries.get(identity, _Entry(()))
-        paid_until = max(entry.paid_until, now) + NEWS_SECONDS
-        if payload.issued_ms <= entry.issued_ms or paid_until > now + NEWS_AT_ONCE * NEWS_SECONDS:
+        budget_used_until = max(entry.budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS
+        if (
+            payload.issued_ms <= entry.issued_ms
+            or budget_used_until > now + ANNOUNCEMENT_BURST * ANNOUNCEMENT_INTERVAL_SECONDS
+        ):
             return None
-        if problem := _problem_of(self._chain_id, identity, parsed, payload):
+        if problem := _validate_announcement(self._chain_id, identity, parsed, payload):
             return problem
         self._entries[identity] = _Entry(
-            payload.addresses, payload.door, body, payload.issued_ms, paid_until
+            payload.addresses, payload.guest_address, body, payload.issued_ms, budget_used_until
         )
         self.save()
         return identity
 
     def announcements(self) -> list[bytes]:
-        """Return the frames that tell a new neighbour all that members have said."""
+        """Return the signed announcements of all members as frames, to send over a new link."""
         entries = (self._entries.get(identity) for identity, _ in self.members)
         return [
-            frame(FrameType.PEER_ADDRS, entry.said)
+            frame(FrameType.PEER_ADDRS, entry.envelope)
             for entry in entries
-            if entry is not None and entry.said
+            if entry is not None and entry.envelope
         ]
 
     def save(self) -> None:
-        """Write the book, whole or not at all; raises `OperatorError`."""
+        """Write the address book atomically. Raises `OperatorError` if the write fails."""
         if self._path is not None:
-            record = _BookFile(1, self.known())
+            record = _BookFile(1, self.entries())
             write_atomic(self._path, _BOOK_TAG, encode(record), replace=True)
 
 
-def _read(body: bytes) -> tuple[Envelope, PeerAddrs] | str:
-    """Return an announcement and what it says, nobody having looked at either, or why it is none."""
+def _decode_announcement(body: bytes) -> tuple[Envelope, PeerAddrs] | str:
+    """Decode an announcement without verifying it. Return an error message if it is malformed."""
     try:
         parsed = parse_envelope(body)
         payload = decode_as(parsed.payload, PeerAddrs)
     except DecodeError as error:
-        return f"announcement that does not parse: {error}"
+        return f"malformed address announcement: {error}"
     if len(body) > ANNOUNCEMENT_BYTES_MAX:
-        return f"announcement of {len(body)} bytes; the limit is {ANNOUNCEMENT_BYTES_MAX}"
+        return f"address announcement has {len(body)} bytes; the limit is {ANNOUNCEMENT_BYTES_MAX}"
     return parsed, payload
 
 
-def _problem_of(chain_id: bytes, identity: bytes, parsed: Envelope, payload: PeerAddrs) -> str:
-    """Return why an announcement is none by this member of this table, or nothing."""
+def _validate_announcement(
+    chain_id: bytes, identity: bytes, parsed: Envelope, payload: PeerAddrs
+) -> str:
+    """Check an announcement's addresses and signature. Return an error message, or "" if valid."""
     if problem := validate_addresses(payload.addresses):
-        return f"announcement of an address that is none: {problem}"
-    if payload.door and not is_guest_address(payload.door):
-        return f"announcement of a door for guests that is none: {payload.door!r}"
+        return f"announcement has an invalid address: {problem}"
+    if payload.guest_address and not is_guest_address(payload.guest_address):
+        return f"announcement has an invalid guest server address: {payload.guest_address!r}"
     if not verify_envelope(verify, PublicKey(identity), Domain.PEER_ADDRS, chain_id, parsed):
-        return "announcement whose signature does not verify"
+        return "announcement signature does not verify"
     return ""
 
 
 def is_guest_address(text: str) -> bool:
-    """Say whether browsers can be sent here: an IPv4 address and a port, written in one way."""
+    """Return True if `text` is a valid guest server address: canonical IPv4 address and port."""
     host, _, port = text.rpartition(":")
     try:
         address = f"{ipaddress.IPv4Address(host)}:{int(port)}"
@@ -260,33 +304,37 @@ def is_guest_address(text: str) -> bool:
     return address == text and 0 < int(port) < 1 << 16
 
 
-def validate_address_entry(chain_id: bytes, one: AddressEntry) -> str:
-    """Return why what somebody says of a member is not to be kept and passed on, or nothing."""
-    problem = validate_name("nickname", one.nickname) or validate_addresses(one.addresses)
-    if problem or not one.said:
+def validate_address_entry(chain_id: bytes, entry: AddressEntry) -> str:
+    """Validate an address book entry sent by a peer. Return an error message, or "" if valid."""
+    problem = validate_name("nickname", entry.nickname) or validate_addresses(entry.addresses)
+    if problem or not entry.announcement:
         return problem or ""
-    said = _read(one.said)
-    return said if isinstance(said, str) else _problem_of(chain_id, one.identity, *said)
+    decoded = _decode_announcement(entry.announcement)
+    return (
+        decoded
+        if isinstance(decoded, str)
+        else _validate_announcement(chain_id, entry.identity, *decoded)
+    )
 
 
-def founders_of(table: Table) -> tuple[AddressEntry, ...]:
-    """Return the members that a table began with, and where they listened then."""
+def genesis_entries(table: Table) -> tuple[AddressEntry, ...]:
+    """Return address book entries for the genesis members, with their initial addresses."""
     return tuple(
         AddressEntry(member.identity, member.nickname, addresses)
         for member, addresses in zip(table.descriptor.members, table.addresses, strict=True)
     )
 
 
-def load_book(path: Path, table: Table) -> AddressBook:
-    """Return the book of a folder; before there is one, what the table file knows.
+def load_address_book(path: Path, table: Table) -> AddressBook:
+    """Load the address book from `path`, or build it from the table file if there is none yet.
 
     Raises:
-        OperatorError: The file is damaged or not of this version.
+        OperatorError: The file is corrupt or has an unsupported version.
     """
     if not path.exists():
-        return AddressBook(table.chain_id, founders_of(table), path)
+        return AddressBook(table.chain_id, genesis_entries(table), path)
     try:
         record = decode_as(read_checksummed(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
-        return AddressBook(table.chain_id, record.known, path)
+        return AddressBook(table.chain_id, record.entries, path)
     except DecodeError as error:
-        raise OperatorError(f"{path} is not an address book: {error}") from None
+        raise OperatorError(f"{path} is not a valid address book: {error}") from None

@@ -1,9 +1,10 @@
-"""The door of a table that plays, at the node of a member (PROTOCOL 15).
+"""Admission of new members to a running table, on the inviting side (PROTOCOL 15).
 
-A member invites one person; the invite names the chain. The newcomer signs a request for that chain,
-the voters decide by the table's rule, and the member hands over what a node needs to start: terms,
-consents, and who has which slot and listens where. The newcomer checks all of it against the chain
-id of the invite and then follows the chain from its first block, so nobody has to be believed.
+A member creates a single-use invite that contains the chain ID. The newcomer signs a join request
+for that chain, and the validators decide on it according to the table's join rule. The member then
+sends what a node needs to start: the table descriptor, the genesis members' signatures, and the
+member list with addresses. The newcomer verifies this data against the chain ID in the invite and
+follows the chain from its first block, so it does not have to trust the member.
 """
 
 import contextlib
@@ -24,10 +25,10 @@ from node.game.receipts import Receipt, ReceiptCode, describe
 from node.network.address_book import AddressBook
 from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite, format_invite
 from node.network.lobby_messages import (
-    ASKED_SECONDS,
-    JOIN_SECONDS,
-    KNOWN_PER_FRAME,
+    CONTACTS_PER_FRAME,
+    JOIN_TIMEOUT_SECONDS,
     REASON_CHARS_MAX,
+    REQUEST_LINGER_SECONDS,
     AwaitingApproval,
     Contacts,
     LobbyFrameType,
@@ -37,121 +38,152 @@ from node.network.lobby_messages import (
 )
 from node.replica.execution import approvals_needed
 from node.replica.genesis import SECRET_BYTES, Join
-from node.replica.membership import Membership, open_newcomer
+from node.replica.membership import Membership, verify_join_request
 from node.replica.names import name_key, validate_name
-from node.storage.table_file import Table, open_join, validate_addresses
-from node.views.table import AskingView
+from node.storage.table_file import Table, validate_addresses, verify_join
+from node.views.table import JoinRequestView
 from transport.base import LinkClosed, parse_address
 from transport.link import Link
 
 log = logging.getLogger(__name__)
 
 INVITES_MAX = 16
-"""Invites of one node that are open at once; the oldest gives way."""
-NEAR_MAX = 8
-"""People who ask at once without an invite of their own, because they are near by."""
+"""Maximum number of this node's invites that are valid at once. The oldest is dropped first."""
+NEARBY_REQUESTS_MAX = 8
+"""Maximum number of pending join requests that use the open invite for nearby players."""
 INVITE_SECONDS = 24 * 3600
-"""How long an invite to a running table holds; it ends with the node's process as well."""
+"""Lifetime of an invite to a running table. Invites also expire when the node's process exits."""
 
 
-INVITED = 130
-"""The first byte of frames between a member that nobody can reach and one at whose door its newcomers ask."""
+DELEGATED_INVITE_FRAME = 130
+"""Frame type for delegated invites.
+
+An inviter that has no public address delegates its invite to a reachable member, which then accepts
+the newcomer's connection on its behalf.
+"""
 REQUESTS_MAX = 64
-"""Requests that are remembered, more than there can be links with guests; who has gone longest gives way."""
-INVITED_MAX = 4
-"""Invites of one other member that lead here; the oldest gives way."""
+"""Maximum number of stored join requests; more than the newcomers that can be connected at once.
+
+Beyond it, the oldest request of a disconnected newcomer is dropped.
+"""
+DELEGATED_INVITES_MAX = 4
+"""Maximum number of invites delegated here by one member. The oldest is dropped first."""
 _KEY_BYTES = 32
 
 
 @dataclass(slots=True)
-class _Open:
+class _ValidInvite:
+    """An invite that this node currently accepts."""
+
     expires_at: float
     used_by: bytes = b""
     inviter: bytes = b""
-    """The member that made it, if that is another one."""
+    """The identity key of the member that delegated the invite; empty for a local invite."""
 
 
 @dataclass(slots=True)
-class _Request:
+class _JoinRequest:
+    """A newcomer's signed request to join. `link` is None unless it is connected to this node."""
+
     envelope: bytes
     join: Join
     link: Link | None
-    door: bytes = b""
-    """The member at whose door who asks stands, if that is another one."""
+    delegate: bytes = b""
+    """The identity key of the member that the newcomer is connected to, if not this node."""
 
 
 class AdmissionServer:
-    """The door of one node for people who are no members yet."""
+    """Issues invites and serves the connections of newcomers that request to join a table."""
 
-    def __init__(  # noqa: PLR0917  (who, of what, and whom to tell)
+    def __init__(  # noqa: PLR0917  (three dependencies and three callbacks)
         self,
         table: Table,
         identity: bytes,
         book: AddressBook,
-        on_asking: Callable[[], None],
-        say: Callable[[bytes, bytes], bool] = lambda *_: False,
-        doors: Callable[[], Sequence[tuple[bytes, str]]] = tuple,
+        on_requests_changed: Callable[[], None],
+        send_now: Callable[[bytes, bytes], bool] = lambda *_: False,
+        public_peers: Callable[[], Sequence[tuple[bytes, str]]] = tuple,
     ) -> None:
-        """Serve the table at which `identity` is a member.
+        """Create the admission server of one member.
 
-        `on_asking` is called when somebody asks here, and when who asked is gone. `say` sends a member a
-        frame if there is a way; `doors` returns members whom everybody reaches, and where.
+        Args:
+            table: The running table.
+            identity: This member's identity key.
+            book: Provides the member list for newcomers and stores their addresses.
+            on_requests_changed: Called when a join request arrives or its sender disconnects.
+            send_now: Sends a frame to a member, and returns False if that is not possible.
+            public_peers: Returns the identity key and address of each publicly reachable member.
         """
-        self._say, self._doors = say, doors
-        self._on_asking = on_asking
+        self._send_now, self._public_peers = send_now, public_peers
+        self._on_requests_changed = on_requests_changed
         self._table = table
         self._identity = identity
         self._book = book
-        self._open: dict[bytes, _Open] = {}
-        self._near = b""  # the secret that everybody near by is told
-        self._requests: dict[bytes, _Request] = {}
+        self._invites: dict[bytes, _ValidInvite] = {}
+        # the secret of the open invite that is advertised to nearby players
+        self._nearby_secret = b""
+        self._requests: dict[bytes, _JoinRequest] = {}
         self._membership: Membership | None = None
-        self._founders = {member.identity: None for member in table.descriptor.members}
+        self._genesis_members = {member.identity: None for member in table.descriptor.members}
         self._changed = trio.Event()
 
-    # What the owner of the node calls.
+    # Called by the runtime.
 
     def invite(self, membership: Membership, me: int | None, wall_ms: int) -> str:
-        """Return an invite for one person, good for a day from now; raises `OperatorError`."""
+        """Return a single-use invite that is valid for one day.
+
+        If this node has no public address, the invite points to a reachable member where possible.
+
+        Raises:
+            OperatorError: The table is closed, the local player is not a member, or this node has
+                no address.
+        """
         if self._is_closed():
-            raise OperatorError("this table takes nobody in: its terms say join_rule=0")
-        if me is None or membership.has_left(me):
-            raise OperatorError("only a member may invite, and you are none")
+            raise OperatorError("this table is closed to new players (join_rule=0)")
+        if me is None or membership.has_retired(me):
+            raise OperatorError("only members can invite, and you are not a member of this table")
         addresses = self._book.addresses_of(self._identity)
         if not addresses:
-            raise OperatorError("this node has told nobody an address at which it can be reached")
+            raise OperatorError("cannot invite: this node has not announced an address")
         self._membership = membership
         secret = os.urandom(SECRET_BYTES)
-        self._keep(secret, b"", INVITES_MAX)
+        self._add_invite(secret, b"", INVITES_MAX)
         expires_s = wall_ms // 1000 + INVITE_SECONDS
         host = self._identity
         if not any(parse_address(text).is_routable for text in addresses):
-            for member, place in self._doors():
-                if self._say(member, bytes((INVITED,)) + secret):
-                    host, addresses = member, (place,)
+            for member, address in self._public_peers():
+                if self._send_now(member, bytes((DELEGATED_INVITE_FRAME,)) + secret):
+                    host, addresses = member, (address,)
                     break
         return format_invite(
             Invite(TABLE_INVITE, self._table.chain_id, host, secret, addresses, expires_s)
         )
 
-    def _keep(self, secret: bytes, inviter: bytes, most: int) -> None:
-        """Open the door to whoever comes with a secret."""
-        same = [key for key, one in self._open.items() if one.inviter == inviter]
-        if len(same) >= most:
-            del self._open[same[0]]
-        self._open[secret] = _Open(trio.current_time() + INVITE_SECONDS, inviter=inviter)
+    def _add_invite(self, secret: bytes, inviter: bytes, limit: int) -> None:
+        """Accept an invite secret, dropping the inviter's oldest one if it already has `limit`."""
+        secrets = [
+            other_secret
+            for other_secret, invite in self._invites.items()
+            if invite.inviter == inviter
+        ]
+        if len(secrets) >= limit:
+            del self._invites[secrets[0]]
+        self._invites[secret] = _ValidInvite(trio.current_time() + INVITE_SECONDS, inviter=inviter)
 
-    def invite_near(self, membership: Membership, me: int | None, address: str) -> Invite | None:
-        """Return what everybody near by may ask with until this process ends, None if nobody may."""
-        if self._is_closed() or me is None or membership.has_left(me):
+    def nearby_invite(self, membership: Membership, me: int | None, address: str) -> Invite | None:
+        """Return the open invite for nearby players, or None if this node cannot admit anyone.
+
+        The invite is valid until this process exits.
+        """
+        if self._is_closed() or me is None or membership.has_retired(me):
             return None
         self._membership = membership
-        self._near = self._near or os.urandom(SECRET_BYTES)
+        self._nearby_secret = self._nearby_secret or os.urandom(SECRET_BYTES)
         return Invite(
             TABLE_INVITE,
             self._table.chain_id,
             self._identity,
-            self._near,
+            self._nearby_secret,
             (address,),
             EXPIRES_S_MAX,
         )
@@ -159,35 +191,36 @@ class AdmissionServer:
     def _is_closed(self) -> bool:
         return decode_params(self._table.descriptor.params).join_rule == JoinRule.CLOSED
 
-    def follow(self, membership: Membership) -> None:
-        """Take note of who became a member, or was proposed, in a final block."""
+    def update_membership(self, membership: Membership) -> None:
+        """Update the pending join requests after a finalized block has changed the membership."""
         self._membership = membership
         for identity, request in self._requests.items():
             if membership.slot_of(key_id(identity)) is not None:
-                self._book.learn(identity, request.join.addresses)
+                self._book.add_unsigned(identity, request.join.addresses)
         self._notify()
 
-    def asking(self, me: int | None) -> tuple[AskingView, ...]:
-        """Return who waits to be let in: proposed ones first, then those at this door, invited ones before others.
+    def pending_requests(self, me: int | None) -> tuple[JoinRequestView, ...]:
+        """Return the join requests that are waiting for approval.
 
-        The first of a name is the one that is meant by it.
+        Requests already proposed on the chain come first, then those with a personal invite, then
+        those from nearby players. If two have the same nickname, that nickname refers to the first.
         """
         membership = self._membership
         if membership is None:
             return ()
-        needed = self._needed(membership)
+        needed = self._approvals_needed(membership)
         proposed = [
-            AskingView(
-                name=one.member.nickname,
-                approvals=len(one.approvers),
+            JoinRequestView(
+                name=newcomer.member.nickname,
+                approvals=len(newcomer.approvers),
                 needed=needed,
-                approved=me in one.approvers,
-                join=one.member.identity,
+                approved=me in newcomer.approvers,
+                join=newcomer.member.identity,
             )
-            for one in membership.newcomers
+            for newcomer in membership.join_requests
         ]
-        here = [
-            AskingView(
+        unproposed = [
+            JoinRequestView(
                 name=request.join.member.nickname,
                 approvals=0,
                 needed=needed,
@@ -195,208 +228,242 @@ class AdmissionServer:
                 join=request.envelope,
             )
             for identity, request in sorted(
-                self._requests.items(), key=lambda item: self._is_near(item[1].join)
+                self._requests.items(), key=lambda item: self._is_nearby(item[1].join)
             )
-            if (request.link is not None or request.door)
-            and membership.proposed(identity) is None
+            if (request.link is not None or request.delegate)
+            and membership.find_applicant(identity) is None
             and membership.slot_of(key_id(identity)) is None
         ]
-        return (*proposed, *here)
+        return (*proposed, *unproposed)
 
-    def _needed(self, membership: Membership) -> int:
+    def _approvals_needed(self, membership: Membership) -> int:
+        """Return the number of approvals that a newcomer needs under the table's join rule."""
         rule = decode_params(self._table.descriptor.params).join_rule
-        return approvals_needed(rule, len(membership.voters))
+        return approvals_needed(rule, len(membership.validator_slots))
 
-    # What the mesh calls.
+    # Called by the mesh.
 
     def expects(self, identity: bytes) -> bool:
-        """Say whether this identity may come in here: to ask, or to be handed the table.
+        """Return True if `identity` may connect in order to request a seat or download the table.
 
-        A newcomer that was let in and has never said where it listens has not started its node yet.
+        This includes an admitted newcomer that has never announced an address, because its node has
+        not started yet.
         """
         membership = self._membership
         if membership is not None and membership.slot_of(key_id(identity)) is not None:
-            return identity not in self._founders and not self._book.has_announced(identity)
-        self._expire()
-        return bool(self._open or self._near) or identity in self._requests
+            return identity not in self._genesis_members and not self._book.has_announced(identity)
+        self._expire_invites()
+        return bool(self._invites or self._nearby_secret) or identity in self._requests
 
-    def hear(self, member: bytes, frame: bytes) -> bool:
-        """Take what a member says of newcomers; return whether it makes sense.
+    def receive_delegation(self, member: bytes, frame: bytes) -> bool:
+        """Handle a member's frame about a delegated invite. Return False if it is malformed.
 
-        It is the secret of an invite of its own that leads here; or of who came to it with an invite of
-        this node, the request to join, and later the identity of whoever has gone.
+        The payload is one of:
+
+        - the secret of an invite that the member delegates to this node;
+        - the join request of a newcomer that connected to the member with this node's invite;
+        - the identity key of such a newcomer, after it has disconnected.
         """
-        said = frame[1:]
-        if len(said) == SECRET_BYTES and not self._is_closed():
-            self._keep(said, member, INVITED_MAX)
+        payload = frame[1:]
+        if len(payload) == SECRET_BYTES and not self._is_closed():
+            self._add_invite(payload, member, DELEGATED_INVITES_MAX)
             return True
-        if len(said) == _KEY_BYTES:
-            request = self._requests.get(said)
-            if request is not None and request.door == member:
-                request.door = b""
-                self._on_asking()
+        if len(payload) == _KEY_BYTES:
+            request = self._requests.get(payload)
+            if request is not None and request.delegate == member:
+                request.delegate = b""
+                self._on_requests_changed()
             return True
         try:
-            join = open_join(self._table.chain_id, said)
+            join = verify_join(self._table.chain_id, payload)
         except DecodeError:
             return False
-        invite = self._open.get(join.secret)
-        if invite is not None and not invite.inviter and not self._refusal(said, join):
-            self._remember(_Request(said, join, None, member))
-            self._on_asking()
+        invite = self._invites.get(join.secret)
+        if invite is not None and not invite.inviter and not self._validate_request(payload, join):
+            self._store_request(_JoinRequest(payload, join, None, member))
+            self._on_requests_changed()
         return True
 
-    def _tell_inviter(self, request: _Request, said: bytes) -> None:
-        """Tell a member of somebody who came here with its invite, or has gone."""
-        opened = self._open.get(request.join.secret)
-        if opened is not None and opened.inviter:
-            self._say(opened.inviter, bytes((INVITED,)) + said)
+    def _notify_inviter(self, request: _JoinRequest, payload: bytes) -> None:
+        """Send a join request or disconnect notice to the inviter, if the invite was delegated."""
+        invite = self._invites.get(request.join.secret)
+        if invite is not None and invite.inviter:
+            self._send_now(invite.inviter, bytes((DELEGATED_INVITE_FRAME,)) + payload)
 
     async def receive(self, link: Link) -> list[bytes]:
-        """Run the link of a newcomer to its end.
+        """Serve a newcomer's link until it closes.
 
-        Returns the first frames if it is a member's after all, whose node has started.
+        Returns:
+            The frames received so far if the peer turns out to be a member with a running node, so
+            that the mesh can take over the link. Otherwise an empty list.
         """
-        with trio.move_on_after(JOIN_SECONDS) as patience:
+        with trio.move_on_after(JOIN_TIMEOUT_SECONDS) as timeout:
             frames = await link.receive()
-        if patience.cancelled_caught:
+        if timeout.cancelled_caught:
             return []
         if frames[0][0] != LobbyFrameType.JOIN and self._slot_of(link.peer) is not None:
             return frames
-        if refusal := self._take(link, frames[0]):
+        if refusal := self._accept_request(link, frames[0]):
             log.info("newcomer refused peer=%s reason=%s", link.remote, refusal)
             reason = refusal[:REASON_CHARS_MAX]
             await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(reason))])
             return []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.keep_alive)
-            nursery.start_soon(self._tell, link)
+            nursery.start_soon(self._send_progress, link)
             with contextlib.suppress(LinkClosed):
-                await link.receive()  # that it has saved the table: there is nothing else to say
+                # The only message expected is SAVED, after the table was sent.
+                await link.receive()
             nursery.cancel_scope.cancel()
         request = self._requests.get(link.peer)
-        if request is not None and self._is_near(request.join) and self._slot_of(link.peer) is None:
-            await trio.sleep(ASKED_SECONDS)
+        if (
+            request is not None
+            and self._is_nearby(request.join)
+            and self._slot_of(link.peer) is None
+        ):
+            await trio.sleep(REQUEST_LINGER_SECONDS)
         if request is not None and request.link is link:
             request.link = None
-            self._tell_inviter(request, link.peer)
-            self._on_asking()
+            self._notify_inviter(request, link.peer)
+            self._on_requests_changed()
         return []
 
     def _slot_of(self, identity: bytes) -> int | None:
         return None if self._membership is None else self._membership.slot_of(key_id(identity))
 
-    def _expire(self) -> None:
+    def _expire_invites(self) -> None:
         now = trio.current_time()
-        self._open = {key: one for key, one in self._open.items() if now < one.expires_at}
+        self._invites = {
+            secret: invite for secret, invite in self._invites.items() if now < invite.expires_at
+        }
 
-    def _take(self, link: Link, frame: bytes) -> str:
-        """Take a request to join, or return the sentence that its sender reads."""
+    def _accept_request(self, link: Link, frame: bytes) -> str:
+        """Validate and store a join request. Return the reason for refusing it, or "" if valid."""
         if frame[0] != LobbyFrameType.JOIN:
-            return "the first message is not a request to join"
+            return "the first message is not a join request"
         try:
-            join = open_join(self._table.chain_id, frame[1:])
+            join = verify_join(self._table.chain_id, frame[1:])
         except DecodeError as error:
-            return f"the request to join cannot be read: {error}"
+            return f"the join request is malformed: {error}"
         if join.member.identity != link.peer:
-            return "the request to join is not from the identity of this connection"
+            return "the join request does not match the identity of this connection"
         is_member = self._slot_of(link.peer) is not None
-        if not is_member and (refusal := self._refusal(frame[1:], join)):
+        if not is_member and (refusal := self._validate_request(frame[1:], join)):
             return refusal
-        request = _Request(frame[1:], join, link)
-        self._remember(request)
+        request = _JoinRequest(frame[1:], join, link)
+        self._store_request(request)
         if not is_member:
-            self._tell_inviter(request, request.envelope)
-            self._on_asking()
+            self._notify_inviter(request, request.envelope)
+            self._on_requests_changed()
         self._notify()
         return ""
 
-    def _remember(self, request: _Request) -> None:
+    def _store_request(self, request: _JoinRequest) -> None:
         self._requests[request.join.member.identity] = request
-        gone = [key for key, one in self._requests.items() if one.link is None]
-        if len(self._requests) > REQUESTS_MAX and gone:
-            del self._requests[gone[0]]
+        disconnected = [
+            identity for identity, stored in self._requests.items() if stored.link is None
+        ]
+        if len(self._requests) > REQUESTS_MAX and disconnected:
+            del self._requests[disconnected[0]]
 
-    def _refusal(self, envelope: bytes, join: Join) -> str:
-        """Return why this request is not shown to anybody, or nothing."""
-        if self._is_near(join):
+    def _validate_request(self, envelope: bytes, join: Join) -> str:
+        """Validate a join request and mark its invite as used. Return an error message or ""."""
+        if self._is_nearby(join):
             name = join.member.nickname
-            for key, one in self._requests.items():
-                other = one.join.member.nickname
-                if one.link and key != join.member.identity and name_key(other) == name_key(name):
-                    return f"somebody else called {other} asks already: take another name"
-            if not self._has_room_near(join.member.identity):
-                return f"{NEAR_MAX} others ask here already: wait a moment, or ask for an invite"
-            opened: _Open | None = _Open(math.inf)
+            for key, stored in self._requests.items():
+                other = stored.join.member.nickname
+                if (
+                    stored.link
+                    and key != join.member.identity
+                    and name_key(other) == name_key(name)
+                ):
+                    return (
+                        f"another player named {other} is already waiting to join; choose a "
+                        "different name"
+                    )
+            if not self._make_room_for_nearby(join.member.identity):
+                return (
+                    f"{NEARBY_REQUESTS_MAX} others are already waiting to join; try again soon, "
+                    "or ask for an invite"
+                )
+            invite: _ValidInvite | None = _ValidInvite(math.inf)
         else:
-            opened = next(
-                (one for key, one in self._open.items() if hmac.compare_digest(key, join.secret)),
+            invite = next(
+                (
+                    stored
+                    for key, stored in self._invites.items()
+                    if hmac.compare_digest(key, join.secret)
+                ),
                 None,
             )
-        if opened is None:
-            return "the invite is none of this node, or no longer: ask for a new one"
-        if opened.used_by not in {b"", join.member.identity}:
-            return "somebody else has used this invite: ask for one of your own"
+        if invite is None:
+            return "this invite is unknown or has expired; ask for a new one"
+        if invite.used_by not in {b"", join.member.identity}:
+            return "this invite has already been used; ask for a new one"
         if problem := validate_name("nickname", join.member.nickname):
             return problem
         if problem := validate_addresses(join.addresses):
             return problem
         membership = self._membership
-        assert membership is not None, "an invite was made for a membership"
-        newcomer = open_newcomer(envelope, self._table.chain_id, verify)
-        if newcomer is None:  # no block would take it, so nobody is shown it
+        assert membership is not None, "creating an invite sets the membership"
+        newcomer = verify_join_request(envelope, self._table.chain_id, verify)
+        # No block would accept this request, so do not show it to the players.
+        if newcomer is None:
             return describe(Receipt(ReceiptCode.KEYS_IN_USE))
-        if (refused := membership.refusal_of(newcomer)) is not None:
-            return describe(refused)
-        opened.used_by = join.member.identity
+        if (receipt := membership.validate_applicant(newcomer)) is not None:
+            return describe(receipt)
+        invite.used_by = join.member.identity
         return ""
 
-    def _is_near(self, join: Join) -> bool:
-        """Say whether somebody comes with the invite that everybody near by is told."""
-        return hmac.compare_digest(self._near, join.secret)
+    def _is_nearby(self, join: Join) -> bool:
+        """Return True if the join request uses the open invite for nearby players."""
+        return hmac.compare_digest(self._nearby_secret, join.secret)
 
-    def _has_room_near(self, identity: bytes) -> bool:
-        """Say whether one more may ask without an invite of its own; who is gone makes room."""
+    def _make_room_for_nearby(self, identity: bytes) -> bool:
+        """Return True if another nearby request fits, evicting a disconnected one if needed."""
         others = [
-            key for key, one in self._requests.items()
-            if key != identity and self._is_near(one.join)
+            key for key, request in self._requests.items()
+            if key != identity and self._is_nearby(request.join)
         ]  # fmt: skip
-        if len(others) < NEAR_MAX:
+        if len(others) < NEARBY_REQUESTS_MAX:
             return True
-        gone = next((key for key in others if self._requests[key].link is None), None)
-        if gone is not None:
-            del self._requests[gone]
-        return gone is not None
+        disconnected = next((key for key in others if self._requests[key].link is None), None)
+        if disconnected is not None:
+            del self._requests[disconnected]
+        return disconnected is not None
 
-    async def _tell(self, link: Link) -> None:
-        """Tell a newcomer how its request stands, and hand over the table once it is a member."""
-        told: AwaitingApproval | None = None
+    async def _send_progress(self, link: Link) -> None:
+        """Send approval progress to a newcomer, then the table data once it is admitted."""
+        last_sent: AwaitingApproval | None = None
         while True:
-            assert self._membership is not None, "there is an invite"
+            assert self._membership is not None, "creating an invite sets the membership"
             if self._slot_of(link.peer) is not None:
                 with contextlib.suppress(LinkClosed):
-                    await link.send(list(self._handover()))
+                    await link.send(list(self._handover_frames()))
                 return
-            proposed = self._membership.proposed(link.peer)
+            proposed = self._membership.find_applicant(link.peer)
             approvers = [
-                len(one.approvers) for one in self._membership.newcomers if one.member == proposed
+                len(newcomer.approvers)
+                for newcomer in self._membership.join_requests
+                if newcomer.member == proposed
             ]
-            news = AwaitingApproval(sum(approvers), self._needed(self._membership))
-            if news != told:
-                told = news
+            progress = AwaitingApproval(sum(approvers), self._approvals_needed(self._membership))
+            if progress != last_sent:
+                last_sent = progress
                 with contextlib.suppress(LinkClosed):
-                    await link.send([lobby_frame(LobbyFrameType.WAITING, news)])
+                    await link.send([lobby_frame(LobbyFrameType.WAITING, progress)])
             else:
                 await self._changed.wait()
 
-    def _handover(self) -> Iterator[bytes]:
-        table, known = self._table, self._book.known()
+    def _handover_frames(self) -> Iterator[bytes]:
+        """Yield the frames with the descriptor, signatures and member list for a new member."""
+        table, entries = self._table, self._book.entries()
         yield lobby_frame(LobbyFrameType.DESCRIPTOR, table.descriptor)
         message = TableMessage(table.chain_id, table.accepts, table.addresses)
         yield lobby_frame(LobbyFrameType.TABLE, message)
-        for first in range(0, len(known), KNOWN_PER_FRAME):
-            some = known[first : first + KNOWN_PER_FRAME]
-            yield lobby_frame(LobbyFrameType.CONTACTS, Contacts(len(known), first, some))
+        for first in range(0, len(entries), CONTACTS_PER_FRAME):
+            chunk = entries[first : first + CONTACTS_PER_FRAME]
+            yield lobby_frame(LobbyFrameType.CONTACTS, Contacts(len(entries), first, chunk))
 
     def _notify(self) -> None:
         self._changed.set()

@@ -1,4 +1,4 @@
-"""Members that are near by Bluetooth: under which name, who calls whom, and when (PROTOCOL 14.4)."""
+"""Bluetooth LE links between members in range: device names and dialing (PROTOCOL 14.4)."""
 
 import logging
 import math
@@ -12,147 +12,187 @@ import trio
 from consensus.encoding import digest
 from node.network.channel import PathRank
 from node.network.invite import Invite, format_invite
-from node.network.mdns import DiscoveredTable, read_table
+from node.network.mdns import DiscoveredTable, parse_advertisement
 from node.network.mesh import Mesh
-from node.storage.config import reachable
+from node.storage.config import announced_addresses
 from transport.base import Address, Counters, LinkFault, LinkRefused
-from transport.ble.adapter import ABOUT_BYTES_MAX, NAME_PREFIX, Bluetooth, DiscoveredDevice
+from transport.ble.adapter import (
+    SERVICE_UUID_PREFIX,
+    TABLE_INFO_BYTES_MAX,
+    Bluetooth,
+    DiscoveredDevice,
+)
 from transport.ble.asyncio_bridge import ChunkStream
-from transport.ble.gatt import PLACES
+from transport.ble.gatt import CONNECTIONS_MAX
 from transport.endpoint import LinkListener
 from transport.link import Credentials, Link, open_link
 from transport.stream_carrier import StreamCarrier
 
 log = logging.getLogger(__name__)
 
-PLACES_KEPT = 2
-"""The last places are for members whom nobody else reaches: so no two groups in range stay apart."""
-SECOND_CALL_SECONDS = 5.0
-"""How long the greater key leaves it to the smaller one to call, whose system may not see it."""
+RESERVED_CONNECTIONS = 2
+"""Bluetooth connections reserved for members that cannot be reached in any other way.
+
+Without a reserve, two groups of members within range of each other could stay disconnected.
+"""
+SECOND_DIAL_SECONDS = 5.0
+"""How long the member with the greater identity key waits before it also dials.
+
+The member with the smaller key dials first, but its adapter may not detect the other device.
+"""
 PAUSE_SECONDS_MIN = 1.0
 PAUSE_SECONDS_MAX = 30.0
-LASTING_SECONDS = 10.0
-"""After a link that lasted so long the next call is not put off."""
+STABLE_LINK_SECONDS = 10.0
+"""A link that lasted this long resets the dial backoff."""
 
 
-def name_of(about: bytes, identity: bytes) -> str:
-    """Return the name of a member at a table or of a host at a lobby, for those who know both ids."""
-    own = digest("bluetooth", about + identity).hex()
-    return f"{NAME_PREFIX}{own[:4]}-{own[4:16]}"
+def advertised_name(table_id: bytes, identity: bytes) -> str:
+    """Return the Bluetooth name that a member or lobby host advertises.
+
+    The name is a hash of the table or lobby ID and the identity key, so only nodes that have both
+    can recognize it.
+    """
+    name_hash = digest("bluetooth", table_id + identity).hex()
+    return f"{SERVICE_UUID_PREFIX}{name_hash[:4]}-{name_hash[4:16]}"
 
 
 async def scan_tables(bluetooth: Bluetooth) -> tuple[DiscoveredTable, ...]:
-    """Return the tables that take people in and are near, each once."""
-    found = dict[bytes, DiscoveredTable]()
-    for told in await bluetooth.scan_tables():
+    """Scan for tables in Bluetooth range that accept new players, and return each one once."""
+    tables = dict[bytes, DiscoveredTable]()
+    for advertisement in await bluetooth.scan_tables():
         with suppress(UnicodeDecodeError, ValueError):
-            invite, name, member = told.decode().split("\n")
-            for table in read_table(invite, name, member):
-                found[table.invite.lobby_id] = table
-    return tuple(found.values())
+            invite, name, member = advertisement.decode().split("\n")
+            for table in parse_advertisement(invite, name, member):
+                tables[table.invite.lobby_id] = table
+    return tuple(tables.values())
 
 
 class BleDialSchedule:
-    """Whom one member calls when. Without I/O: what there is and the time go in."""
+    """Decides which members to dial over Bluetooth, and when. Performs no I/O."""
 
-    def __init__(self, own: bytes) -> None:
-        """Decide for the member with this identity."""
-        self._own = own
-        self._ready_at: dict[bytes, float] = {}  # of those who lack a link
+    def __init__(self, identity: bytes) -> None:
+        """Create the schedule for the local member with identity key `identity`."""
+        self._identity = identity
+        # earliest dial time of each member that needs a link
+        self._ready_at: dict[bytes, float] = {}
         self._pauses: dict[bytes, float] = {}
-        self._rest = PAUSE_SECONDS_MIN
-        self._rests_until = -math.inf
+        self._scan_pause = PAUSE_SECONDS_MIN
+        self._next_scan_at = -math.inf
 
-    def wanted(self, reached: Mapping[bytes, PathRank], now: float) -> frozenset[bytes]:
-        """Return who is to be called if near; `reached` says how all others are linked."""
-        links = sum(reach is PathRank.NEAR for reach in reached.values())
-        worst = PathRank.RELAYED if links < PLACES - PLACES_KEPT else PathRank.NONE
-        lacking = {who for who, reach in reached.items() if reach <= worst and links < PLACES}
-        for who in self._ready_at.keys() - lacking:
-            del self._ready_at[who]
-        for who in lacking - self._ready_at.keys():
-            self._ready_at[who] = now + (0 if self._own < who else SECOND_CALL_SECONDS)
-            self._rest, self._rests_until = PAUSE_SECONDS_MIN, now
-        if now < self._rests_until:
+    def due_members(self, ranks: Mapping[bytes, PathRank], now: float) -> frozenset[bytes]:
+        """Return the identity keys of the members that should be dialed now if they are in range.
+
+        Args:
+            ranks: The quality of the current link to each other member.
+            now: Monotonic time in seconds.
+        """
+        links = sum(rank is PathRank.BLUETOOTH for rank in ranks.values())
+        worst = (
+            PathRank.RELAYED if links < CONNECTIONS_MAX - RESERVED_CONNECTIONS else PathRank.NONE
+        )
+        needing_link = {
+            identity
+            for identity, rank in ranks.items()
+            if rank <= worst and links < CONNECTIONS_MAX
+        }
+        for identity in self._ready_at.keys() - needing_link:
+            del self._ready_at[identity]
+        for identity in needing_link - self._ready_at.keys():
+            self._ready_at[identity] = now + (
+                0 if self._identity < identity else SECOND_DIAL_SECONDS
+            )
+            self._scan_pause, self._next_scan_at = PAUSE_SECONDS_MIN, now
+        if now < self._next_scan_at:
             return frozenset()
-        return frozenset(who for who, ready_at in self._ready_at.items() if ready_at <= now)
+        return frozenset(
+            identity for identity, ready_at in self._ready_at.items() if ready_at <= now
+        )
 
-    def missed(self, now: float) -> None:
-        """Look less and less often, as nobody that is wanted was near."""
-        self._rests_until = now + self._rest
-        self._rest = min(2 * self._rest, PAUSE_SECONDS_MAX)
+    def on_empty_scan(self, now: float) -> None:
+        """Double the pause between scans, because the last scan found no member to dial."""
+        self._next_scan_at = now + self._scan_pause
+        self._scan_pause = min(2 * self._scan_pause, PAUSE_SECONDS_MAX)
 
-    def begun(self, who: bytes) -> None:
-        """Leave a member alone while it is called."""
-        self._ready_at[who] = math.inf
+    def on_dial_started(self, identity: bytes) -> None:
+        """Exclude a member from scans while a dial or link to it is in progress."""
+        self._ready_at[identity] = math.inf
 
-    def ended(self, who: bytes, lasted: float, now: float) -> None:
-        """Take note that a call is over, and how long the link was there; 0 if there was none."""
-        pause = self._pauses.pop(who, PAUSE_SECONDS_MIN)
-        if lasted < LASTING_SECONDS:
-            self._pauses[who] = min(2 * pause, PAUSE_SECONDS_MAX)
-            self._ready_at[who] = now + pause
+    def on_dial_ended(self, identity: bytes, lifetime: float, now: float) -> None:
+        """Back off from dialing a member whose link was short-lived.
+
+        `lifetime` is how long the link lasted in seconds, or 0 if the dial failed.
+        """
+        pause = self._pauses.pop(identity, PAUSE_SECONDS_MIN)
+        if lifetime < STABLE_LINK_SECONDS:
+            self._pauses[identity] = min(2 * pause, PAUSE_SECONDS_MAX)
+            self._ready_at[identity] = now + pause
 
 
 class BleLinks:
-    """Links by Bluetooth for one node at one table or lobby."""
+    """Dials and accepts Bluetooth links for one node at one table or lobby."""
 
-    def __init__(self, bluetooth: Bluetooth, credentials: Credentials, about: bytes) -> None:
-        """Use the adapter; `about` is the id of the table or lobby."""
-        self._bluetooth, self._credentials, self._about = bluetooth, credentials, about
+    def __init__(self, bluetooth: Bluetooth, credentials: Credentials, table_id: bytes) -> None:
+        """Use the adapter `bluetooth` for the table or lobby with the ID `table_id`."""
+        self._bluetooth, self._credentials, self._table_id = bluetooth, credentials, table_id
 
-    def tell(
+    def advertise(
         self, listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
     ) -> None:
-        """Let those near by who look round see a table, and ask for a seat if anybody may."""
-        if way := invite(str(reachable(listen, ())[0])):
-            told = "\n".join((format_invite(way), name, member)).encode()
-            self._bluetooth.about = told if len(told) <= ABOUT_BYTES_MAX else b""
+        """Advertise a table and its open invite over Bluetooth, if `invite` returns one."""
+        if open_invite := invite(str(announced_addresses(listen, ())[0])):
+            advertisement = "\n".join((format_invite(open_invite), name, member)).encode()
+            self._bluetooth.table_info = (
+                advertisement if len(advertisement) <= TABLE_INFO_BYTES_MAX else b""
+            )
 
-    async def receive(self, door: LinkListener) -> None:
-        """Let others call this computer, until cancelled."""
+    async def receive(self, listener: LinkListener) -> None:
+        """Pass incoming Bluetooth connections to `listener` until cancelled."""
         async with trio.open_nursery() as nursery:
 
             def admit(stream: ChunkStream) -> None:
-                nursery.start_soon(door.admit, StreamCarrier(stream, stream.remote))
+                nursery.start_soon(listener.accept_bluetooth, StreamCarrier(stream, stream.remote))
 
-            await self._bluetooth.answer(name_of(self._about, self._credentials.identity), admit)
+            await self._bluetooth.advertise(
+                advertised_name(self._table_id, self._credentials.identity), admit
+            )
 
-    async def run(self, mesh: Mesh, door: LinkListener) -> None:
-        """Keep the members linked that are near, until cancelled."""
-        calls = BleDialSchedule(self._credentials.identity)
+    async def run(self, mesh: Mesh, listener: LinkListener) -> None:
+        """Maintain links to the members in Bluetooth range until cancelled."""
+        schedule = BleDialSchedule(self._credentials.identity)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.receive, door)
+            nursery.start_soon(self.receive, listener)
             while True:
-                wanted = calls.wanted(mesh.reached(), trio.current_time())
-                if not wanted:
+                due = schedule.due_members(mesh.path_ranks(), trio.current_time())
+                if not due:
                     await trio.sleep(PAUSE_SECONDS_MIN)
                     continue
-                names = {name_of(self._about, who): who for who in wanted}
-                found = await self._bluetooth.look(names)
-                if found is None:
-                    calls.missed(trio.current_time())
+                names = {advertised_name(self._table_id, identity): identity for identity in due}
+                device = await self._bluetooth.find_device(names)
+                if device is None:
+                    schedule.on_empty_scan(trio.current_time())
                     continue
-                who = names[found.name]
-                calls.begun(who)
-                nursery.start_soon(self._call, mesh, who, found, calls)
+                identity = names[device.service_uuid]
+                schedule.on_dial_started(identity)
+                nursery.start_soon(self._dial_member, mesh, identity, device, schedule)
 
-    async def _call(
-        self, mesh: Mesh, who: bytes, found: DiscoveredDevice, calls: BleDialSchedule
+    async def _dial_member(
+        self, mesh: Mesh, identity: bytes, device: DiscoveredDevice, schedule: BleDialSchedule
     ) -> None:
-        lasted = await mesh.meet(who, partial(self._open, found, who, mesh.counters))
-        calls.ended(who, lasted, trio.current_time())
+        lifetime = await mesh.dial_with(
+            identity, partial(self._connect, device, identity, mesh.counters)
+        )
+        schedule.on_dial_ended(identity, lifetime, trio.current_time())
 
-    async def _open(self, found: DiscoveredDevice, who: bytes, counters: Counters) -> Link:
-        stream = await self._bluetooth.connect(found)
+    async def _connect(self, device: DiscoveredDevice, identity: bytes, counters: Counters) -> Link:
+        stream = await self._bluetooth.connect(device)
         return await open_link(
-            StreamCarrier(stream, stream.remote), self._credentials, self._about,
-            partial(operator.eq, who), counters, initiator=True,
+            StreamCarrier(stream, stream.remote), self._credentials, self._table_id,
+            partial(operator.eq, identity), counters, initiator=True,
         )  # fmt: skip
 
-    async def dial(self, who: bytes) -> Link:
-        """Link to somebody who is near; raises `LinkRefused`."""
-        found = await self._bluetooth.look({name_of(self._about, who)})
-        if found is None:
-            raise LinkRefused(LinkFault.CUT, "not near by Bluetooth")
-        return await self._open(found, who, Counters())
+    async def dial(self, identity: bytes) -> Link:
+        """Scan for the node with this identity key and connect to it. Raises `LinkRefused`."""
+        device = await self._bluetooth.find_device({advertised_name(self._table_id, identity)})
+        if device is None:
+            raise LinkRefused(LinkFault.BROKEN, "not in Bluetooth range")
+        return await self._connect(device, identity, Counters())

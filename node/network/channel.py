@@ -1,4 +1,4 @@
-"""One open link with a member, and what waits to go out on it."""
+"""An open link to a member together with its send queue."""
 
 import enum
 import logging
@@ -7,44 +7,57 @@ from dataclasses import dataclass
 
 import trio
 
-from node.network.relay import RELAYED
+from node.network.relay import RELAY_FRAME
 from transport.base import LinkClosed
 from transport.link import Link
 
 log = logging.getLogger(__name__)
 
 FRAME_COST_BYTES = 64
-"""Charged for each queued frame beside its bytes, so that tiny ones cannot add up to objects."""
-DIRECT_BYTES_MAX = 64 << 10
-"""Up to here a turn's frames for a peer are handed to the system by the owner itself, which saves a
-task switch for each peer; more waits for the peer's own task."""
-QUIET_SECONDS = 0.5
-"""A direct link on which nothing came for so long gives way to whoever calls through another member."""
-RACE_SECONDS = 5
-"""Two links of those who dial each other at once open within so long: they take no longer to shake hands."""
-SLOW_BYTES_MAX = 4 << 10
-"""So much on a road that may be a radio: what has been handed over cannot be overtaken any more."""
-SMALL_BYTES_MAX = 1 << 10
-"""Up to here a frame overtakes longer ones on such a road: votes are shorter, blocks and dealings not."""
+"""Overhead counted for each queued frame, so that many tiny frames cannot exhaust memory."""
+INLINE_BYTES_MAX = 64 << 10
+"""The most queued bytes that the event loop writes to a direct link itself.
+
+Writing inline saves a task switch per peer. Larger amounts are left to the link's sender task.
+"""
+IDLE_SECONDS = 0.5
+"""Idle time after which an incoming relayed link may replace a direct link."""
+PROBE_TIMEOUT_SECONDS = 0.1
+"""How long to wait for an idle link to answer a probe before a worse link replaces it."""
+SIMULTANEOUS_DIAL_SECONDS = 5
+"""Two links that open within this time count as a simultaneous dial by both peers.
+
+A handshake cannot take longer than this.
+"""
+SLOW_INLINE_BYTES_MAX = 4 << 10
+"""The most queued bytes that are written inline to a Bluetooth or relayed link.
+
+The limit is low because votes cannot overtake data that has already been written.
+"""
+PRIORITY_FRAME_BYTES_MAX = 1 << 10
+"""Frames up to this size are sent before larger ones on a Bluetooth or relayed link.
+
+Votes are below this size; blocks and dealings are above it.
+"""
 
 
 class PathRank(enum.IntEnum):
-    """How good a way to a member is; a link over a better one takes the place of the others."""
+    """Quality of the network path to a member. A link with a higher rank replaces a lower one."""
 
     NONE = 0
     RELAYED = 1
-    NEAR = 2
-    """By Bluetooth."""
+    BLUETOOTH = 2
+
     DIRECT = 3
 
 
-_REACH = {"relay": PathRank.RELAYED, "bluetooth": PathRank.NEAR}
-"""By the name of the road."""
+_RANK_BY_TRANSPORT = {"relay": PathRank.RELAYED, "bluetooth": PathRank.BLUETOOTH}
+"""Path rank by transport name. All other transports are direct."""
 
 
 @dataclass(slots=True)
 class PeerCounters:
-    """What passed between this node and one peer since the start."""
+    """Traffic between this node and one peer since the process started."""
 
     frames_received: int = 0
     frames_sent: int = 0
@@ -52,119 +65,129 @@ class PeerCounters:
     bytes_sent: int = 0
     writes: int = 0
     links: int = 0
-    dropped: int = 0
-    """Frames that found the outbox full."""
-    absent: int = 0
-    """Frames for which there was no link."""
-    hold_offs: int = 0
-    """Times that its link was closed for what it did."""
+    dropped_queue_full: int = 0
+    """Outgoing frames dropped because the send queue was full."""
+    dropped_no_link: int = 0
+    """Outgoing frames dropped because there was no link."""
+    bans: int = 0
+    """Number of times that the peer was temporarily banned for protocol faults."""
 
 
 class Channel:
-    """One open link and what waits to go out on it."""
+    """An open link to a peer and the queue of frames waiting to be sent on it."""
 
     __slots__ = (
         "_opened_at",
-        "by_smaller",
         "counters",
-        "is_known_place",
+        "dialed_by_smaller",
+        "is_listen_address",
         "is_punched",
         "is_slow",
         "link",
-        "owed_bytes",
         "queued_bytes",
-        "reach",
+        "queued_frames",
+        "rank",
         "scope",
-        "waiting",
-        "wanted",
+        "send_needed",
+        "unfinished_bytes",
     )
 
-    def __init__(self, link: Link, counters: PeerCounters, *, by_smaller: bool) -> None:
-        """`by_smaller`: it was dialled by the smaller of the two identity keys."""
+    def __init__(self, link: Link, counters: PeerCounters, *, dialed_by_smaller: bool) -> None:
+        """Wrap `link`. `dialed_by_smaller` is True if the smaller identity key dialed it."""
         self.link = link
         self._opened_at = trio.current_time()
-        self.reach = _REACH.get(link.road.name, PathRank.DIRECT)
-        self.is_slow = self.reach is not PathRank.DIRECT  # it may be a radio: nothing is sent twice
-        self.is_punched = False  # whether it leads through home routers that both ends opened
-        self.is_known_place = False  # whether the other one listens where the link leads
+        self.rank = _RANK_BY_TRANSPORT.get(link.path.name, PathRank.DIRECT)
+        # A slow path may be Bluetooth, so duplicate frames are not queued on it.
+        self.is_slow = self.rank is not PathRank.DIRECT
+        self.is_punched = False  # True if the link was opened by NAT hole punching
+        self.is_listen_address = False  # True if the peer listens on the link's remote address
         self.counters = counters
-        self.by_smaller = by_smaller
+        self.dialed_by_smaller = dialed_by_smaller
         self.scope = trio.CancelScope()
-        self.waiting: list[bytes] = []
+        self.queued_frames: list[bytes] = []
         self.queued_bytes = 0
-        self.owed_bytes = 0  # what the last direct send cost, if the system has not taken all of it
-        self.wanted = trio.Event()
+        # queue cost of the last inline write, if the link did not accept all of it
+        self.unfinished_bytes = 0
+        self.send_needed = trio.Event()
 
     @property
-    def is_quiet(self) -> bool:
-        """Whether nothing has come for a moment: the way may be over, or nobody speaks."""
-        return self.link.unheard >= QUIET_SECONDS
+    def is_idle(self) -> bool:
+        """True if nothing was received recently: either the path failed or the peer is idle."""
+        return self.link.idle_seconds >= IDLE_SECONDS
 
     def outranks(self, newer: "Channel") -> bool:
-        """Say whether this link stays beside a newer one: both ends have to decide alike.
+        """Return True if this link should be kept instead of a newer link to the same peer.
 
-        That is for two who dial each other at once. Whoever dials later has no link any more, as a laptop that has
-        another address.
+        Both ends must reach the same decision. A better path wins unless it is idle. If both peers
+        dialed at the same time, the link dialed by the smaller identity key wins. A peer that dials
+        later has lost its link, for example after an address change, so then the newer link wins.
         """
-        if self.reach != newer.reach:
-            return self.reach > newer.reach and not self.is_quiet
-        if trio.current_time() > self._opened_at + RACE_SECONDS:
+        if self.rank != newer.rank:
+            return self.rank > newer.rank and not self.is_idle
+        if trio.current_time() > self._opened_at + SIMULTANEOUS_DIAL_SECONDS:
             return False
-        return self.by_smaller and not newer.by_smaller
+        return self.dialed_by_smaller and not newer.dialed_by_smaller
 
     def queue(self, frame: bytes) -> None:
-        """Let a frame go out behind those that wait, with the next `flush` or when `run` starts."""
-        self.waiting.append(frame)
+        """Append a frame to the send queue.
+
+        It is sent by the next `flush`, or when `run` starts.
+        """
+        self.queued_frames.append(frame)
         self.queued_bytes += len(frame) + FRAME_COST_BYTES
 
     def flush(self) -> None:
-        """Send what waits at once if that needs no waiting, else let the task of the link do it."""
-        at_once = SLOW_BYTES_MAX if self.is_slow else DIRECT_BYTES_MAX
-        if self.queued_bytes <= at_once and not self.link.is_sending:
-            frames, self.waiting = self.waiting, []
+        """Send the queued frames inline if that cannot block; otherwise wake the sender task."""
+        inline_bytes_max = SLOW_INLINE_BYTES_MAX if self.is_slow else INLINE_BYTES_MAX
+        if self.queued_bytes <= inline_bytes_max and not self.link.is_sending:
+            frames, self.queued_frames = self.queued_frames, []
             is_sent = self.link.send_nowait(frames)
-            self.count(frames, self.queued_bytes)
+            self._count_write(frames, self.queued_bytes)
             if is_sent:
                 self.queued_bytes = 0
                 return
-            self.owed_bytes = self.queued_bytes
-        self.wanted.set()
+            self.unfinished_bytes = self.queued_bytes
+        self.send_needed.set()
 
-    def _next(self) -> list[bytes]:
-        """Take out what goes next: everything, but on a slow road all that is small, or one long frame."""
-        small, long = self.waiting, list[bytes]()
+    def _take_next_batch(self) -> list[bytes]:
+        """Remove and return the frames for the next write.
+
+        On a direct link that is the whole queue. On a slow link it is all small frames, or one
+        large frame if there are no small ones.
+        """
+        small, large = self.queued_frames, list[bytes]()
         if self.is_slow:
             small = []
-            for frame in self.waiting:
-                # Relayed records have an order, whatever their length.
-                is_small = len(frame) <= SMALL_BYTES_MAX or frame[0] == RELAYED
-                (small if is_small else long).append(frame)
-        self.waiting = long if small else long[1:]
-        return small or long[:1]
+            for frame in self.queued_frames:
+                # Relayed records must stay in order, whatever their size.
+                is_small = len(frame) <= PRIORITY_FRAME_BYTES_MAX or frame[0] == RELAY_FRAME
+                (small if is_small else large).append(frame)
+        self.queued_frames = large if small else large[1:]
+        return small or large[:1]
 
     async def run(self) -> None:
-        """Send in one write whatever could not be sent at once, for as long as the link is open."""
+        """Write the frames that `flush` could not send inline, until the link closes."""
         try:
             while True:
-                while not (self.waiting or self.owed_bytes):
-                    self.wanted = trio.Event()
-                    await self.wanted.wait()
-                frames = self._next()
+                while not (self.queued_frames or self.unfinished_bytes):
+                    self.send_needed = trio.Event()
+                    await self.send_needed.wait()
+                frames = self._take_next_batch()
                 cost = sum(map(len, frames)) + FRAME_COST_BYTES * len(frames)
-                owed, self.owed_bytes = self.owed_bytes, 0
+                unfinished, self.unfinished_bytes = self.unfinished_bytes, 0
                 await self.link.send(frames)
-                self.queued_bytes -= owed + cost
-                self.count(frames, cost)
+                self.queued_bytes -= unfinished + cost
+                self._count_write(frames, cost)
         except LinkClosed:
-            return  # the reader learns it too, and says so
+            return  # The reader task also detects the closed link, and logs it.
 
-    def count(self, frames: Sequence[bytes], cost: int) -> None:
-        """Take note of what has gone out."""
+    def _count_write(self, frames: Sequence[bytes], cost: int) -> None:
+        """Add one completed write to the peer's traffic counters."""
         self.counters.frames_sent += len(frames)
         self.counters.bytes_sent += cost - FRAME_COST_BYTES * len(frames)
         self.counters.writes += 1
 
-    def close(self, why: str) -> None:
-        """End the link soon, from any task, without waiting."""
-        log.info("link closed remote=%s reason=%s", self.link.remote, why)
+    def close(self, reason: str) -> None:
+        """Schedule the link to close. Does not block, and may be called from any task."""
+        log.info("link closed remote=%s reason=%s", self.link.remote, reason)
         self.scope.cancel()

@@ -1,11 +1,11 @@
-"""What this computer can do to reach other players, found out by trying it, and what to do about the rest."""
+"""Connectivity checks for `bitcraps doctor`, each with advice for the case that it fails."""
 
 import importlib.util
 import socket
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from dataclasses import dataclass
 
-from node.network import mdns as near, upnp as home_router
+from node.network import mdns, upnp
 from node.network.upnp import find_router
 from node.storage.config import Config, current_addresses
 from transport.base import Address, parse_address
@@ -13,103 +13,124 @@ from transport.base import Address, parse_address
 
 @dataclass(frozen=True, slots=True)
 class DiagnosticResult:
-    """One thing that was tried: whether it works, in words, and what a person can do if not.
+    """The outcome of one connectivity check.
 
-    A `way` leads to other players by itself: one that works is enough.
+    Attributes:
+        name: What was checked, such as "TCP" or "Bluetooth".
+        works: True if the check passed.
+        message: The result, worded for the user.
+        advice: How to fix a failed check, or "".
+        is_sufficient: True if passing this check alone is enough to reach other players.
     """
 
-    what: str
+    name: str
     works: bool
-    told: str
-    todo: str = ""
-    way: bool = False
+    message: str
+    advice: str = ""
+    is_sufficient: bool = False
 
 
 async def run_diagnostics(
-    config: Config, port: int, seen_as: Sequence[str] | None
+    config: Config, port: int, observed_addresses: Sequence[str] | None
 ) -> AsyncGenerator[DiagnosticResult]:
-    """Yield what can be said about a node that listens by `config`, on `port` if it is known.
+    """Run the connectivity checks and yield their results.
 
-    `seen_as` is where other players see the node that runs, None if none does.
+    Args:
+        config: The node's configuration.
+        port: The port to test if `config` specifies none; 0 for any free port.
+        observed_addresses: The addresses at which peers see the running node, or None if the node
+            is not running.
     """
     listen = Address(config.listen.host, config.listen.port or port)
-    listens = seen_as is not None
-    if not listens:
-        for ability in _check_port(listen):
-            listens |= ability.works
-            yield ability
-    places = current_addresses(listen, config.public)
-    network = _check_network(places, listens=listens)
+    can_listen = observed_addresses is not None
+    if not can_listen:
+        for result in _check_port(listen):
+            can_listen |= result.works
+            yield result
+    addresses = current_addresses(listen, config.public)
+    network = _check_network(addresses, can_listen=can_listen)
     yield network
     if network.works:
-        yield await _check_outside(places[0], seen_as)
-        yield _check_near()
+        yield await _check_internet(addresses[0], observed_addresses)
+        yield _check_mdns()
     yield await _check_bluetooth()
 
 
-def _check_network(places: Sequence[Address], *, listens: bool) -> DiagnosticResult:
-    if not places:
-        told, todo = "this computer is in no network", "switch its Wi-Fi on, or plug a cable in"
-    elif places[0].is_here:
-        told = f"this node listens to this computer alone, on {places[0]}"
-        todo = 'write `listen = "0.0.0.0:0"` in bitcraps.toml'
-    elif not listens:
-        told, todo = "nobody can reach a node that cannot listen", ""
+def _check_network(addresses: Sequence[Address], *, can_listen: bool) -> DiagnosticResult:
+    if not addresses:
+        message, advice = (
+            "this computer is not connected to a network",
+            "turn on Wi-Fi or plug in a network cable",
+        )
+    elif addresses[0].is_loopback:
+        message = f"this node listens on loopback only ({addresses[0]})"
+        advice = 'set `listen = "0.0.0.0:0"` in bitcraps.toml'
+    elif not can_listen:
+        message, advice = "this node is unreachable because it cannot listen on its port", ""
     else:
-        told = f"the others on this network reach this node at {places[0].host}"
-        return DiagnosticResult("network", True, told, way=True)
-    return DiagnosticResult("network", False, told, todo, way=True)
+        message = f"players on this network can reach this node at {addresses[0].host}"
+        return DiagnosticResult("network", True, message, is_sufficient=True)
+    return DiagnosticResult("network", False, message, advice, is_sufficient=True)
 
 
 def _check_port(listen: Address) -> Iterator[DiagnosticResult]:
-    """Try to listen as the node will; port 0 means any."""
-    at = f"port {listen.port}" if listen.port else "a free port"
+    """Try to bind the node's address for TCP and for UDP. Port 0 selects any free port."""
+    port_text = f"port {listen.port}" if listen.port else "a free port"
     family = socket.AF_INET6 if ":" in listen.host else socket.AF_INET
-    for name, kind in (("TCP", socket.SOCK_STREAM), ("UDP", socket.SOCK_DGRAM)):
-        with socket.socket(family, kind) as taken:
+    for protocol, kind in (("TCP", socket.SOCK_STREAM), ("UDP", socket.SOCK_DGRAM)):
+        with socket.socket(family, kind) as probe:
             if kind == socket.SOCK_STREAM:
-                taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
-                taken.bind(tuple(listen))
-                yield DiagnosticResult(name, True, f"this computer can listen on {at}")
+                probe.bind(tuple(listen))
+                yield DiagnosticResult(protocol, True, f"this computer can listen on {port_text}")
             except OSError as error:
-                todo = "write another port behind `listen` in bitcraps.toml, or end the program that has it"
-                told = f"this computer cannot listen on {listen}: {error.strerror}"
-                yield DiagnosticResult(name, False, told, todo)
+                advice = (
+                    "set a different port for `listen` in bitcraps.toml, or quit the program "
+                    "that uses this one"
+                )
+                message = f"this computer cannot listen on {listen}: {error.strerror}"
+                yield DiagnosticResult(protocol, False, message, advice)
 
 
-async def _check_outside(place: Address, seen_as: Sequence[str] | None) -> DiagnosticResult:
-    """Say whether players in other networks can reach the node."""
-    if outside := [text for text in seen_as or () if parse_address(text).is_routable]:
-        told = f"players elsewhere see this node at {' or '.join(outside)}"
-        return DiagnosticResult("elsewhere", True, told)
-    if place.is_routable:
-        told = f"{place.host} can be reached from everywhere, unless a firewall keeps it out"
-        return DiagnosticResult("elsewhere", True, told)
+async def _check_internet(
+    address: Address, observed_addresses: Sequence[str] | None
+) -> DiagnosticResult:
+    """Check whether players outside the local network can reach this node."""
+    if public := [text for text in observed_addresses or () if parse_address(text).is_routable]:
+        message = f"remote players see this node at {' or '.join(public)}"
+        return DiagnosticResult("internet", True, message)
+    if address.is_routable:
+        message = (
+            f"{address.host} is a public address; remote players can reach it unless a firewall "
+            "blocks them"
+        )
+        return DiagnosticResult("internet", True, message)
     if (router := await find_router()) is not None:
-        told = f"the home router at {router} lets others in when a node asks it to"
-        return DiagnosticResult("elsewhere", True, told)
-    port = f"port {place.port}, TCP and UDP," if place.port else "its port, TCP and UDP,"
-    asks = (
+        message = f"the router at {router} supports automatic port forwarding (UPnP)"
+        return DiagnosticResult("internet", True, message)
+    port = f"port {address.port} (TCP and UDP)" if address.port else "the node's port (TCP and UDP)"
+    upnp_hint = (
         ""
-        if home_router.is_installed()
-        else ", or install what asks it: pip install 'bitcraps[router]'"
+        if upnp.is_installed()
+        else ", or install automatic port forwarding: pip install 'bitcraps[router]'"
     )
     return DiagnosticResult(
-        "elsewhere", False,
-        "a router stands between this computer and players elsewhere, and lets nobody in",
-        "that does no harm if one of you can be reached by all. Else let the router pass on "
-        f"{port} to {place.host}, and name its outside address with `--public`{asks}",
+        "internet", False,
+        "your router (NAT) blocks incoming connections from remote players",
+        "this is fine if everyone can reach at least one other player. Otherwise, "
+        f"forward {port} to {address.host} on your router and pass its public address with "
+        f"`--public`{upnp_hint}",
     )  # fmt: skip
 
 
 async def _check_bluetooth() -> DiagnosticResult:
     if importlib.util.find_spec("bleak") is None:
-        told, todo = (
-            "players near by are not reached without a network",
+        message, advice = (
+            "Bluetooth support is not installed",
             "pip install 'bitcraps[ble]'",
         )
-        return DiagnosticResult("Bluetooth", False, told, todo, way=True)
+        return DiagnosticResult("Bluetooth", False, message, advice, is_sufficient=True)
     from transport.ble.adapter import Bluetooth, NoBluetoothError
     from transport.ble.asyncio_bridge import asyncio_thread
 
@@ -117,22 +138,22 @@ async def _check_bluetooth() -> DiagnosticResult:
         try:
             await Bluetooth(thread).check()
         except NoBluetoothError as error:
-            return DiagnosticResult("Bluetooth", False, str(error), way=True)
-    told = "with --bluetooth players near by are reached without a network"
-    return DiagnosticResult("Bluetooth", True, told, way=True)
+            return DiagnosticResult("Bluetooth", False, str(error), is_sufficient=True)
+    message = "use --bluetooth to play with nearby players without a network"
+    return DiagnosticResult("Bluetooth", True, message, is_sufficient=True)
 
 
-def _check_near() -> DiagnosticResult:
-    if not near.is_installed():
+def _check_mdns() -> DiagnosticResult:
+    if not mdns.is_installed():
         return DiagnosticResult(
-            "near by", False, "tables on the same network are not found without an invite",
+            "discovery", False, "tables on this network cannot be found without an invite",
             "pip install 'bitcraps[lan]'",
         )  # fmt: skip
-    if not near.multicast_works():
+    if not mdns.multicast_works():
         return DiagnosticResult(
-            "near by", False, "a firewall here keeps out what tables near by are found with",
-            "let it pass UDP port 5353, or send each other invites",
+            "discovery", False, "a firewall on this computer blocks table discovery (mDNS)",
+            "allow UDP port 5353, or use invites",
         )  # fmt: skip
     return DiagnosticResult(
-        "near by", True, "tables on the same network are found without an invite"
+        "discovery", True, "tables on this network can be found without an invite"
     )

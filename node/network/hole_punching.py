@@ -1,57 +1,75 @@
-"""Ways through two home routers, opened by both members at the same time (PROTOCOL 14.3).
+"""Message format for NAT hole punching between two members (PROTOCOL 14.3).
 
-Over the link through a third member each says as what its UDP port is seen from outside, then knocks at
-the other's place. It is the member's word alone that somebody is there, so that costs whoever gives it
-as much as it makes the other one send.
+Over a relayed link, each member sends the addresses at which other peers observe its UDP port. Both
+then send probes to each other's addresses at the same time. The addresses cannot be verified, so
+the frame is padded to the size of all the probes that it triggers. This prevents amplification
+attacks.
 """
 
 import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from transport.base import PLACE_BYTES, Address, pack_address, unpack_address
-from transport.udp.connection import KNOCKS_MAX, WELCOME_BYTES
+from transport.base import PACKED_ADDRESS_BYTES, Address, pack_address, unpack_address
+from transport.udp.connection import HELLO_ATTEMPTS_MAX, WELCOME_BYTES
 
-PLACES = 129
-"""The first byte of frames in which a member says as what others see its UDP port."""
-PLACES_MAX = 2
-_HEADS_BYTES = 28
-"""Of IPv4 and UDP, before every knock."""
-PLACES_BYTES = PLACES_MAX * KNOCKS_MAX * (WELCOME_BYTES + _HEADS_BYTES)
-"""The length of such a frame: whoever names a victim has to send as much as arrives there."""
+OBSERVED_ADDRESSES_FRAME = 129
+"""Frame type with which a member sends the observed addresses of its UDP port."""
+OBSERVED_ADDRESSES_MAX = 2
+_HEADER_BYTES = 28
+"""Size of the IPv4 and UDP headers of one probe."""
+OBSERVED_ADDRESSES_FRAME_BYTES = (
+    OBSERVED_ADDRESSES_MAX * HELLO_ATTEMPTS_MAX * (WELCOME_BYTES + _HEADER_BYTES)
+)
+"""Padded size of an observed-addresses frame.
+
+An attacker that lists a victim's address must send as many bytes as the victim receives.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ObservedAddresses:
-    """As what a member's UDP port is seen; with `asks` it is about to call, and wants to know the same."""
+    """The addresses at which other peers see a member's UDP port.
 
-    places: tuple[Address, ...]
-    asks: bool
+    If `is_request` is True, the sender is about to dial and expects the receiver's addresses in
+    response.
+    """
 
-    def frame(self) -> bytes:
-        """Return the frame that says so."""
-        assert len(self.places) <= PLACES_MAX, f"{len(self.places)} places"
-        packed = b"".join(pack_address(*place) for place in self.places)
-        return (bytes((PLACES, self.asks)) + packed).ljust(PLACES_BYTES, b"\0")
+    addresses: tuple[Address, ...]
+    is_request: bool
+
+    def to_frame(self) -> bytes:
+        """Return this message as a padded frame."""
+        assert len(self.addresses) <= OBSERVED_ADDRESSES_MAX, (
+            f"too many observed addresses: {len(self.addresses)}"
+        )
+        packed = b"".join(pack_address(*address) for address in self.addresses)
+        return (bytes((OBSERVED_ADDRESSES_FRAME, self.is_request)) + packed).ljust(
+            OBSERVED_ADDRESSES_FRAME_BYTES, b"\0"
+        )
 
 
 def parse_observed_addresses(frame: bytes) -> ObservedAddresses | None:
-    """Return what a frame says, None if it is none."""
-    if len(frame) != PLACES_BYTES or frame[1] > 1:
+    """Decode an observed-addresses frame, skipping unusable addresses. Return None if malformed."""
+    if len(frame) != OBSERVED_ADDRESSES_FRAME_BYTES or frame[1] > 1:
         return None
-    ends = range(2 + PLACE_BYTES, 2 + PLACES_MAX * PLACE_BYTES + 1, PLACE_BYTES)
-    places = (unpack_address(frame[end - PLACE_BYTES : end]) for end in ends)
+    ends = range(
+        2 + PACKED_ADDRESS_BYTES,
+        2 + OBSERVED_ADDRESSES_MAX * PACKED_ADDRESS_BYTES + 1,
+        PACKED_ADDRESS_BYTES,
+    )
+    addresses = (unpack_address(frame[end - PACKED_ADDRESS_BYTES : end]) for end in ends)
     return ObservedAddresses(
-        tuple(place for place in places if _is_somewhere(place)), bool(frame[1])
+        tuple(address for address in addresses if _is_unicast(address)), bool(frame[1])
     )
 
 
-def _is_somewhere(place: Address) -> bool:
-    """Say whether one computer may be there; zeros stand for no place."""
-    ip = ipaddress.ip_address(place.host)
-    return bool(place.port) and not (ip.is_unspecified or ip.is_multicast)
+def _is_unicast(address: Address) -> bool:
+    """Return True if the address could belong to a single host. Padding decodes as all zeros."""
+    ip = ipaddress.ip_address(address.host)
+    return bool(address.port) and not (ip.is_unspecified or ip.is_multicast)
 
 
-def public_first(places: Sequence[Address]) -> list[Address]:
-    """Return places in order: first those that are not of a home or an office alone."""
-    return sorted(places, key=lambda place: not place.is_routable)
+def public_first(addresses: Sequence[Address]) -> list[Address]:
+    """Return the addresses sorted so that publicly routable ones come first."""
+    return sorted(addresses, key=lambda address: not address.is_routable)

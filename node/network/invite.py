@@ -1,4 +1,4 @@
-"""The line of text that leads somebody to a lobby, or to a table that plays (PROTOCOL 15)."""
+"""Format and parse invites: one-line codes for joining a lobby or a table (PROTOCOL 15)."""
 
 import base64
 import re
@@ -13,25 +13,26 @@ from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, AddressText, Byte
 from node.storage.table_file import validate_addresses
 
 LOBBY_INVITE, TABLE_INVITE = 1, 2
-"""Versions of an invite: to a lobby, to a table that plays."""
+"""Values of `Invite.version`: an invite to a lobby, and an invite to a running table."""
 INVITE_PREFIX = f"bitcraps{RULES_VERSION}:"
 INVITE_CHARS_MAX = 2048
 INVITE_BYTES_MIN = 80
-"""Its lobby, key and secret alone take as many: what names less was never one."""
+"""Minimum size of an encoded invite: its lobby ID, host key and secret alone take this much."""
 EXPIRES_S_MAX = 2**40
-"""What holds as long as the node that tells it."""
-_CHECK_BYTES = 4
+"""The latest allowed expiry time. Used for invites that are valid until the node exits."""
+_CHECKSUM_BYTES = 4
 _ANY_PREFIX = re.compile(r"bitcraps([1-9][0-9]{0,3}):", re.IGNORECASE)
-_CODED = re.compile(r"[A-Za-z0-9_-]*")
-_QUOTED = re.compile(r"^[\s>|]+", re.MULTILINE)
-"""What mail and messengers put before each line of a quotation."""
+_BASE64URL = re.compile(r"[A-Za-z0-9_-]*")
+_QUOTE_MARKERS = re.compile(r"^[\s>|]+", re.MULTILINE)
+"""Matches the quote markers that email and chat apps put at the start of a line."""
 
 
 class Invite(Record, frozen=True):
-    """What the host hands out, or a member of a running table.
+    """An invitation issued by a lobby host or by a member of a running table.
 
-    Version 1 leads to a lobby and lasts as long as it: `expires_s` is 0. Version 2 leads to a table
-    that plays: `lobby_id` is its chain id, `host` the member, `expires_s` Unix time.
+    Version 1 is for a lobby and is valid while the lobby is open; `expires_s` is 0. Version 2 is
+    for a running table: `lobby_id` is the chain ID, `host` is the identity key of the member to
+    dial, and `expires_s` is a Unix time.
     """
 
     version: Annotated[int, msgspec.Meta(ge=LOBBY_INVITE, le=TABLE_INVITE)]
@@ -45,86 +46,103 @@ class Invite(Record, frozen=True):
 
 
 def format_invite(invite: Invite) -> str:
-    """Return the text to hand out: `INVITE_PREFIX` and base64url of length, checksum, invite."""
+    """Return an invite as text: `INVITE_PREFIX`, then length, checksum and body in base64url."""
     body = encode(invite)
-    data = len(body).to_bytes(2, "big") + digest("invite", body)[:_CHECK_BYTES] + body
+    data = len(body).to_bytes(2, "big") + digest("invite", body)[:_CHECKSUM_BYTES] + body
     return INVITE_PREFIX + base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
 def parse_invite(text: str) -> Invite:
-    """Return the one invite that a text holds, in whatever form a messenger hands it over.
+    """Extract the single invite from a text that may have been pasted from a chat or email.
 
-    Words and signs around it do not matter, nor line breaks, quotation marks of mail and signs that
-    nobody sees within.
+    Surrounding text is ignored, as are line breaks, quote markers and invisible characters inside
+    the invite.
 
     Raises:
-        OperatorError: Names what is wrong: none, more than one, a character, cut off, damaged.
+        OperatorError: The text contains no invite or several different ones, or the invite has an
+            invalid character, is truncated or is corrupt.
     """
-    compact = "".join(c for c in _QUOTED.sub("", text) if c.isprintable() and not c.isspace())
-    begins = [*_ANY_PREFIX.finditer(compact)]
-    if not begins:
-        raise OperatorError(f"{compact[:24]!r} is not an invite: one begins with {INVITE_PREFIX!r}")
-    ends = [later.start() for later in begins[1:]] + [len(compact)]
-    found, problems = set[Invite](), list[OperatorError]()
-    for begin, end in zip(begins, ends, strict=True):
-        try:
-            found.add(_read(int(begin[1]), compact[begin.end() : end]))
-        except OperatorError as error:
-            problems.append(error)
-    if len(found) > 1:
-        raise OperatorError(f"the text holds {len(found)} different invites: name one of them")
-    if not found:
-        raise problems[-1]
-    return found.pop()
-
-
-def _read(version: int, text: str) -> Invite:
-    """Return the invite with which the text behind a prefix begins; what follows does not matter."""
-    if version != RULES_VERSION:
-        todo = "ask the host to" if version < RULES_VERSION else "you have to"
+    compact = "".join(
+        c for c in _QUOTE_MARKERS.sub("", text) if c.isprintable() and not c.isspace()
+    )
+    prefixes = [*_ANY_PREFIX.finditer(compact)]
+    if not prefixes:
         raise OperatorError(
-            f"the invite is to a table for rules version {version} and this BitCraps plays by "
-            f"{RULES_VERSION}: {todo} update BitCraps"
+            f"{compact[:24]!r} is not an invite: invites start with {INVITE_PREFIX!r}"
         )
-    body = _uncover_invite(text)
+    ends = [match.start() for match in prefixes[1:]] + [len(compact)]
+    invites, errors = set[Invite](), list[OperatorError]()
+    for prefix, end in zip(prefixes, ends, strict=True):
+        try:
+            invites.add(_decode_invite(int(prefix[1]), compact[prefix.end() : end]))
+        except OperatorError as error:
+            errors.append(error)
+    if len(invites) > 1:
+        raise OperatorError(f"the text contains {len(invites)} different invites; paste only one")
+    if not invites:
+        raise errors[-1]
+    return invites.pop()
+
+
+def _decode_invite(version: int, text: str) -> Invite:
+    """Decode and validate the invite at the start of `text`, ignoring anything after it."""
+    if version != RULES_VERSION:
+        advice = "ask the host to" if version < RULES_VERSION else "you need to"
+        raise OperatorError(
+            f"the invite is for rules version {version}, but this BitCraps uses version "
+            f"{RULES_VERSION}: {advice} update BitCraps"
+        )
+    body = _decode_body(text)
     try:
         invite = convert_as(decode(body), Invite)
     except DecodeError as error:
-        raise OperatorError(f"the invite is not one of this version: {error}") from None
+        raise OperatorError(f"the invite has an unsupported format: {error}") from None
     if (invite.version == LOBBY_INVITE) != (invite.expires_s == 0):
-        raise OperatorError("the invite cannot be used: only one to a running table expires")
+        raise OperatorError("the invite is invalid: its expiry time does not match its type")
     if problem := validate_addresses(invite.addresses):
-        raise OperatorError(f"the invite cannot be used: {problem}")
+        raise OperatorError(f"the invite is invalid: {problem}")
     if not is_acceptable_key(invite.host):
-        raise OperatorError("the invite cannot be used: its host key is not acceptable")
+        raise OperatorError("the invite is invalid: its host key is not a valid public key")
     return invite
 
 
-def _uncover_invite(text: str) -> bytes:
-    """Return the body behind length and checksum, or say which of them does not fit."""
-    head, before = 2 + _CHECK_BYTES, len(INVITE_PREFIX)
-    coded = _CODED.match(text)
-    assert coded is not None, "it matches nothing as well"
-    there = coded.end()
+def _decode_body(text: str) -> bytes:
+    """Decode the base64url text, verify its length and checksum, and return the invite body.
+
+    Raises:
+        OperatorError: The text has an invalid character, is truncated or fails the checksum.
+    """
+    header_bytes, prefix_chars = 2 + _CHECKSUM_BYTES, len(INVITE_PREFIX)
+    match = _BASE64URL.match(text)
+    assert match is not None, "the pattern also matches the empty string"
+    valid_chars = match.end()
     size = (
-        int.from_bytes(base64.urlsafe_b64decode(text[:3] + "A")[:2], "big") if there > 2 else None
+        int.from_bytes(base64.urlsafe_b64decode(text[:3] + "A")[:2], "big")
+        if valid_chars > 2
+        else None
     )
-    chars = there + 1 if size is None else (8 * (head + size) + 5) // 6
-    if size is not None and not (size >= INVITE_BYTES_MIN and chars + before <= INVITE_CHARS_MAX):
-        shown = (INVITE_PREFIX + text[:there])[:24]
-        raise OperatorError(f"{shown!r} is not an invite: copy all of the line that the host sent")
-    if there < chars <= len(text):
+    expected_chars = valid_chars + 1 if size is None else (8 * (header_bytes + size) + 5) // 6
+    if size is not None and not (
+        size >= INVITE_BYTES_MIN and expected_chars + prefix_chars <= INVITE_CHARS_MAX
+    ):
+        excerpt = (INVITE_PREFIX + text[:valid_chars])[:24]
+        raise OperatorError(f"{excerpt!r} is not an invite: copy the whole line that the host sent")
+    if valid_chars < expected_chars <= len(text):
         raise OperatorError(
-            f"character {before + there + 1} of the invite, {text[there]!r}, cannot be in one"
+            f"the invite has an invalid character at position {prefix_chars + valid_chars + 1}: "
+            f"{text[valid_chars]!r}"
         )
-    if there < chars:
+    if valid_chars < expected_chars:
         raise OperatorError(
-            f"the invite is cut off: it has {before + there} characters"
-            + (f" of {before + chars}" if size is not None else "")
+            f"the invite is cut off: it has {prefix_chars + valid_chars} characters"
+            + (f" of {prefix_chars + expected_chars}" if size is not None else "")
         )
-    data = base64.urlsafe_b64decode(text[:chars] + "=" * (-chars % 4))
-    body = data[head:]
+    data = base64.urlsafe_b64decode(text[:expected_chars] + "=" * (-expected_chars % 4))
+    body = data[header_bytes:]
     canonical = base64.urlsafe_b64encode(data).rstrip(b"=").decode()
-    if digest("invite", body)[:_CHECK_BYTES] != data[2:head] or canonical != text[:chars]:
-        raise OperatorError("the invite is damaged: its checksum does not fit, copy it again")
+    if (
+        digest("invite", body)[:_CHECKSUM_BYTES] != data[2:header_bytes]
+        or canonical != text[:expected_chars]
+    ):
+        raise OperatorError("the invite is damaged (wrong checksum); copy it again")
     return body

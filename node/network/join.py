@@ -1,7 +1,7 @@
-"""Asking for a seat with an invite: at a lobby, or at a table that plays (PROTOCOL 15).
+"""Client side of joining a lobby or a running table with an invite (PROTOCOL 15).
 
-Whatever the other side sends is checked before it counts. What makes a table, or lets this node start
-at one, is saved before that side is told.
+Everything that the remote side sends is verified before it is used. The table data is saved to disk
+before its receipt is confirmed.
 """
 
 import contextlib
@@ -15,11 +15,11 @@ import trio
 
 from consensus.encoding import DecodeError, decode_as
 from node.errors import OperatorError
-from node.network.address_book import AddressEntry, founders_of, validate_address_entry
+from node.network.address_book import AddressEntry, genesis_entries, validate_address_entry
 from node.network.invite import Invite, parse_invite
 from node.network.lobby_messages import (
-    HANDOVER_SECONDS,
-    JOIN_SECONDS,
+    HANDOVER_TIMEOUT_SECONDS,
+    JOIN_TIMEOUT_SECONDS,
     LOBBY_FRAME_BYTES_MAX,
     AwaitingApproval,
     Contacts,
@@ -31,7 +31,7 @@ from node.network.lobby_messages import (
     TableMessage,
     lobby_frame,
 )
-from node.network.mesh import ByBluetooth
+from node.network.mesh import LocalLinkFactory
 from node.network.upnp import are_private_addresses
 from node.replica.genesis import (
     Descriptor,
@@ -51,18 +51,21 @@ from transport.link import Link
 log = logging.getLogger(__name__)
 
 LOBBY_REDIAL_SECONDS = 0.5
-HOST_AWAY_SECONDS = 600.0
-"""How long a guest dials a host that has gone silent: it may sleep, and people are not there yet."""
-VISIT_SECONDS = 10.0
-"""Two links running that the host closes sooner are the end: it is no host to wait for."""
+HOST_TIMEOUT_SECONDS = 600.0
+"""How long a joiner redials a host that has stopped responding.
+
+The host's computer may be asleep while the lobby waits for more players.
+"""
+SHORT_LINK_SECONDS = 10.0
+"""The joiner gives up if the host closes the link and then closes the next one within this time."""
 TABLE_REDIAL_SECONDS = 1.0
-GIVE_UP_SECONDS = 60.0
-"""How long a newcomer that waits for approval dials a member whose node is away."""
-GOODBYE_SECONDS = 1
+MEMBER_TIMEOUT_SECONDS = 60.0
+"""How long a newcomer that is waiting for approval redials a member whose node is offline."""
+CLOSE_TIMEOUT_SECONDS = 1
 
 T = TypeVar("T")
-Take: TypeAlias = Callable[[Link, int, bytes], Awaitable[T | None]]
-"""Takes one message, its number and its body; returns what was asked for once that is complete."""
+MessageHandler: TypeAlias = Callable[[Link, int, bytes], Awaitable[T | None]]
+"""Handles one message, given its frame type and body. Returns the result once it is complete."""
 
 
 async def join(
@@ -74,68 +77,82 @@ async def join(
     on_change: Callable[[LobbyView], None],
     save: Callable[[Table], None],
     validate_params: Callable[[bytes], str | None] | None = None,
-    bluetooth: ByBluetooth | None = None,
+    bluetooth: LocalLinkFactory | None = None,
 ) -> Table:
-    """Take a seat at a lobby and return the table, once all have agreed.
+    """Join a lobby and return the table once all members have signed its descriptor.
 
-    `listen` are the concrete addresses at which the others will reach this node at the table.
-    `validate_params`, if given, says in a thread why the game's terms are not to be signed.
+    A broken link is redialed, because the host may have dropped it while this computer was asleep.
+    If this node has already signed, it redials for 10 s, because the host may be distributing a
+    table that includes this node.
 
-    A link that breaks is dialled again: this node may have slept, and the host not waited. It is for
-    10 s if this node has signed, as the host may be handing over a table that counts on it.
+    Args:
+        keys: This player's private keys.
+        nickname: This player's name at the table.
+        invite: The invite text.
+        listen: The concrete addresses at which other members will reach this node.
+        on_change: Called whenever the state of the lobby changes.
+        save: Stores the table durably, before the host receives a confirmation.
+        validate_params: Returns an error message if the game parameters should not be signed. It
+            runs in a thread.
+        bluetooth: Used to reach the host if its addresses fail.
 
     Raises:
-        OperatorError: The invite, the host's refusal, or what the host sent is at fault.
+        OperatorError: The invite is invalid, or the host is unreachable, refuses, or sends invalid
+            data.
     """
     parsed = parse_invite(invite)
     request = Join(parsed.secret, member_of(keys, nickname), tuple(map(str, listen)))
-    asking = _AskAtLobby(keys, parsed, request.member, on_change, validate_params)
-    opening = sign_join(keys, parsed.lobby_id, request)
-    give_up = math.inf
+    client = _LobbyClient(keys, parsed, request.member, on_change, validate_params)
+    envelope = sign_join(keys, parsed.lobby_id, request)
+    deadline = math.inf
     while True:
-        dialled_at = trio.current_time()
+        dialed_at = trio.current_time()
         try:
-            link = await _reach(keys, parsed, bluetooth)
+            link = await _dial_inviter(keys, parsed, bluetooth)
         except OperatorError:
-            if not trio.current_time() < give_up < math.inf:
+            if not trio.current_time() < deadline < math.inf:
                 raise
         else:
-            outcome = await _converse(link, "host", opening, asking.take, _keeping(save))
+            outcome = await _run_exchange(
+                link, "host", envelope, client.handle, _with_confirmation(save)
+            )
             if isinstance(outcome, Table):
                 return outcome
             if isinstance(outcome, OperatorError):
                 raise outcome
-            log.info("lobby link broke reason=%s", outcome)
+            log.info("lobby link lost reason=%s", outcome)
             now = trio.current_time()
-            if outcome.fault is LinkFault.SILENT:
-                give_up = now + HOST_AWAY_SECONDS
+            if outcome.fault is LinkFault.IDLE_TIMEOUT:
+                deadline = now + HOST_TIMEOUT_SECONDS
                 on_change(LobbyView("", 0, ()))
-            elif give_up <= now < dialled_at + VISIT_SECONDS:
+            elif deadline <= now < dialed_at + SHORT_LINK_SECONDS:
                 raise OperatorError(f"the host left before the table started ({outcome})")
-            elif asking.terms is not None:
-                give_up = min(give_up, now + HANDOVER_SECONDS)
+            elif client.descriptor is not None:
+                deadline = min(deadline, now + HANDOVER_TIMEOUT_SECONDS)
             else:
-                give_up = now  # once more, at once
+                deadline = now  # retry once more
         await trio.sleep(LOBBY_REDIAL_SECONDS)
 
 
-def _keeping(save: Callable[[Table], None]) -> Callable[[Table], Saved]:
-    def keep(table: Table) -> Saved:
+def _with_confirmation(save: Callable[[Table], None]) -> Callable[[Table], Saved]:
+    """Wrap `save` so that it returns the confirmation to send to the host."""
+
+    def save_and_confirm(table: Table) -> Saved:
         save(table)
         return Saved(table.chain_id)
 
-    return keep
+    return save_and_confirm
 
 
 @dataclass(frozen=True, slots=True)
 class Admitted:
-    """What a newcomer has in hand when it is a member: the table, and who is where."""
+    """The data that an admitted newcomer needs to start its node: table and address book."""
 
     table: Table
-    known: tuple[AddressEntry, ...]
+    entries: tuple[AddressEntry, ...]
 
 
-async def ask_to_join(
+async def join_running_table(
     keys: Keys,
     nickname: str,
     invite: Invite,
@@ -144,45 +161,46 @@ async def ask_to_join(
     on_wait: Callable[[AwaitingApproval], None],
     save: Callable[[Admitted], None],
     validate_params: Callable[[bytes], str | None],
-    bluetooth: ByBluetooth | None = None,
+    bluetooth: LocalLinkFactory | None = None,
 ) -> Admitted:
-    """Ask for a place at a running table, and return what is needed to start once it is given.
+    """Request a seat at a running table, and return the data needed to start a node.
 
-    It waits for as long as the voters take; a link that breaks is dialled again for a minute.
+    Waits for the validators' approval without a time limit. A broken link is redialed for one
+    minute.
 
     Raises:
-        OperatorError: The member refuses, is away, or what it sent is at fault.
+        OperatorError: The inviting member refuses, is unreachable, or sends invalid data.
     """
     request = Join(invite.secret, member_of(keys, nickname), tuple(listen))
-    asking = _AskAtTable(keys, invite, on_wait, validate_params)
-    opening = sign_join(keys, invite.lobby_id, request)
+    client = _AdmissionClient(keys, invite, on_wait, validate_params)
+    envelope = sign_join(keys, invite.lobby_id, request)
 
-    def keep(admitted: Admitted) -> Saved:
+    def save_and_confirm(admitted: Admitted) -> Saved:
         save(admitted)
         return Saved(admitted.table.chain_id)
 
     while True:
         try:
-            link = await _reach(keys, invite, bluetooth)
+            link = await _dial_inviter(keys, invite, bluetooth)
         except OperatorError as error:
-            problem = error
+            failure = error
         else:
-            asking.begin()
-            outcome = await _converse(link, "member", opening, asking.take, keep)
+            client.reset()
+            outcome = await _run_exchange(link, "member", envelope, client.handle, save_and_confirm)
             if isinstance(outcome, Admitted):
                 return outcome
             if isinstance(outcome, OperatorError):
                 raise outcome
-            log.info("link to the inviting member broke reason=%s", outcome)
-            problem = OperatorError("the member lets nobody in with this invite: ask for a new one")
-        if trio.current_time() - asking.answered_at >= GIVE_UP_SECONDS:
-            raise problem
+            log.info("link to the inviting member lost reason=%s", outcome)
+            failure = OperatorError("the member no longer accepts this invite; ask for a new one")
+        if trio.current_time() - client.last_response_at >= MEMBER_TIMEOUT_SECONDS:
+            raise failure
         await trio.sleep(TABLE_REDIAL_SECONDS)
 
 
-async def _reach(keys: Keys, invite: Invite, bluetooth: ByBluetooth | None) -> Link:
-    """Dial who made an invite, at its addresses in turn, then near by; raises `OperatorError`."""
-    tried, known = [], True
+async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory | None) -> Link:
+    """Dial the invite's addresses in order, then try Bluetooth. Raises `OperatorError`."""
+    failures, may_be_host = [], True
     for text in invite.addresses:
         try:
             return await dial(
@@ -193,40 +211,47 @@ async def _reach(keys: Keys, invite: Invite, bluetooth: ByBluetooth | None) -> L
                 Counters(),
             )
         except LinkRefused as error:
-            tried.append(f"{text}: {error.fault}")
-            known = known and error.fault is not LinkFault.HANDSHAKE
+            failures.append(f"{text}: {error.fault}")
+            may_be_host = may_be_host and error.fault is not LinkFault.HANDSHAKE
     if bluetooth is not None:
         try:
             return await bluetooth(invite.lobby_id).dial(invite.host)
         except LinkRefused as error:
-            tried.append(f"Bluetooth: {error.fault}")
-            known = True
-    places = " or ".join(invite.addresses)
-    if not known:
+            failures.append(f"Bluetooth: {error.fault}")
+            may_be_host = True
+    addresses = " or ".join(invite.addresses)
+    if not may_be_host:
         raise OperatorError(
-            f"what answers at {places} does not know this invite: the table has begun, or the host "
-            "opened another; ask for a new invite"
+            f"the node at {addresses} does not recognize this invite: the table has started, "
+            "or the host opened a new one; ask for a new invite"
         )
-    todo = "ask whether it still runs"
+    advice = "ask whether the table is still open"
     if are_private_addresses([parse_address(text) for text in invite.addresses]):
-        todo += ", and whether players elsewhere can join it"
-    raise OperatorError(f"the host does not answer ({'; '.join(tried)}): {todo}")
+        advice += " and reachable by remote players"
+    raise OperatorError(f"the host is not responding ({'; '.join(failures)}): {advice}")
 
 
-async def _converse(
-    link: Link, who: str, opening: bytes, take: Take[T], keep: Callable[[T], Saved]
+async def _run_exchange(
+    link: Link,
+    role: str,
+    envelope: bytes,
+    handle: MessageHandler[T],
+    save_and_confirm: Callable[[T], Saved],
 ) -> T | OperatorError | LinkClosed:
-    """Run one link to its end and return what it came to. `who` is at its other end, in words."""
+    """Send a join request over `link`, process the responses, and save the result.
+
+    `role` names the remote side in error messages. Errors are returned, not raised.
+    """
     outcome: T | OperatorError | LinkClosed
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.keep_alive)
             try:
-                await link.send([lobby_frame(LobbyFrameType.JOIN, opening)])
-                outcome = await _hear_out(link, who, take)
-                await _say_saved(link, keep(outcome))
+                await link.send([lobby_frame(LobbyFrameType.JOIN, envelope)])
+                outcome = await _receive_result(link, role, handle)
+                await _confirm_saved(link, save_and_confirm(outcome))
             except DecodeError as error:
-                outcome = OperatorError(f"the {who} sent what cannot be read: {error}")
+                outcome = OperatorError(f"the {role} sent a malformed message: {error}")
             except (OperatorError, LinkClosed) as error:
                 outcome = error
             nursery.cancel_scope.cancel()
@@ -235,165 +260,181 @@ async def _converse(
     return outcome
 
 
-async def _hear_out(link: Link, who: str, take: Take[T]) -> T:
-    """Take messages until they made what was asked for; raises `OperatorError` or `DecodeError`."""
-    with trio.move_on_after(JOIN_SECONDS) as patience:
+async def _receive_result(link: Link, role: str, handle: MessageHandler[T]) -> T:
+    """Pass messages to `handle` until it returns a result.
+
+    Raises:
+        OperatorError: The remote side refuses or does not respond.
+        DecodeError: A message is malformed.
+    """
+    with trio.move_on_after(JOIN_TIMEOUT_SECONDS) as timeout:
         frames = await link.receive()
-    if patience.cancelled_caught:
-        raise OperatorError(f"the {who} does not answer the request to join")
+    if timeout.cancelled_caught:
+        raise OperatorError(f"the {role} did not respond to the join request")
     while True:
         for frame in frames:
             if len(frame) > LOBBY_FRAME_BYTES_MAX:
-                raise DecodeError(f"a message of {len(frame)} bytes")
-            number, body = frame[0], frame[1:]
-            if number == LobbyFrameType.REFUSED:
+                raise DecodeError(f"message of {len(frame)} bytes is too large")
+            frame_type, body = frame[0], frame[1:]
+            if frame_type == LobbyFrameType.REFUSED:
                 reason = decode_as(body, LobbyRefusal).reason
-                shown = "".join(char for char in reason if char.isprintable())
-                raise OperatorError(f"the {who} refuses: {shown}")
-            if (made := await take(link, number, body)) is not None:
-                return made
+                printable = "".join(char for char in reason if char.isprintable())
+                raise OperatorError(f"the {role} refused: {printable}")
+            if (result := await handle(link, frame_type, body)) is not None:
+                return result
         frames = await link.receive()
 
 
-async def _say_saved(link: Link, saved: Saved) -> None:
-    """Tell who handed the table over, and let it hang up: a close with its bytes unread could cut this one off."""
-    with trio.move_on_after(GOODBYE_SECONDS), contextlib.suppress(LinkClosed):
+async def _confirm_saved(link: Link, saved: Saved) -> None:
+    """Confirm that the table is saved, then wait briefly for the remote side to disconnect.
+
+    Closing a socket that has unread data could discard the confirmation.
+    """
+    with trio.move_on_after(CLOSE_TIMEOUT_SECONDS), contextlib.suppress(LinkClosed):
         await link.send([lobby_frame(LobbyFrameType.SAVED, saved)])
         while True:
             await link.receive()
 
 
 @dataclass
-class _AskAtLobby:
-    """What a host's messages come to, over all links to it."""
+class _LobbyClient:
+    """A joiner's state in the lobby protocol. It is preserved across reconnects to the host."""
 
     keys: Keys
     invite: Invite
-    own: MemberKeys
+    own_keys: MemberKeys
     on_change: Callable[[LobbyView], None]
     validate_params: Callable[[bytes], str | None] | None
-    terms: Descriptor | None = None
+    descriptor: Descriptor | None = None
 
-    async def take(self, link: Link, number: int, body: bytes) -> Table | None:
-        """Take one message of the host; raises `OperatorError` or `DecodeError`."""
-        match number:
+    async def handle(self, link: Link, frame_type: int, body: bytes) -> Table | None:
+        """Handle one message from the host. Raises `OperatorError` or `DecodeError`."""
+        match frame_type:
             case LobbyFrameType.WAITING:
                 decode_as(body, AwaitingApproval)
-                self.on_change(LobbyView("", 0, (), (self.own.nickname,)))
+                self.on_change(LobbyView("", 0, (), (self.own_keys.nickname,)))
             case LobbyFrameType.ROOM:
                 room = decode_as(body, RoomMessage)
                 for name in room.nicknames:
                     if problem := validate_name("nickname", name):
-                        raise OperatorError(f"the host sent a wrong room: {problem}")
+                        raise OperatorError(f"the host sent an invalid player list: {problem}")
                 self.on_change(LobbyView("", room.seats, room.nicknames))
             case LobbyFrameType.DESCRIPTOR:
-                terms = decode_as(body, Descriptor)
-                _check_terms(terms, self.own, self.invite)
+                descriptor = decode_as(body, Descriptor)
+                _check_descriptor(descriptor, self.own_keys, self.invite)
                 if self.validate_params is not None:
-                    await _check_params(terms, self.validate_params)
-                self.terms = terms
-                accept = sign_accept(self.keys, terms)
+                    await _check_params(descriptor, self.validate_params)
+                self.descriptor = descriptor
+                accept = sign_accept(self.keys, descriptor)
                 await link.send([lobby_frame(LobbyFrameType.ACCEPT, accept)])
             case LobbyFrameType.TABLE:
-                return _check_table(decode_as(body, TableMessage), self.terms)
+                return _check_table(decode_as(body, TableMessage), self.descriptor)
             case _:
-                raise DecodeError(f"message number {number} from a host")
+                raise DecodeError(f"unexpected frame type {frame_type} from the host")
         return None
 
 
-async def _check_params(terms: Descriptor, problem_of: Callable[[bytes], str | None]) -> None:
-    """Raise `OperatorError` for a game that this node does not play by these terms."""
-    # To count the odds of house rules takes a second, in which the link is to stay alive.
-    if wrong := await trio.to_thread.run_sync(problem_of, terms.params):
-        raise OperatorError(f"the terms of {terms.name!r}: {wrong}")
+async def _check_params(
+    descriptor: Descriptor, validate_params: Callable[[bytes], str | None]
+) -> None:
+    """Raise `OperatorError` if this node does not accept the descriptor's game parameters."""
+    # Computing the odds of house rules takes about a second, so use a thread to keep the link
+    # alive.
+    if problem := await trio.to_thread.run_sync(validate_params, descriptor.params):
+        raise OperatorError(f"cannot accept the rules of {descriptor.name!r}: {problem}")
 
 
-def _check_terms(descriptor: Descriptor, own: MemberKeys, invite: Invite) -> None:
+def _check_descriptor(descriptor: Descriptor, own_keys: MemberKeys, invite: Invite) -> None:
+    """Raise `OperatorError` unless the descriptor is valid and matches the invite and this node."""
     if problem := validate_descriptor(descriptor):
-        raise OperatorError(f"the host sent wrong terms: {problem}")
+        raise OperatorError(f"the host sent invalid table parameters: {problem}")
     lobby_id = lobby_id_of(
         invite.host, descriptor.name, descriptor.nonce, len(descriptor.members), descriptor.params,
         len(descriptor.validators),
     )  # fmt: skip
     if lobby_id != invite.lobby_id:
-        raise OperatorError("the host sent other terms than those of the invite")
-    if own not in descriptor.members:
-        raise OperatorError("the host sent terms without this seat and its keys")
+        raise OperatorError("the host sent table parameters that do not match the invite")
+    if own_keys not in descriptor.members:
+        raise OperatorError("the host sent table parameters that omit your seat or your keys")
     if all(member.identity != invite.host for member in descriptor.members):
-        raise OperatorError("the host sent terms without itself")
+        raise OperatorError("the host sent table parameters that omit the host")
 
 
-def _check_table(message: TableMessage, terms: Descriptor | None) -> Table:
-    if terms is None or message.chain_id != chain_id_of(terms):
-        raise OperatorError("the host started another table than the one agreed to")
-    table = Table(terms, message.accepts, message.addresses)
-    if problem := table.problem():
-        raise OperatorError(f"the host sent a wrong table: {problem}")
+def _check_table(message: TableMessage, descriptor: Descriptor | None) -> Table:
+    if descriptor is None or message.chain_id != chain_id_of(descriptor):
+        raise OperatorError("the host started a different table than the one you agreed to")
+    table = Table(descriptor, message.accepts, message.addresses)
+    if problem := table.validate():
+        raise OperatorError(f"the host sent an invalid table: {problem}")
     return table
 
 
 @dataclass
-class _AskAtTable:
-    """What a member's messages come to, on the newest link to it."""
+class _AdmissionClient:
+    """A newcomer's state while it joins a running table. It is reset on each reconnect."""
 
     keys: Keys
     invite: Invite
     on_wait: Callable[[AwaitingApproval], None]
     validate_params: Callable[[bytes], str | None]
-    terms: Descriptor | None = None
+    descriptor: Descriptor | None = None
     table: Table | None = None
-    known: list[AddressEntry] = field(default_factory=list)
-    answered_at: float = -math.inf
+    entries: list[AddressEntry] = field(default_factory=list)
+    last_response_at: float = -math.inf
 
-    def begin(self) -> None:
-        """Forget what an earlier link brought: every link brings all of it."""
-        self.terms = self.table = None
-        self.known.clear()
+    def reset(self) -> None:
+        """Discard the data from the previous link, because each new link resends all of it."""
+        self.descriptor = self.table = None
+        self.entries.clear()
 
-    async def take(self, _: Link, number: int, body: bytes) -> Admitted | None:
-        """Take one message of the member; raises `OperatorError` or `DecodeError`."""
-        self.answered_at = trio.current_time()
-        match number:
+    async def handle(self, _: Link, frame_type: int, body: bytes) -> Admitted | None:
+        """Handle one message from the inviting member. Raises `OperatorError` or `DecodeError`."""
+        self.last_response_at = trio.current_time()
+        match frame_type:
             case LobbyFrameType.WAITING:
                 self.on_wait(decode_as(body, AwaitingApproval))
             case LobbyFrameType.DESCRIPTOR:
-                terms = decode_as(body, Descriptor)
-                if chain_id_of(terms) != self.invite.lobby_id:
-                    raise OperatorError("the member sent another table than that of the invite")
-                await _check_params(terms, self.validate_params)
-                self.terms = terms
+                descriptor = decode_as(body, Descriptor)
+                if chain_id_of(descriptor) != self.invite.lobby_id:
+                    raise OperatorError(
+                        "the member sent a different table than the one in the invite"
+                    )
+                await _check_params(descriptor, self.validate_params)
+                self.descriptor = descriptor
             case LobbyFrameType.TABLE:
-                self._take_table(decode_as(body, TableMessage))
+                self._handle_table(decode_as(body, TableMessage))
             case LobbyFrameType.CONTACTS:
-                return self._take_contacts(decode_as(body, Contacts))
+                return self._handle_contacts(decode_as(body, Contacts))
             case _:
-                raise DecodeError(f"message number {number} from a member")
+                raise DecodeError(f"unexpected frame type {frame_type} from the member")
         return None
 
-    def _take_table(self, message: TableMessage) -> None:
-        if self.terms is None:
-            raise DecodeError("a table before its terms")
-        table = Table(self.terms, message.accepts, message.addresses)
-        if problem := table.problem():
-            raise OperatorError(f"the member sent a wrong table: {problem}")
+    def _handle_table(self, message: TableMessage) -> None:
+        if self.descriptor is None:
+            raise DecodeError("the table arrived before its descriptor")
+        table = Table(self.descriptor, message.accepts, message.addresses)
+        if problem := table.validate():
+            raise OperatorError(f"the member sent an invalid table: {problem}")
         self.table = table
 
-    def _take_contacts(self, message: Contacts) -> Admitted | None:
+    def _handle_contacts(self, message: Contacts) -> Admitted | None:
         table = self.table
-        if table is None or message.first != len(self.known):
-            raise DecodeError("members out of order")
-        for one in message.known:
-            if problem := validate_address_entry(table.chain_id, one):
-                raise OperatorError(f"the member sent a wrong list of members: {problem}")
-        self.known += message.known
-        if len(self.known) < message.count:
+        if table is None or message.first != len(self.entries):
+            raise DecodeError("the member list arrived out of order")
+        for entry in message.entries:
+            if problem := validate_address_entry(table.chain_id, entry):
+                raise OperatorError(f"the member sent an invalid member list: {problem}")
+        self.entries += message.entries
+        if len(self.entries) < message.count:
             return None
-        founders = [(one.identity, one.nickname) for one in founders_of(table)]
-        if [(one.identity, one.nickname) for one in self.known[: len(founders)]] != founders:
-            raise OperatorError("the member sent a list of members without those of the terms")
-        if len({one.identity for one in self.known}) < len(self.known):
-            raise OperatorError("the member sent a list of members with one of them twice")
-        own = self.keys.identity.public_key
-        if all(one.identity != own for one in self.known[len(founders) :]):
-            raise OperatorError("the member sent a list of members without this one")
-        return Admitted(table, tuple(self.known))
+        genesis_members = [(entry.identity, entry.nickname) for entry in genesis_entries(table)]
+        if [
+            (entry.identity, entry.nickname) for entry in self.entries[: len(genesis_members)]
+        ] != genesis_members:
+            raise OperatorError("the member sent a member list that omits genesis members")
+        if len({entry.identity for entry in self.entries}) < len(self.entries):
+            raise OperatorError("the member sent a member list with a duplicate member")
+        own_identity = self.keys.identity.public_key
+        if all(entry.identity != own_identity for entry in self.entries[len(genesis_members) :]):
+            raise OperatorError("the member sent a member list that omits you")
+        return Admitted(table, tuple(self.entries))

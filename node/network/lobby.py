@@ -1,7 +1,8 @@
-"""Before the game: the host seats people, everybody signs the same terms (PROTOCOL 15).
+"""Host side of the lobby, where players gather and sign a table descriptor (PROTOCOL 15).
 
-The host can refuse or stall, never fork: a table starts with the consent of every member to one
-descriptor, and each joiner checks all of them itself. Both sides save the table before they go on.
+The host can refuse players or stall, but it cannot create a fork. A table starts only when every
+member has signed the same descriptor, and each joiner verifies all the signatures itself. Both
+sides save the table before they continue.
 """
 
 import contextlib
@@ -18,11 +19,11 @@ from consensus.encoding import DecodeError, decode_as
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite
 from node.network.lobby_messages import (
-    ASKED_SECONDS,
-    HANDOVER_SECONDS,
-    JOIN_SECONDS,
+    HANDOVER_TIMEOUT_SECONDS,
+    JOIN_TIMEOUT_SECONDS,
     LOBBY_FRAME_BYTES_MAX,
     REASON_CHARS_MAX,
+    REQUEST_LINGER_SECONDS,
     AwaitingApproval,
     LobbyFrameType,
     LobbyRefusal,
@@ -33,7 +34,7 @@ from node.network.lobby_messages import (
     lobby_frame,
 )
 from node.network.mdns import advertise_table
-from node.network.mesh import ByBluetooth
+from node.network.mesh import LocalLinkFactory
 from node.replica.genesis import (
     MEMBERS_MAX,
     NONCE_BYTES,
@@ -44,15 +45,15 @@ from node.replica.genesis import (
     lobby_id_of,
     validate_members,
 )
-from node.replica.names import name_key, typed_name, validate_name
+from node.replica.names import name_key, normalize_name, validate_name
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import (
     Table,
     is_accepted_by,
     member_of,
-    open_join,
     sign_accept,
     validate_addresses,
+    verify_join,
 )
 from transport.base import Address, Counters, LinkClosed
 from transport.endpoint import LinkListener
@@ -60,15 +61,20 @@ from transport.link import Link
 
 log = logging.getLogger(__name__)
 
-SIGN_SECONDS = 30
-"""Who has not signed the terms by then loses the seat; the others get new terms."""
+SIGN_TIMEOUT_SECONDS = 30
+"""A joiner that has not signed the descriptor within this time loses its seat.
 
-ASKING_MAX = 8
-"""People near by who wait for the host to let them in."""
+The remaining joiners later receive a new descriptor.
+"""
+
+AWAITING_APPROVAL_MAX = 8
+"""Maximum number of nearby players that may wait for the host's approval at once."""
 
 
 @dataclass(slots=True)
-class _Guest:
+class _Joiner:
+    """A seated player. `accept` is its signature of the current descriptor, once received."""
+
     member: MemberKeys
     addresses: tuple[str, ...]
     link: Link | None
@@ -76,7 +82,7 @@ class _Guest:
     saved: bool = False
 
 
-async def host(  # noqa: PLR0917  (the five terms of a table and its keys)
+async def host(  # noqa: PLR0917  (the keys and five table settings)
     keys: Keys,
     nickname: str,
     name: str,
@@ -87,48 +93,56 @@ async def host(  # noqa: PLR0917  (the five terms of a table and its keys)
     on_change: Callable[[LobbyView], None],
     save: Callable[[Table], None],
     public_hosts: Sequence[str] = (),
-    voters: int | None = None,
-    next_let_in: Callable[[], Awaitable[str]] | None = None,
-    bluetooth: ByBluetooth | None = None,
+    validators: int | None = None,
+    next_approval: Callable[[], Awaitable[str]] | None = None,
+    bluetooth: LocalLinkFactory | None = None,
 ) -> Table:
-    """Seat `seats` people (1..16, the host among them) and return the table they agreed to.
+    """Host a lobby until all seats are filled, and return the table that everyone signed.
 
-    `listen` is also where the table will be reached; port 0 takes a free one.
-    The first `voters` of them vote, in order of arrival, the host first; None means all.
-    `public_hosts` are the hosts to invite to when it listens on all interfaces. `on_change` is called
-    first with the invite, then whenever somebody comes or goes. With `next_let_in` people on the same
-    network find the table and may ask for a seat without the invite; it waits for the next name that
-    the host lets in. By `bluetooth` others need no address.
+    Args:
+        keys: The host's private keys.
+        nickname: The host's name at the table.
+        name: The table's name.
+        params: The encoded game parameters.
+        seats: The number of players including the host, from 1 to 16.
+        listen: The address of the lobby and, later, of the table. Port 0 selects a free port.
+        on_change: Called first with the invite, then whenever a player joins or leaves.
+        save: Stores the finished table durably.
+        public_hosts: The hosts to put in the invite when listening on all interfaces.
+        validators: How many players become validators, in order of arrival starting with the host.
+            None means all.
+        next_approval: Waits for the next nickname that the host approves. If set, the lobby is
+            advertised, and nearby players may request a seat without an invite.
+        bluetooth: Lets players connect over Bluetooth, without a network address.
 
     Raises:
-        OperatorError: A name breaks a rule, the address cannot be listened on, or the table cannot
-            be saved.
+        OperatorError: A name or count is invalid, listening fails, or the table cannot be saved.
     """
-    own = member_of(keys, nickname)
+    own_keys = member_of(keys, nickname)
     if problem := validate_name("table name", name):
         raise OperatorError(problem)
     if not 1 <= seats <= MEMBERS_MAX:
-        raise OperatorError(f"a table of {seats} seats; allowed are 1 to {MEMBERS_MAX}")
-    if voters is not None and not 1 <= voters <= seats:
+        raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {seats}")
+    if validators is not None and not 1 <= validators <= seats:
         raise OperatorError(
-            f"{voters} voters at a table of {seats} seats; allowed are 1 to {seats}"
+            f"a table with {seats} seats needs 1 to {seats} validators, not {validators}"
         )
-    lobby = _Host(keys, own, name, params, seats, on_change, voters)
-    door = LinkListener(
-        credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_guest
+    lobby = _Host(keys, own_keys, name, params, seats, on_change, validators)
+    listener = LinkListener(
+        credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_joiner
     )
     outcome: Table | OperatorError | None = None
     async with trio.open_nursery() as nursery:
         try:
-            bound = await nursery.start(door.serve, listen)
+            bound = await nursery.start(listener.serve, listen)
             if bluetooth is not None:
-                neighbours = bluetooth(lobby.lobby_id)
-                if next_let_in is not None:
-                    neighbours.tell(bound[0], lobby.invite_near, name, nickname)
-                nursery.start_soon(neighbours.receive, door)
-            if next_let_in is not None:
-                nursery.start_soon(advertise_table, bound[0], lobby.invite_near, name, nickname)
-                nursery.start_soon(lobby.let_in, next_let_in)
+                local_links = bluetooth(lobby.lobby_id)
+                if next_approval is not None:
+                    local_links.advertise(bound[0], lobby.nearby_invite, name, nickname)
+                nursery.start_soon(local_links.receive, listener)
+            if next_approval is not None:
+                nursery.start_soon(advertise_table, bound[0], lobby.nearby_invite, name, nickname)
+                nursery.start_soon(lobby.process_approvals, next_approval)
             hosts = public_hosts or (bound[0].host,)
             table = await lobby.run([Address(name, bound[0].port) for name in hosts])
             save(table)
@@ -136,305 +150,325 @@ async def host(  # noqa: PLR0917  (the five terms of a table and its keys)
             outcome = table
         except OSError as error:
             outcome = OperatorError(f"cannot listen on {listen}: {error.strerror}")
-        except OperatorError as error:  # a nursery would hand it on in a group
+        # Caught here because the nursery would wrap it in an exception group.
+        except OperatorError as error:
             outcome = error
         nursery.cancel_scope.cancel()
     if isinstance(outcome, Table):
         return outcome
-    assert outcome is not None, "a cancelled lobby does not come here"
+    assert outcome is not None, "cancellation propagates before this point"
     raise outcome
 
 
 @dataclass
 class _Host:
-    """The room of one lobby. Guests are told of changes by their own tasks: none waits for another."""
+    """The host's state of one lobby.
+
+    Each joiner receives updates from a separate task, so a slow joiner does not delay the others.
+    """
 
     keys: Keys
-    own: MemberKeys
+    own_keys: MemberKeys
     name: str
     params: bytes
     seats: int
     on_change: Callable[[LobbyView], None]
-    voters: int | None = None
+    validators: int | None = None
     nonce: bytes = field(default_factory=lambda: os.urandom(NONCE_BYTES))
     secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
-    near_secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
-    """Of the invite that everybody near by is told: who has it may ask."""
-    asking: dict[Link, str] = field(default_factory=dict)
-    """Who waits to be let in, and the name they gave: one that may be shown."""
-    let_in_here: set[bytes] = field(default_factory=set)
-    guests: dict[bytes, _Guest] = field(default_factory=dict)
+    nearby_secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
+    """Secret of the open invite advertised to nearby players. It only allows requesting a seat."""
+    awaiting_approval: dict[Link, str] = field(default_factory=dict)
+    """The link and validated nickname of each nearby player that is waiting for approval."""
+    approved: set[bytes] = field(default_factory=set)
+    joiners: dict[bytes, _Joiner] = field(default_factory=dict)
     descriptor: Descriptor | None = None
     table: Table | None = None
     changed: trio.Event = field(default_factory=trio.Event)
     invite: str = ""
 
     def __post_init__(self) -> None:
-        """Name the lobby; the name binds all that the host may not change later."""
+        """Derive the lobby ID, which commits to the settings that the host may not change."""
         self.lobby_id = lobby_id_of(
-            self.own.identity, self.name, self.nonce, self.seats, self.params, self.voters
+            self.own_keys.identity, self.name, self.nonce, self.seats, self.params, self.validators
         )
 
-    async def run(self, reach: Sequence[Address]) -> Table:
-        """Wait for people and for their signatures, as often as it takes."""
-        addresses = tuple(map(str, reach))
+    async def run(self, host_addresses: Sequence[Address]) -> Table:
+        """Wait until the lobby is full and everyone has signed, retrying if a player leaves."""
+        addresses = tuple(map(str, host_addresses))
         self.invite = format_invite(
-            Invite(1, self.lobby_id, self.own.identity, self.secret, addresses, 0)
+            Invite(1, self.lobby_id, self.own_keys.identity, self.secret, addresses, 0)
         )
-        self.guests[self.own.identity] = _Guest(self.own, addresses, None, saved=True)
+        self.joiners[self.own_keys.identity] = _Joiner(self.own_keys, addresses, None, saved=True)
         self._room_changed()
         while self.table is None:
-            if len(self.guests) < self.seats:
+            if len(self.joiners) < self.seats:
                 await self.changed.wait()
             else:
-                await self._sign()
+                await self._collect_signatures()
         return self.table
 
-    async def _sign(self) -> None:
-        """Offer terms to a full room until all have signed, the room changes, or 30 s are over."""
-        offered = dict(self.guests)
-        members = [guest.member for guest in offered.values()]
+    async def _collect_signatures(self) -> None:
+        """Offer a descriptor until everyone has signed, the player list changes, or 30 s pass."""
+        offered = dict(self.joiners)
+        members = [joiner.member for joiner in offered.values()]
         descriptor = self.descriptor = build_descriptor(
-            self.name, self.nonce, members, self.params, self.voters
+            self.name, self.nonce, members, self.params, self.validators
         )
-        for guest in offered.values():
-            guest.accept = b""
-        self.guests[self.own.identity].accept = sign_accept(self.keys, descriptor)
+        for joiner in offered.values():
+            joiner.accept = b""
+        self.joiners[self.own_keys.identity].accept = sign_accept(self.keys, descriptor)
         self._notify()
-        with trio.move_on_after(SIGN_SECONDS) as patience:
-            while self._still_sits(offered) and not all(g.accept for g in offered.values()):
+        with trio.move_on_after(SIGN_TIMEOUT_SECONDS) as timeout:
+            while self._is_room_unchanged(offered) and not all(g.accept for g in offered.values()):
                 await self.changed.wait()
-        if self._still_sits(offered) and not patience.cancelled_caught:
+        if self._is_room_unchanged(offered) and not timeout.cancelled_caught:
             ordered = [offered[member.identity] for member in descriptor.members]
             self.table = Table(
                 descriptor,
-                tuple(guest.accept for guest in ordered),
-                tuple(guest.addresses for guest in ordered),
+                tuple(joiner.accept for joiner in ordered),
+                tuple(joiner.addresses for joiner in ordered),
             )
             self._notify()
             return
-        if patience.cancelled_caught:
-            await self._unseat([key for key, guest in offered.items() if not guest.accept])
+        if timeout.cancelled_caught:
+            await self._unseat([key for key, joiner in offered.items() if not joiner.accept])
 
-    def _still_sits(self, offered: dict[bytes, _Guest]) -> bool:
-        """Say whether nobody has come, gone or changed since terms were offered."""
-        return self.guests.keys() == offered.keys() and all(
-            self.guests[key] is guest for key, guest in offered.items()
+    def _is_room_unchanged(self, offered: dict[bytes, _Joiner]) -> bool:
+        """Return True if no player has joined, left or changed since the descriptor was offered."""
+        return self.joiners.keys() == offered.keys() and all(
+            self.joiners[key] is joiner for key, joiner in offered.items()
         )
 
     async def _unseat(self, identities: Sequence[bytes]) -> None:
-        gone = [self.guests.pop(identity) for identity in identities if identity in self.guests]
+        removed = [
+            self.joiners.pop(identity) for identity in identities if identity in self.joiners
+        ]
         self._room_changed()
-        for guest in gone:
-            if guest.link:
-                await guest.link.aclose()
+        for joiner in removed:
+            if joiner.link:
+                await joiner.link.aclose()
 
     async def hand_over(self, table: Table) -> None:
-        """Serve the table until everybody has saved it, for at most 10 s."""
-        with trio.move_on_after(HANDOVER_SECONDS):
-            while not all(guest.saved for guest in self.guests.values()):
+        """Wait up to 10 s for every joiner to confirm that it has saved the table."""
+        with trio.move_on_after(HANDOVER_TIMEOUT_SECONDS):
+            while not all(joiner.saved for joiner in self.joiners.values()):
                 await self.changed.wait()
-        for guest in self.guests.values():
-            if not guest.saved:
-                log.warning("table not saved by nickname=%s", guest.member.nickname)
+        for joiner in self.joiners.values():
+            if not joiner.saved:
+                log.warning(
+                    "joiner did not confirm saving the table nickname=%s", joiner.member.nickname
+                )
 
-    async def serve_guest(self, link: Link) -> None:
-        """Run one guest's link to its end; its seat is free again unless the table stands."""
-        first = b""
-        with trio.move_on_after(JOIN_SECONDS):
-            first = (await link.receive())[0]
-        if not first:
+    async def serve_joiner(self, link: Link) -> None:
+        """Serve a joiner's link, then free its seat unless the table has started."""
+        first_frame = b""
+        with trio.move_on_after(JOIN_TIMEOUT_SECONDS):
+            first_frame = (await link.receive())[0]
+        if not first_frame:
             return
-        if (name := self._name_to_ask_with(link, first)) and not await self._is_let_in(link, name):
+        if (
+            name := self._nickname_needing_approval(link, first_frame)
+        ) and not await self._wait_for_approval(link, name):
             return
-        if refusal := self._seat(link, first):
+        if refusal := self._seat(link, first_frame):
             await self._refuse(link, refusal)
             return
-        guest = self.guests.get(link.peer)
-        if guest is None or guest.link is not link:
+        joiner = self.joiners.get(link.peer)
+        if joiner is None or joiner.link is not link:
             return
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.keep_alive)
-            nursery.start_soon(self._tell, guest, link)
+            nursery.start_soon(self._send_updates, joiner, link)
             try:
                 while True:
                     for frame in await link.receive():
-                        self._hear(guest, frame)
+                        self._handle_message(joiner, frame)
             except (LinkClosed, DecodeError) as error:
-                log.info("guest gone nickname=%s reason=%s", guest.member.nickname, error)
+                log.info("joiner disconnected nickname=%s reason=%s", joiner.member.nickname, error)
             nursery.cancel_scope.cancel()
-        # A newer connection may have taken the seat over, and a table keeps its members.
-        if self.table is None and guest.link is link and self.guests.get(link.peer) is guest:
+        # Do not free the seat if a newer connection has taken it over or the table has started.
+        if self.table is None and joiner.link is link and self.joiners.get(link.peer) is joiner:
             await self._unseat([link.peer])
 
-    # People near by, who have no invite of the host's own.
+    # Nearby players, who have no personal invite and need the host's approval.
 
-    def invite_near(self, address: str) -> Invite:
-        """Return what everybody near by may ask for a seat with."""
-        return Invite(1, self.lobby_id, self.own.identity, self.near_secret, (address,), 0)
+    def nearby_invite(self, address: str) -> Invite:
+        """Return the open invite with which any nearby player may request a seat."""
+        return Invite(1, self.lobby_id, self.own_keys.identity, self.nearby_secret, (address,), 0)
 
-    async def let_in(self, next_name: Callable[[], Awaitable[str]]) -> None:
-        """Let in whom the host names, as long as the room is open."""
+    async def process_approvals(self, next_name: Callable[[], Awaitable[str]]) -> None:
+        """Approve each waiting player whose nickname the host enters, until cancelled."""
         while True:
-            key = name_key(typed_name(await next_name()))
-            self.let_in_here.update(
-                link.peer for link, name in self.asking.items() if name_key(name) == key
+            key = name_key(normalize_name(await next_name()))
+            self.approved.update(
+                link.peer for link, name in self.awaiting_approval.items() if name_key(name) == key
             )
             self._notify()
 
-    def _name_to_ask_with(self, link: Link, frame: bytes) -> str:
-        """Return the name of somebody near by whom the host has to let in first, else nothing."""
-        if link.peer in self.let_in_here or self.table is not None:
+    def _nickname_needing_approval(self, link: Link, frame: bytes) -> str:
+        """Return the nickname in a join request that needs the host's approval, otherwise ""."""
+        if link.peer in self.approved or self.table is not None:
             return ""
         with contextlib.suppress(DecodeError):
-            join = open_join(self.lobby_id, frame[1:])
-            if hmac.compare_digest(join.secret, self.near_secret):
+            join = verify_join(self.lobby_id, frame[1:])
+            if hmac.compare_digest(join.secret, self.nearby_secret):
                 return join.member.nickname
         return ""
 
-    def _problem_of_asking(self, who: bytes, name: str) -> str | None:
-        """Return why the host is not asked about somebody, or None: one yes is for one person."""
+    def _validate_approval_request(self, identity: bytes, name: str) -> str | None:
+        """Return an error message if a nearby player cannot be queued for approval, else None.
+
+        Nicknames in the queue must be unique, so that one approval admits exactly one player.
+        """
         if problem := validate_name("nickname", name):
             return problem
-        for link, other in self.asking.items():
-            if link.peer != who and name_key(other) == name_key(name):
-                return f"somebody else called {other} asks already: take another name"
-        if len(self.asking) >= ASKING_MAX:
-            return f"{ASKING_MAX} others ask already: wait a moment"
+        for link, other in self.awaiting_approval.items():
+            if link.peer != identity and name_key(other) == name_key(name):
+                return (
+                    f"another player named {other} is already waiting to join; choose a "
+                    "different name"
+                )
+        if len(self.awaiting_approval) >= AWAITING_APPROVAL_MAX:
+            return f"{AWAITING_APPROVAL_MAX} others are already waiting to join; try again soon"
         return None
 
-    async def _is_let_in(self, link: Link, name: str) -> bool:
-        """Wait until the host lets somebody in, or they go."""
-        if problem := self._problem_of_asking(link.peer, name):
+    async def _wait_for_approval(self, link: Link, name: str) -> bool:
+        """Wait until the host approves a nearby player or the player leaves. True if approved."""
+        if problem := self._validate_approval_request(link.peer, name):
             await self._refuse(link, problem)
             return False
-        self.asking[link] = name
+        self.awaiting_approval[link] = name
         try:
-            self._show()
+            self._publish_view()
             await link.send([lobby_frame(LobbyFrameType.WAITING, AwaitingApproval(0, 1))])
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(link.keep_alive)
-                nursery.start_soon(_end_with, link, nursery.cancel_scope)
-                while link.peer not in self.let_in_here:
+                nursery.start_soon(_cancel_on_link_activity, link, nursery.cancel_scope)
+                while link.peer not in self.approved:
                     await self.changed.wait()
                 nursery.cancel_scope.cancel()
-            if link.peer not in self.let_in_here:
-                await trio.sleep(ASKED_SECONDS)
+            if link.peer not in self.approved:
+                await trio.sleep(REQUEST_LINGER_SECONDS)
         finally:
-            del self.asking[link]
-            self._show()
-        return link.peer in self.let_in_here
+            del self.awaiting_approval[link]
+            self._publish_view()
+        return link.peer in self.approved
 
     async def _refuse(self, link: Link, refusal: str) -> None:
         log.info("join refused peer=%s reason=%s", link.remote, refusal)
         reason = refusal[:REASON_CHARS_MAX]
         await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(reason))])
 
-    async def _tell(self, guest: _Guest, link: Link) -> None:
-        """Send a guest what it has not seen of the room, the terms and the table."""
+    async def _send_updates(self, joiner: _Joiner, link: Link) -> None:
+        """Send a joiner each update of the player list, the descriptor and the finished table."""
         room: bytes | None = None
-        terms: Descriptor | None = None
-        told_table = False
-        while guest.link is link:
+        descriptor: Descriptor | None = None
+        has_sent_table = False
+        while joiner.link is link:
             frames = []
-            if room != (news := self._room_frame()):
-                frames.append(room := news)
-            if self.descriptor is not None and terms is not self.descriptor:
-                terms = self.descriptor
-                frames.append(lobby_frame(LobbyFrameType.DESCRIPTOR, terms))
-            if self.table is not None and not told_table:
-                told_table = True
+            if room != (current_room := self._room_frame()):
+                frames.append(room := current_room)
+            if self.descriptor is not None and descriptor is not self.descriptor:
+                descriptor = self.descriptor
+                frames.append(lobby_frame(LobbyFrameType.DESCRIPTOR, descriptor))
+            if self.table is not None and not has_sent_table:
+                has_sent_table = True
                 table = self.table
                 message = TableMessage(table.chain_id, table.accepts, table.addresses)
                 frames.append(lobby_frame(LobbyFrameType.TABLE, message))
             if frames:
-                with contextlib.suppress(LinkClosed):  # the reader finds out too
+                # The reader task also detects the closed link.
+                with contextlib.suppress(LinkClosed):
                     await link.send(frames)
             else:
                 await self.changed.wait()
-        await link.aclose()  # a newer connection of this guest has taken over
+        await link.aclose()  # A newer connection of this joiner has replaced this one.
 
     def _room_frame(self) -> bytes:
-        names = tuple(guest.member.nickname for guest in self.guests.values())
+        names = tuple(joiner.member.nickname for joiner in self.joiners.values())
         return lobby_frame(LobbyFrameType.ROOM, RoomMessage(self.seats, names))
 
     def _seat(self, link: Link, frame: bytes) -> str:
-        """Seat a joiner, or return the sentence that it reads."""
+        """Validate a join request and seat its sender. Return the reason for refusing it, or ""."""
         if frame[0] != LobbyFrameType.JOIN or len(frame) > LOBBY_FRAME_BYTES_MAX:
-            return "the first message is not a request to join"
+            return "the first message is not a join request"
         try:
-            join = open_join(self.lobby_id, frame[1:])
+            join = verify_join(self.lobby_id, frame[1:])
         except DecodeError as error:
-            return f"the request to join cannot be read: {error}"
-        if link.peer not in self.let_in_here and not hmac.compare_digest(join.secret, self.secret):
-            return "the secret of the invite is wrong"
+            return f"the join request is malformed: {error}"
+        if link.peer not in self.approved and not hmac.compare_digest(join.secret, self.secret):
+            return "the invite's secret is wrong"
         if join.member.identity != link.peer:
-            return "the request to join is not from the identity of this connection"
-        known = self.guests.get(link.peer)
+            return "the join request does not match the identity of this connection"
+        existing = self.joiners.get(link.peer)
         if self.table is not None:
-            if known is None or known.member != join.member:
-                return "the table has started"
-            # Its link broke after it had signed; the table has the addresses that it gave first.
-            known.link, known.saved = link, False
+            if existing is None or existing.member != join.member:
+                return "the table has already started"
+            # The joiner reconnected after signing. The table retains its original addresses.
+            existing.link, existing.saved = link, False
             self._notify()
             return ""
-        others = [guest.member for key, guest in self.guests.items() if key != link.peer]
+        others = [joiner.member for key, joiner in self.joiners.items() if key != link.peer]
         if len(others) >= self.seats:
             return f"the table is full: {self.seats} of {self.seats} seats are taken"
         if problem := validate_members([*others, join.member]):
             return problem
         if problem := validate_addresses(join.addresses):
             return problem
-        if known and known.member == join.member:
-            # The newest connection of an identity is the living one. It keeps what it has signed.
-            known.link, known.addresses = link, join.addresses
+        if existing and existing.member == join.member:
+            # The newest connection of an identity replaces the old one. Its signature stays valid.
+            existing.link, existing.addresses = link, join.addresses
             self._notify()
         else:
-            if known:
-                known.link = None
-            self.guests[link.peer] = _Guest(join.member, join.addresses, link)
+            if existing:
+                existing.link = None
+            self.joiners[link.peer] = _Joiner(join.member, join.addresses, link)
             self._room_changed()
         return ""
 
-    def _hear(self, guest: _Guest, frame: bytes) -> None:
-        """Take one message of a seated guest; raises `DecodeError` for what is none."""
+    def _handle_message(self, joiner: _Joiner, frame: bytes) -> None:
+        """Handle one message from a seated joiner. Raises `DecodeError` if it is invalid."""
         if len(frame) > LOBBY_FRAME_BYTES_MAX:
-            raise DecodeError(f"a message of {len(frame)} bytes")
+            raise DecodeError(f"message of {len(frame)} bytes is too large")
         body = frame[1:]
         if frame[0] == LobbyFrameType.SAVED:
             saved = decode_as(body, Saved)
             if self.table is not None and saved.chain_id == self.table.chain_id:
-                guest.saved = True
+                joiner.saved = True
                 self._notify()
         elif frame[0] == LobbyFrameType.ACCEPT:
             parse_envelope(body)
-            # It may be for terms that were withdrawn meanwhile: then it counts for nothing.
+            # Ignore a signature for a descriptor that has been withdrawn in the meantime.
             if (
                 self.descriptor is not None
-                and not guest.accept
-                and is_accepted_by(guest.member, self.descriptor, body)
+                and not joiner.accept
+                and is_accepted_by(joiner.member, self.descriptor, body)
             ):
-                guest.accept = body
+                joiner.accept = body
                 self._notify()
         else:
-            raise DecodeError(f"message number {frame[0]} from a guest")
+            raise DecodeError(f"unexpected frame type {frame[0]} from a joiner")
 
     def _room_changed(self) -> None:
-        self.descriptor = None  # terms for another room; nobody may see or sign them any more
-        self._show()
+        # The descriptor lists the old players, so it must not be sent or signed any more.
+        self.descriptor = None
+        self._publish_view()
         self._notify()
 
-    def _show(self) -> None:
-        names = tuple(guest.member.nickname for guest in self.guests.values())
-        self.on_change(LobbyView(self.invite, self.seats, names, tuple(self.asking.values())))
+    def _publish_view(self) -> None:
+        names = tuple(joiner.member.nickname for joiner in self.joiners.values())
+        self.on_change(
+            LobbyView(self.invite, self.seats, names, tuple(self.awaiting_approval.values()))
+        )
 
     def _notify(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
 
 
-async def _end_with(link: Link, scope: trio.CancelScope) -> None:
-    """Cancel when a link ends, or when somebody speaks who has nothing to say yet."""
+async def _cancel_on_link_activity(link: Link, scope: trio.CancelScope) -> None:
+    """Cancel `scope` when the link closes or the waiting player sends an unexpected message."""
     with contextlib.suppress(LinkClosed):
         await link.receive()
     scope.cancel()

@@ -1,4 +1,4 @@
-"""What passes between who wants to play and who lets in: one byte, then a record (PROTOCOL 15)."""
+"""Messages for joining a lobby or table: a frame type byte, then a record (PROTOCOL 15)."""
 
 import enum
 from dataclasses import dataclass
@@ -11,24 +11,29 @@ from node.game.params import PLAYERS_MAX
 from node.network.address_book import AddressEntry
 from node.replica.genesis import ACCEPT_BYTES_MAX, MEMBERS_MAX, Addresses, Text
 
-JOIN_SECONDS = 10
-"""From the open link to the first message, and from there to the answer."""
-HANDOVER_SECONDS = 10
-"""How long the host serves the table to those who have not saved it, and a joiner that has signed
-dials again for it."""
-ASKED_SECONDS = 5
-"""Who asks without an invite of its own and has gone keeps its place so long: nobody could read the names
-of a crowd that comes and goes."""
+JOIN_TIMEOUT_SECONDS = 10
+"""Timeout for the join request on a new link, and for the first response to that request."""
+HANDOVER_TIMEOUT_SECONDS = 10
+"""How long the host waits for joiners to save the table.
+
+A joiner that has signed and lost its link redials for the same time.
+"""
+REQUEST_LINGER_SECONDS = 5
+"""How long a nearby player's join request stays listed after the player disconnects.
+
+Otherwise a flood of short connections would change the list faster than anyone can read it.
+"""
 REASON_CHARS_MAX = 200
 LOBBY_FRAME_BYTES_MAX = 64 << 10
-KNOWN_PER_FRAME = 32
-"""Slots in one message: with eight signed addresses each they fit a lobby message."""
+CONTACTS_PER_FRAME = 32
+"""Members per `Contacts` message. With eight signed addresses each, they fit in one lobby frame."""
 
 
 class LobbyFrameType(enum.IntEnum):
-    """First byte of every lobby frame; JOIN, ACCEPT and DESCRIPTOR as on a table.
+    """The first byte of every lobby frame.
 
-    WAITING and CONTACTS are for who joins a table that plays (`node/network/admission.py`).
+    JOIN, ACCEPT and DESCRIPTOR have the same values as at a running table. WAITING and CONTACTS are
+    used to join a running table (`node/network/admission.py`).
     """
 
     JOIN = 6
@@ -43,20 +48,20 @@ class LobbyFrameType(enum.IntEnum):
 
 
 class RoomMessage(Record, frozen=True):
-    """Host to guest: how many seats there are and who sits, in order of arrival."""
+    """Host to joiner: the number of seats and the seated players, in order of arrival."""
 
     seats: Annotated[int, msgspec.Meta(ge=1, le=MEMBERS_MAX)]
     nicknames: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MEMBERS_MAX)]
 
 
 class LobbyRefusal(Record, frozen=True):
-    """Host to guest, then the link ends: one sentence for a person."""
+    """Host to joiner: why the join request was refused, worded for the player. The link closes."""
 
     reason: Annotated[str, msgspec.Meta(max_length=REASON_CHARS_MAX)]
 
 
 class TableMessage(Record, frozen=True):
-    """Host to guest: everybody's consent to the terms, and where everybody listens."""
+    """Host to joiner: every member's signature of the table descriptor, and its addresses."""
 
     chain_id: Bytes32
     accepts: Annotated[
@@ -67,42 +72,49 @@ class TableMessage(Record, frozen=True):
 
 
 class Saved(Record, frozen=True):
-    """Guest to host: the table of this chain is on disk here."""
+    """Joiner to host: confirms that the table with this chain ID is saved on the joiner's disk."""
 
     chain_id: Bytes32
 
 
 class AwaitingApproval(Record, frozen=True):
-    """Member to newcomer: how many voters have approved, and how many have to."""
+    """Member to newcomer: how many validators have approved it, and how many are required."""
 
     approvals: Uint
     needed: Uint
 
 
 class Contacts(Record, frozen=True):
-    """Member to newcomer: the members from slot `first` on; there are `count` in all."""
+    """Member to newcomer: one part of the member list.
+
+    `entries` starts at slot `first`, and `count` is the length of the whole list.
+    """
 
     count: Annotated[int, msgspec.Meta(ge=1, le=PLAYERS_MAX)]
     first: Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
-    known: Annotated[
-        tuple[AddressEntry, ...], msgspec.Meta(min_length=1, max_length=KNOWN_PER_FRAME)
+    entries: Annotated[
+        tuple[AddressEntry, ...], msgspec.Meta(min_length=1, max_length=CONTACTS_PER_FRAME)
     ]
 
 
 @dataclass(frozen=True, slots=True)
 class LobbyView:
-    """What a person sees of a lobby. `invite` is empty on the joiner's side.
+    """The state of a lobby, for display to the host or a joiner.
 
-    `seats` is 0 while a joiner's host does not answer. `asking` are people near by whom the host may
-    let in; on the joiner's side it is the joiner who waits for that.
+    Attributes:
+        invite: The invite text on the host's side; empty on a joiner's side.
+        seats: The number of seats; 0 on a joiner's side while the host is not responding.
+        nicknames: The seated players.
+        awaiting_approval: Nearby players waiting for the host's approval. On a joiner's side it
+            holds only the joiner itself, while it waits.
     """
 
     invite: str
     seats: int
     nicknames: tuple[str, ...]
-    asking: tuple[str, ...] = ()
+    awaiting_approval: tuple[str, ...] = ()
 
 
-def lobby_frame(number: LobbyFrameType, body: Record | bytes) -> bytes:
-    """Return the bytes of a lobby message; an envelope passes as it is."""
-    return bytes((number,)) + (body if isinstance(body, bytes) else encode(body))
+def lobby_frame(frame_type: LobbyFrameType, body: Record | bytes) -> bytes:
+    """Encode a lobby frame. A `bytes` body, such as a signed envelope, is included unchanged."""
+    return bytes((frame_type,)) + (body if isinstance(body, bytes) else encode(body))

@@ -1,7 +1,7 @@
-"""Tables on the same network, found without an invite by multicast DNS (RFC 6762, 6763; PROTOCOL 15).
+"""Advertise and discover tables on the LAN with mDNS (RFC 6762, 6763; PROTOCOL 15).
 
-What is announced is an invite for everybody near by: who comes with it is asked about, never let in
-at once. What others announce is a claim, and read as such.
+An advertisement contains an open invite. A player who uses it always needs approval before joining.
+Advertisements from other nodes are unauthenticated, so they are treated as untrusted input.
 """
 
 import importlib.util
@@ -31,18 +31,21 @@ log = logging.getLogger(__name__)
 
 GROUP, PORT = "224.0.0.251", 5353  # RFC 6762, section 3
 SERVICE = "_bitcraps._udp.local."
-LOOK_SECONDS = 2.0
-"""How long others have to answer: who has just done so waits 1.2 s, and a lost question comes again."""
+BROWSE_SECONDS = 2.0
+"""How long to collect mDNS responses.
+
+A responder that has just answered waits 1.2 s, and a lost query has to be retransmitted.
+"""
 TABLES_MAX = 16
-"""So many are read: whoever announces more of them is not to be believed."""
-ECHO_SECONDS = 0.5
-MOVED_SECONDS = 5
-"""How soon a node that came into another network tells that one."""
+"""Maximum number of advertisements read in one search, which bounds the cost of a flood."""
+LOOPBACK_TIMEOUT_SECONDS = 0.5
+ADDRESS_POLL_SECONDS = 5
+"""Interval between checks whether this computer's LAN address has changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class DiscoveredTable:
-    """A table as somebody near by announces it: its name, who sits there, and the way to them."""
+    """A table advertised nearby: its name, the advertising member's nickname, and an invite."""
 
     name: str
     member: str
@@ -50,42 +53,50 @@ class DiscoveredTable:
 
 
 def is_installed() -> bool:
-    """Say whether this node can tell tables near by: it is an extra, `lan`."""
+    """Return True if mDNS support (the optional `lan` extra) is installed."""
     return importlib.util.find_spec("zeroconf") is not None
 
 
 async def advertise_table(
     listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
 ) -> None:
-    """Tell the network here of a table, and each other network that this computer comes into.
+    """Advertise a table by mDNS until cancelled, following changes of the LAN address.
 
-    `invite` returns one for everybody at an address of this node, None if nobody may ask. On a
-    computer that listens to itself alone nobody is told.
+    Nothing is advertised while the node listens on loopback only.
+
+    Args:
+        listen: The address on which this node listens.
+        invite: Returns the open invite for an address of this node, or None if the table accepts no
+            new players.
+        name: The table's name.
+        member: The nickname of the local player.
     """
     if not is_installed():
         return
     while True:
-        place = lan_address(listen)
-        way = invite(str(place)) if place is not None else None
+        address = lan_address(listen)
+        open_invite = invite(str(address)) if address is not None else None
         async with trio.open_nursery() as nursery:
-            if place is not None and way is not None:
-                nursery.start_soon(_announce, place, DiscoveredTable(name, member, way))
-            while lan_address(listen) == place:  # noqa: ASYNC110  (no system tells)
-                await trio.sleep(MOVED_SECONDS)
+            if address is not None and open_invite is not None:
+                nursery.start_soon(
+                    _register_service, address, DiscoveredTable(name, member, open_invite)
+                )
+            while lan_address(listen) == address:  # noqa: ASYNC110  (no change notification)
+                await trio.sleep(ADDRESS_POLL_SECONDS)
             nursery.cancel_scope.cancel()
 
 
 def lan_address(listen: Address) -> Address | None:
-    """Return where others on this network reach a node, None if there is no such place."""
-    for place in current_addresses(listen, ()):
-        with suppress(ValueError):  # a name
-            address = ipaddress.ip_address(place.host)
+    """Return the node's private LAN address, or None if it has none."""
+    for candidate in current_addresses(listen, ()):
+        with suppress(ValueError):  # a host name instead of an IP address
+            address = ipaddress.ip_address(candidate.host)
             if address.is_private and not address.is_loopback:
-                return place
+                return candidate
     return None
 
 
-async def _announce(place: Address, table: DiscoveredTable) -> None:
+async def _register_service(address: Address, table: DiscoveredTable) -> None:
     from zeroconf import Error, ServiceInfo, Zeroconf
 
     label = os.urandom(6).hex()
@@ -93,46 +104,48 @@ async def _announce(place: Address, table: DiscoveredTable) -> None:
         info = ServiceInfo(
             SERVICE,
             f"{label}.{SERVICE}",
-            port=place.port,
+            port=address.port,
             properties={
                 "invite": format_invite(table.invite), "table": table.name, "member": table.member,
             },
-            parsed_addresses=[place.host],
+            parsed_addresses=[address.host],
             server=f"{label}.local.",
         )  # fmt: skip
-        voice = Zeroconf()
-    except OSError as error:  # no network, or an address that DNS has no form for
-        log.warning("not announced near by reason=%s", error)
+        responder = Zeroconf()
+    except OSError as error:  # no network, or an address that DNS cannot represent
+        log.warning("mDNS advertisement failed reason=%s", error)
         return
-    # Nobody else has such a label. To ask whether somebody does would let a stranger say so.
-    register = partial(voice.register_service, info, cooperating_responders=True)
+    # The label is random, so skip the conflict probe. Any host could answer it with a false claim.
+    register = partial(responder.register_service, info, cooperating_responders=True)
     try:
-        with suppress(Error):  # it takes its time on a busy computer, and goes on
+        # Registration can time out on a busy computer, but it continues in the background.
+        with suppress(Error):
             await trio.to_thread.run_sync(register, abandon_on_cancel=True)
         await trio.sleep_forever()
     finally:
         with trio.CancelScope(shield=True), suppress(Error):
-            await trio.to_thread.run_sync(voice.close)
+            await trio.to_thread.run_sync(responder.close)
 
 
 async def browse_tables() -> tuple[DiscoveredTable, ...]:
-    """Return the tables that are announced on this network, each once.
+    """Search the LAN by mDNS and return each advertised table once.
 
     Raises:
-        OperatorError: Nothing of the kind can be heard here, and why.
+        OperatorError: mDNS support is not installed, there is no network, or a firewall blocks
+            multicast.
     """
     if not is_installed():
-        raise OperatorError("the package for that is not installed: pip install 'bitcraps[lan]'")
-    return await trio.to_thread.run_sync(_look_around)
+        raise OperatorError("LAN discovery is not installed: pip install 'bitcraps[lan]'")
+    return await trio.to_thread.run_sync(_browse)
 
 
-def _look_around() -> tuple[DiscoveredTable, ...]:
+def _browse() -> tuple[DiscoveredTable, ...]:
     from zeroconf import DNSQuestionType, Error, ServiceBrowser, ServiceStateChange, Zeroconf
 
     labels = dict[str, None]()
     infos: list[ServiceInfo | None] = []
 
-    def hear(
+    def on_service_changed(
         zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange
     ) -> None:
         del zeroconf, service_type
@@ -140,40 +153,47 @@ def _look_around() -> tuple[DiscoveredTable, ...]:
             labels[name] = None
 
     try:
-        ear = Zeroconf()
+        client = Zeroconf()
     except OSError as error:
-        raise OperatorError(f"this computer is in no network ({error.strerror})") from None
-    # An answer to this computer alone reaches any one of its programs on that port (RFC 6762, 15.1).
-    to_all = DNSQuestionType.QM
+        raise OperatorError(
+            f"this computer is not connected to a network ({error.strerror})"
+        ) from None
+    # Request multicast responses. A unicast response would reach only one of the local programs
+    # that share the mDNS port (RFC 6762, 15.1).
+    question_type = DNSQuestionType.QM
     try:
-        ServiceBrowser(ear, SERVICE, handlers=[hear], question_type=to_all)
-        time.sleep(LOOK_SECONDS)
+        ServiceBrowser(client, SERVICE, handlers=[on_service_changed], question_type=question_type)
+        time.sleep(BROWSE_SECONDS)
         for label in [*labels]:
-            with suppress(Error):  # no service can have a name that somebody announced
+            with suppress(Error):  # An advertised name may not be a valid service name.
                 infos.append(
-                    ear.get_service_info(SERVICE, label, timeout=500, question_type=to_all)
+                    client.get_service_info(
+                        SERVICE, label, timeout=500, question_type=question_type
+                    )
                 )
     finally:
-        ear.close()
-    found = {table.invite.lobby_id: table for info in infos if info for table in _read(info)}
-    if not found and not multicast_works():
+        client.close()
+    tables = {
+        table.invite.lobby_id: table for info in infos if info for table in _parse_service(info)
+    }
+    if not tables and not multicast_works():
         raise OperatorError(
-            f"a firewall here keeps out what tables near by are found with (multicast, UDP port {PORT})"
+            f"a firewall on this computer blocks table discovery (multicast, UDP port {PORT})"
         )
-    return tuple(found.values())
+    return tuple(tables.values())
 
 
-def _read(info: "ServiceInfo") -> Iterator[DiscoveredTable]:
-    """Yield what an announcement says if it can be true."""
+def _parse_service(info: "ServiceInfo") -> Iterator[DiscoveredTable]:
+    """Yield the table described by an mDNS service record, or nothing if it is invalid."""
     invite, name, member = (
         (info.properties.get(key) or b"").decode(errors="replace")
         for key in (b"invite", b"table", b"member")
     )
-    yield from read_table(invite, name, member)
+    yield from parse_advertisement(invite, name, member)
 
 
-def read_table(invite: str, name: str, member: str) -> Iterator[DiscoveredTable]:
-    """Yield what somebody near by says of a table if it can be true."""
+def parse_advertisement(invite: str, name: str, member: str) -> Iterator[DiscoveredTable]:
+    """Yield the table described by an advertisement's fields, or nothing if they are invalid."""
     if validate_name("table name", name) or validate_name("nickname", member):
         return
     with suppress(OperatorError):
@@ -181,19 +201,19 @@ def read_table(invite: str, name: str, member: str) -> Iterator[DiscoveredTable]
 
 
 def multicast_works() -> bool:
-    """Say whether multicast that this computer sends comes back to it: a firewall may keep it out."""
-    question = os.urandom(2) + bytes(10)  # a message of DNS that asks nothing
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as ear:
-        ear.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        ear.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        ear.settimeout(ECHO_SECONDS)
-        ends_at = time.monotonic() + ECHO_SECONDS
+    """Return True if a multicast datagram loops back to this computer despite any firewall."""
+    query = os.urandom(2) + bytes(10)  # a DNS message with no questions
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        probe.settimeout(LOOPBACK_TIMEOUT_SECONDS)
+        deadline = time.monotonic() + LOOPBACK_TIMEOUT_SECONDS
         with suppress(OSError):
-            ear.bind(("", PORT))
+            probe.bind(("", PORT))
             group = socket.inet_aton(GROUP) + socket.inet_aton("0.0.0.0")  # noqa: S104  (any interface)
-            ear.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, group)
-            ear.sendto(question, (GROUP, PORT))
-            while time.monotonic() < ends_at:
-                if ear.recv(64) == question:
+            probe.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, group)
+            probe.sendto(query, (GROUP, PORT))
+            while time.monotonic() < deadline:
+                if probe.recv(64) == query:
                     return True
     return False

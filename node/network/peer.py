@@ -1,4 +1,4 @@
-"""What is kept of one other member while links come and go, and what a person is shown of it."""
+"""Per-peer state that outlives individual links, and the peer status shown to users."""
 
 import math
 from collections import deque
@@ -13,26 +13,27 @@ from transport.base import Address
 
 INBOX_FRAMES_MAX = 200
 INBOX_BYTES_MAX = 1 << 20
-"""From here on a peer is not read until the owner has taken some: only that peer feels it."""
+"""When a peer's inbox reaches this size, reading from that peer pauses until frames are taken."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerStatus:
-    """One peer as a person wants to see it."""
+    """The state and traffic of the link to one peer, as reported by `bitcraps status`."""
 
     name: str
     up: bool
     remote: str
-    road: str
-    """`tcp`, `udp`, `punched` for UDP that home routers were opened for, `relay`, or empty without a link."""
+    transport: str
+    """`tcp`, `udp`, `punched` (hole-punched UDP), `bluetooth`, `relay`, or "" without a link."""
     round_trip_ms: int
     loss_percent: int
-    """Of what was sent over TCP since the link began, over UDP lately."""
+    """Packet loss: over the whole life of a TCP link, or over the recent past of a UDP link."""
     queued_bytes: int
     counters: PeerCounters
 
 
-def _happened() -> trio.Event:
+def _set_event() -> trio.Event:
+    """Return an event that is already set."""
     event = trio.Event()
     event.set()
     return event
@@ -40,57 +41,68 @@ def _happened() -> trio.Event:
 
 @dataclass(slots=True)
 class PeerState:
-    """One other member, and what is under way with it."""
+    """The mesh's state for one other member: current link, inbox, and dialing state."""
 
     index: PeerId
     identity: bytes
     name: str
     left: bool
-    gone: bool = False
+    is_removed: bool = False
     channel: Channel | None = None
     inbox: deque[bytes] = field(default_factory=deque)
     inbox_bytes: int = 0
     drained: trio.Event | None = None
-    """Set when the owner has taken frames; None until the inbox was full once."""
-    unlinked: trio.Event = field(default_factory=_happened)
-    vain_since: float = math.inf
-    """Since when it is dialled in vain: for ever if there is nowhere to dial."""
-    lent_bytes: int = 0
-    """What was relayed for it, or to this node, since it last had to wait for that."""
-    stirred: trio.Event = field(default_factory=trio.Event)
-    """Set when an address was learnt: there may be somewhere to dial now."""
-    held_until: float = 0.0
+    """Set when the event loop takes frames from the inbox. None until the inbox first fills up."""
+    unlinked: trio.Event = field(default_factory=_set_event)
+    unreachable_since: float = math.inf
+    """When direct dials began to fail.
+
+    It is `inf` while they are not failing, and `-inf` if the peer counts as unreachable at once,
+    for example because it has no address.
+    """
+    relay_cost_bytes: int = 0
+    """Cost in bytes of this peer's relay traffic since reading from it was last paused."""
+    address_added: trio.Event = field(default_factory=trio.Event)
+    """Set when a new address for this peer arrives, to wake its dial task."""
+    banned_until: float = 0.0
     relayed: trio.Event = field(default_factory=trio.Event)
-    """Set when another member begins to relay."""
-    places: tuple[Address, ...] = ()
-    """As what it says that others see its UDP port."""
-    told: trio.Event = field(default_factory=trio.Event)
-    """Set when it has said so."""
-    knocked_at: float = -math.inf
-    is_urgent: bool = False
-    """Whether it cannot reach this node where it did, so that this one has to dial at once."""
+    """Set when a relayed link to this peer is established."""
+    observed_addresses: tuple[Address, ...] = ()
+    """The addresses at which other nodes see this peer's UDP port, as reported by the peer."""
+    addresses_received: trio.Event = field(default_factory=trio.Event)
+    """Set when the peer has sent its observed addresses."""
+    probed_at: float = -math.inf
+    must_dial_now: bool = False
+    """True if this node's address changed, so that it must dial the peer without delay."""
     counters: PeerCounters = field(default_factory=PeerCounters)
 
     @property
-    def reach(self) -> PathRank:
-        """By what sort of way there is a link."""
-        return PathRank.NONE if self.channel is None else self.channel.reach
+    def rank(self) -> PathRank:
+        """The path rank of the current link, or `PathRank.NONE` if there is no link."""
+        return PathRank.NONE if self.channel is None else self.channel.rank
 
     @property
     def is_direct(self) -> bool:
-        """Whether nobody has to relay."""
-        return self.reach is PathRank.DIRECT
+        """True if the peer is linked directly over TCP or UDP."""
+        return self.rank is PathRank.DIRECT
 
     def has_room(self, frames: int = 0, size: int = 0) -> bool:
-        """Say whether it is read on, with so much more in its inbox; else the owner has to take some."""
+        """Return True if the inbox stays below its limits with this many more frames and bytes."""
         return (
             len(self.inbox) + frames < INBOX_FRAMES_MAX
             and self.inbox_bytes + size < INBOX_BYTES_MAX
         )
 
-    def hear(self, frames: Sequence[bytes], size: int) -> None:
-        """Keep frames of so many bytes together for the owner."""
+    def add_to_inbox(self, frames: Sequence[bytes], size: int) -> None:
+        """Append received frames, `size` bytes in total, to the inbox and count them."""
         self.counters.frames_received += len(frames)
         self.counters.bytes_received += size
         self.inbox += frames
         self.inbox_bytes += size
+
+    async def wait_unlinked(self, *, direct: bool = False) -> None:
+        """Wait until the peer has no link or, if `direct` is True, no direct link."""
+        while self.is_direct if direct else self.channel is not None:
+            if self.unlinked.is_set():
+                self.unlinked = trio.Event()
+            await self.unlinked.wait()

@@ -1,7 +1,8 @@
-"""Links through a third member, between two that cannot reach each other (PROTOCOL 14.2).
+"""Relayed links between two members that cannot connect directly (PROTOCOL 14.2).
 
-A relay passes on records that it cannot read, in order, within bounds; it keeps nothing of them. The link
-on top is one like any other: it shakes hands with the other end and notices whatever is altered.
+A third member forwards encrypted records in order, within rate and queue limits, and does not store
+them. The two endpoints run an ordinary link over the relay, with its own end-to-end handshake, so
+the relay cannot read records or alter them undetected.
 """
 
 import enum
@@ -14,206 +15,246 @@ import trio
 from transport.base import LinkClosed, LinkFault, PathInfo
 from transport.link import Link
 
-RELAYED = 128
-"""The first byte of frames that carry a record between two members through a third."""
-HEAD_BYTES = 34
+RELAY_FRAME = 128
+"""Frame type that carries a record between two members through a relay."""
+HEADER_BYTES = 34
 QUEUE_BYTES_MAX = 1 << 20
-"""What a relay holds for one neighbour, its own frames included, and what may wait to be read. With
-more the relayed link ends, for nothing may be missing in it."""
+"""Queue limit for relayed traffic.
+
+It applies to a relay's whole send queue for one peer, and to the unread records at an endpoint.
+Exceeding it closes the relayed link, because a link cannot tolerate lost records.
+"""
 BYTES_PER_SECOND = 1 << 20
-"""What a relay lends each neighbour: for so long as that takes it reads nothing more from it."""
+"""Relay bandwidth per peer, enforced by pausing reads from that peer."""
 
 FRAME_COST_BYTES = 512
-"""Charged for each frame beside its bytes, so that tiny ones are not for nothing."""
-ARRIVED_SHARE = 16
-"""So much less is charged to a relay for what it has passed on: it was others who said much. To look at it
-takes several times less still."""
-CALL_COST_BYTES = 16 << 10
-"""Charged to a relay for each call that it passes on: somebody has to shake hands."""
-CALL_SECONDS = 0.1
-"""Who calls again sooner is sent away, for it is the relay that pays."""
+"""Overhead charged for each relayed frame, so that tiny frames also count against the limit."""
+DELIVERY_COST_DIVISOR = 16
+"""Divisor for the cost charged to a relay for the frames that it delivers to this node.
+
+The relay did not originate that traffic. Processing it is still several times cheaper than the
+reduced charge.
+"""
+HANDSHAKE_COST_BYTES = 16 << 10
+"""Cost charged to a relay for each incoming link that it forwards, which requires a handshake."""
+HANDSHAKE_INTERVAL_SECONDS = 0.1
+"""Minimum interval between incoming relayed links from one member.
+
+Faster attempts are refused, because their cost is charged to the relay.
+"""
 
 
 class RelayDirection(enum.IntEnum):
-    """Who speaks, the end that called or the one that was called, and whether a relay has to pass it on."""
+    """Identifies which endpoint sent a relayed record, and whether it has been forwarded yet."""
 
-    FROM_CALLER = 0
-    FROM_CALLED = 1
-    CALLER_SAID = 2
-    CALLED_SAID = 3
+    FROM_INITIATOR = 0
+    FROM_RESPONDER = 1
+    FORWARDED_FROM_INITIATOR = 2
+    FORWARDED_FROM_RESPONDER = 3
 
 
-def relayed(way: RelayDirection, other: bytes, record: bytes = b"") -> bytes:
-    """Return a frame; `other` is whom it is for, or once it was passed on, whom it is from."""
-    return bytes((RELAYED,)) + other + bytes((way,)) + record
+def relay_frame(direction: RelayDirection, other: bytes, record: bytes = b"") -> bytes:
+    """Build a relay frame.
+
+    `other` is the recipient's identity key on the way to the relay, and the sender's identity key
+    after the relay has forwarded the frame.
+    """
+    return bytes((RELAY_FRAME,)) + other + bytes((direction,)) + record
 
 
 class RelayedCarrier:
-    """One end of such a link. No record in a frame says that it has ended."""
+    """One endpoint of a relayed connection. A frame with an empty record closes it."""
 
     def __init__(
-        self, relay: Link, name: str, head: bytes, on_close: Callable[["RelayedCarrier"], None]
+        self, relay: Link, name: str, header: bytes, on_close: Callable[["RelayedCarrier"], None]
     ) -> None:
-        """Speak through `relay`, which is the link with the member `name`; `head` begins each frame."""
+        """Send records over `relay`, the link to the member `name`, each prefixed with `header`."""
         self.relay = relay
-        self.head = head
+        self.header = header
         self._name, self._on_close = name, on_close
         self._unsent: tuple[bytes, ...] = ()
-        self._arrived: deque[bytes] = deque()
-        self._arrived_bytes = 0
-        self._ended: LinkFault | None = None
+        self._received: deque[bytes] = deque()
+        self._received_bytes = 0
+        self._close_reason: LinkFault | None = None
         self._changed = trio.Event()
 
     @property
     def remote(self) -> str:
-        """The other end, for logs."""
+        """A description of the remote end for log lines."""
         return f"through {self._name}"
 
     @property
-    def road(self) -> PathInfo:
-        """By way of a member; how long that takes is not known."""
+    def path(self) -> PathInfo:
+        """The path type, "relay". Round-trip time and loss are not measured for relayed links."""
         return PathInfo("relay")
 
     @property
-    def unheard(self) -> float:
-        """Not known."""
+    def idle_seconds(self) -> float:
+        """Always 0, because idle time is not measured for relayed links."""
         return 0.0
 
-    async def silence(self) -> None:
-        """Wait for ever: whose link is silent notices it."""
+    async def wait_unresponsive(self) -> None:
+        """Never return. The underlying direct links detect unresponsive peers."""
         await trio.sleep_forever()
 
     def send_probe(self) -> None:
-        """Leave that to the same."""
+        """Do nothing. Only the underlying direct links are probed."""
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
-        """Send all in one write; raises `LinkClosed`."""
+        """Send all frames in one write. Raises `LinkClosed`."""
         frames, self._unsent = (*self._unsent, *frames), ()
-        if self._ended is not None:
-            raise LinkClosed(self._ended)
+        if self._close_reason is not None:
+            raise LinkClosed(self._close_reason)
         try:
-            await self.relay.send([self.head + frame for frame in frames])
+            await self.relay.send([self.header + frame for frame in frames])
         except LinkClosed:
-            raise LinkClosed(LinkFault.CUT, "the relay is gone") from None
+            raise LinkClosed(LinkFault.BROKEN, "the link to the relay closed") from None
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
-        """Take all; say whether all could go at once."""
-        if self._unsent or self._ended is not None or self.relay.is_sending:
+        """Send or buffer the frames without blocking. Return True if all were sent immediately."""
+        if self._unsent or self._close_reason is not None or self.relay.is_sending:
             self._unsent += tuple(frames)
             return False
-        return self.relay.send_nowait([self.head + frame for frame in frames])
+        return self.relay.send_nowait([self.header + frame for frame in frames])
 
     async def receive_frames(self) -> list[bytes]:
-        """Wait for at least one record and return all that arrived; raises `LinkClosed`."""
-        while not self._arrived:
-            if self._ended is not None:
-                raise LinkClosed(self._ended)
+        """Wait for at least one record, and return all received records. Raises `LinkClosed`."""
+        while not self._received:
+            if self._close_reason is not None:
+                raise LinkClosed(self._close_reason)
             self._changed = trio.Event()
             await self._changed.wait()
-        frames = list(self._arrived)
-        self._arrived.clear()
-        self._arrived_bytes = 0
+        frames = list(self._received)
+        self._received.clear()
+        self._received_bytes = 0
         return frames
 
     def unread(self, frames: Sequence[bytes]) -> None:
-        """Give records back for the next `receive_frames`."""
-        self._arrived.extendleft(reversed(frames))
+        """Push records back, so that the next `receive_frames` returns them first."""
+        self._received.extendleft(reversed(frames))
 
-    def take(self, record: bytes) -> None:
-        """Take what the relay passes on; nothing means that the other end is gone."""
-        self._arrived_bytes += len(record)
+    def deliver(self, record: bytes) -> None:
+        """Queue a record forwarded by the relay.
+
+        An empty record means that the remote end closed.
+        """
+        self._received_bytes += len(record)
         if not record:
             self.end(LinkFault.CLOSED)
-        elif self._arrived_bytes > QUEUE_BYTES_MAX:
+        elif self._received_bytes > QUEUE_BYTES_MAX:
             self.end(LinkFault.STALLED)
         else:
-            self._arrived.append(record)
+            self._received.append(record)
             self._changed.set()
 
     def end(self, fault: LinkFault) -> None:
-        """End, for whoever reads what is left."""
-        if self._ended is None:
-            self._ended = fault
+        """Mark the carrier as closed. Records that were already received can still be read."""
+        if self._close_reason is None:
+            self._close_reason = fault
             self._on_close(self)
         self._changed.set()
 
     async def aclose(self) -> None:
-        """Close at once; ends a waiting `receive_frames`."""
-        self._arrived.clear()
+        """Close immediately, discarding unread records and waking a blocked `receive_frames`."""
+        self._received.clear()
         self.end(LinkFault.LOCAL)
         await trio.lowlevel.checkpoint()
 
 
 class Relays:
-    """The relayed links of one node, and what it passes on between others."""
+    """Manages a node's relayed connections, and forwards records when the node is the relay."""
 
-    def __init__(self, say: Callable[[bytes, bytes], bool], knows: Callable[[bytes], bool]) -> None:
-        """`say` queues a frame for a member, by its identity, if there is a link and room for it.
+    def __init__(
+        self, send_now: Callable[[bytes, bytes], bool], is_member: Callable[[bytes], bool]
+    ) -> None:
+        """Create the relay state of one node.
 
-        `knows` tells the identities of members.
+        Args:
+            send_now: Sends a frame to the member with the given identity key. Returns False if
+                there is no link or its queue is full.
+            is_member: Returns True if an identity key belongs to another member.
         """
-        self._knows = knows
-        self.callers: deque[tuple[bytes, RelayedCarrier]] = deque()
-        """Who has called through a relay and waits to be met, by identity."""
-        self._say = say
+        self._is_member = is_member
+        self.incoming: deque[tuple[bytes, RelayedCarrier]] = deque()
+        """Incoming relayed connections awaiting a handshake, with the initiator's identity key."""
+        self._send_now = send_now
         self._carriers: dict[tuple[bytes, bytes, int], RelayedCarrier] = {}
-        self._lent: dict[tuple[bytes, bytes], None] = {}
-        self._called_at: dict[bytes, float] = {}  # of each member, the last time that it was let
+        self._forwarded_pairs: dict[tuple[bytes, bytes], None] = {}
+        self._accepted_at: dict[bytes, float] = {}  # time of each member's last accepted connection
 
-    def open(self, relay: Link, name: str, other: bytes, *, calls: bool = True) -> RelayedCarrier:
-        """Return a carrier to another member through `relay`, which is the link with `name`."""
-        way, answers = (
-            (RelayDirection.FROM_CALLER, RelayDirection.CALLED_SAID)
-            if calls
-            else (RelayDirection.FROM_CALLED, RelayDirection.CALLER_SAID)
+    def open(
+        self, relay: Link, name: str, other: bytes, *, initiator: bool = True
+    ) -> RelayedCarrier:
+        """Return a carrier to the member `other` through `relay`, the link to the member `name`."""
+        direction, reply_direction = (
+            (RelayDirection.FROM_INITIATOR, RelayDirection.FORWARDED_FROM_RESPONDER)
+            if initiator
+            else (RelayDirection.FROM_RESPONDER, RelayDirection.FORWARDED_FROM_INITIATOR)
         )
-        key = (relay.peer, other, int(answers))
+        key = (relay.peer, other, int(reply_direction))
         if (old := self._carriers.get(key)) is not None:
             old.end(LinkFault.CLOSED)
 
-        def forget(carrier: RelayedCarrier) -> None:
+        def remove_carrier(carrier: RelayedCarrier) -> None:
             if self._carriers.get(key) is carrier:
                 del self._carriers[key]
-                self._say(relay.peer, carrier.head)
+                self._send_now(relay.peer, carrier.header)
 
-        carrier = RelayedCarrier(relay, name, relayed(way, other), forget)
+        carrier = RelayedCarrier(relay, name, relay_frame(direction, other), remove_carrier)
         self._carriers[key] = carrier
         return carrier
 
-    def take(self, relay: Link, name: str, frame: bytes) -> int:
-        """Take a frame from a neighbour, or pass it on; return what that costs, 0 if it is none."""
-        if len(frame) < HEAD_BYTES or frame[HEAD_BYTES - 1] >= len(RelayDirection):
+    def handle_frame(self, relay: Link, name: str, frame: bytes) -> int:
+        """Forward a relay frame from a peer, or deliver it to the local endpoint.
+
+        Returns:
+            The cost in bytes to charge to that peer, or 0 if the frame is malformed.
+        """
+        if len(frame) < HEADER_BYTES or frame[HEADER_BYTES - 1] >= len(RelayDirection):
             return 0
         cost = len(frame) + FRAME_COST_BYTES
-        other, way, record = frame[1:33], frame[33], frame[HEAD_BYTES:]
-        if way in {RelayDirection.FROM_CALLER, RelayDirection.FROM_CALLED}:
-            if self._say(other, relayed(RelayDirection(way + 2), relay.peer, record)):
-                self._lent[relay.peer, other] = None
+        other, direction, record = frame[1:33], frame[33], frame[HEADER_BYTES:]
+        if direction in {RelayDirection.FROM_INITIATOR, RelayDirection.FROM_RESPONDER}:
+            if self._send_now(
+                other, relay_frame(RelayDirection(direction + 2), relay.peer, record)
+            ):
+                self._forwarded_pairs[relay.peer, other] = None
             elif record:
-                self._say(relay.peer, relayed(RelayDirection(3 - way), other))
+                self._send_now(relay.peer, relay_frame(RelayDirection(3 - direction), other))
             return cost
-        cost //= ARRIVED_SHARE
-        carrier = self._carriers.get((relay.peer, other, way))
-        if carrier is None and way == RelayDirection.CALLER_SAID and record and self._knows(other):
+        cost //= DELIVERY_COST_DIVISOR
+        carrier = self._carriers.get((relay.peer, other, direction))
+        if (
+            carrier is None
+            and direction == RelayDirection.FORWARDED_FROM_INITIATOR
+            and record
+            and self._is_member(other)
+        ):
             now = trio.current_time()
-            if now < self._called_at.get(other, -math.inf) + CALL_SECONDS:
-                self._say(relay.peer, relayed(RelayDirection.FROM_CALLED, other))
+            if now < self._accepted_at.get(other, -math.inf) + HANDSHAKE_INTERVAL_SECONDS:
+                self._send_now(relay.peer, relay_frame(RelayDirection.FROM_RESPONDER, other))
                 return cost
-            self._called_at[other] = now
-            cost += CALL_COST_BYTES
-            carrier = self.open(relay, name, other, calls=False)
-            self.callers.append((other, carrier))
+            self._accepted_at[other] = now
+            cost += HANDSHAKE_COST_BYTES
+            carrier = self.open(relay, name, other, initiator=False)
+            self.incoming.append((other, carrier))
         if carrier is not None:
-            carrier.take(record)
+            carrier.deliver(record)
         return cost
 
-    def lost(self, relay: Link, *, is_gone: bool) -> None:
-        """Take note that a link has ended; if its member is gone, tell those whom it had reached so."""
-        for carrier in [one for one in self._carriers.values() if one.relay is relay]:
-            carrier.end(LinkFault.CUT)
+    def on_link_closed(self, relay: Link, *, is_disconnected: bool) -> None:
+        """Close the relayed connections that ran over a link that has closed.
+
+        If the link's member is now disconnected, also notify every peer to which this node was
+        relaying for that member.
+        """
+        for carrier in [
+            candidate for candidate in self._carriers.values() if candidate.relay is relay
+        ]:
+            carrier.end(LinkFault.BROKEN)
         member = relay.peer
-        for pair in [pair for pair in self._lent if is_gone and member in pair]:
-            del self._lent[pair]
+        for pair in [pair for pair in self._forwarded_pairs if is_disconnected and member in pair]:
+            del self._forwarded_pairs[pair]
             other = pair[0] if pair[1] == member else pair[1]
-            self._say(other, relayed(RelayDirection.CALLER_SAID, member))
-            self._say(other, relayed(RelayDirection.CALLED_SAID, member))
+            self._send_now(other, relay_frame(RelayDirection.FORWARDED_FROM_INITIATOR, member))
+            self._send_now(other, relay_frame(RelayDirection.FORWARDED_FROM_RESPONDER, member))

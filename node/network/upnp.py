@@ -1,7 +1,7 @@
-"""What the home router does for a node if it is asked, by UPnP: pass a port on to this computer.
+"""UPnP port mapping on the local NAT router.
 
-That needs the extra `router`. Without it, or where a router does not listen, nothing is lost: members
-still reach each other through one of them that can be reached (PROTOCOL 14.2, 14.3).
+This requires the optional `router` extra. Without it, or if the router does not support UPnP,
+members can still connect through any one member that is reachable (PROTOCOL 14.2, 14.3).
 """
 
 import importlib.util
@@ -11,93 +11,101 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from node.network.mdns import MOVED_SECONDS, lan_address
+from node.network.mdns import ADDRESS_POLL_SECONDS, lan_address
 from transport.base import Address
 
 log = logging.getLogger(__name__)
 
-SEARCH_MS = 1_000
-"""How long routers have to say that they are there."""
+DISCOVERY_TIMEOUT_MS = 1_000
+"""How long to wait for routers to respond to UPnP discovery."""
 LEASE_SECONDS = 3_600
-"""For so long the router passes the port on. Some forget it when they are restarted."""
+"""Lease time of a port mapping. Some routers also lose their mappings on a restart."""
 
 
 def is_installed() -> bool:
-    """Say whether routers can be asked: that is an extra, `router`."""
+    """Return True if UPnP support (the optional `router` extra) is installed."""
     return importlib.util.find_spec("miniupnpc") is not None
 
 
-def are_private_addresses(places: Sequence[Address]) -> bool:
-    """Say whether only computers of one network reach these places, and others than this one do."""
-    if any(place.is_routable for place in places):
+def are_private_addresses(addresses: Sequence[Address]) -> bool:
+    """Return True if all addresses are LAN addresses: none is public and none is loopback."""
+    if any(address.is_routable for address in addresses):
         return False
-    return not any(place.is_here for place in places)
+    return not any(address.is_loopback for address in addresses)
 
 
-def unreachable_warning(places: Sequence[Address], way_out: str) -> str:
-    """Return one sentence for who invites to places that only this network reaches, else nothing.
+def unreachable_warning(addresses: Sequence[Address], alternative: str) -> str:
+    """Return a warning if an invite's addresses work only on the LAN, otherwise "".
 
-    `way_out` is what somebody may do instead whom all can reach.
+    `alternative` completes the sentence "have a reachable player ...", for example with "open the
+    table".
     """
-    if not are_private_addresses(places):
+    if not are_private_addresses(addresses):
         return ""
-    place = places[0]
-    todo = (
-        f"let it pass on port {place.port}, TCP and UDP, to {place.host} and name its outside address with "
-        "--public"
+    address = addresses[0]
+    advice = (
+        f"forward port {address.port} (TCP and UDP) to {address.host} on your router and pass "
+        "its public address with --public"
         if is_installed()
-        else "install what asks it to let them in, pip install 'bitcraps[router]'"
+        else "install automatic port forwarding with pip install 'bitcraps[router]'"
     )
-    return (
-        f"Players elsewhere cannot join here, for a router keeps them out: {todo}, "
-        f"or let one of you whom all can reach {way_out}."
-    )
+    return f"Remote players can't reach you: {advice}, or have a reachable player {alternative}."
 
 
-async def maintain_port_mapping(listen: Address, tell: Callable[[Address | None], None]) -> None:
-    """Have the home router let others in while a node runs, wherever its computer comes.
+async def maintain_port_mapping(
+    listen: Address, on_change: Callable[[Address | None], None]
+) -> None:
+    """Keep a UPnP port mapping open until cancelled.
 
-    `tell` learns where that leads from outside, None while nothing does.
+    The mapping is renewed after half of its lease, and whenever the LAN address changes.
+
+    Args:
+        listen: The address on which this node listens.
+        on_change: Called after each attempt with the external address, or None if it failed.
     """
     while is_installed():
-        place = lan_address(listen)
-        tell(None if place is None else await add_port_mapping(place.port))
+        address = lan_address(listen)
+        on_change(None if address is None else await add_port_mapping(address.port))
         renew_at = trio.current_time() + LEASE_SECONDS / 2
-        while lan_address(listen) == place and trio.current_time() < renew_at:  # noqa: ASYNC110
-            await trio.sleep(MOVED_SECONDS)
+        while lan_address(listen) == address and trio.current_time() < renew_at:  # noqa: ASYNC110
+            await trio.sleep(ADDRESS_POLL_SECONDS)
 
 
 async def add_port_mapping(port: int, interface: str = "") -> Address | None:
-    """Have TCP and UDP of a port passed on to this computer; return where that leads from outside.
+    """Map a TCP and UDP port on the router to this computer, and return the external address.
 
-    None if no router does it, or if that is behind another one itself. `interface` is the own address
-    towards it, if the system is not to choose.
+    Args:
+        port: The port number, used both externally and internally.
+        interface: The local address that faces the router; "" lets the system choose.
+
+    Returns:
+        None if no router created the mapping, or if the router is itself behind another NAT.
     """
     if not is_installed():
         return None
-    host = await trio.to_thread.run_sync(_ask, port, interface, abandon_on_cancel=True)
-    place = Address(host, port)
-    if host and not place.is_routable:
-        log.info("the router is behind another one address=%s", host)
+    host = await trio.to_thread.run_sync(_request_mapping, port, interface, abandon_on_cancel=True)
+    address = Address(host, port)
+    if host and not address.is_routable:
+        log.info("UPnP router is behind another NAT address=%s", host)
         return None
-    return place if host else None
+    return address if host else None
 
 
 async def find_router() -> str | None:
-    """Return the address outside of a router that can be asked, None if there is none; it is asked nothing."""
+    """Return the external IP address of a UPnP router, or None if there is none. Maps no port."""
     if not is_installed():
         return None
-    return await trio.to_thread.run_sync(_ask, 0, "", abandon_on_cancel=True) or None
+    return await trio.to_thread.run_sync(_request_mapping, 0, "", abandon_on_cancel=True) or None
 
 
-def _ask(port: int, interface: str) -> str:
-    """Return the router's address outside once it passes the port on, "" if it does not.
+def _request_mapping(port: int, interface: str) -> str:
+    """Map `port` on the router and return its external IP address, or "" on failure. Blocks.
 
-    Port 0 asks for none.
+    With port 0, only the address is queried.
     """
     import miniupnpc
 
-    router = miniupnpc.UPnP(multicastif=interface or None, discoverdelay=SEARCH_MS)
+    router = miniupnpc.UPnP(multicastif=interface or None, discoverdelay=DISCOVERY_TIMEOUT_MS)
     try:
         router.discover()
         router.selectigd()
@@ -106,8 +114,8 @@ def _ask(port: int, interface: str) -> str:
                 port, protocol, router.lanaddr, port, "BitCraps", "", LEASE_SECONDS
             )
         return str(ipaddress.IPv4Address(router.externalipaddress()))
-    except Exception as error:  # noqa: BLE001  (the library raises nothing else)
-        # Its word for a search that nobody has answered is "Success".
-        reason = "none has answered" if str(error) == "Success" else error
-        log.info("no router passes on port=%d reason=%s", port, reason)
+    except Exception as error:  # noqa: BLE001  (miniupnpc raises bare Exception)
+        # miniupnpc reports a discovery without any response as "Success".
+        reason = "no router responded" if str(error) == "Success" else error
+        log.info("UPnP port mapping failed port=%d reason=%s", port, reason)
         return ""

@@ -1,1 +1,1 @@
-"""What anybody can check without trusting a node: bets, rolls, receipts, whole folders."""
+"""Third-party verification of bets, rolls, receipts and whole data directories."""

@@ -1,8 +1,9 @@
-"""Checks what somebody shows: a proof, or the whole folder of a node, trusting the table id alone.
+"""Verify a proof file or a node's whole data directory, trusting only the table id.
 
-A folder is executed again from the first block (`node/proofs/replay.py`); then what the node stored beside
-its blocks is held against that: rolls, snapshot, its own votes. The hashes that the store keeps for
-its own sake are no evidence, only a sign of a damaged disk, so they come last.
+To audit a data directory, its chain is re-executed from the first block (`node/proofs/replay.py`).
+The stored rolls, the snapshot and the node's own votes are then compared with the result. The
+store's internal checksums are checked last, because they only detect disk corruption and prove
+nothing to a third party.
 """
 
 from collections.abc import Callable, Iterator
@@ -20,7 +21,7 @@ from consensus.crypto.signing import (
     verify_envelope,
 )
 from consensus.encoding import DecodeError, decode_as
-from consensus.light_client import Trusted
+from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import SnapshotLogged
 from consensus.protocol.messages import VoteKind, VotePayload
 from node.errors import OperatorError
@@ -32,33 +33,36 @@ from node.proofs.replay import (
     finality_of,
     replay,
 )
-from node.proofs.verifier import BUNDLE_BYTES_MAX, Proved, check_bundle, read_terms
-from node.replica.membership import founders_of, offence_text
+from node.proofs.verifier import BUNDLE_BYTES_MAX, VerifiedBundle, check_bundle, read_table_params
+from node.replica.membership import genesis_members, offence_text
 from node.replica.state import ChainContext, encode_snapshot
 from node.storage.config import DataDir
-from node.storage.journal import open_to_read
+from node.storage.journal import open_for_reading
 from node.storage.store import Store
 from node.storage.table_file import Table, load_table
 
 T = TypeVar("T")
 
 
-class CountedVerify:
-    """The one verifier, counting what passes it."""
+class CountingVerify:
+    """Signature verification function that counts how often it is called."""
 
     def __init__(self) -> None:
-        """Start at none."""
+        """Start the count at zero."""
         self.count = 0
 
     def __call__(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        """Say whether the signature is acceptable."""
+        """Return True if `signature` is a valid signature of `message` under `key`."""
         self.count += 1
         return verify(key, message, signature)
 
 
 @dataclass(frozen=True, slots=True)
 class Conviction:
-    """A member that a block proves to have cheated, and what it did, as the end of a sentence."""
+    """A member whose offence is proven by evidence in the block at `height`.
+
+    `offence` is a verb phrase that can follow the member's name in a message.
+    """
 
     height: int
     name: str
@@ -66,8 +70,8 @@ class Conviction:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Audited:
-    """What a whole folder was found to hold."""
+class AuditResult:
+    """Result of a successful data directory audit: counts of everything that was verified."""
 
     table: Table
     blocks: int
@@ -80,12 +84,16 @@ class Audited:
     convictions: tuple[Conviction, ...]
 
 
-def audit_file(path: Path, table_id: bytes | None) -> Proved:
-    """Return what a file with a proof proves.
+def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
+    """Verify the proof bundle in a file and return the facts that it proves.
+
+    Args:
+        path: The proof file.
+        table_id: The chain id that the proof must belong to, or None to accept any table.
 
     Raises:
-        RefutedError: Something in it is wrong, or it is about another table.
-        MissingError: It is no proof, cut off, or cannot be read.
+        RefutedError: The proof is invalid or belongs to another table.
+        MissingError: The file is unreadable, truncated or not a proof.
     """
     try:
         with path.open("rb") as stream:
@@ -93,189 +101,219 @@ def audit_file(path: Path, table_id: bytes | None) -> Proved:
     except OSError as error:
         raise MissingError(f"cannot read {path}: {error.strerror}") from None
     if len(data) > BUNDLE_BYTES_MAX:
-        raise MissingError(f"{path} is longer than {BUNDLE_BYTES_MAX} bytes: no proof of BitCraps")
-    proved = check_bundle(data, verify)
-    _check_id(proved.table, table_id)
-    return proved
+        raise MissingError(
+            f"{path} is not a BitCraps proof: it is longer than {BUNDLE_BYTES_MAX} bytes"
+        )
+    proof = check_bundle(data, verify)
+    _check_table_id(proof.table, table_id)
+    return proof
 
 
-def audit_folder(
+def audit_data_dir(
     root: Path,
     table_id: bytes | None,
-    watch: Callable[[StoredChain], AbstractContextManager[StoredChain]] = nullcontext,
-) -> Audited:
-    """Return what the folder of a node holds, every block of it checked and executed again.
+    wrap_chain: Callable[[StoredChain], AbstractContextManager[StoredChain]] = nullcontext,
+) -> AuditResult:
+    """Verify and re-execute every block in a node's data directory.
 
-    That takes up to a millisecond a block: `watch` may show how far the chain was read.
+    This takes up to a millisecond per block.
+
+    Args:
+        root: The data directory.
+        table_id: The chain id that the directory must belong to, or None to accept any table.
+        wrap_chain: Wraps the chain while it is read, for example to show a progress bar.
 
     Raises:
-        RefutedError: A block, roll, vote or snapshot is not what it should be; says where.
-        MissingError: Something is missing or damaged; says what.
+        RefutedError: A block, roll, vote or snapshot is invalid. The message identifies it.
+        MissingError: Data is missing or corrupt. The message identifies it.
     """
-    with _damage_named("the folder"):
+    with _missing_on_error("the data directory"):
         table = load_table(DataDir(root).table)
-        _check_id(table, table_id)
-        store = open_to_read(root)
+        _check_table_id(table, table_id)
+        store = open_for_reading(root)
     try:
         if store.chain_id != table.chain_id:
-            raise RefutedError(f"the store is of table {store.chain_id.hex()}, the terms are not")
-        counted = CountedVerify()
-        terms = terms_of(table, counted)
-        with watch(chain_of_store(store)) as chain:
-            audited = _Audit(store, table, terms, chain, counted).run()
-        with _damage_named("the store"):
+            raise RefutedError(
+                f"the store belongs to table {store.chain_id.hex()}, which does not match the "
+                "table file"
+            )
+        counting_verify = CountingVerify()
+        context = chain_context_of(table, counting_verify)
+        with wrap_chain(chain_of_store(store)) as chain:
+            result = _Audit(store, table, context, chain, counting_verify).run()
+        with _missing_on_error("the store"):
             store.check()
-        return audited
+        return result
     finally:
         store.close()
 
 
-def terms_of(table: Table, check: Verify = verify) -> ChainContext:
-    """Return the terms of a table; raises `MissingError` if this version knows no such terms."""
-    params, _ = read_terms(table.descriptor)
-    return ChainContext(table.chain_id, params, check)
+def chain_context_of(table: Table, verify_signature: Verify = verify) -> ChainContext:
+    """Return the context needed to execute a table's chain.
+
+    Raises:
+        MissingError: This version cannot read the table parameters.
+        RefutedError: The table parameters are invalid.
+    """
+    params, _ = read_table_params(table.descriptor)
+    return ChainContext(table.chain_id, params, verify_signature)
 
 
 def chain_of_store(store: Store) -> StoredChain:
-    """Return the chain of a store; what is damaged is missing, and the place is named."""
-    with _damage_named("the store"):
+    """Return a view of a store's chain whose reads raise `MissingError` on corrupt data."""
+    with _missing_on_error("the store"):
         newest = store.final_height()
-        seals = {one.epoch: one.certificate for one in store.load().seals}
+        seals = {seal.epoch: seal.certificate for seal in store.load().seals}
 
-    def named(what: str, read: Callable[[], T]) -> T:
-        with _damage_named(what):
+    def read_or_raise(item_name: str, read: Callable[[], T]) -> T:
+        with _missing_on_error(item_name):
             return read()
 
     return StoredChain(
         newest=newest,
-        final=lambda height: named(f"block {height}", lambda: store.final(height)),
-        block=lambda hash_: named(f"block {hash_.hex()[:16]}…", lambda: store.block(hash_)),
+        final=lambda height: read_or_raise(f"block {height}", lambda: store.final(height)),
+        block=lambda hash_: read_or_raise(f"block {hash_.hex()[:16]}…", lambda: store.block(hash_)),
         seals=seals,
     )
 
 
-def _check_id(table: Table, table_id: bytes | None) -> None:
+def _check_table_id(table: Table, table_id: bytes | None) -> None:
     if table_id is not None and table.chain_id != table_id:
-        raise RefutedError(f"this is about table {table.chain_id.hex()}, not {table_id.hex()}")
+        raise RefutedError(
+            f"the data belongs to table {table.chain_id.hex()}, not {table_id.hex()}"
+        )
 
 
 @contextmanager
-def _damage_named(what: str) -> Iterator[None]:
-    """Turn what cannot be read into what is missing, with its place."""
+def _missing_on_error(item_name: str) -> Iterator[None]:
+    """Convert a storage error to a `MissingError` that names the unreadable item."""
     try:
         yield
     except OperatorError as error:
-        raise MissingError(f"{what} cannot be read: {error}") from None
+        raise MissingError(f"{item_name} cannot be read: {error}") from None
 
 
 class _Audit:
-    """One folder being checked."""
+    """State of one data directory audit."""
 
     def __init__(
         self,
         store: Store,
         table: Table,
-        terms: ChainContext,
+        context: ChainContext,
         chain: StoredChain,
-        counted: CountedVerify,
+        counting_verify: CountingVerify,
     ) -> None:
-        self._store, self._table, self._terms, self._chain = store, table, terms, chain
-        self._counted = counted
+        self._store, self._table, self._context, self._chain = store, table, context, chain
+        self._counting_verify = counting_verify
         self._rolls: dict[tuple[int, int], tuple[int, bytes]] = {}
         self._actions = self._payouts = 0
-        self._voters: dict[int, Trusted] = {}
+        self._epochs: dict[int, TrustedEpoch] = {}
         self._convictions: list[Conviction] = []
 
-    def run(self) -> Audited:
-        members, voters = founders_of(self._table.descriptor), self._table.descriptor.validators
-        with _damage_named("the snapshot"):
+    def run(self) -> AuditResult:
+        members, validators = (
+            genesis_members(self._table.descriptor),
+            self._table.descriptor.validators,
+        )
+        with _missing_on_error("the snapshot"):
             snapshot = self._store.snapshot()
         last: ReplayedBlock | None = None
-        for step in replay(self._terms, members, voters, self._chain):
-            self._take(step, snapshot)
-            last = step
+        for block in replay(self._context, members, validators, self._chain):
+            self._check_block(block, snapshot)
+            last = block
         if last is None:
-            raise MissingError("there is no block yet, so there is nothing to prove")
+            raise MissingError("the chain has no blocks yet, so there is nothing to verify")
         self._check_newest()
         self._compare_rolls()
         self._check_votes()
-        return Audited(
+        return AuditResult(
             table=self._table,
             blocks=self._chain.newest,
-            epochs=len(self._voters),
+            epochs=len(self._epochs),
             actions=self._actions,
             rolls=len(self._rolls),
             payouts=self._payouts,
             chips=last.state.game.minted,
-            signatures=self._counted.count,
+            signatures=self._counting_verify.count,
             convictions=tuple(self._convictions),
         )
 
-    def _take(self, step: ReplayedBlock, snapshot: SnapshotLogged | None) -> None:
-        state, height = step.state, step.header.height
-        self._voters.setdefault(step.trusted.epoch, step.trusted)
-        self._actions += len(step.body.actions)
-        for result, proved in zip(state.result.rolls, state.rolls, strict=True):
+    def _check_block(self, block: ReplayedBlock, snapshot: SnapshotLogged | None) -> None:
+        state, height = block.state, block.header.height
+        self._epochs.setdefault(block.trusted.epoch, block.trusted)
+        self._actions += len(block.body.actions)
+        for result, proof in zip(state.result.rolls, state.rolls, strict=True):
             self._payouts += len(result.bets)
-            self._rolls[result.serial, result.number] = (height, proved.proof)
-        for old, new in zip(step.before.membership.members, state.membership.members, strict=False):
-            if new.cheated and not old.cheated:
+            self._rolls[result.serial, result.number] = (height, proof.proof)
+        for old, new in zip(
+            block.before.membership.members, state.membership.members, strict=False
+        ):
+            if new.offence and not old.offence:
                 self._convictions.append(Conviction(height, new.nickname, offence_text(new)))
         if snapshot is None or snapshot.height != height:
             return
-        if (snapshot.hash, snapshot.state) != (step.final.hash, encode_snapshot(state)):
-            raise RefutedError(f"block {height}: the stored snapshot is not the state behind it")
+        if (snapshot.hash, snapshot.state) != (block.final.hash, encode_snapshot(state)):
+            raise RefutedError(
+                f"block {height}: the stored snapshot differs from the state after this block"
+            )
 
     def _check_newest(self) -> None:
-        """The newest block is final by itself, so all below are: each names its parent.
+        """Check that the newest block has a finalization.
 
-        Every certificate on the way here was checked.
+        Each block contains its parent's hash, so all earlier blocks are then final too. The
+        certificates themselves were verified during re-execution.
         """
         newest = self._chain.newest
         if finality_of(self._chain, newest) is None:
             raise MissingError(
-                f"no certificate here shows block {newest} final: start the node for a moment"
+                f"no stored certificate shows that block {newest} is final; run the node "
+                "briefly and try again"
             )
 
     def _compare_rolls(self) -> None:
         stored = {}
-        with _damage_named("the stored rolls"):
+        with _missing_on_error("the stored rolls"):
             for roll in self._store.rolls():
                 stored[roll.session, roll.number] = (roll.height, roll.proof)
-        for (session, number), there in stored.items():
-            if self._rolls.get((session, number)) != there:
+        for (session, number), stored_roll in stored.items():
+            if self._rolls.get((session, number)) != stored_roll:
                 raise RefutedError(
-                    f"block {there[0]}: the stored proof of roll {number} of game {session} is not "
-                    "that of the blocks"
+                    f"block {stored_roll[0]}: the stored proof of roll {number} of game "
+                    f"{session} does not match the chain"
                 )
         if len(stored) < len(self._rolls):
             raise MissingError(f"{len(self._rolls) - len(stored)} stored rolls are missing")
 
     def _check_votes(self) -> None:
-        """Check the node's own votes that it still keeps: signed, and none against another."""
-        with _damage_named("the stored votes"):
+        """Check that the node's stored votes are validly signed and do not conflict."""
+        with _missing_on_error("the stored votes"):
             votes = self._store.load().votes
-        given: dict[tuple[int, int], set[int]] = {}
+        kinds_by_view: dict[tuple[int, int], set[int]] = {}
         for vote in votes:
-            where = f"the own vote of view {vote.view} in epoch {vote.epoch}"
-            trusted = self._voters.get(vote.epoch)
+            vote_label = f"the node's stored vote for view {vote.view} of epoch {vote.epoch}"
+            trusted = self._epochs.get(vote.epoch)
             if trusted is None:
-                continue  # of the epoch that a seal at the top begins
+                continue  # The newest block is a seal, and this vote is for the next epoch.
             try:
                 envelope = parse_envelope(vote.envelope)
                 payload = decode_as(envelope.payload, VotePayload)
             except DecodeError as error:
-                raise RefutedError(f"{where} does not parse: {error}") from None
+                raise RefutedError(f"{vote_label} is malformed: {error}") from None
             signer = trusted.validators.index_of_kid.get(envelope.kid)
             fields = (vote.kind, vote.epoch, vote.view, vote.digest)
             if signer is None or payload != VotePayload(*fields):
-                raise RefutedError(f"{where} is another one")
+                raise RefutedError(
+                    f"{vote_label} has an unknown signer or does not match its signed payload"
+                )
             key = trusted.validators.keys[signer]
             if not verify_envelope(
-                self._terms.verify, key, Domain.VOTE, self._terms.chain_id, envelope
+                self._context.verify, key, Domain.VOTE, self._context.chain_id, envelope
             ):
-                raise RefutedError(f"{where} is not signed")
-            given.setdefault((vote.epoch, vote.view), set()).add(vote.kind)
-        for (epoch, view), kinds in given.items():
+                raise RefutedError(f"{vote_label} has an invalid signature")
+            kinds_by_view.setdefault((vote.epoch, vote.view), set()).add(vote.kind)
+        for (epoch, view), kinds in kinds_by_view.items():
             if {VoteKind.NULLIFY, VoteKind.FINALIZE} <= kinds:
-                raise RefutedError(f"two votes of view {view} in epoch {epoch} exclude each other")
+                raise RefutedError(
+                    f"the node stored conflicting votes for view {view} of epoch {epoch}"
+                )

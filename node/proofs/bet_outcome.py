@@ -1,9 +1,11 @@
-"""How a bet ended, from proved rolls and layouts alone: for each bet there is one end (PROTOCOL 9.4).
+"""Determine how a bet ended, using only proved rolls and layouts (PROTOCOL 9.4).
 
-That is the first roll behind the operation that decided the bet, or the block in which it came down
-before. Every bet on a layout says since when no roll has done anything to it (`Bet.id`). So where it
-lies unchanged since the operation, nothing happened to it in between, and nothing in between has to
-be shown. A roll that moved it is the next thing since when it has to lie unchanged.
+Each bet has exactly one provable end: the first roll after its operation that decided it, or the
+block in which it was taken down before that.
+
+A bet on the layout records the chain position since which no roll has affected it (`Bet.id`). If
+that position is not after the operation, no roll in between affected the bet, so a proof can omit
+those rolls. After a roll moves the bet, the same check continues from that roll.
 """
 
 from collections.abc import Sequence
@@ -17,10 +19,10 @@ from node.proofs.replay import RefutedError
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class BetName:
-    """What a bet is called: the operation at `index` of a block placed it.
+class BetId:
+    """Identifier of a bet: the height of a block and the index of the operation in it.
 
-    Where that placed several at once, `part` says which of them, from 0 on.
+    If the operation placed several bets, `part` is the zero-based index of one of them.
     """
 
     height: int
@@ -29,13 +31,13 @@ class BetName:
 
     @property
     def text(self) -> str:
-        """The name as it is typed."""
+        """The id as users type it: `HEIGHT.INDEX` or `HEIGHT.INDEX.PART`."""
         return f"{self.height}.{self.index}" + ("" if self.part is None else f".{self.part}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProvedGame:
-    """The game in a slot of the table behind a block, None if there was none."""
+    """Verified state of a session slot after a block; `session` is None for an empty slot."""
 
     height: int
     slot: int
@@ -44,100 +46,116 @@ class ProvedGame:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProvedRoll:
-    """A roll that the block at `height` settled, and the game as betting had closed."""
+    """A verified roll, settled at `height`, with the session's state when betting closed."""
 
     height: int
     result: RollResult
     game: ProvedGame
 
 
-class BetTrail:
-    """A bet on its way: where its chips lie, and since when no roll did anything to them."""
+class BetTracker:
+    """Tracks one bet through rolls and checks that no roll that affected it is omitted."""
 
-    def __init__(self, player: int, placed: PlaceBet, name: BetName) -> None:
-        """Start where the named operation put chips on a bet."""
+    def __init__(self, player: int, placed: PlaceBet, bet_id: BetId) -> None:
+        """Start tracking at the operation `bet_id`, in which `player` made the bet `placed`."""
         self._player, self._slot = player, placed.session
         self._key = BetKey(placed.kind, placed.number)
-        self._since = ordinal(name.height, name.index)
-        self.height = name.height
-        """Of the last block in which something happened to the bet, at the end that of the end."""
+        self._unchanged_since = ordinal(bet_id.height, bet_id.index)
+        self.height = bet_id.height
+        """Height of the last block that affected the bet; finally, the block where it ended."""
         self.stake = placed.amount
-        """All that lay on the bet when it was last seen."""
+        """Total stake on the bet in the last layout that contained it."""
         self.rows: list[BetResult] = []
-        """What rolls did to it."""
-        self._is_spared = False
+        """The bet's result in each roll that affected it."""
+        self._last_roll_had_no_effect = False
 
     @property
     def is_decided(self) -> bool:
-        """Whether a roll ended the bet. What stays up of it then is another one."""
+        """True if a roll decided the bet. Chips that stay up afterward count as a new bet."""
         return bool(self.rows) and is_decided(self.rows[-1])
 
     def find(self, game: ProvedGame) -> Bet | None:
-        """Return the bet if it lies there, and no roll did anything to it before."""
+        """Return the bet from a session's layout, or None if it is not there.
+
+        Also returns None if a roll that this tracker has not seen affected the bet.
+        """
         if game.slot != self._slot or game.session is None:
             return None
         index = game.session.seat_of.get(self._player)
         seat = None if index is None else game.session.seats[index]
         bet = None if seat is None else seat.bets.get(self._key)
-        return bet if bet is not None and bet.id <= self._since < ordinal(game.height + 1) else None
+        return (
+            bet
+            if bet is not None and bet.id <= self._unchanged_since < ordinal(game.height + 1)
+            else None
+        )
 
-    def follow(self, roll: ProvedRoll) -> None:
-        """Go through a roll; `RefutedError` if the bet did not lie there untouched.
+    def apply_roll(self, roll: ProvedRoll) -> None:
+        """Apply the next roll of a proof to the bet.
 
-        One that did nothing to the bet can only be the last, when the bet came down right behind it.
+        A roll that did not affect the bet is allowed only as the last one, for a bet that was taken
+        down immediately after it.
+
+        Raises:
+            RefutedError: The bet was already decided, or was not on the layout unchanged when
+                betting closed.
         """
         if self.is_decided:
             raise RefutedError(f"the bet was decided before roll {roll.result.number}")
-        if self._is_spared:
-            raise RefutedError(f"the roll before roll {roll.result.number} did nothing to the bet")
-        self._see(roll.game)
+        if self._last_roll_had_no_effect:
+            raise RefutedError(f"the roll before roll {roll.result.number} did not affect the bet")
+        self._require_on_layout(roll.game)
         row = self.row_of(roll.result)
-        self._is_spared = row is None
+        self._last_roll_had_no_effect = row is None
         if row is not None:
             self.rows.append(row)
             self._key = BetKey(row.new_kind, row.new_number)
-        self._since, self.height = ordinal(roll.height), roll.height
+        self._unchanged_since, self.height = ordinal(roll.height), roll.height
 
     def row_of(self, result: RollResult) -> BetResult | None:
-        """Return what a roll of the game did to the bet, None if nothing."""
-        name = (self._player, *self._key)
+        """Return the bet's entry in a roll result, or None if the roll did not affect it."""
+        row_key = (self._player, *self._key)
         return next(
-            (row for row in result.bets if (row.player, row.kind, row.number) == name), None
+            (row for row in result.bets if (row.player, row.kind, row.number) == row_key), None
         )
 
-    def end(self, down: Sequence[ProvedGame]) -> None:
-        """See that a roll decided the bet or else, in these games, that it came down before one did.
+    def check_end(self, down: Sequence[ProvedGame]) -> None:
+        """Check that a roll decided the bet, or that `down` shows that it was taken down.
 
-        The last game is that behind the block in which it came down. If nothing else is known to have
-        happened to the bet there, the one behind the block before comes first.
+        Args:
+            down: Empty for a decided bet. Otherwise the last item is the session after the block in
+                which the bet was taken down. Unless the bet was placed or last affected in that
+                block, the session after the previous block comes first.
 
         Raises:
-            RefutedError: That is not shown.
+            RefutedError: The rolls and layouts do not show how the bet ended.
         """
         if self.is_decided and down:
-            raise RefutedError("a roll decided the bet, so it did not come down")
+            raise RefutedError("a roll decided the bet, so it was not taken down")
         if self.is_decided:
             return
         if not down:
-            raise RefutedError("nothing shows how the bet ended")
+            raise RefutedError("the proof does not show how the bet ended")
         *before, after = down
         for game in before:
-            self._see(game)
+            self._require_on_layout(game)
             if game.session is not None and game.session.phase == Phase.CLOSED:
-                raise RefutedError("the dice were out, and nothing shows what they did to the bet")
+                raise RefutedError("betting had closed, but the proof omits the pending roll")
             self.height = game.height + 1
         if (after.height, after.slot) != (self.height, self._slot):
-            raise RefutedError(f"block {after.height} is not where the bet may have come down")
+            raise RefutedError(
+                f"the layout of block {after.height} cannot show that the bet was taken down"
+            )
         if self.find(after) is not None:
-            raise RefutedError(f"the bet still lies there behind block {after.height}")
+            raise RefutedError(f"the bet is still on the layout after block {after.height}")
 
-    def _see(self, game: ProvedGame) -> None:
+    def _require_on_layout(self, game: ProvedGame) -> None:
         bet = self.find(game)
         if bet is None:
-            raise RefutedError(f"this bet does not lie on the layout of block {game.height}")
+            raise RefutedError(f"the bet is not on the layout of block {game.height}")
         self.stake = bet.stake
 
 
 def is_decided(row: BetResult) -> bool:
-    """Say whether a roll won, lost or gave back a bet, and did not only move it."""
+    """Return True if a roll won, lost or pushed the bet, rather than only moving it."""
     return bool(row.lost or row.profit or row.returned)

@@ -1,4 +1,4 @@
-"""What a page needs to check a final block itself (PROTOCOL 9.4): read from a node's own folder."""
+"""Read from a data directory the proof with which the web UI verifies a block (PROTOCOL 9.4)."""
 
 from contextlib import closing
 from pathlib import Path
@@ -16,18 +16,21 @@ from node.storage.store import Store
 
 
 def prove_block(
-    folder: Path, terms: Descriptor, result: BlockResult
+    data_dir: Path, descriptor: Descriptor, result: BlockResult
 ) -> tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]:
-    """Return the terms of the table, the step over each seal, what shows what a block did, and its rolls.
+    """Return the data that a light client needs to verify the results of one block.
 
-    What shows it is `[final-header, [leaf, ...]]` with all leaves under the block's receipts root. Of each
-    roll it is the proof that gives its dice.
+    Returns:
+        The encoded table descriptor, the epoch change proof of each seal, the block proof, and the
+        roll proof of each roll that the block settled. The block proof is `[final-header, [leaf,
+        ...]]`, with every leaf under the block's receipts root.
 
     Raises:
-        OperatorError: No certificate here shows that the block is final.
+        OperatorError: The store lacks one of the block's rolls, or a certificate that shows that
+            the block is final.
     """
-    with closing(Store(folder)) as store:
-        seals = store.every(SealLogged)
+    with closing(Store(data_dir)) as store:
+        seals = store.all_records(SealLogged)
         chain = StoredChain(
             newest=store.final_height(),
             final=store.final,
@@ -35,18 +38,20 @@ def prove_block(
             seals={seal.epoch: seal.certificate for seal in seals},
         )
         final = finality_of(chain, result.height)
-        found = [store.roll(roll.serial, roll.number) for roll in result.rolls]
-    rolls = [roll.proof for roll in found if roll is not None]
-    if len(rolls) < len(found):
-        raise OperatorError(f"not every roll of block {result.height} is at hand")
+        stored_rolls = [store.roll(roll.serial, roll.number) for roll in result.rolls]
+    rolls = [roll.proof for roll in stored_rolls if roll is not None]
+    if len(rolls) < len(stored_rolls):
+        raise OperatorError(f"a roll of block {result.height} is missing from the store")
     if final is None:
-        raise OperatorError(f"no certificate here shows that block {result.height} is final")
+        raise OperatorError(f"no stored certificate shows that block {result.height} is final")
     leaves = receipt_leaves(result)
     tree = MerkleTree(leaves)
-    shown = [Leaf(len(leaves), at, leaf, tree.proof(at)) for at, leaf in enumerate(leaves)]
+    proved_leaves = [
+        Leaf(len(leaves), index, leaf, tree.proof(index)) for index, leaf in enumerate(leaves)
+    ]
     return (
-        encode(terms),
+        encode(descriptor),
         tuple(seal.step for seal in seals),
-        encode([final, shown]),
+        encode([final, proved_leaves]),
         tuple(rolls),
     )

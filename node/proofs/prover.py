@@ -1,4 +1,7 @@
-"""Makes proofs for strangers from somebody's own chain, by executing it again (`node/proofs/verifier.py`)."""
+"""Build proofs for third parties by re-executing a node's own chain.
+
+`node/proofs/verifier.py` defines the proof format and verifies it.
+"""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -6,19 +9,19 @@ from dataclasses import dataclass
 from consensus.beacon.block_items import SETTLE_KIND, Settle
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as, encode
-from consensus.light_client import FinalHeader, Trusted
+from consensus.light_client import FinalHeader, TrustedEpoch
 from consensus.protocol.messages import BlockFlag, body_leaves
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import Receipt, RollResult
 from node.game.rules import BetKey
-from node.proofs.bet_outcome import BetName, BetTrail, ProvedGame, ProvedRoll
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import MissingError, ReplayedBlock, StoredChain, finality_of, replay
 from node.proofs.verifier import MAGIC, Bundle, GamePart, RollPart
-from node.replica.epoch_change import EpochChange, leaf_of, member_leaves, step_of
-from node.replica.execution import kind_of
-from node.replica.membership import Member, founders_of
+from node.replica.epoch_change import EpochChange, build_epoch_change, leaf_of, member_leaves
+from node.replica.execution import item_kind
+from node.replica.membership import Member, genesis_members
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import (
     RECEIPTS_PER_LEAF,
@@ -30,121 +33,129 @@ from node.replica.state import (
 from node.storage.table_file import Table
 
 
-def prove_bet(table: Table, terms: ChainContext, chain: StoredChain, name: BetName) -> bytes:
-    """Return the proof of how a bet ended.
+def prove_bet(table: Table, context: ChainContext, chain: StoredChain, bet_id: BetId) -> bytes:
+    """Return an encoded proof bundle that shows how a bet ended.
 
     Raises:
-        OperatorError: There is no such bet, or it still lies on the layout.
-        RefutedError: The chain does not hold.
-        MissingError: The chain lacks something.
+        OperatorError: The bet does not exist or is still on the layout.
+        RefutedError: The stored chain is invalid.
+        MissingError: The stored chain is incomplete.
     """
-    prover = _Prover(table, terms, chain)
-    found: _Followed | None = None
-    for step in prover.steps():
-        if found is not None:
-            found.go_through(step)
-        elif step.header.height == name.height:
-            found = _Followed(prover, *prover.bet(step, name), name)
-        if found is not None and found.has_ended(step):
-            bet = found.part, name.part or 0
-            return prover.bundle(len(prover.epochs), bet, found.rolls, found.down)
-    if found is None:
-        raise OperatorError(f"there is no block {name.height}; the newest is {chain.newest}")
+    prover = _Prover(table, context, chain)
+    builder: _BetProofBuilder | None = None
+    for block in prover.replay_blocks():
+        if builder is not None:
+            builder.process_block(block)
+        elif block.header.height == bet_id.height:
+            builder = _BetProofBuilder(prover, *prover.bet_part(block, bet_id), bet_id)
+        if builder is not None and builder.has_ended(block):
+            bet = builder.part, bet_id.part or 0
+            return prover.encode_bundle(len(prover.epochs), bet, builder.rolls, builder.down)
+    if builder is None:
+        raise OperatorError(f"there is no block {bet_id.height}; the newest is {chain.newest}")
     raise OperatorError(
-        f"the bet {name.text} still lies on the layout in the newest block, {chain.newest}: prove it "
-        "when it is decided"
+        f"bet {bet_id.text} is still on the layout in the newest block, {chain.newest}; try "
+        "again after a roll decides it"
     )
 
 
-class _Followed:
-    """A bet being followed through the chain, with what shows the way that it took."""
+class _BetProofBuilder:
+    """Follows one bet through the chain and collects the parts of its proof."""
 
     def __init__(
-        self, prover: "_Prover", part: OperationPart, placed: PlaceBet, name: BetName
+        self, prover: "_Prover", part: OperationPart, placed: PlaceBet, bet_id: BetId
     ) -> None:
         self.part = part
         self.rolls: list[RollPart] = []
         self.down: tuple[GamePart, ...] = ()
         self._prover, self._slot = prover, placed.session
-        self._trail = BetTrail(part.player, placed, name)
-        self._before: ReplayedBlock | None = None
+        self._tracker = BetTracker(part.player, placed, bet_id)
+        self._previous_block: ReplayedBlock | None = None
 
-    def go_through(self, step: ReplayedBlock) -> None:
-        """Follow the roll that a block settled if it did something to the bet, or was its last."""
-        for result in step.state.result.rolls:
+    def process_block(self, block: ReplayedBlock) -> None:
+        """Add the block's roll to the proof if it affected the bet or was the bet's last roll."""
+        for result in block.state.result.rolls:
             if result.session == self._slot and (
-                self._trail.row_of(result) or not self._trail.find(self._game(step))
+                self._tracker.row_of(result) or not self._tracker.find(self._game(block))
             ):
-                game = self._game(self._prover.closed(step, self._slot))
-                self._trail.follow(ProvedRoll(height=step.header.height, result=result, game=game))
-                self.rolls.append(self._prover.roll(step, result))
-                self._before = None
+                game = self._game(self._prover.closing_block(block, self._slot))
+                self._tracker.apply_roll(
+                    ProvedRoll(height=block.header.height, result=result, game=game)
+                )
+                self.rolls.append(self._prover.roll_part(block, result))
+                self._previous_block = None
 
-    def has_ended(self, step: ReplayedBlock) -> bool:
-        """Say whether the bet was decided, or is no more on the layout behind this block."""
-        if not self._trail.is_decided and not self._trail.find(self._game(step)):
-            steps = (step,) if self._before is None else (self._before, step)
-            self.down = tuple(self._prover.game(one, self._slot) for one in steps)
-        self._before = step
-        return self._trail.is_decided or bool(self.down)
+    def has_ended(self, block: ReplayedBlock) -> bool:
+        """Return True if the bet is decided, or is no longer on the layout after this block.
 
-    def _game(self, step: ReplayedBlock) -> ProvedGame:
-        session = step.state.game.sessions[self._slot]
-        return ProvedGame(height=step.header.height, slot=self._slot, session=session)
+        In the second case, this also collects the layouts that prove the takedown.
+        """
+        if not self._tracker.is_decided and not self._tracker.find(self._game(block)):
+            blocks = (block,) if self._previous_block is None else (self._previous_block, block)
+            self.down = tuple(self._prover.game_part(replayed, self._slot) for replayed in blocks)
+        self._previous_block = block
+        return self._tracker.is_decided or bool(self.down)
+
+    def _game(self, block: ReplayedBlock) -> ProvedGame:
+        session = block.state.game.sessions[self._slot]
+        return ProvedGame(height=block.header.height, slot=self._slot, session=session)
 
 
 def prove_roll(
-    table: Table, terms: ChainContext, chain: StoredChain, number: int, serial: int | None
+    table: Table, context: ChainContext, chain: StoredChain, number: int, serial: int | None
 ) -> bytes:
-    """Return the proof of roll `number` of a game, by default of the newest that has one.
+    """Return an encoded proof bundle for roll `number` of a session.
+
+    `serial` is the session's serial number. None selects the most recent roll with that number in
+    any session.
 
     Raises:
-        OperatorError: There is no such roll.
-        RefutedError: The chain does not hold.
-        MissingError: The chain lacks something.
+        OperatorError: The roll does not exist.
+        RefutedError: The stored chain is invalid.
+        MissingError: The stored chain is incomplete.
     """
-    prover = _Prover(table, terms, chain)
-    found: tuple[int, RollPart] | None = None
-    for step in prover.steps():
-        for result in step.state.result.rolls:
+    prover = _Prover(table, context, chain)
+    newest_match: tuple[int, RollPart] | None = None
+    for block in prover.replay_blocks():
+        for result in block.state.result.rolls:
             if result.number == number and serial in (None, result.serial):
-                found = (step.trusted.epoch, prover.roll(step, result))
-    if found is None:
+                newest_match = (block.trusted.epoch, prover.roll_part(block, result))
+    if newest_match is None:
         raise OperatorError(f"there is no settled roll {number} in the blocks up to {chain.newest}")
-    epochs, part = found
-    return prover.bundle(epochs, None, [part], ())
+    epochs, part = newest_match
+    return prover.encode_bundle(epochs, None, [part], ())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlacedBet:
-    """A bet that the table took, by the name under which it can be proved."""
+    """A bet that the table accepted, with the id that `prove_bet` takes."""
 
-    name: BetName
+    id: BetId
     player: str
     key: BetKey
     amount: int
 
 
-def list_bets(table: Table, terms: ChainContext, chain: StoredChain) -> Iterator[PlacedBet]:
-    """Yield every bet that the table took, in order.
+def list_bets(table: Table, context: ChainContext, chain: StoredChain) -> Iterator[PlacedBet]:
+    """Yield every bet that the table accepted, in chain order.
 
     Raises:
-        RefutedError: The chain does not hold.
-        MissingError: The chain lacks something.
+        RefutedError: The stored chain is invalid.
+        MissingError: The stored chain is incomplete.
     """
-    voters = table.descriptor.validators
-    for step in replay(terms, founders_of(table.descriptor), voters, chain):
+    validators = table.descriptor.validators
+    for block in replay(context, genesis_members(table.descriptor), validators, chain):
         index = 0
         for envelope, (player, _, receipts) in zip(
-            step.body.actions, step.state.result.actions, strict=True
+            block.body.actions, block.state.result.actions, strict=True
         ):
             operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
             for operation, receipt in zip(operations, receipts, strict=True):
                 bets = () if receipt.code else bets_of(operation)
                 for part, bet in enumerate(bets):
                     yield PlacedBet(
-                        name=BetName(step.header.height, index, part if len(bets) > 1 else None),
-                        player=step.state.membership.members[player].nickname,
+                        id=BetId(block.header.height, index, part if len(bets) > 1 else None),
+                        player=block.state.membership.members[player].nickname,
                         key=BetKey(bet.kind, bet.number),
                         amount=bet.amount,
                     )
@@ -152,47 +163,56 @@ def list_bets(table: Table, terms: ChainContext, chain: StoredChain) -> Iterator
 
 
 def find_receipt(
-    table: Table, terms: ChainContext, chain: StoredChain, height: int, index: int
-) -> tuple[Trusted, OperationPart, Member]:
-    """Return what proves the receipt of operation `index` of block `height`, and whose it is.
+    table: Table, context: ChainContext, chain: StoredChain, height: int, index: int
+) -> tuple[TrustedEpoch, OperationPart, Member]:
+    """Build the proof of the receipt of operation `index` in block `height`.
 
-    With it comes the epoch of the block, whose voters the chain proves.
+    Returns:
+        The block's epoch with its verified validator set, the proof, and the member who submitted
+        the operation.
 
     Raises:
-        OperatorError: There is no such operation.
-        RefutedError: The chain does not hold.
-        MissingError: The chain lacks something.
+        OperatorError: The operation does not exist.
+        RefutedError: The stored chain is invalid.
+        MissingError: The stored chain is incomplete.
     """
-    prover = _Prover(table, terms, chain)
-    for step in prover.steps():
-        if step.header.height == height:
-            part, _, _ = prover.operation(step, index)
-            return step.trusted, part, step.state.membership.members[part.player]
+    prover = _Prover(table, context, chain)
+    for block in prover.replay_blocks():
+        if block.header.height == height:
+            part, _, _ = prover.operation_part(block, index)
+            return block.trusted, part, block.state.membership.members[part.player]
     raise OperatorError(f"there is no block {height}; the newest is {chain.newest}")
 
 
 class _Prover:
-    """One chain going by: the ends of epochs so far, and the blocks whose rolls are open."""
+    """Re-executes a chain and builds proof parts from its blocks.
 
-    def __init__(self, table: Table, terms: ChainContext, chain: StoredChain) -> None:
-        self._table, self._terms, self._chain = table, terms, chain
-        self._founders = founders_of(table.descriptor)
-        self._closes: dict[int, ReplayedBlock] = {}
+    It retains the epoch change proofs so far, and the closing blocks of pending rolls.
+    """
+
+    def __init__(self, table: Table, context: ChainContext, chain: StoredChain) -> None:
+        self._table, self._context, self._chain = table, context, chain
+        self._genesis_members = genesis_members(table.descriptor)
+        self._closing_blocks: dict[int, ReplayedBlock] = {}
         self.epochs: list[EpochChange] = []
 
-    def steps(self) -> Iterator[ReplayedBlock]:
-        voters = self._table.descriptor.validators
-        for step in replay(self._terms, self._founders, voters, self._chain):
-            state, height = step.state, step.header.height
+    def replay_blocks(self) -> Iterator[ReplayedBlock]:
+        validators = self._table.descriptor.validators
+        for block in replay(self._context, self._genesis_members, validators, self._chain):
+            state, height = block.state, block.header.height
             if state.result.closed:
-                self._closes[height] = step
-            yield step
-            waiting = [roll.height for roll in state.beacon.pending]
-            self._closes = {at: one for at, one in self._closes.items() if at in waiting}
-            if step.header.flags == BlockFlag.SEAL:
-                self.epochs.append(step_of(state.result, self._final(height)))
+                self._closing_blocks[height] = block
+            yield block
+            pending_heights = [roll.height for roll in state.beacon.pending]
+            self._closing_blocks = {
+                close_height: closing_block
+                for close_height, closing_block in self._closing_blocks.items()
+                if close_height in pending_heights
+            }
+            if block.header.flags == BlockFlag.SEAL:
+                self.epochs.append(build_epoch_change(state.result, self._finality_proof(height)))
 
-    def bundle(
+    def encode_bundle(
         self,
         epochs: int,
         bet: tuple[OperationPart, int] | None,
@@ -211,91 +231,107 @@ class _Prover:
         )
         return MAGIC + encode(bundle)
 
-    def bet(self, step: ReplayedBlock, name: BetName) -> tuple[OperationPart, PlaceBet]:
-        """Return a bet of this block with what proves its operation; `OperatorError`."""
-        part, operation, receipt = self.operation(step, name.index)
-        where, bets = f"operation {name.index} of block {name.height}", bets_of(operation)
+    def bet_part(self, block: ReplayedBlock, bet_id: BetId) -> tuple[OperationPart, PlaceBet]:
+        """Return the proof of a bet's operation in this block, and the bet itself.
+
+        Raises:
+            OperatorError: The block has no accepted bet with this id.
+        """
+        part, operation, receipt = self.operation_part(block, bet_id.index)
+        label, bets = f"operation {bet_id.index} of block {bet_id.height}", bets_of(operation)
         if not bets:
-            raise OperatorError(f"{where} is {type(operation).__name__}, not a bet")
+            raise OperatorError(f"{label} is {type(operation).__name__}, not a bet")
         if receipt.code:
-            raise OperatorError(f"the table refused {where}")
-        if name.part is None and len(bets) > 1:
-            last = f"{name.text}.{len(bets) - 1}"
-            raise OperatorError(f"{where} placed several bets: name one, {name.text}.0 to {last}")
-        if (at := name.part or 0) >= len(bets):
-            raise OperatorError(f"{where} placed no bet {name.text}: see the list")
-        return part, bets[at]
+            raise OperatorError(f"the table refused {label}")
+        if bet_id.part is None and len(bets) > 1:
+            last_id = f"{bet_id.text}.{len(bets) - 1}"
+            raise OperatorError(
+                f"{label} placed several bets: choose one of {bet_id.text}.0 to {last_id}"
+            )
+        if (part_index := bet_id.part or 0) >= len(bets):
+            raise OperatorError(f"{label} has no bet {bet_id.text}: see `bitcraps prove --list`")
+        return part, bets[part_index]
 
-    def operation(
-        self, step: ReplayedBlock, index: int
+    def operation_part(
+        self, block: ReplayedBlock, index: int
     ) -> tuple[OperationPart, AnyOperation, Receipt]:
-        """Return an operation of this block, its receipt, and the part that proves both."""
-        height, at = step.header.height, index
-        actions, number, first = step.state.result.actions, 0, 0
-        while number < len(actions) and at >= (count := len(actions[number][2])):
-            at, number, first = at - count, number + 1, first + -(-count // RECEIPTS_PER_LEAF)
-        if number == len(actions):
+        """Return the proof of the block's operation `index`, the operation and its receipt."""
+        height, position = block.header.height, index
+        actions, action_index, first_leaf = block.state.result.actions, 0, 0
+        while action_index < len(actions) and position >= (count := len(actions[action_index][2])):
+            position, action_index, first_leaf = (
+                position - count,
+                action_index + 1,
+                first_leaf + -(-count // RECEIPTS_PER_LEAF),
+            )
+        if action_index == len(actions):
             raise OperatorError(f"block {height} has no operation {index}")
-        player, _, receipts = actions[number]
-        envelope = parse_envelope(step.body.actions[number])
-        operation = decode_as(envelope.payload, ActionBody).operations[at]
-        late = player >= len(self._founders)
+        player, _, receipts = actions[action_index]
+        envelope = parse_envelope(block.body.actions[action_index])
+        operation = decode_as(envelope.payload, ActionBody).operations[position]
+        joined_later = player >= len(self._genesis_members)
         part = OperationPart(
-            block=self._final(height),
+            block=self._finality_proof(height),
             player=player,
-            position=at,
-            action=leaf_of(body_leaves(step.body), 1 + len(step.body.system) + number),
-            receipt=leaf_of(receipt_leaves(step.state.result), first + at // RECEIPTS_PER_LEAF),
-            identity=(member_leaves(step.state, (player,)),) if late else (),
+            position=position,
+            action=leaf_of(body_leaves(block.body), 1 + len(block.body.system) + action_index),
+            receipt=leaf_of(
+                receipt_leaves(block.state.result), first_leaf + position // RECEIPTS_PER_LEAF
+            ),
+            identity=(member_leaves(block.state, (player,)),) if joined_later else (),
         )
-        return part, operation, receipts[at]
+        return part, operation, receipts[position]
 
-    def roll(self, step: ReplayedBlock, result: RollResult) -> RollPart:
-        """Return the part of a roll that this block settled."""
-        closed = self.closed(step, result.session)
-        state, beacon_roll = closed.state, _roll_of(step, result.session)
-        settles = [
-            at
-            for at, item in enumerate(step.body.system)
-            if kind_of(item) == SETTLE_KIND and decode_as(item, Settle).roll == beacon_roll
+    def roll_part(self, block: ReplayedBlock, result: RollResult) -> RollPart:
+        """Return the proof of a roll that this block settled."""
+        closed = self.closing_block(block, result.session)
+        state, beacon_roll = closed.state, _beacon_roll_of(block, result.session)
+        settle_indices = [
+            index
+            for index, item in enumerate(block.body.system)
+            if item_kind(item) == SETTLE_KIND and decode_as(item, Settle).roll == beacon_roll
         ]
-        leaves, dice = receipt_leaves(step.state.result), state.beacon.leaves()
+        leaves, beacon_leaves = receipt_leaves(block.state.result), state.beacon.leaves()
         return RollPart(
-            closed=self.game(closed, result.session),
-            chain=chain_leaf(state.place, state.closed, state.game),
-            dealings=leaf_of(dice, len(dice) - 1),
-            settle=self._final(step.header.height),
-            item=leaf_of(body_leaves(step.body), 1 + settles[0]),
+            closed=self.game_part(closed, result.session),
+            chain=chain_leaf(state.position, state.closed, state.game),
+            dealings=leaf_of(beacon_leaves, len(beacon_leaves) - 1),
+            settle=self._finality_proof(block.header.height),
+            item=leaf_of(body_leaves(block.body), 1 + settle_indices[0]),
             result=leaf_of(leaves, leaves.index(encode(result))),
         )
 
-    def closed(self, step: ReplayedBlock, slot: int) -> ReplayedBlock:
-        """Return the block that closed the betting for the roll that this one settled there."""
-        beacon_roll = _roll_of(step, slot)
-        return self._closes[
-            next(one.height for one in step.before.beacon.pending if one.roll == beacon_roll)
+    def closing_block(self, block: ReplayedBlock, slot: int) -> ReplayedBlock:
+        """Return the closing block of the roll that `block` settled for session `slot`."""
+        beacon_roll = _beacon_roll_of(block, slot)
+        return self._closing_blocks[
+            next(
+                pending.height
+                for pending in block.before.beacon.pending
+                if pending.roll == beacon_roll
+            )
         ]
 
-    def game(self, step: ReplayedBlock, slot: int) -> GamePart:
-        """Return the part of a game behind this block."""
-        state = step.state
+    def game_part(self, block: ReplayedBlock, slot: int) -> GamePart:
+        """Return the proof of the state of session `slot` after this block."""
+        state = block.state
         games = state.game.leaves().sessions
         return GamePart(
-            block=self._final(step.header.height),
+            block=self._finality_proof(block.header.height),
             roots=state_roots(
-                state.place, state.closed, state.game, state.membership, state.beacon
+                state.position, state.closed, state.game, state.membership, state.beacon
             ),
             session=leaf_of([leaf for leaf, _ in games], slot),
             seats=games[slot][1],
         )
 
-    def _final(self, height: int) -> FinalHeader:
+    def _finality_proof(self, height: int) -> FinalHeader:
         proof = finality_of(self._chain, height)
         if proof is None:
-            raise MissingError(f"no certificate here shows that block {height} is final")
+            raise MissingError(f"no stored certificate shows that block {height} is final")
         return proof
 
 
-def _roll_of(step: ReplayedBlock, slot: int) -> int:
-    """Return the beacon's number of the roll that a block settled for a game."""
-    return next(roll for roll, games in step.before.closed.items() if slot in games)
+def _beacon_roll_of(block: ReplayedBlock, slot: int) -> int:
+    """Return the beacon's number for the roll that `block` settled in session `slot`."""
+    return next(roll for roll, games in block.before.closed.items() if slot in games)

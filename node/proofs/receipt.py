@@ -1,9 +1,8 @@
-"""One receipt and why it is true: its leaf, the path to the root in a final header (PROTOCOL 9).
+"""Proof of one receipt: its Merkle leaf and the path to a final block header (PROTOCOL 9).
 
-A receipt is what the table's nodes agreed became of one operation, refused ones included. Whoever
-knows the voters of its epoch checks it with `check_receipt`; whoever knows only the block's header
-needs nothing but SHA-256, as `recipe_of` shows. What became of a bet in the end is for
-`node/proofs/verifier.py`.
+A receipt is the agreed result of one operation, including a refusal. A verifier that knows the
+epoch's validator set calls `check_receipt`. One that already trusts the block header needs only
+SHA-256, as `root_check_command` demonstrates. `node/proofs/verifier.py` proves how a bet ended.
 """
 
 import re
@@ -15,7 +14,7 @@ import msgspec
 
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.encoding import Record, Uint, decode_as
-from consensus.light_client import FinalHeader, Trusted, check_final
+from consensus.light_client import FinalHeader, TrustedEpoch, check_final
 from consensus.protocol.messages import Header, block_hash
 from node.game.operations import PlaceBet, PlaceBets, Ready, Reduce, TakeDown, Working, bets_of
 from node.game.receipts import Receipt, describe
@@ -26,14 +25,20 @@ from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
 
 SECONDS_MAX = int(datetime.max.replace(tzinfo=UTC).timestamp()) - 1
-"""The last time that a calendar here has, as Unix time."""
+"""The latest Unix time that `datetime` can represent."""
 
 
 class OperationPart(Record, frozen=True):
-    """An operation as the table took or refused it: the signed action, its block, the receipt.
+    """Proof that a final block contains an operation and its receipt.
 
-    `position` is that of the operation in its action. `identity` has the leaf of a player who came
-    later; the terms name the others.
+    Attributes:
+        block: The block's header and the proof of its finality.
+        player: The slot of the member who signed the action.
+        position: The index of the operation within its action.
+        action: The signed action, as a leaf of the block body.
+        receipt: The leaf under the receipts root that contains the receipt.
+        identity: The member leaf of a player who joined later. It is empty for a genesis member,
+            because the descriptor lists those.
     """
 
     block: FinalHeader
@@ -46,9 +51,9 @@ class OperationPart(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProvedReceipt:
-    """A receipt as it was read from a leaf that stands in a final block.
+    """A receipt whose inclusion in a final block has been verified.
 
-    `index` is the place of its operation in the block.
+    `index` is the position of its operation within the block.
     """
 
     height: int
@@ -61,15 +66,19 @@ class ProvedReceipt:
 
 
 def check_receipt(
-    part: OperationPart, trusted: Trusted, identity: PublicKey, verify: Verify
+    part: OperationPart, trusted: TrustedEpoch, identity: PublicKey, verify: Verify
 ) -> ProvedReceipt:
-    """Return the receipt of an operation in a final block.
+    """Verify that a block is final and contains an operation, and return the receipt.
 
-    `trusted` are the voters of the block's epoch, `identity` is the key of the player.
+    Args:
+        part: The proof.
+        trusted: The block's epoch and its validator set.
+        identity: The player's identity key.
+        verify: The signature verification function.
 
     Raises:
-        RefutedError: Something that is shown is wrong; the sentence says what.
-        DecodeError: A leaf does not parse.
+        RefutedError: The proof is invalid. The message gives the reason.
+        DecodeError: A leaf is malformed.
     """
     header = check_final(trusted, part.block, verify)
     if isinstance(header, str):
@@ -80,48 +89,52 @@ def check_receipt(
 def read_receipt(
     part: OperationPart, header: Header, identity: PublicKey, verify: Verify
 ) -> ProvedReceipt:
-    """Return the same from a header that is known to be final."""
+    """Verify a receipt as `check_receipt` does, given a header already known to be final."""
     action, position = part.action, part.position
-    if not action.content.startswith(b"a") or not action.is_under(header.body_hash):
+    if not action.content.startswith(b"a") or not action.is_in_tree(header.body_hash):
         raise RefutedError(f"the action is not in block {header.height}")
-    if not part.receipt.is_under(header.receipts_root):
+    if not part.receipt.is_in_tree(header.receipts_root):
         raise RefutedError(f"the receipt is not in block {header.height}")
     envelope = parse_envelope(action.content[1:])
     if not verify_envelope(verify, identity, Domain.ACTION, header.chain_id, envelope):
         raise RefutedError("the action was not signed by the player")
     body = decode_as(envelope.payload, ActionBody)
     leaf = decode_as(part.receipt.content, ActionReceipts)
-    at = position - leaf.start
-    same = (leaf.player, leaf.seq) == (part.player, body.seq)
-    if not same or not 0 <= at < len(leaf.receipts) or position >= len(body.operations):
-        raise RefutedError("the receipt is of another action")
+    offset = position - leaf.start
+    is_same_action = (leaf.player, leaf.seq) == (part.player, body.seq)
+    if (
+        not is_same_action
+        or not 0 <= offset < len(leaf.receipts)
+        or position >= len(body.operations)
+    ):
+        raise RefutedError("the receipt belongs to another action")
     return ProvedReceipt(
         height=header.height,
         time_ms=header.time_ms,
-        index=leaf.index + at,
+        index=leaf.index + offset,
         player=part.player,
         seq=body.seq,
         operation=body.operations[position],
-        receipt=leaf.receipts[at],
+        receipt=leaf.receipts[offset],
     )
 
 
-def receipt_facts(
-    found: ProvedReceipt, name: str, part: OperationPart, rules: GameRules
+def receipt_to_dict(
+    proved: ProvedReceipt, nickname: str, part: OperationPart, rules: GameRules
 ) -> dict[str, object]:
-    """Return a checked receipt as JSON holds it, with all that checks it again."""
+    """Return a verified receipt as a JSON object, with all data needed to verify it again."""
     block, leaf = part.block, part.receipt
     return {
-        "height": found.height,
-        "time_ms": found.time_ms,
+        "height": proved.height,
+        "time_ms": proved.time_ms,
         "block_hash": block_hash(block.header).hex(),
-        "player": name,
-        "action": found.seq,
-        "operation": type(found.operation).__name__,
-        "fields": msgspec.to_builtins(found.operation),
-        "code": found.receipt.code,
-        "values": list(found.receipt.values),
-        "sentence": describe(found.receipt, rules),
+        "player": nickname,
+        "action": proved.seq,
+        "operation": type(proved.operation).__name__,
+        "fields": msgspec.to_builtins(proved.operation),
+        "code": proved.receipt.code,
+        "values": list(proved.receipt.values),
+        "message": describe(proved.receipt, rules),
         "header": block.header.hex(),
         "body_leaf": part.action.content.hex(),
         "body_path": [sibling.hex() for sibling in part.action.path],
@@ -131,14 +144,15 @@ def receipt_facts(
         "leaf_index": leaf.index,
         "leaf_count": leaf.count,
         "path": [sibling.hex() for sibling in leaf.path],
-        "recipe": recipe_of(leaf),
+        "check_command": root_check_command(leaf),
     }
 
 
-def recipe_of(leaf: Leaf) -> str:
-    """Return one line of Python that computes the receipts root of the header with SHA-256 alone.
+def root_check_command(leaf: Leaf) -> str:
+    """Return a shell command that recomputes the receipts root from `leaf` with SHA-256.
 
-    `<` and `>` say on which side of the path a sibling stands (RFC 9162, with the tags of ours).
+    The command is one line of Python. In it, `<` and `>` mark a sibling hash as left or right of
+    the path. The tree is that of RFC 9162, with BitCraps hash tags.
     """
     sides, index, width = "", leaf.index, leaf.count
     siblings = iter(leaf.path)
@@ -149,32 +163,37 @@ def recipe_of(leaf: Leaf) -> str:
     return (
         'python3 -c "from functools import reduce; from hashlib import sha256 as s; '
         "h = lambda tag, data: s(bytes([len(tag)]) + tag + data).digest(); x = bytes.fromhex; "
-        f"n = reduce(lambda n, p: h(b'merkle/node', n + x(p[1:]) if p[0] == '>' else x(p[1:]) + n), "
+        "n = reduce(lambda n, p: h(b'merkle/node', n + x(p[1:]) if p[0] == '>' else x(p[1:]) + n), "
         f"'{sides}'.split(), h(b'merkle/leaf', x('{leaf.content.hex()}'))); "
         f"print(h(b'merkle/root', ({leaf.count}).to_bytes(8, 'big') + n).hex())\""
     )
 
 
-def receipt_text(found: ProvedReceipt, name: str, part: OperationPart, rules: GameRules) -> str:
-    """Say what became of an operation, and how to see that the table agreed so."""
+def receipt_text(
+    proved: ProvedReceipt, nickname: str, part: OperationPart, rules: GameRules
+) -> str:
+    """Format the result of an operation, with a command that checks its Merkle path."""
     leaf = part.receipt
     return (
-        f"{name} asked to {operation_text(found.operation, rules)} "
-        f"{when_text(found.height, found.time_ms)}: {describe(found.receipt, rules)}\n"
+        f"{nickname} asked to {operation_text(proved.operation, rules)} "
+        f"{when_text(proved.height, proved.time_ms)}: {describe(proved.receipt, rules)}\n"
         f"leaf {leaf.index} of {leaf.count} under the receipts root of block "
         f"{block_hash(part.block.header).hex()}, which is final\n"
-        f"{recipe_of(leaf)}"
+        f"{root_check_command(leaf)}"
     )
 
 
 def when_text(height: int, time_ms: int) -> str:
-    """Say in which block and minute; whoever makes up a table may choose any time."""
+    """Format a block height with its timestamp, to the minute.
+
+    The timestamp is clamped, because the creator of a fake table can choose any value.
+    """
     minute = datetime.fromtimestamp(min(time_ms // 1_000, SECONDS_MAX), UTC)
     return f"in block {height:,} ({minute:%Y-%m-%d %H:%M} UTC)"
 
 
 def operation_text(operation: AnyOperation, rules: GameRules) -> str:
-    """Return what a player asked for, as a verb and what follows."""
+    """Describe an operation as a verb phrase, such as "take down place 6"."""
     match operation:
         case PlaceBet() | PlaceBets():
             bets = bets_of(operation)
@@ -184,16 +203,17 @@ def operation_text(operation: AnyOperation, rules: GameRules) -> str:
         case TakeDown():
             return f"take down {_bet_name(operation, rules)}"
         case Working(working=working):
-            how = ("as the rules say", "on", "off")[working]
-            return f"call {_bet_name(operation, rules)} {how}"
+            setting = ("back to its default", "on", "off")[working]
+            return f"call {_bet_name(operation, rules)} {setting}"
         case Ready():
             return "be ready"
         case _:
             return " ".join(re.findall("[A-Z][a-z]*", type(operation).__name__)).lower()
 
 
-def _bet_name(named: PlaceBet | Reduce | TakeDown | Working, rules: GameRules) -> str:
+def _bet_name(operation: PlaceBet | Reduce | TakeDown | Working, rules: GameRules) -> str:
     try:
-        return rules.bet_name(BetKey(named.kind, named.number))
-    except (LookupError, ValueError):  # whoever signs an operation may name what no game has
-        return f"a bet of kind {named.kind} and number {named.number}"
+        return rules.bet_name(BetKey(operation.kind, operation.number))
+    # A signed operation may name a bet that the game does not have.
+    except (LookupError, ValueError):
+        return f"a bet of kind {operation.kind} and number {operation.number}"

@@ -1,8 +1,7 @@
-"""A chain executed again from its first block, believing nothing that was stored about it.
+"""Re-execute a stored chain from its first block without trusting any stored result.
 
-Every signature is verified and every result computed anew: blocks come as bytes, and what comes out
-is what anybody gets from them. Whoever keeps a chain can show it to a stranger by this module, and
-`node/proofs/audit.py` and `node/proofs/prover.py` are built on it.
+Every signature is verified and every result is recomputed from the block bytes, so any third party
+gets the same result. `node/proofs/audit.py` and `node/proofs/prover.py` build on this module.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -11,7 +10,7 @@ from dataclasses import dataclass
 from consensus.encoding import DecodeError, Digest, decode_as
 from consensus.light_client import (
     FinalHeader,
-    Trusted,
+    TrustedEpoch,
     check_ancestry,
     check_certificate,
     check_final,
@@ -37,16 +36,23 @@ from node.storage.store import FinalBlock
 
 
 class RefutedError(Exception):
-    """Something that was shown is wrong; the sentence says where, which check, which bytes."""
+    """A proof or stored chain is invalid. The message names the item and the failed check."""
 
 
 class MissingError(Exception):
-    """Something is not there, so that nothing can be said; the sentence names it."""
+    """Verification is inconclusive because data is missing or unreadable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredChain:
-    """The final blocks of somebody's journal up to `newest`, and what sealed each epoch."""
+    """Read access to the final blocks of a node's journal.
+
+    Attributes:
+        newest: The height of the newest final block.
+        final: Returns the final block at a height, or None.
+        block: Returns a stored block by hash, starting with its header and body, or None.
+        seals: The certificate that finalized each epoch's seal, by epoch number.
+    """
 
     newest: int
     final: Callable[[int], FinalBlock | None]
@@ -55,14 +61,20 @@ class StoredChain:
 
 
 def chain_of_records(records: "list[LogRecord]") -> StoredChain:
-    """Return the chain that a journal's records hold."""
-    blocks = {one.hash: (one.header, one.body) for one in records if isinstance(one, BlockLogged)}
-    finals = {
-        one.height: FinalBlock(one.hash, *blocks[one.hash], one.certificate)
-        for one in records
-        if isinstance(one, FinalLogged)
+    """Return the chain contained in a list of journal records."""
+    blocks = {
+        record.hash: (record.header, record.body)
+        for record in records
+        if isinstance(record, BlockLogged)
     }
-    seals = {one.epoch: one.certificate for one in records if isinstance(one, SealLogged)}
+    finals = {
+        record.height: FinalBlock(record.hash, *blocks[record.hash], record.certificate)
+        for record in records
+        if isinstance(record, FinalLogged)
+    }
+    seals = {
+        record.epoch: record.certificate for record in records if isinstance(record, SealLogged)
+    }
     return StoredChain(
         newest=max(finals, default=0), final=finals.get, block=blocks.get, seals=seals
     )
@@ -70,9 +82,9 @@ def chain_of_records(records: "list[LogRecord]") -> StoredChain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplayedBlock:
-    """One block and what it did: the epoch it is in, the states around it."""
+    """A re-executed block, with its epoch and the chain state before and after it."""
 
-    trusted: Trusted
+    trusted: TrustedEpoch
     final: FinalBlock
     header: Header
     body: Body
@@ -81,78 +93,94 @@ class ReplayedBlock:
 
 
 def replay(
-    terms: ChainContext, members: tuple[Member, ...], voters: tuple[int, ...], chain: StoredChain
+    context: ChainContext,
+    members: tuple[Member, ...],
+    validators: tuple[int, ...],
+    chain: StoredChain,
 ) -> Iterator[ReplayedBlock]:
-    """Yield every block from the first on, checked whole but for its own finality.
+    """Verify, execute and yield every block of a chain, starting with the first.
 
-    A block is final by a certificate of it or of a later one; `finality_of` shows it.
+    All checks are made except that the block is final. That follows from a certificate for the
+    block or a descendant, which `finality_of` finds.
+
+    Args:
+        context: The chain id, the table parameters and the signature verification function.
+        members: The genesis members.
+        validators: The slots of the first epoch's validators.
+        chain: The stored blocks.
 
     Raises:
-        RefutedError: A block is not what the table's members agreed to.
-        MissingError: A block or the proof of a seal is not there.
+        RefutedError: A block is invalid.
+        MissingError: A block or the certificate of a seal is missing.
     """
-    membership = Membership.genesis(members, voters)
-    state = genesis_state(terms, membership)
-    trusted = trust_genesis(terms.chain_id, membership.validators(terms.chain_id).keys)
+    membership = Membership.genesis(members, validators)
+    state = genesis_state(context, membership)
+    trusted = trust_genesis(context.chain_id, membership.validators(context.chain_id).keys)
     if isinstance(trusted, str):
         raise RefutedError(trusted)
-    mempool = Mempool(terms.chain_id, terms.verify)
+    mempool = Mempool(context.chain_id, context.verify)
     mempool.prune(state.game.seqs())
-    execution = Execution(terms, genesis(terms.chain_id).hash, state, mempool, lambda _state: ())
+    execution = Execution(
+        context, genesis(context.chain_id).hash, state, mempool, lambda _state: ()
+    )
     parent: tuple[BlockHash, Header | None] = (execution.base, None)
     for height in range(1, chain.newest + 1):
-        step = _take(trusted, execution, parent, chain, height)
-        yield step
-        parent = (BlockHash(Digest(step.final.hash)), step.header)
-        if step.header.flags == BlockFlag.SEAL:
-            trusted = _next_epoch(trusted, step, chain, terms)
-            opened = open_epoch(step.state, parent[0])
-            execution = Execution(terms, parent[0], opened, mempool, lambda _state: ())
+        block = _replay_block(trusted, execution, parent, chain, height)
+        yield block
+        parent = (BlockHash(Digest(block.final.hash)), block.header)
+        if block.header.flags == BlockFlag.SEAL:
+            trusted = _next_epoch(trusted, block, chain, context)
+            opened = open_epoch(block.state, parent[0])
+            execution = Execution(context, parent[0], opened, mempool, lambda _state: ())
             parent = (parent[0], None)
 
 
-def _take(
-    trusted: Trusted,
+def _replay_block(
+    trusted: TrustedEpoch,
     execution: Execution,
     parent: tuple[BlockHash, Header | None],
     chain: StoredChain,
     height: int,
 ) -> ReplayedBlock:
-    stored, verify = chain.final(height), execution.terms.verify
+    stored, verify = chain.final(height), execution.context.verify
     if stored is None:
-        raise MissingError(f"block {height} is not there")
+        raise MissingError(f"block {height} is missing")
     try:
         block = parse_block(stored.header, stored.body)
     except DecodeError as error:
         raise RefutedError(f"block {height}: {error}") from None
     header, body = block.header, block.body
     if block.hash != stored.hash:
-        raise RefutedError(f"block {height}: it is stored under the hash {stored.hash.hex()[:16]}…")
+        raise RefutedError(
+            f"block {height}: it is stored under the wrong hash {stored.hash.hex()[:16]}…"
+        )
     if header.height != height:
-        raise RefutedError(f"block {height}: its header says height {header.height}")
-    if why := check_ancestry(trusted, parent, header, body, verify):
-        raise RefutedError(f"block {height}: {why}")
+        raise RefutedError(f"block {height}: its header has height {header.height}")
+    if problem := check_ancestry(trusted, parent, header, body, verify):
+        raise RefutedError(f"block {height}: {problem}")
     before = execution.final
     if header.time_ms <= before.time_ms:
         raise RefutedError(f"block {height}: its time is not after its parent's")
     size = sum(len(item) for items in (body.system, body.actions) for item in items)
     if size > BODY_BYTES_MAX:
-        raise RefutedError(f"block {height}: {size} bytes of items")
+        raise RefutedError(
+            f"block {height}: its items total {size} bytes, over the limit of {BODY_BYTES_MAX}"
+        )
     if stored.certificate and (
-        why := check_certificate(
-            trusted.electorate(verify),
+        problem := check_certificate(
+            trusted.vote_verifier(verify),
             stored.certificate,
             (VoteKind.FINALIZE,),
             header.view,
             block.hash,
         )
     ):
-        raise RefutedError(f"block {height}: {why}")
+        raise RefutedError(f"block {height}: {problem}")
     failure = execution.execute(block.hash, header, body)
     if failure is not None:
-        raise RefutedError(f"block {height}: executed again, {failure}")
+        raise RefutedError(f"block {height}: on re-execution, {failure}")
     execution.finalize(block.hash)
-    execution.take_finalized()
+    execution.pop_finalized()
     return ReplayedBlock(
         trusted=trusted,
         final=stored,
@@ -164,24 +192,26 @@ def _take(
 
 
 def _next_epoch(
-    trusted: Trusted, step: ReplayedBlock, chain: StoredChain, terms: ChainContext
-) -> Trusted:
-    """Return the epoch behind a seal, once the seal is shown to be final."""
-    height = step.header.height
+    trusted: TrustedEpoch, seal: ReplayedBlock, chain: StoredChain, context: ChainContext
+) -> TrustedEpoch:
+    """Verify that a seal is final, and return the epoch that follows it."""
+    height = seal.header.height
     proof = finality_of(chain, height)
     if proof is None:
-        raise MissingError(f"block {height} seals epoch {trusted.epoch}, and no certificate of it")
-    if isinstance(why := check_final(trusted, proof, terms.verify), str):
-        raise RefutedError(f"the seal at block {height}: {why}")
-    keys = step.state.membership.validators(terms.chain_id).keys
-    following = trust_next(trusted, step.final.header, keys)
-    if isinstance(following, str):
-        raise RefutedError(f"the voters behind block {height}: {following}")
-    return following
+        raise MissingError(
+            f"block {height} seals epoch {trusted.epoch}, but its certificate is missing"
+        )
+    if isinstance(problem := check_final(trusted, proof, context.verify), str):
+        raise RefutedError(f"the seal at block {height}: {problem}")
+    keys = seal.state.membership.validators(context.chain_id).keys
+    next_epoch = trust_next(trusted, seal.final.header, keys)
+    if isinstance(next_epoch, str):
+        raise RefutedError(f"the validator set after block {height}: {next_epoch}")
+    return next_epoch
 
 
 def finality_of(chain: StoredChain, height: int) -> FinalHeader | None:
-    """Return what shows the block at a height final, unverified; None if that is not there."""
+    """Return an unverified proof that block `height` is final, or None if none is stored."""
     target = chain.final(height)
     if target is None:
         return None
@@ -191,33 +221,34 @@ def finality_of(chain: StoredChain, height: int) -> FinalHeader | None:
         header = decode_as(last.header, Header)
         if header.flags == BlockFlag.SEAL:
             return _finality_of_seal(chain, target, path, last, header)
-        following = chain.final(height + len(path) + 1)
-        if following is None:
+        child = chain.final(height + len(path) + 1)
+        if child is None:
             return None
-        known = decode_as(following.body, Body).parent_cert
-        if decode_as(known, Certificate).kind == VoteKind.FINALIZE:  # its leader had it (R1)
-            return FinalHeader(target.header, tuple(path), known)
-        path.append(following.header)
-        last = following
+        parent_certificate = decode_as(child.body, Body).parent_cert
+        # The child's leader included the parent's finalization (rule R1).
+        if decode_as(parent_certificate, Certificate).kind == VoteKind.FINALIZE:
+            return FinalHeader(target.header, tuple(path), parent_certificate)
+        path.append(child.header)
+        last = child
     return FinalHeader(target.header, tuple(path), last.certificate)
 
 
 def _finality_of_seal(
     chain: StoredChain, target: FinalBlock, path: list[bytes], seal: FinalBlock, header: Header
 ) -> FinalHeader | None:
-    """Return the proof by the certificate kept for a seal, which may be that of a tail behind it."""
+    """Build a finality proof from a seal's stored certificate, which may be for a tail block."""
     certificate = chain.seals.get(header.epoch)
     if certificate is None:
         return None
     tails: list[bytes] = []
-    named = decode_as(certificate, Certificate).digest
-    while named != seal.hash:
-        found = chain.block(named)
-        if found is None:
+    wanted_hash = decode_as(certificate, Certificate).digest
+    while wanted_hash != seal.hash:
+        stored_block = chain.block(wanted_hash)
+        if stored_block is None:
             return None
-        tail = decode_as(found[0], Header)
+        tail = decode_as(stored_block[0], Header)
         if tail.height <= header.height:
             return None
-        tails.append(found[0])
-        named = tail.parent_hash
+        tails.append(stored_block[0])
+        wanted_hash = tail.parent_hash
     return FinalHeader(target.header, (*path, *reversed(tails)), certificate)

@@ -1,11 +1,14 @@
-"""What a stranger needs to check one bet or one roll, and how it is checked (PROTOCOL 9).
+"""Format and verification of proof bundles for one bet or one roll (PROTOCOL 9).
 
-A bundle holds the table's terms, which the table's id is the hash of, and from there every step: the
-voters of each epoch, the headers that a quorum made final, and of those blocks only the leaves that
-matter, each with its path. The payouts are worked out anew from the rules in the terms and the bets
-that lay on the layout when betting closed; the dice from the secrets that all dealers had committed
-to before. No byte of it is believed: change one and nothing is proved.
-How a bet ended is in `node/proofs/bet_outcome.py`.
+A bundle starts with the table descriptor, whose hash is the table id. It then proves the validator
+set of each epoch, the finality of the relevant block headers, and the relevant leaves of those
+blocks with their Merkle paths.
+
+The verifier trusts nothing in the bundle, so changing any byte invalidates the proof. It recomputes
+the dice from the secrets to which the dealers had committed in advance. It recomputes the payouts
+from the table's rules and the bets on the layout when betting closed.
+
+`node/proofs/bet_outcome.py` determines how a bet ended.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +22,7 @@ from consensus.beacon.state import RollsLeaf
 from consensus.crypto.merkle import merkle_root
 from consensus.crypto.signing import PublicKey, Verify
 from consensus.encoding import DecodeError, Record, Uint, decode_as, digest
-from consensus.light_client import FinalHeader, Trusted, check_final, trust_genesis
+from consensus.light_client import FinalHeader, TrustedEpoch, check_final, trust_genesis
 from consensus.protocol.messages import Header, block_hash
 from node.game.operations import bets_of
 from node.game.params import GameParams, decode_params, validate_params
@@ -28,29 +31,34 @@ from node.game.registry import load_games
 from node.game.rules import BetKey, GameRules
 from node.game.session import GameSession, parse_session, seats_root_of
 from node.game.treasury import bet_result
-from node.proofs.bet_outcome import BetName, BetTrail, ProvedGame, ProvedRoll
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
 from node.proofs.receipt import OperationPart, read_receipt
 from node.proofs.replay import MissingError, RefutedError
-from node.replica.epoch_change import EpochChange, Leaf, follow
+from node.replica.epoch_change import EpochChange, Leaf, verify_epoch_change
 from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.membership import Member
 from node.replica.names import validate_name
-from node.replica.state import StateRoots, chain_digest, chain_parts
+from node.replica.state import StateRoots, chain_digest, decode_chain_leaf
 from node.storage.table_file import Table
 
 MAGIC = b"bitcraps proof 4\n"
 BUNDLE_BYTES_MAX = 8 << 20
 EPOCHS_MAX = 4_096
 ROLLS_MAX = 64
-"""Rolls that one bet goes through with something done to it: most have one, a come bet two."""
+"""Limit on the rolls in one bundle. Most bets need one roll, and a come bet needs two."""
 
-_IMPOSSIBLE = (AssertionError, ArithmeticError, LookupError)
-"""What the rules raise about a state that their own moves never lead to. Whoever makes up a table has
-all its keys, and can sign any."""
+_IMPOSSIBLE_STATE_ERRORS = (AssertionError, ArithmeticError, LookupError)
+"""Exceptions that the game rules raise on a state that is unreachable in real play.
+
+The creator of a fake table holds all its keys and can therefore sign such a state.
+"""
 
 
 class GamePart(Record, frozen=True):
-    """One game as it stood behind a block: its leaf, empty if it had ended, and all its seats."""
+    """Proof of one session's state after a block: the session leaf and all its seats.
+
+    The leaf is empty if the session had ended.
+    """
 
     block: FinalHeader
     roots: StateRoots
@@ -59,10 +67,15 @@ class GamePart(Record, frozen=True):
 
 
 class RollPart(Record, frozen=True):
-    """A roll: the game and the dealings when betting closed, the opened secrets, the result.
+    """Proof of one roll: the state when betting closed, the opened secrets and the result.
 
-    Of the state behind the closing block there are also the chain leaf and the leaf of the rolls;
-    the item and the result are in `settle`.
+    Attributes:
+        closed: The session after the closing block.
+        chain: The chain leaf of the state after the closing block.
+        dealings: The beacon's leaf of rolls in the same state.
+        settle: The block that settled the roll.
+        item: The settlement with the opened secrets, a leaf of that block's body.
+        result: The roll result, a leaf under that block's receipts root.
     """
 
     closed: GamePart
@@ -74,11 +87,18 @@ class RollPart(Record, frozen=True):
 
 
 class Bundle(Record, frozen=True):
-    """A whole proof.
+    """A complete, self-contained proof of one bet or one roll.
 
-    `bet` is the operation that placed the bet, or several: `part` is which of them, from 0 on.
-    `down` shows the game behind the block in which a bet came down, and in front of that behind the
-    block before, unless the operation or the last of the rolls is of the same block.
+    Attributes:
+        descriptor: The table descriptor.
+        accepts: The genesis members' signatures of the descriptor.
+        epochs: The epoch change proofs, in order from the first epoch.
+        bet: The operation that placed the bet. It is empty in the proof of a roll.
+        part: The zero-based index of the bet, if the operation placed several.
+        rolls: The rolls that affected the bet, or the single proved roll.
+        down: For a bet that was taken down, the session after the block of the takedown. The
+            session after the previous block comes first, unless the operation or the last roll is
+            in the same block as the takedown.
     """
 
     descriptor: Descriptor
@@ -92,32 +112,36 @@ class Bundle(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProvedBet:
-    """The chips that an operation put on a bet, and how that bet ended.
+    """A verified bet: who placed it, for how much, and how it ended.
 
-    `stake` is all that lay on it at the end, `end` the height of the block with the roll that
-    decided it, or in which it came down. Then `is_down`, and no roll decided it.
+    Attributes:
+        amount: The chips that the operation put on the bet.
+        stake: The total chips on the bet when it ended.
+        rows: The bet's result in each roll that affected it.
+        end_height: The block in which a roll decided the bet or it was taken down.
+        is_taken_down: True if the bet was taken down before a roll decided it.
     """
 
-    name: BetName
+    id: BetId
     player: str
     key: BetKey
     amount: int
     stake: int
     rows: tuple[BetResult, ...]
-    end: int
-    is_down: bool
+    end_height: int
+    is_taken_down: bool
 
     @property
-    def chips(self) -> int:
-        """What the bet won (positive) or lost, all vig and rake counted."""
+    def net_chips(self) -> int:
+        """Net result of the bet after vig and rake: positive for a win, negative for a loss."""
         return sum(row.profit - row.rake - row.lost - row.vig for row in self.rows)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Proved:
-    """What a bundle proves about which table.
+class VerifiedBundle:
+    """The facts that a valid proof bundle establishes, and the table they belong to.
 
-    `times_ms` has the agreed time of each block that is shown, by height.
+    `times_ms` maps the height of each block in the bundle to its block time.
     """
 
     table: Table
@@ -128,36 +152,41 @@ class Proved:
     bet: ProvedBet | None
 
 
-def check_bundle(data: bytes, verify: Verify) -> Proved:
-    """Return what a bundle proves.
+def check_bundle(data: bytes, verify: Verify) -> VerifiedBundle:
+    """Verify an encoded proof bundle and return the facts that it proves.
 
     Raises:
-        RefutedError: Something in it is wrong.
-        MissingError: It is no bundle, or not all of one.
+        RefutedError: The proof is invalid.
+        MissingError: The data is truncated or not a bundle, or this version cannot evaluate it.
     """
     if not data.startswith(MAGIC):
-        raise MissingError("this is no proof of BitCraps, or one of another version than 4")
+        raise MissingError("this is not a BitCraps proof, or its format version is not 4")
     try:
         bundle = decode_as(data[len(MAGIC) :], Bundle)
     except DecodeError as error:
-        raise MissingError(f"the proof is cut off or damaged: {error}") from None
+        raise MissingError(f"the proof is truncated or corrupt: {error}") from None
     try:
-        return _Check(bundle, verify).all()
+        return _BundleVerifier(bundle, verify).run()
     except DecodeError as error:
-        raise RefutedError(f"a part of the proof does not parse: {error}") from None
-    except _IMPOSSIBLE as error:
-        what = f"{type(error).__name__}: {error}"
+        raise RefutedError(f"a part of the proof is malformed: {error}") from None
+    except _IMPOSSIBLE_STATE_ERRORS as error:
+        cause = f"{type(error).__name__}: {error}"
         raise MissingError(
-            f"the proof shows a state that the rules lead nowhere to: {what}"
+            f"the proof contains a state that is impossible under the rules: {cause}"
         ) from None
 
 
-def read_terms(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, GameRules]]:
-    """Return the terms of a table and its rules; `MissingError` if this version knows no such."""
+def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, GameRules]]:
+    """Decode the table parameters and the game rules from a descriptor.
+
+    Raises:
+        MissingError: This version cannot read them.
+        RefutedError: The parameters are invalid.
+    """
     try:
         params = decode_params(descriptor.params)
     except DecodeError as error:
-        raise MissingError(f"the terms of the table cannot be read: {error}") from None
+        raise MissingError(f"the table parameters cannot be read: {error}") from None
     rules = load_games(params.rules)
     if isinstance(rules, str):
         raise MissingError(f"the rules of the table cannot be read: {rules}")
@@ -166,27 +195,29 @@ def read_terms(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, GameRul
     return params, rules
 
 
-class _Check:
-    """One bundle being checked; every method raises `RefutedError` or `DecodeError`."""
+class _BundleVerifier:
+    """Verifies one bundle. Every method may raise `RefutedError` or `DecodeError`."""
 
     def __init__(self, bundle: Bundle, verify: Verify) -> None:
         self._bundle = bundle
         self._verify = verify
         self._chain_id = chain_id_of(bundle.descriptor)
-        self._params, self._rules = read_terms(bundle.descriptor)
+        self._params, self._rules = read_table_params(bundle.descriptor)
         self._times_ms: dict[int, int] = {}
 
-    def all(self) -> Proved:
+    def run(self) -> VerifiedBundle:
         bundle = self._bundle
         table = Table(bundle.descriptor, bundle.accepts, ((),) * len(bundle.descriptor.members))
-        if problem := table.problem():
+        if problem := table.validate():
             raise RefutedError(f"the table: {problem}")
         self._epochs = self._prove_epochs()
-        rolls = tuple(self._roll(part) for part in bundle.rolls)
-        bet = self._bet(bundle.bet[0], rolls) if bundle.bet else None
+        rolls = tuple(self._check_roll(part) for part in bundle.rolls)
+        bet = self._check_bet(bundle.bet[0], rolls) if bundle.bet else None
         if bet is None and (len(rolls) != 1 or bundle.down):
-            raise RefutedError("no bet, and not just one roll")
-        return Proved(
+            raise RefutedError(
+                "a proof without a bet must contain exactly one roll and no other layout"
+            )
+        return VerifiedBundle(
             table=table,
             rules=next(iter(self._rules.values())),
             epochs=len(self._epochs),
@@ -197,23 +228,25 @@ class _Check:
 
     # Epochs and blocks.
 
-    def _prove_epochs(self) -> list[Trusted]:
+    def _prove_epochs(self) -> list[TrustedEpoch]:
         descriptor = self._bundle.descriptor
         keys = sorted(descriptor.members[slot].consensus_key for slot in descriptor.validators)
         trusted = trust_genesis(self._chain_id, keys)
-        assert isinstance(trusted, Trusted), "a table without a problem has voters"
+        assert isinstance(trusted, TrustedEpoch), "a valid table has validators"
         epochs = [trusted]
-        for step in self._bundle.epochs:
-            following = follow(epochs[-1], step, self._verify)
-            if isinstance(following, str):
-                raise RefutedError(following)
-            epochs.append(following[0])
+        for change in self._bundle.epochs:
+            next_epoch = verify_epoch_change(epochs[-1], change, self._verify)
+            if isinstance(next_epoch, str):
+                raise RefutedError(next_epoch)
+            epochs.append(next_epoch[0])
         return epochs
 
-    def _final(self, proof: FinalHeader) -> tuple[Trusted, Header]:
+    def _check_final(self, proof: FinalHeader) -> tuple[TrustedEpoch, Header]:
         epoch = decode_as(proof.header, Header).epoch
         if epoch >= len(self._epochs):
-            raise RefutedError(f"a block of epoch {epoch}, whose voters are not proved")
+            raise RefutedError(
+                f"the proof has a block of epoch {epoch}, whose validator set is not proved"
+            )
         header = check_final(self._epochs[epoch], proof, self._verify)
         if isinstance(header, str):
             raise RefutedError(header)
@@ -222,43 +255,47 @@ class _Check:
 
     # Games and rolls.
 
-    def _game(self, part: GamePart) -> tuple[Trusted, ProvedGame]:
-        """Return a game as it was behind a block, with the epoch of the block."""
-        trusted, header = self._final(part.block)
-        where, leaf = f"block {header.height}", part.session.content
+    def _check_game(self, part: GamePart) -> tuple[TrustedEpoch, ProvedGame]:
+        """Verify a session's state after a block, and return it with the block's epoch."""
+        trusted, header = self._check_final(part.block)
+        block_label, leaf = f"block {header.height}", part.session.content
         if part.roots.root() != header.state_root:
-            raise RefutedError(f"the table is not that under the state root of {where}")
-        if not part.session.is_under(part.roots.sessions):
-            raise RefutedError(f"the game is not under the state root of {where}")
+            raise RefutedError(f"the subtree roots do not match the state root of {block_label}")
+        if not part.session.is_in_tree(part.roots.sessions):
+            raise RefutedError(f"the game is not under the state root of {block_label}")
         session = None
         if leaf:
             if merkle_root(part.seats) != seats_root_of(leaf):
-                raise RefutedError(f"the seats are not those of the game in {where}")
+                raise RefutedError(f"the seats do not belong to the game in {block_label}")
             session = parse_session(self._rules, leaf, part.seats)
         return trusted, ProvedGame(height=header.height, slot=part.session.index, session=session)
 
-    def _roll(self, part: RollPart) -> ProvedRoll:
-        trusted, game = self._game(part.closed)
-        epoch, settle = self._final(part.settle)
+    def _check_roll(self, part: RollPart) -> ProvedRoll:
+        trusted, game = self._check_game(part.closed)
+        epoch, settle = self._check_final(part.settle)
         if epoch is not trusted or settle.height <= game.height:
-            raise RefutedError(f"block {settle.height} does not settle what {game.height} closed")
-        seed = self._seed(part, trusted, settle)
-        if not part.result.is_under(settle.receipts_root):
-            raise RefutedError(f"the result is not under the receipts of block {settle.height}")
+            raise RefutedError(
+                f"block {settle.height} cannot settle the roll that block {game.height} closed"
+            )
+        seed = self._check_seed(part, trusted, settle)
+        if not part.result.is_in_tree(settle.receipts_root):
+            raise RefutedError(
+                f"the result is not under the receipts root of block {settle.height}"
+            )
         result = decode_as(part.result.content, RollResult)
-        assert game.session is not None, "a game that waits for a roll is there"
-        self._compare(game.slot, game.session, seed, result)
+        assert game.session is not None, "a session with a pending roll exists"
+        self._check_result(game.slot, game.session, seed, result)
         return ProvedRoll(height=settle.height, result=result, game=game)
 
-    def _seed(self, part: RollPart, trusted: Trusted, settle: Header) -> bytes:
-        """Return the seed of the roll that betting closed for, from the secrets that `settle` opens."""
+    def _check_seed(self, part: RollPart, trusted: TrustedEpoch, settle: Header) -> bytes:
+        """Verify the secrets opened in the block `settle`, and return the seed of the roll."""
         roots, close = part.closed.roots, part.closed.block.header
-        if chain_digest(part.chain) != roots.chain or not part.dealings.is_under(roots.beacon):
-            raise RefutedError("the dealings are not those of the table when betting closed")
-        _, closed, _ = chain_parts(part.chain)
+        if chain_digest(part.chain) != roots.chain or not part.dealings.is_in_tree(roots.beacon):
+            raise RefutedError("the dealings do not match the table's state when betting closed")
+        _, closed, _ = decode_chain_leaf(part.chain)
         context = BeaconContext(self._chain_id, trusted.epoch, trusted.validators, self._verify)
         rolls = decode_as(part.dealings.content, RollsLeaf)
-        if not part.item.content.startswith(b"s") or not part.item.is_under(settle.body_hash):
+        if not part.item.content.startswith(b"s") or not part.item.is_in_tree(settle.body_hash):
             raise RefutedError(f"the opened secrets are not in block {settle.height}")
         opened = decode_as(part.item.content[1:], Settle)
         settled = rolls.open_newest(context, block_hash(close), opened)
@@ -266,24 +303,29 @@ class _Check:
             raise RefutedError(f"the dice: {settled}")
         games = dict(closed).get(settled.roll, ())
         if part.closed.session.index not in games:
-            raise RefutedError("another roll was fixed for this game")
+            raise RefutedError(
+                "betting in this game did not close for the roll whose secrets were opened"
+            )
         return settled.seed
 
-    def _compare(self, slot: int, session: GameSession, seed: bytes, result: RollResult) -> None:
-        """Hold a result against the dice and the pays that the rules give.
+    def _check_result(
+        self, slot: int, session: GameSession, seed: bytes, result: RollResult
+    ) -> None:
+        """Recompute the dice and the payouts, and compare them with `result`.
 
-        Of a roll that the rules failed to pay there are none; that they did fail, the voters say.
+        A roll that was voided by an error in the rules has neither. For such a failure, the
+        verifier relies on the validators' signatures.
         """
         rules, number = session.rules, session.rolls + 1
-        place = (result.session, result.serial, result.number, result.board_before)
-        if place != (slot, session.serial, number, session.board):
-            raise RefutedError("the result is of another roll")
+        roll_identity = (result.session, result.serial, result.number, result.board_before)
+        if roll_identity != (slot, session.serial, number, session.board):
+            raise RefutedError("the result belongs to another roll")
         if result.failure and not result.bets:
             return
-        what = session.serial.to_bytes(8, "big") + number.to_bytes(8, "big")
-        outcome, dice = rules.outcome(digest("dice", seed + what))
+        roll_id = session.serial.to_bytes(8, "big") + number.to_bytes(8, "big")
+        outcome, dice = rules.outcome(digest("dice", seed + roll_id))
         if (result.outcome, result.dice) != (outcome, dice):
-            raise RefutedError(f"the dice are {dice} by their proof, not {result.dice}")
+            raise RefutedError(f"the opened secrets give the dice {dice}, not {result.dice}")
         rows = tuple(
             bet_result(seat.player, row, self._params.rake_bp)
             for seat in session.seats
@@ -291,51 +333,51 @@ class _Check:
             for row in rules.settle(session.board, seat.bets, outcome)
         )
         if rows != result.bets or result.board != rules.advance(session.board, outcome)[0]:
-            raise RefutedError(f"the pays of roll {number} are not those of the rules")
+            raise RefutedError(f"the payouts of roll {number} do not match the rules")
 
-    # A bet.
+    # Bets.
 
-    def _bet(self, part: OperationPart, rolls: Sequence[ProvedRoll]) -> ProvedBet:
-        """Follow the chips of an operation from roll to roll, to the end of their bet."""
-        _, header = self._final(part.block)
-        member = self._member(part, header)
-        found = read_receipt(part, header, PublicKey(member.identity), self._verify)
-        bets, at = bets_of(found.operation), self._bundle.part
-        name = BetName(found.height, found.index, at if len(bets) > 1 else None)
-        if at >= len(bets):
-            raise RefutedError(f"the operation {name.text} places no such bet")
-        placed = bets[at]
-        if found.receipt != DONE:
+    def _check_bet(self, part: OperationPart, rolls: Sequence[ProvedRoll]) -> ProvedBet:
+        """Verify the operation that placed a bet, and follow the bet to its end."""
+        _, header = self._check_final(part.block)
+        member = self._check_member(part, header)
+        proved = read_receipt(part, header, PublicKey(member.identity), self._verify)
+        bets, part_index = bets_of(proved.operation), self._bundle.part
+        bet_id = BetId(proved.height, proved.index, part_index if len(bets) > 1 else None)
+        if part_index >= len(bets):
+            raise RefutedError(f"the operation for bet {bet_id.text} does not place that bet")
+        placed = bets[part_index]
+        if proved.receipt != DONE:
             raise RefutedError(
-                f"the table refused the bet {name.text} with code {found.receipt.code}"
+                f"the table refused the bet {bet_id.text} with code {proved.receipt.code}"
             )
-        trail = BetTrail(part.player, placed, name)
+        tracker = BetTracker(part.player, placed, bet_id)
         for roll in rolls:
-            trail.follow(roll)
-        trail.end([self._game(each)[1] for each in self._bundle.down])
+            tracker.apply_roll(roll)
+        tracker.check_end([self._check_game(game)[1] for game in self._bundle.down])
         return ProvedBet(
-            name=name,
+            id=bet_id,
             player=member.nickname,
             key=BetKey(placed.kind, placed.number),
             amount=placed.amount,
-            stake=trail.stake,
-            rows=tuple(trail.rows),
-            end=trail.height,
-            is_down=not trail.is_decided,
+            stake=tracker.stake,
+            rows=tuple(tracker.rows),
+            end_height=tracker.height,
+            is_taken_down=not tracker.is_decided,
         )
 
-    def _member(self, part: OperationPart, header: Header) -> Member:
-        founders = self._bundle.descriptor.members
+    def _check_member(self, part: OperationPart, header: Header) -> Member:
+        genesis_members = self._bundle.descriptor.members
         if not part.identity:
-            if part.player >= len(founders):
-                raise RefutedError(f"nothing proves who player {part.player} is")
-            founder = founders[part.player]
-            return Member(founder.identity, founder.nickname, *(bytes(32),) * 4)
+            if part.player >= len(genesis_members):
+                raise RefutedError(f"the proof does not identify player {part.player}")
+            genesis_member = genesis_members[part.player]
+            return Member(genesis_member.identity, genesis_member.nickname, *(bytes(32),) * 4)
         [proof] = part.identity
-        if why := proof.why_not_under(header):
-            raise RefutedError(f"the player: {why}")
+        if leaf_problem := proof.validate(header):
+            raise RefutedError(f"the player: {leaf_problem}")
         if len(proof.leaves) != 1 or proof.leaves[0].index != part.player:
-            raise RefutedError(f"nothing proves who player {part.player} is")
+            raise RefutedError(f"the proof does not identify player {part.player}")
         member = decode_as(proof.leaves[0].content, Member)
         if problem := validate_name("nickname", member.nickname):
             raise RefutedError(f"the player: {problem}")

@@ -1,1 +1,1 @@
-"""What a node was told, kept so that everything it did can be played again."""
+"""Flight recorder: records a node's inputs so that its behavior can be replayed."""

@@ -1,8 +1,10 @@
-"""What a recording is made of: the start of each run and, behind it, every input (PROTOCOL 9).
+"""Entry types of a recording: the start of each run, followed by every input (PROTOCOL 9).
 
-A replica answers the same to the same inputs, so these and what its surroundings answered meanwhile are
-all of a node's evening. No secret is among them. Private keys stand here as their public halves, the
-shares of dice as zeros until they were shown to everybody; signatures are what a signer answered.
+A run is a stretch of a recording that can be replayed on its own. A replica is deterministic, so
+its inputs and the results of its calls to the environment fully describe its behavior.
+
+Entries contain no secrets. Private keys are replaced by their public keys, dice shares are zeros
+until they are revealed, and signatures are recorded as call results.
 """
 
 import enum
@@ -30,23 +32,30 @@ from consensus.protocol.effects import (
     SnapshotLogged,
     VoteLogged,
 )
-from consensus.vss.dealing import blind_text
+from consensus.vss.dealing import redact_plaintext
 from node.game.params import PLAYERS_MAX
 from node.replica.replica import Setup
 
-Answer: TypeAlias = bytes | tuple[bytes, ...]
-"""What the surroundings of a replica answered it: a signer, a store, a key for dice."""
-Odd: TypeAlias = tuple[tuple[Uint, Uint], ...]
-"""Answers that were not the usual ones, each behind its number: signatures that do not verify, messages
-that took longer than their price."""
+CallResult: TypeAlias = bytes | tuple[bytes, ...]
+"""Result of a replica's call to its environment: a signer, the block store or a dice key."""
+Overrides: TypeAlias = tuple[tuple[Uint, Uint], ...]
+"""Results that differed from their default, as (call number, result) pairs.
+
+These are signatures that failed verification and messages that took longer than their estimated
+cost.
+"""
 
 
-RUN_BEGINS, INPUT, BARE_INPUT, RUN_TOLD = 0, 1, 2, 3
-"""What an entry begins with."""
+RUN_START, INPUT, BARE_INPUT, RUN_REPORT = 0, 1, 2, 3
+"""The type tag that is the first element of an encoded entry."""
 
 
-class Kind(enum.IntEnum):
-    """Which input it was: the methods of `Replica`, then what it is not told."""
+class InputKind(enum.IntEnum):
+    """Type of a recorded input.
+
+    Each value names a `Replica` method, except `PEER_DOWN` and `END`, which the replica never
+    receives.
+    """
 
     START = 0
     PEER_UP = 1
@@ -57,81 +66,85 @@ class Kind(enum.IntEnum):
     DEADLINE = 6
     PEER_DOWN = 7
     END = 8
-    """The last entry of a run, with what it ended of; of a node that was killed it is missing."""
+    """The last entry of a run, with the error that ended it, if any. A killed node has none."""
 
 
-def describe(error: BaseException | None) -> str:
-    """Return what an error is, as an entry has it; empty without one."""
+def describe_error(error: BaseException | None) -> str:
+    """Format an exception for storage in an entry; return "" for None."""
     return "" if error is None else f"{type(error).__name__}: {error}"
 
 
-class RunBegins(Record, frozen=True, tag=RUN_BEGINS):
-    """A node that starts: who it is, at which table, and what it resumed from."""
+class RunStart(Record, frozen=True, tag=RUN_START):
+    """First entry of a run: the node's identity, its table and its recovered state."""
 
-    program: str
-    """The version that wrote this: another one may decide otherwise."""
-    goes_on: Annotated[int, msgspec.Meta(ge=0, le=1)]
-    """1 if the run before was of the same process, so that nobody missed anything."""
+    version: str
+    """The BitCraps version that wrote the entry. Another version may behave differently."""
+    same_process: Annotated[int, msgspec.Meta(ge=0, le=1)]
+    """1 if the same process wrote the previous run, so the node did not restart in between."""
     chain_id: Bytes32
     members: tuple[bytes, ...]
-    """Encoded `Member`s as the table began."""
-    voters: tuple[Uint, ...]
+    """The genesis members, as encoded `Member` records."""
+    validators: tuple[Uint, ...]
     params: bytes
     keys: tuple[Bytes32, Bytes32, Bytes32]
-    """Public: identity, votes, dice."""
+    """The public identity key, consensus key and dice key."""
     slots: Annotated[int, msgspec.Meta(ge=0, le=PLAYERS_MAX)]
-    forgotten: tuple[Uint, ...]
-    """Epoch and view of a `SigningFloor`; the epoch alone if nobody knows how far."""
+    signing_floor: tuple[Uint, ...]
+    """Epoch and view of the `SigningFloor`, or only the epoch if the view is unknown."""
     recovered: tuple[tuple[Uint, bytes], ...]
-    answers: tuple[Answer, ...]
-    odd: Odd
+    results: tuple[CallResult, ...]
+    overrides: Overrides
     error: str
-    """What the start raised, if it did."""
+    """The exception that startup raised, or ""."""
     hashes: tuple[tuple[Bytes32, Bytes32], ...] = ()
-    """Of what has other names in it now: what it comes to, and what it came to then."""
+    """For a pseudonymized recording: pairs of (hash of the changed data, original hash)."""
 
 
 class Input(Record, frozen=True, tag=INPUT):
-    """One call of a replica, with both clocks, in milliseconds.
+    """One recorded call of a replica method, with monotonic and wall-clock time in ms.
 
-    `given` are its arguments: frames by sender, operations by ticket, or one alone.
+    `arguments` holds (sender, frame) pairs, (ticket, operation) pairs or a single value, depending
+    on `kind`.
     """
 
-    kind: Annotated[int, msgspec.Meta(ge=0, le=Kind.END.value)]
+    kind: Annotated[int, msgspec.Meta(ge=0, le=InputKind.END.value)]
     mono_ms: Uint
     wall_ms: Uint
-    given: tuple[tuple[Uint, bytes], ...]
-    answers: tuple[Answer, ...]
-    odd: Odd
+    arguments: tuple[tuple[Uint, bytes], ...]
+    results: tuple[CallResult, ...]
+    overrides: Overrides
     error: str
-    """What the call raised, if it did: the node ended there."""
+    """The exception that the call raised, which stopped the node, or ""."""
 
 
 class BareInput(Record, frozen=True, tag=BARE_INPUT):
-    """An input at which nothing was asked and nothing went wrong: most of them, in half the time."""
+    """Compact form of an `Input` that has no call results, overrides or error.
 
-    kind: Annotated[int, msgspec.Meta(ge=0, le=Kind.END.value)]
-    mono_ms: Uint
-    wall_ms: Uint
-    given: tuple[tuple[Uint, bytes], ...]
-
-    def whole(self) -> Input:
-        """Return the same as an `Input`."""
-        return Input(self.kind, self.mono_ms, self.wall_ms, self.given, (), (), "")
-
-
-class RunReportEntry(Record, frozen=True, tag=RUN_TOLD):
-    """What the node itself says of its run up to here: the encoded `RunReport`s, alone in its piece.
-
-    Whoever plays the run again comes to the same.
+    Most inputs are of this form, which takes half as long to record.
     """
 
-    accounts: bytes
+    kind: Annotated[int, msgspec.Meta(ge=0, le=InputKind.END.value)]
+    mono_ms: Uint
+    wall_ms: Uint
+    arguments: tuple[tuple[Uint, bytes], ...]
+
+    def to_input(self) -> Input:
+        """Return the equivalent `Input`."""
+        return Input(self.kind, self.mono_ms, self.wall_ms, self.arguments, (), (), "")
 
 
-Entry: TypeAlias = RunBegins | Input
+class RunReportEntry(Record, frozen=True, tag=RUN_REPORT):
+    """The node's own summary of the current run so far, as encoded `RunReport`s.
 
-_KEPT: tuple[type[LogRecord], ...] = (
+    This entry is always alone in its segment. Replaying the run produces the same reports.
+    """
+
+    reports: bytes
+
+
+Entry: TypeAlias = RunStart | Input
+
+_RECOVERED_TYPES: tuple[type[LogRecord], ...] = (
     SnapshotLogged,
     BlockLogged,
     FinalLogged,
@@ -147,48 +160,52 @@ _KEPT: tuple[type[LogRecord], ...] = (
     FetchedLogged,
     EvidenceLogged,
 )
-"""Kinds of records that a start finds, by their number in a recording."""
+"""Journal record types that recovery can return. A recording stores the index in this tuple."""
 
 
-def blind(record: LogRecord, setup: Setup) -> LogRecord:
-    """Return a record with the public half of whatever is secret in it."""
+def redact_secrets(record: LogRecord, setup: Setup) -> LogRecord:
+    """Return a journal record with private keys replaced by public keys and shares zeroed."""
     match record:
         case SharesLogged():
-            return msgspec.structs.replace(record, shares=blind_text(record.shares))
+            return msgspec.structs.replace(record, shares=redact_plaintext(record.shares))
         case EpochKeysLogged():
-            vote, dice = public_halves(record.vote_seed, record.box_secret, setup)
+            vote, dice = derive_public_keys(record.vote_seed, record.box_secret, setup)
             return msgspec.structs.replace(record, vote_seed=vote, box_secret=dice)
         case _:
             return record
 
 
-def public_halves(vote_seed: bytes, box_secret: bytes, setup: Setup) -> tuple[bytes, bytes]:
-    """Return the public keys that belong to the secrets of an epoch."""
+def derive_public_keys(vote_seed: bytes, box_secret: bytes, setup: Setup) -> tuple[bytes, bytes]:
+    """Return the public consensus key and dice key for an epoch's secrets."""
     return setup.make_signer(vote_seed).public_key, setup.make_dice_key(box_secret).public_key
 
 
-def encode_recovered(found: Recovered, setup: Setup) -> tuple[tuple[int, bytes], ...]:
-    """Return what a start found, without its secrets."""
+def encode_recovered(recovered: Recovered, setup: Setup) -> tuple[tuple[int, bytes], ...]:
+    """Encode the records that a node recovered from its journal, with secrets redacted."""
     records: Iterable[LogRecord] = (
-        *(() if found.snapshot is None else (found.snapshot,)),
-        *found.blocks, *found.finals, *found.rolls, *found.votes, *found.certificates,
-        *found.floors, *found.shares, *found.deal_certificates, *found.actions, *found.epoch_keys,
-        *found.seals, *found.fetched, *found.evidence,
+        *(() if recovered.snapshot is None else (recovered.snapshot,)),
+        *recovered.blocks, *recovered.finals, *recovered.rolls, *recovered.votes,
+        *recovered.certificates, *recovered.floors, *recovered.shares,
+        *recovered.deal_certificates, *recovered.actions, *recovered.epoch_keys,
+        *recovered.seals, *recovered.fetched, *recovered.evidence,
     )  # fmt: skip
     return tuple(
-        (_KEPT.index(type(one)), encode(msgspec.structs.astuple(blind(one, setup))))
-        for one in records
+        (
+            _RECOVERED_TYPES.index(type(record)),
+            encode(msgspec.structs.astuple(redact_secrets(record, setup))),
+        )
+        for record in records
     )
 
 
 def decode_recovered(records: Iterable[tuple[int, bytes]]) -> Recovered:
-    """Return what a run resumed from; raises `DecodeError`."""
-    found = []
-    for number, data in records:
+    """Decode the recovered records of a run; raise `DecodeError` if one is malformed."""
+    decoded = []
+    for type_index, data in records:
         values = decode(data)
-        if number >= len(_KEPT) or not isinstance(values, list):
-            raise DecodeError(f"a recording with a record of kind {number}")
-        kind = _KEPT[number]
-        fields = dict(zip(kind.__struct_fields__, values, strict=False))
-        found.append(convert_as(fields, kind))
-    return Recovered.of(found)
+        if type_index >= len(_RECOVERED_TYPES) or not isinstance(values, list):
+            raise DecodeError(f"the recording has a malformed journal record of type {type_index}")
+        record_type = _RECOVERED_TYPES[type_index]
+        fields = dict(zip(record_type.__struct_fields__, values, strict=False))
+        decoded.append(convert_as(fields, record_type))
+    return Recovered.of(decoded)

@@ -1,8 +1,9 @@
-"""The hashes of what is not in a recording any more.
+"""Substitute recorded hashes so that a pseudonymized recording can be replayed.
 
-A recording that was given away has other names in it, but the hashes of its table cover the true ones. So it brings those
-hashes, and a program that plays it again takes them for the hashes of what stands there now. Nothing else touches how the
-core hashes.
+A shared recording has pseudonyms in place of player names, but the table's hashes cover the real
+names. The recording therefore includes the original hashes. During replay, this module returns the
+original hash whenever the consensus code hashes the changed data. No other code alters how the
+consensus package computes hashes.
 """
 
 import hashlib
@@ -14,16 +15,16 @@ from consensus import encoding
 from consensus.crypto import merkle, signing
 
 
-class Hashed(Protocol):
-    """As much of a hash as the core asks for."""
+class HashObject(Protocol):
+    """The part of the `hashlib` hash object interface that the consensus code uses."""
 
     def digest(self) -> bytes:
-        """Return its bytes."""
+        """Return the hash value."""
         ...
 
 
-class _Told:
-    """A hash that a recording brought."""
+class _RecordedHash:
+    """Hash object that returns a digest taken from a recording."""
 
     def __init__(self, digest: bytes) -> None:
         self._digest = digest
@@ -32,50 +33,54 @@ class _Told:
         return self._digest
 
 
-class _Hashing:
-    """What holds at the moment: the hashes of one recording, and who listens."""
+class _HashState:
+    """Process-wide state: the active hash substitutions and the registered listeners."""
 
-    known: Mapping[bytes, bytes] = {}
-    listening: tuple[Callable[[bytes, bytes], None], ...] = ()
-
-
-_now = _Hashing()
+    substitutions: Mapping[bytes, bytes] = {}
+    listeners: tuple[Callable[[bytes, bytes], None], ...] = ()
 
 
-def know(hashes: Mapping[bytes, bytes]) -> None:
-    """Take the second hash of each pair wherever the first one comes out, and those of no other recording."""
-    if hashes is not _now.known and hashes != _now.known:
-        _now.known = hashes
-        signing.key_id.cache_clear()  # it remembers hashes
-        _take_over()
+_state = _HashState()
+
+
+def set_substitutions(hashes: Mapping[bytes, bytes]) -> None:
+    """Replace the active substitutions with `hashes`, a map from computed to original hash."""
+    if hashes is not _state.substitutions and hashes != _state.substitutions:
+        _state.substitutions = hashes
+        signing.key_id.cache_clear()  # Its cache may hold hashes from before the change.
+        _patch_sha256()
 
 
 @contextmanager
-def heard(hear: Callable[[bytes, bytes], None]) -> Iterator[None]:
-    """Let `hear` be told all that the core hashes meanwhile, with its hash."""
-    before = _now.listening
-    _now.listening = (*before, hear)
-    _take_over()
+def observe_hashes(listener: Callable[[bytes, bytes], None]) -> Iterator[None]:
+    """Call `listener` with the data and digest of each hash the consensus code computes."""
+    previous_listeners = _state.listeners
+    _state.listeners = (*previous_listeners, listener)
+    _patch_sha256()
     try:
         yield
     finally:
-        _now.listening = before
-        _take_over()
+        _state.listeners = previous_listeners
+        _patch_sha256()
 
 
-def _take_over() -> None:
-    """Let the core hash by `install_recorded_hashes` for as long as somebody needs that: it takes longer."""
+def _patch_sha256() -> None:
+    """Patch SHA-256 in the consensus modules if needed, and otherwise restore it.
+
+    `substituting_sha256` is slower, so it is installed only while there are substitutions or
+    listeners.
+    """
     for module in (encoding, merkle, signing):
         vars(module)["sha256"] = (
-            install_recorded_hashes if _now.known or _now.listening else hashlib.sha256
+            substituting_sha256 if _state.substitutions or _state.listeners else hashlib.sha256
         )
 
 
-def install_recorded_hashes(data: bytes) -> Hashed:
-    """Return the SHA-256 of some data, or what a recording brought for it."""
-    found: Hashed = hashlib.sha256(data)
-    if (told := _now.known.get(found.digest())) is not None:
-        found = _Told(told)
-    for hear in _now.listening:
-        hear(data, found.digest())
-    return found
+def substituting_sha256(data: bytes) -> HashObject:
+    """Return the SHA-256 of `data`, or the original hash that a recording supplies for it."""
+    result: HashObject = hashlib.sha256(data)
+    if (original := _state.substitutions.get(result.digest())) is not None:
+        result = _RecordedHash(original)
+    for listener in _state.listeners:
+        listener(data, result.digest())
+    return result

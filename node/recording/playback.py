@@ -1,4 +1,4 @@
-"""A run that is played again, from what a recording has of it."""
+"""Replay one recorded run through a fresh replica."""
 
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -10,9 +10,16 @@ from consensus.protocol.effects import Now
 from consensus.protocol.messages import parse_frame
 from consensus.simplex.double_sign_guard import SigningFloor
 from node.game.params import decode_params
-from node.recording.entries import Answer, Input, Kind, Odd, RunBegins, decode_recovered
-from node.recording.hash_substitution import know
-from node.recording.tape import DivergenceError, PublicKeyOnly, Said, taped
+from node.recording.entries import (
+    CallResult,
+    Input,
+    InputKind,
+    Overrides,
+    RunStart,
+    decode_recovered,
+)
+from node.recording.hash_substitution import set_substitutions
+from node.recording.tape import DivergenceError, PublicKeyOnly, ResultT, attach_tape
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.inbound import Parse
 from node.replica.key_ring import EpochKeys
@@ -21,120 +28,126 @@ from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica, Setup
 
 
-class PlayedTape:
-    """Gives back what was answered in an old run."""
+class PlaybackTape:
+    """Tape that returns the recorded results of a replica's calls to its environment."""
 
     def __init__(self) -> None:
-        """Hold no answers yet."""
-        self._answers: deque[Answer] = deque()
-        self._odd: dict[int, int] = {}
-        self._expected = 0
+        """Create a tape with no results loaded."""
+        self._results: deque[CallResult] = deque()
+        self._overrides: dict[int, int] = {}
+        self._call_count = 0
 
-    def holds(self, answers: Iterable[Answer], odd: Odd) -> None:
-        """Take the answers of the next input."""
-        self._answers, self._odd, self._expected = deque(answers), dict(odd), 0
+    def load(self, results: Iterable[CallResult], overrides: Overrides) -> None:
+        """Load the recorded call results and overrides of the next input."""
+        self._results, self._overrides, self._call_count = deque(results), dict(overrides), 0
 
-    def expect(self, usual: int, _said: int, /) -> int:
-        """Return what was answered then."""
-        self._expected += 1
-        return self._odd.get(self._expected, usual) if self._odd else usual
+    def expect(self, default: int, _actual: int, /) -> int:
+        """Return the recorded override for this call, or `default` if there is none."""
+        self._call_count += 1
+        return self._overrides.get(self._call_count, default) if self._overrides else default
 
-    def ask(self, kind: type[Said], _really: Callable[[], Said]) -> Said:
-        """Return what was answered then; raises `DivergenceError` if nothing of the kind was asked."""
-        said = self._answers.popleft() if self._answers else None
-        if not isinstance(said, kind):
-            raise DivergenceError(_signed_among((said, *self._answers)))
-        return said
+    def call(self, kind: type[ResultT], _compute: Callable[[], ResultT]) -> ResultT:
+        """Return the next recorded result; raise `DivergenceError` if it is not a `kind`."""
+        result = self._results.popleft() if self._results else None
+        if not isinstance(result, kind):
+            raise DivergenceError(_first_signed_message((result, *self._results)))
+        return result
 
-    def end(self) -> None:
-        """See that all was asked for that was asked for then; raises `DivergenceError`."""
-        if self._answers:
-            raise DivergenceError(_signed_among(self._answers))
+    def check_exhausted(self) -> None:
+        """Raise `DivergenceError` if the replica left recorded results unused."""
+        if self._results:
+            raise DivergenceError(_first_signed_message(self._results))
 
 
-def _signed_among(answers: Iterable[Answer | None]) -> bytes:
-    """Return the first message that was signed among what was answered."""
-    for said in answers:
-        if isinstance(said, tuple) and len(said) == 2 and len(said[1]) == SIGNATURE_BYTES:
-            return said[0]
+def _first_signed_message(results: Iterable[CallResult | None]) -> bytes:
+    """Return the first signed message among recorded call results, or b"" if none."""
+    for result in results:
+        if isinstance(result, tuple) and len(result) == 2 and len(result[1]) == SIGNATURE_BYTES:
+            return result[0]
     return b""
 
 
 class Playback:
-    """An old run, of which `replica` is the node as it was after each input."""
+    """Replays one recorded run. `replica` holds the node's state after the latest input."""
 
-    def __init__(self, begun: RunBegins, parse: Parse = parse_frame) -> None:
-        """Begin where the run began; `parse` may look at each message that is heard.
+    def __init__(self, start: RunStart, parse: Parse = parse_frame) -> None:
+        """Recreate the replica as it was at the start of the run.
+
+        Args:
+            start: The first entry of the run.
+            parse: The frame parser. A caller can wrap it to see each received message.
 
         Raises:
             DecodeError: The recording is malformed.
-            DivergenceError: This program does something else than the one that wrote it.
+            DivergenceError: This version behaves differently from the one that recorded the run.
         """
-        self._hashes = dict(begun.hashes)
-        know(self._hashes)
-        self._tape = PlayedTape()
-        self._tape.holds(begun.answers, begun.odd)
-        identity, vote, dice = map(PublicKeyOnly, begun.keys)
+        self._hashes = dict(start.hashes)
+        set_substitutions(self._hashes)
+        self._tape = PlaybackTape()
+        self._tape.load(start.results, start.overrides)
+        identity, vote, dice = map(PublicKeyOnly, start.keys)
         setup = Setup(
-            chain_id=Digest(begun.chain_id),
-            members=tuple(decode_as(one, Member) for one in begun.members),
-            voters=begun.voters,
-            params=decode_params(begun.params),
+            chain_id=Digest(start.chain_id),
+            members=tuple(decode_as(member, Member) for member in start.members),
+            validator_slots=start.validators,
+            params=decode_params(start.params),
             identity=identity,
             keys=EpochKeys(vote, dice),
             make_signer=PublicKeyOnly,
             make_dice_key=PublicKeyOnly,
             verify=lambda *_signed: False,
             parse=parse,
-            slots=begun.slots,
+            slot_count=start.slots,
         )
-        setup, load_block = taped(setup, lambda _hash: None, self._tape)
-        recovered = decode_recovered(begun.recovered)
-        self.replica = Replica(setup, recovered, load_block, _floor_of(begun))
+        setup, load_block = attach_tape(setup, lambda _hash: None, self._tape)
+        recovered = decode_recovered(start.recovered)
+        self.replica = Replica(setup, recovered, load_block, _signing_floor_of(start))
 
-    def play(self, one: Input) -> list[ReplicaEffect]:
-        """Let the replica take the next input, and return its effects; none if it failed then.
+    def play(self, entry: Input) -> list[ReplicaEffect]:
+        """Feed the next recorded input to the replica and return its effects.
+
+        An input that raised an exception in the original run yields no effects.
 
         Raises:
-            DivergenceError: This program does something else than the one that wrote the recording.
+            DivergenceError: This version behaves differently from the one that recorded the run.
             DecodeError: The recording is malformed.
         """
-        know(self._hashes)
-        self._tape.holds(one.answers, one.odd)
-        if one.error:
-            with suppress(Exception):  # whatever it was, the run ended with it
-                self._take(one)
+        set_substitutions(self._hashes)
+        self._tape.load(entry.results, entry.overrides)
+        if entry.error:
+            with suppress(Exception):  # The original run ended with an exception here.
+                self._dispatch(entry)
             return []
-        effects = self._take(one)
-        self._tape.end()
+        effects = self._dispatch(entry)
+        self._tape.check_exhausted()
         return effects
 
-    def _take(self, one: Input) -> list[ReplicaEffect]:
-        replica, now, given = self.replica, Now(one.mono_ms, one.wall_ms), one.given
-        match Kind(one.kind):
-            case Kind.START:
+    def _dispatch(self, entry: Input) -> list[ReplicaEffect]:
+        replica, now, arguments = self.replica, Now(entry.mono_ms, entry.wall_ms), entry.arguments
+        match InputKind(entry.kind):
+            case InputKind.START:
                 return replica.start(now)
-            case Kind.PEER_UP:
-                return replica.peer_up(PeerId(given[0][0]), now)
-            case Kind.RECEIVE:
-                return replica.receive([(PeerId(peer), data) for peer, data in given], now)
-            case Kind.SUBMIT:
-                return replica.submit([submission_of(*one) for one in given], now)
-            case Kind.RELAY:
-                return replica.relay([envelope for _, envelope in given], now)
-            case Kind.ENTROPY:
-                return replica.entropy(given[0][1], now)
-            case Kind.DEADLINE:
+            case InputKind.PEER_UP:
+                return replica.peer_up(PeerId(arguments[0][0]), now)
+            case InputKind.RECEIVE:
+                return replica.receive([(PeerId(peer), data) for peer, data in arguments], now)
+            case InputKind.SUBMIT:
+                return replica.submit([submission_of(*pair) for pair in arguments], now)
+            case InputKind.RELAY:
+                return replica.relay([envelope for _, envelope in arguments], now)
+            case InputKind.ENTROPY:
+                return replica.entropy(arguments[0][1], now)
+            case InputKind.DEADLINE:
                 return replica.handle_deadline(now)
-            case Kind.PEER_DOWN | Kind.END:
+            case InputKind.PEER_DOWN | InputKind.END:
                 return []
 
 
 def submission_of(ticket: int, operation: bytes) -> Submission:
-    """Return an operation of the player here as the recording has it; raises `DecodeError`."""
+    """Decode a recorded operation of the local player; raise `DecodeError` if malformed."""
     return Submission(ticket, decode_as(operation, AnyOperation))  # type: ignore[arg-type]  # a union
 
 
-def _floor_of(begun: RunBegins) -> SigningFloor:
-    epoch, *view = begun.forgotten
+def _signing_floor_of(start: RunStart) -> SigningFloor:
+    epoch, *view = start.signing_floor
     return SigningFloor(epoch, view[0] if view else None)

@@ -1,7 +1,7 @@
-"""A replica that takes down its own life: what it resumed from, then each input with all answers."""
+"""A replica that records its recovered state, every input and every call result."""
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` requires Python 3.12.
 
 import logging
 from collections.abc import Callable, Sequence
@@ -11,139 +11,148 @@ from typing import TypeAlias
 
 import msgspec
 
-from consensus.encoding import Value, encode, encode_common
+from consensus.encoding import Value, encode, encode_cached
 from consensus.protocol.effects import NOTHING_RECOVERED, Now, Recovered
 from consensus.simplex.chain import LoadBlock
-from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
+from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
 from node.game.params import encode_params
 from node.recording.entries import (
     BARE_INPUT,
     INPUT,
-    Answer,
-    Kind,
-    RunBegins,
-    describe,
+    CallResult,
+    InputKind,
+    RunStart,
+    derive_public_keys,
+    describe_error,
     encode_recovered,
-    public_halves,
 )
-from node.recording.run_summary import Observer
-from node.recording.tape import Said, taped
+from node.recording.run_summary import RunObserver
+from node.recording.tape import ResultT, attach_tape
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.key_ring import VOTE_SEED_BYTES
 from node.replica.replica import Replica, Setup
 
 log = logging.getLogger(__name__)
 
-PROGRAM = version("bitcraps")
-_START, _PEER_UP, _RECEIVE, _SUBMIT, _RELAY, _ENTROPY, _DEADLINE = map(int, tuple(Kind)[:7])
-Plain: TypeAlias = Sequence[Value]
-"""An entry as an array: the number of its kind, then its fields."""
+BITCRAPS_VERSION = version("bitcraps")
+_START, _PEER_UP, _RECEIVE, _SUBMIT, _RELAY, _ENTROPY, _DEADLINE = map(int, tuple(InputKind)[:7])
+EntryValues: TypeAlias = Sequence[Value]
+"""An entry as a list of encodable values: its type tag, followed by its fields."""
 
 
 class RecordingTape:
-    """Hands an `Entry` to `keep`, as plain values, for the start of a run and for each input behind it."""
+    """Tape that records a live replica and emits one entry per run start and per input."""
 
-    def __init__(self, keep: Callable[[Plain], None]) -> None:
-        """Begin with nothing taken down."""
-        self._keep = keep
-        self._answers: list[Answer] = []
-        self._odd: list[tuple[int, int]] = []
-        self._expected = 0
+    def __init__(self, emit: Callable[[EntryValues], None]) -> None:
+        """Create an empty tape that passes each finished entry to `emit`."""
+        self._emit = emit
+        self._results: list[CallResult] = []
+        self._overrides: list[tuple[int, int]] = []
+        self._call_count = 0
         self._input: tuple[int, int, int, Sequence[tuple[int, bytes]]] = (0, 0, 0, ())
         self.effects: Sequence[ReplicaEffect] = ()
-        """What the input led to."""
-        self._observer: Observer | None = None
-        self._has_begun = False
+        """The effects of the current input."""
+        self._observer: RunObserver | None = None
+        self._has_started = False
 
-    def ask(self, _kind: type[Said], really: Callable[[], Said]) -> Said:
-        """Return what is really answered, and take it down."""
-        said = really()
-        self._answers.append(said)
-        return said
+    def call(self, _kind: type[ResultT], compute: Callable[[], ResultT]) -> ResultT:
+        """Call `compute`, record its result and return it."""
+        result = compute()
+        self._results.append(result)
+        return result
 
-    def expect(self, usual: int, said: int, /) -> int:
-        """Return what is really answered, and take it down if it is not the usual."""
-        self._expected += 1
-        if said != usual:
-            self._odd.append((self._expected, int(said)))  # a signature is true or false
-        return said
+    def expect(self, default: int, actual: int, /) -> int:
+        """Return `actual`, and record it only if it differs from `default`."""
+        self._call_count += 1
+        if actual != default:
+            # A signature check returns a bool, so convert it.
+            self._overrides.append((self._call_count, int(actual)))
+        return actual
 
-    def hears(
-        self, kind: int, now: Now, given: Sequence[tuple[int, bytes]] = ()
+    def begin_input(
+        self, kind: int, now: Now, arguments: Sequence[tuple[int, bytes]] = ()
     ) -> "RecordingTape":
-        """Return what takes down an input when the replica is through with it, or fails."""
-        self._input = (kind, now.mono_ms, max(0, now.wall_ms), given)
+        """Begin an input and return a context manager that records it on exit, even on error."""
+        self._input = (kind, now.mono_ms, max(0, now.wall_ms), arguments)
         self.effects = ()
-        if self._observer is not None and now.mono_ms >= self._observer.look_ms:
+        if self._observer is not None and now.mono_ms >= self._observer.next_sample_ms:
             self._observe()
         return self
 
-    def account(self) -> bytes:
-        """Return what the run so far says of its evening, encoded; empty if nothing does."""
-        return b"" if self._observer is None else msgspec.msgpack.encode(self._observer.end())
+    def encode_reports(self) -> bytes:
+        """Return the encoded reports of the current run so far, or b"" if it has no observer."""
+        return b"" if self._observer is None else msgspec.msgpack.encode(self._observer.reports())
 
     def _observe(self, error: str | None = None) -> None:
-        """Let the observer see the input with what came of it; or what is, before the input comes.
+        """Pass the current input to the observer that builds the run summary.
 
-        Where it fails, whoever plays the run again will see why.
+        If `error` is None, the input has not been processed yet, and the observer only samples the
+        reason for a stall. An observer that raises is dropped; replaying the run reproduces its
+        exception.
         """
         if self._observer is None:
             return
-        kind, mono_ms, wall_ms, given = self._input
+        kind, mono_ms, wall_ms, arguments = self._input
         try:
             if error is None:
-                self._observer.look(mono_ms)
+                self._observer.sample_stall(mono_ms)
             else:
-                self._observer.take(kind, mono_ms, wall_ms, given, self.effects, error)
+                self._observer.observe(kind, mono_ms, wall_ms, arguments, self.effects, error)
         except Exception:
-            log.exception("the account of the evening ends, the node goes on")
+            log.exception("run summary failed and is disabled for this run; the node keeps running")
             self._observer = None
 
     def __enter__(self) -> None:
-        """Begin the input."""
+        """Do nothing; `begin_input` has already prepared the entry."""
 
     def __exit__(
         self,
-        _kind: type[BaseException] | None,
+        _error_type: type[BaseException] | None,
         error: BaseException | None,
-        _where: TracebackType | None,
+        _traceback: TracebackType | None,
     ) -> None:
-        """Take down the input, with what it raised, and let the account have what came of it."""
-        self._expected, raised = 0, "" if error is None else describe(error)
-        self._observe(raised)
-        if not self._answers and not self._odd and error is None:
-            self._keep((BARE_INPUT, *self._input))
+        """Emit the entry for the input, with any exception, and update the run summary."""
+        self._call_count, error_text = 0, "" if error is None else describe_error(error)
+        self._observe(error_text)
+        if not self._results and not self._overrides and error is None:
+            self._emit((BARE_INPUT, *self._input))
             return
-        self._keep((INPUT, *self._input, self._answers, self._odd, raised))
-        self._answers, self._odd = [], []
+        self._emit((INPUT, *self._input, self._results, self._overrides, error_text))
+        self._results, self._overrides = [], []
 
-    def notes(self, kind: Kind, now: Now, peer: int = 0, error: str = "") -> None:
-        """Take down what the replica is not told: that a link is gone, or that the node ends."""
-        self.hears(int(kind), now, [(peer, b"")])
-        self._keep((INPUT, *self._input, (), (), error))
+    def record_event(self, kind: InputKind, now: Now, peer: int = 0, error: str = "") -> None:
+        """Record an event that the replica does not receive: a lost link or the node's exit."""
+        self.begin_input(int(kind), now, [(peer, b"")])
+        self._emit((INPUT, *self._input, (), (), error))
         self._observe(error)
 
-    def begins(
-        self, begun: RunBegins, replica: Replica | None = None, error: BaseException | None = None
+    def record_start(
+        self, start: RunStart, replica: Replica | None = None, error: BaseException | None = None
     ) -> None:
-        """Take down the start of a run, with what was answered meanwhile; without a `replica` it failed."""
-        answers, odd = tuple(self._answers), tuple(self._odd)
-        self._answers, self._odd, self._expected = [], [], 0
-        whole = msgspec.structs.replace(
-            begun,
-            goes_on=int(self._has_begun),
-            answers=answers,
-            odd=odd,
-            error=describe(error),
+        """Record the start of a run, including the call results since the last entry.
+
+        `replica` is None if startup failed with `error`.
+        """
+        results, overrides = tuple(self._results), tuple(self._overrides)
+        self._results, self._overrides, self._call_count = [], [], 0
+        entry = msgspec.structs.replace(
+            start,
+            same_process=int(self._has_started),
+            results=results,
+            overrides=overrides,
+            error=describe_error(error),
         )
-        self._keep(msgspec.to_builtins(whole, builtin_types=(bytes,)))
-        # Only now: what was kept before is of the run before, and so is its account.
-        self._observer = None if replica is None else Observer(replica, goes_on=self._has_begun)
-        self._has_begun = True
+        self._emit(msgspec.to_builtins(entry, builtin_types=(bytes,)))
+        # Replace the observer only now: emitting the start entry flushes the previous run, which
+        # needs the previous observer's report.
+        self._observer = (
+            None if replica is None else RunObserver(replica, same_process=self._has_started)
+        )
+        self._has_started = True
 
 
 class RecordedReplica(Replica):
-    """A replica with a tape between it and everything else."""
+    """A replica whose inputs and calls to its environment are recorded on a tape."""
 
     def __init__(
         self,
@@ -151,80 +160,87 @@ class RecordedReplica(Replica):
         setup: Setup,
         recovered: Recovered = NOTHING_RECOVERED,
         load_block: LoadBlock = lambda _hash: None,
-        forgotten: SigningFloor = NOTHING_FORGOTTEN,
+        signing_floor: SigningFloor = NO_SIGNING_FLOOR,
     ) -> None:
-        """Resume as any replica does, and take down from what."""
+        """Restore the replica from its journal and record the state that it starts from."""
         self.tape = tape
         self._untaped = setup
-        begun = begin_run(setup, recovered, forgotten)
+        start = build_run_start(setup, recovered, signing_floor)
         try:
-            taped_setup, load = taped(setup, load_block, tape)
-            super().__init__(taped_setup, recovered, load, forgotten)
+            taped_setup, load = attach_tape(setup, load_block, tape)
+            super().__init__(taped_setup, recovered, load, signing_floor)
         except Exception as error:
-            tape.begins(begun, error=error)
+            tape.record_start(start, error=error)
             raise
-        tape.begins(begun, self)
+        tape.record_start(start, self)
 
     def _step(self, now: Now) -> list[ReplicaEffect]:
-        self.tape.effects = effects = Replica._step(self, now)  # noqa: SLF001  (`super()` takes as long as a call)
+        # `super()` would cost as much as another call.
+        self.tape.effects = effects = Replica._step(self, now)  # noqa: SLF001
         return effects
 
     def start(self, now: Now) -> list[ReplicaEffect]:
-        """Begin, or resume after a restart."""
-        with self.tape.hears(_START, now):
+        """Record and handle the start of the node, or its restart."""
+        with self.tape.begin_input(_START, now):
             return super().start(now)
 
     def peer_up(self, peer: PeerId, now: Now) -> list[ReplicaEffect]:
-        """Greet a peer whose link came up."""
-        with self.tape.hears(_PEER_UP, now, [(peer, b"")]):
+        """Record and handle a new link to a peer."""
+        with self.tape.begin_input(_PEER_UP, now, [(peer, b"")]):
             return super().peer_up(peer, now)
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
-        """Take frames from authenticated peers."""
-        with self.tape.hears(_RECEIVE, now, batch):
+        """Record and handle frames from authenticated peers."""
+        with self.tape.begin_input(_RECEIVE, now, batch):
             return Replica.receive(self, batch, now)
 
     def submit(self, batch: Sequence[Submission], now: Now) -> list[ReplicaEffect]:
-        """Take operations of the player here."""
-        given = [(one.ticket, encode_common(one.operation)) for one in batch]
-        with self.tape.hears(_SUBMIT, now, given):
+        """Record and handle operations of the local player."""
+        arguments = [
+            (submission.ticket, encode_cached(submission.operation)) for submission in batch
+        ]
+        with self.tape.begin_input(_SUBMIT, now, arguments):
             return super().submit(batch, now)
 
     def relay(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
-        """Take actions that members signed away from here."""
-        with self.tape.hears(_RELAY, now, [(0, envelope) for envelope in envelopes]):
+        """Record and handle actions that members signed elsewhere."""
+        with self.tape.begin_input(_RELAY, now, [(0, envelope) for envelope in envelopes]):
             return super().relay(envelopes, now)
 
     def entropy(self, data: bytes, now: Now) -> list[ReplicaEffect]:
-        """Take the answer to a `RequestEntropy`; the tape has the public halves of what it makes."""
+        """Handle the response to `RequestEntropy`, recording only the derived public keys."""
         secrets = data[:VOTE_SEED_BYTES], data[VOTE_SEED_BYTES:]
-        public = b"".join(public_halves(*secrets, self._untaped))
-        with self.tape.hears(_ENTROPY, now, [(0, public)]):
+        public = b"".join(derive_public_keys(*secrets, self._untaped))
+        with self.tape.begin_input(_ENTROPY, now, [(0, public)]):
             return super().entropy(data, now)
 
     def handle_deadline(self, now: Now) -> list[ReplicaEffect]:
-        """Do what is due."""
-        with self.tape.hears(_DEADLINE, now):
+        """Record and handle an expired deadline."""
+        with self.tape.begin_input(_DEADLINE, now):
             return super().handle_deadline(now)
 
 
-def begin_run(setup: Setup, recovered: Recovered, forgotten: SigningFloor) -> RunBegins:
-    """Return what a replica begins with, without any secret."""
-    floor = (forgotten.epoch,) if forgotten.view is None else (forgotten.epoch, forgotten.view)
-    return RunBegins(
-        program=PROGRAM,
-        goes_on=0,
+def build_run_start(setup: Setup, recovered: Recovered, signing_floor: SigningFloor) -> RunStart:
+    """Return the start entry for a new run, with all secrets redacted."""
+    floor = (
+        (signing_floor.epoch,)
+        if signing_floor.view is None
+        else (signing_floor.epoch, signing_floor.view)
+    )
+    return RunStart(
+        version=BITCRAPS_VERSION,
+        same_process=0,
         chain_id=setup.chain_id,
         members=tuple(map(encode, setup.members)),
-        voters=setup.voters,
+        validators=setup.validator_slots,
         params=encode_params(setup.params),
         keys=(
             setup.identity.public_key, setup.keys.signer.public_key, setup.keys.dice.public_key,
         ),
-        slots=setup.slots,
-        forgotten=floor,
+        slots=setup.slot_count,
+        signing_floor=floor,
         recovered=encode_recovered(recovered, setup),
-        answers=(),
-        odd=(),
+        results=(),
+        overrides=(),
         error="",
     )  # fmt: skip

@@ -1,9 +1,11 @@
-"""The files of a recording: a ring of bounded size in the node's folder, chained by hashes.
+"""On-disk storage of a recording: a size-limited ring of hash-chained files.
 
-Each file begins with the hash behind which it was written. Then come pieces: length, hash over the last
-one and the content, content. A torn or changed piece is found, and what stands behind it can be read. Entries
-wait in memory for a moment, so no vote waits for them; and nothing is synced, for the system writes
-down what a node that was killed had handed over.
+Each file starts with the chain hash of the data written before it, followed by segments. A segment
+consists of its length, a hash over the previous chain hash and the content, and the content. A
+reader can detect a torn or modified segment and still read the segments after it.
+
+Entries are buffered in memory briefly, so that recording never delays a vote. Files are not synced,
+because the operating system still writes out the data of a killed process.
 """
 
 import logging
@@ -18,319 +20,354 @@ from typing import NamedTuple
 import trio
 from msgspec import DecodeError, msgpack
 
-from node.recording.entries import RUN_BEGINS, RUN_TOLD, BareInput, Entry, RunReportEntry
-from node.recording.recorder import Plain
+from node.recording.entries import RUN_REPORT, RUN_START, BareInput, Entry, RunReportEntry
+from node.recording.recorder import EntryValues
 
 log = logging.getLogger(__name__)
 
-RING_FOLDER = "recorder"
+RING_DIR = "recorder"
 RING_BYTES_MAX = 64 << 20
-"""More than an evening: among four players a roll takes some 27 kB."""
+"""Size limit of all files together. A roll with four players takes about 27 kB, so this holds more
+than one play session.
+"""
 FILE_BYTES_MAX = 4 << 20
 RUN_BYTES_MAX = RING_BYTES_MAX // 8
-"""Some 300 rolls: whoever looks at a moment plays no more than that again, a few seconds' work."""
-PIECE_ENTRIES = 100
-"""Encoding and hashing them together takes less time than each alone."""
-WRITE_SECONDS = 0.5
-"""What a node that is killed has not written down yet."""
-ACCOUNT_BYTES = 1_024
-"""An account of that size is always written; a longer one, of many troubles, not each time."""
+"""Size after which a new run starts: about 300 rolls. Replay begins at the start of a run, so this
+limits the time to reach any input to a few seconds.
+"""
+SEGMENT_ENTRIES_MAX = 100
+"""Maximum entries per segment. Encoding and hashing in batches is faster."""
+FLUSH_SECONDS = 0.5
+"""Time for which entries are buffered. A killed node loses at most this much of its recording."""
+SMALL_REPORT_BYTES = 1_024
+"""A run report up to this size is written with every flush; a larger one less often."""
 MAGIC = b"BCrec\3\0\0"
-LINK_BYTES = 16
-HEADER_BYTES = len(MAGIC) + LINK_BYTES
-SHORTEST_BYTES = 5
-"""No entry takes less."""
-_HEAD = Struct(f">I{LINK_BYTES}s")
+CHAIN_HASH_BYTES = 16
+HEADER_BYTES = len(MAGIC) + CHAIN_HASH_BYTES
+SEGMENT_BYTES_MIN = 5
+"""Size of the smallest possible segment content."""
+_SEGMENT_HEADER = Struct(f">I{CHAIN_HASH_BYTES}s")
 _SIZE = Struct(">I")
 _LONG_ARRAY = 0xDC
-"""How msgpack begins an array of 16 entries or more; the number of an entry's kind stands two bytes later then."""
+"""The msgpack prefix of an array with 16 or more items. Its header is two bytes longer, which moves
+the first entry's type tag.
+"""
 _ENTRIES = msgpack.Decoder(tuple[Entry | BareInput | RunReportEntry, ...])
 
 
 class RecordingRing:
-    """Writes the entries of a node that runs; one process holds the folder."""
+    """Writes a running node's entries to the ring. Only one process may use the directory."""
 
-    def __init__(self, folder: Path, bytes_max: int = RING_BYTES_MAX) -> None:
-        """Go on behind what earlier runs left; nothing is written before there is an entry."""
-        self._folder = folder / RING_FOLDER
+    def __init__(self, data_dir: Path, bytes_max: int = RING_BYTES_MAX) -> None:
+        """Prepare to append to the ring in `data_dir`.
+
+        No file is created before the first entry.
+        """
+        self._ring_dir = data_dir / RING_DIR
         self._bytes_max = bytes_max
-        self._waiting: list[Plain] = []
-        self.account: Callable[[], bytes] = lambda: b""
-        """Asked after each write what the node says of its run by now."""
-        self._run_bytes = self._untold = 0
-        self._awaited = trio.Event()
-        self._link: bytes | None = None
-        self._number = 0
+        self._buffer: list[EntryValues] = []
+        self.get_report: Callable[[], bytes] = lambda: b""
+        """Called after each flush to get the encoded reports of the current run."""
+        self._run_bytes = self._bytes_since_report = 0
+        self._has_entries = trio.Event()
+        self._chain_hash: bytes | None = None
+        self._file_number = 0
         self._file: int | None = None
         self._size = 0
-        self._is_over = False
+        self._is_stopped = False
 
-    def keep(self, entry: Plain) -> None:
-        """Take an entry; it is encoded and written in a moment, so nobody changes it."""
-        if entry[0] == RUN_BEGINS:
-            self.write(ends=True)  # so each run has pieces of its own, with its account behind them
-        if not self._waiting:
-            self._awaited.set()
-        self._waiting.append(entry)
+    def append(self, entry: EntryValues) -> None:
+        """Buffer an entry. It is encoded later, so the caller must not modify it."""
+        if entry[0] == RUN_START:
+            self.flush(ends_run=True)  # Give each run its own segments, followed by its report.
+        if not self._buffer:
+            self._has_entries.set()
+        self._buffer.append(entry)
 
-    def is_long(self) -> bool:
-        """Say whether a new run is due: this one is played again from its beginning alone."""
+    def is_run_too_long(self) -> bool:
+        """Return True if the current run exceeds `RUN_BYTES_MAX`, so a new run should start."""
         return self._run_bytes > RUN_BYTES_MAX
 
     async def run(self) -> None:
-        """Write what comes, until cancelled."""
+        """Flush buffered entries periodically until cancelled."""
         while True:
-            await self._awaited.wait()
-            await trio.sleep(WRITE_SECONDS)
-            self._awaited = trio.Event()
-            self.write()
+            await self._has_entries.wait()
+            await trio.sleep(FLUSH_SECONDS)
+            self._has_entries = trio.Event()
+            self.flush()
 
     def close(self) -> None:
-        """Write what is left."""
-        self.write(ends=True)
-        self._is_over = True
+        """Flush the remaining entries and close the file."""
+        self.flush(ends_run=True)
+        self._is_stopped = True
         if self._file is not None:
             os.close(self._file)
             self._file = None
 
-    def _end(self, reason: str) -> None:
-        """Record no more: without a part of its inputs a run cannot be played again."""
-        log.warning("the recording ends, the node goes on reason=%s", reason)
-        self._is_over = True
+    def _stop(self, reason: str) -> None:
+        """Stop recording permanently, because a run with missing inputs cannot be replayed."""
+        log.warning("recording stopped; the node keeps running reason=%s", reason)
+        self._is_stopped = True
 
-    def write(self, *, ends: bool = False) -> None:
-        """Write what waits, and the account of the run: always if that `ends`."""
-        entries, self._waiting = self._waiting, []
-        if self._is_over:
+    def flush(self, *, ends_run: bool = False) -> None:
+        """Write the buffered entries, and the run report if it is due or `ends_run` is set."""
+        entries, self._buffer = self._buffer, []
+        if self._is_stopped:
             self._run_bytes = 0
             return
         try:
-            for at in range(0, len(entries), PIECE_ENTRIES):
-                self._append(msgpack.encode(entries[at : at + PIECE_ENTRIES]))
-            self._tell(ends=ends)
+            for first in range(0, len(entries), SEGMENT_ENTRIES_MAX):
+                self._write_segment(msgpack.encode(entries[first : first + SEGMENT_ENTRIES_MAX]))
+            self._write_report(ends_run=ends_run)
         except OSError as error:
-            self._end(str(error.strerror))
-        if entries and entries[0][0] == RUN_BEGINS:
-            self._run_bytes = 0  # what a run begins with makes it no longer
+            self._stop(str(error.strerror))
+        if entries and entries[0][0] == RUN_START:
+            # The recovered state in the start entry does not count toward the run's size.
+            self._run_bytes = 0
 
-    def _tell(self, *, ends: bool) -> None:
-        """Write the account if there is news, and not much of the ring would go into it."""
-        account = self.account() if self._untold else b""
-        if account and (ends or len(account) <= max(ACCOUNT_BYTES, self._untold // 4)):
-            self._append(msgpack.encode([(RUN_TOLD, account)]))
-            self._untold = 0
+    def _write_report(self, *, ends_run: bool) -> None:
+        """Write the run report if there are new entries and it takes little space in the ring."""
+        report = self.get_report() if self._bytes_since_report else b""
+        if report and (
+            ends_run or len(report) <= max(SMALL_REPORT_BYTES, self._bytes_since_report // 4)
+        ):
+            self._write_segment(msgpack.encode([(RUN_REPORT, report)]))
+            self._bytes_since_report = 0
 
-    def _append(self, piece: bytes) -> None:
+    def _write_segment(self, segment: bytes) -> None:
         if self._file is None or self._size >= FILE_BYTES_MAX:
             self._open_next()
-        assert self._file is not None, "a file was opened"
-        assert self._link is not None, "the folder was looked at"
-        self._link = _link(self._link, piece)
-        data = _HEAD.pack(len(piece), self._link) + piece
+        assert self._file is not None, "a file is open"
+        assert self._chain_hash is not None, "the chain hash was loaded when the file was opened"
+        self._chain_hash = _chain_hash(self._chain_hash, segment)
+        data = _SEGMENT_HEADER.pack(len(segment), self._chain_hash) + segment
         self._size += len(data)
         self._run_bytes += len(data)
-        self._untold += len(data)
+        self._bytes_since_report += len(data)
         while data:
             data = data[os.write(self._file, data) :]
 
     def _open_next(self) -> None:
         if self._file is not None:
             os.close(self._file)
-        self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        files = ring_files(self._folder)
-        if self._link is None:
-            self._number = int(files[-1].stem) if files else 0
-            self._link = _last_link(files[-1]) if files else bytes(LINK_BYTES)
-        kept = sum(file.stat().st_size for file in files)
+        self._ring_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        files = ring_files(self._ring_dir)
+        if self._chain_hash is None:
+            self._file_number = int(files[-1].stem) if files else 0
+            self._chain_hash = _last_chain_hash(files[-1]) if files else bytes(CHAIN_HASH_BYTES)
+        total_bytes = sum(file.stat().st_size for file in files)
         for file in files:
-            if kept + FILE_BYTES_MAX <= self._bytes_max:
+            if total_bytes + FILE_BYTES_MAX <= self._bytes_max:
                 break
-            kept -= file.stat().st_size
+            total_bytes -= file.stat().st_size
             file.unlink()
-        self._number += 1
-        path = self._folder / f"{self._number:08}.rec"
+        self._file_number += 1
+        path = self._ring_dir / f"{self._file_number:08}.rec"
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        self._size = os.write(self._file, MAGIC + self._link)
+        self._size = os.write(self._file, MAGIC + self._chain_hash)
 
 
-def ring_files(folder: Path) -> list[Path]:
-    """Return the files of a ring, oldest first."""
-    return sorted(folder.glob("*.rec"))
+def ring_files(ring_dir: Path) -> list[Path]:
+    """Return the recording files in a ring directory, oldest first."""
+    return sorted(ring_dir.glob("*.rec"))
 
 
-def _link(before: bytes, content: bytes) -> bytes:
-    """Return the link behind a piece; processors have an instruction for this hash, and `bitcraps log` reads it all."""
-    return sha256(before + content).digest()[:LINK_BYTES]
+def _chain_hash(previous_hash: bytes, content: bytes) -> bytes:
+    """Return the chain hash of a segment, given the previous chain hash.
+
+    SHA-256 is used because CPUs accelerate it, and `bitcraps log` hashes the whole recording.
+    """
+    return sha256(previous_hash + content).digest()[:CHAIN_HASH_BYTES]
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Something of a recording that is not there, or not as it was written."""
+    """A part of a recording that is missing, corrupt or cannot be replayed."""
 
-    where: str
-    why: str
+    location: str
+    reason: str
 
 
 class RingSegment(NamedTuple):
-    """Entries that were written at once: where they lie, and their link in the chain."""
+    """Location and chain hash of a batch of entries that were written together."""
 
     path: Path
-    at: int
+    offset: int
     size: int
-    link: bytes
+    chain_hash: bytes
     kind: int
-    """What its first entry is."""
+    """The type tag of the segment's first entry."""
 
     def read(self) -> Iterator[Entry | Gap]:
-        """Yield its entries, nothing if a running node has dropped the file."""
-        yield from _decoded(self.path, self.content())
+        """Yield the segment's entries, or nothing if a running node has deleted the file."""
+        yield from _decode_entries(self.path, self.content())
 
     def content(self) -> bytes:
-        """Return it as it was written, empty if a running node has dropped the file."""
+        """Return the segment's bytes, or b"" if a running node has deleted the file."""
         try:
             with self.path.open("rb") as file:
-                file.seek(self.at)
+                file.seek(self.offset)
                 return file.read(self.size)
         except FileNotFoundError:
             return b""
 
 
-def ring_of(pieces: Iterable[bytes | Gap]) -> Iterator[tuple[str, bytes]]:
-    """Yield the files of a ring with these pieces, each behind its name; a gap will be found as one."""
-    number, link, file = 1, bytes(LINK_BYTES), bytearray()
-    for piece in pieces:
-        if isinstance(piece, Gap) or len(file) >= FILE_BYTES_MAX:
+def build_ring_files(segments: Iterable[bytes | Gap]) -> Iterator[tuple[str, bytes]]:
+    """Yield (file name, content) for a new ring that contains the given segments.
+
+    Each `Gap` breaks the hash chain, so that a reader reports a gap at the same position.
+    """
+    number, chain_hash, file = 1, bytes(CHAIN_HASH_BYTES), bytearray()
+    for segment in segments:
+        if isinstance(segment, Gap) or len(file) >= FILE_BYTES_MAX:
             if file:
                 yield f"{number:08}.rec", bytes(file)
             number, file = number + 1, bytearray()
-        if isinstance(piece, Gap):
-            link = _link(link, b"")
+        if isinstance(segment, Gap):
+            chain_hash = _chain_hash(chain_hash, b"")
             continue
-        file = file or bytearray(MAGIC + link)
-        link = _link(link, piece)
-        file += _HEAD.pack(len(piece), link) + piece
+        file = file or bytearray(MAGIC + chain_hash)
+        chain_hash = _chain_hash(chain_hash, segment)
+        file += _SEGMENT_HEADER.pack(len(segment), chain_hash) + segment
     if file:
         yield f"{number:08}.rec", bytes(file)
 
 
 def read_entries(files: Sequence[Path]) -> Iterator[Entry | Gap]:
-    """Yield what files hold, oldest first. An end that was cut off by a crash is no gap."""
+    """Yield the entries of recording files, oldest first.
+
+    A final segment that was truncated by a crash is skipped and not reported as a gap.
+    """
     return RingReader(lambda: files).read()
 
 
 class RingReader:
-    """Reads files, oldest first, and what a node that runs writes behind them meanwhile."""
+    """Incremental reader of recording files that a running node may still be appending to."""
 
     def __init__(self, list_files: Callable[[], Sequence[Path]]) -> None:
-        """Begin with the first file that is listed."""
+        """Start at the first file that `list_files` returns."""
         self._list_files = list_files
         self._path: Path | None = None
-        self._at = 0
-        self._link: bytes | None = None
+        self._offset = 0
+        self._chain_hash: bytes | None = None
 
     def read(self) -> Iterator[Entry | Gap]:
-        """Yield what has come since the last call."""
-        for found in self.scan():
-            if isinstance(found, Gap):
-                yield found
+        """Yield the entries written since the previous call."""
+        for item in self.scan():
+            if isinstance(item, Gap):
+                yield item
             else:
-                piece, content = found
-                yield from _decoded(piece.path, content)
+                segment, content = item
+                yield from _decode_entries(segment.path, content)
 
     def scan(self) -> Iterator[tuple[RingSegment, bytes] | Gap]:
-        """Yield the same in pieces, each with its content, which is as it was written."""
+        """Yield the gaps and the (segment, content) pairs found since the previous call."""
         for path in self._list_files():
             if self._path is not None and path < self._path:
                 continue
             try:
                 with path.open("rb") as file:
-                    file.seek(self._at if path == self._path else 0)
+                    file.seek(self._offset if path == self._path else 0)
                     data = file.read()
             except FileNotFoundError:
-                continue  # a running node has just dropped it
+                continue  # A running node has just deleted this file.
             if path != self._path:
                 if len(data) < HEADER_BYTES:
-                    continue  # the node ended as it began this file, or begins it now
+                    continue  # The node is creating this file, or crashed while creating it.
                 yield from self._open(path, data)
-                data = data[self._at :]
+                data = data[self._offset :]
             if data:
-                yield from self._take(path, data)
+                yield from self._read_segments(path, data)
 
     def _open(self, path: Path, data: bytes) -> Iterator[Gap]:
-        before, self._link = self._link, data[len(MAGIC) : HEADER_BYTES]
-        self._path, self._at = path, HEADER_BYTES
+        previous_hash, self._chain_hash = self._chain_hash, data[len(MAGIC) : HEADER_BYTES]
+        self._path, self._offset = path, HEADER_BYTES
         if data[: len(MAGIC)] != MAGIC:
-            self._at, self._link = len(data), None  # nothing in it can be read
-            yield Gap(path.name, "it is no recording of this version")
-        elif before not in {None, self._link}:
-            yield Gap(path.name, "what was written before it is missing")
+            self._offset, self._chain_hash = len(data), None  # Skip the whole file.
+            yield Gap(path.name, "not a recording in this version's format")
+        elif previous_hash not in {None, self._chain_hash}:
+            yield Gap(path.name, "the data written before this file is missing")
 
-    def _take(self, path: Path, data: bytes) -> Iterator[tuple[RingSegment, bytes] | Gap]:
-        assert self._link is not None, "a file was opened"
-        for content, link, is_whole in _contents(data, self._link):
-            place, self._link = self._at, link
-            self._at += _HEAD.size + len(content)
-            if is_whole and len(content) >= SHORTEST_BYTES:
+    def _read_segments(self, path: Path, data: bytes) -> Iterator[tuple[RingSegment, bytes] | Gap]:
+        assert self._chain_hash is not None, "a file is open"
+        for content, chain_hash, is_intact in _split_segments(data, self._chain_hash):
+            start, self._chain_hash = self._offset, chain_hash
+            self._offset += _SEGMENT_HEADER.size + len(content)
+            if is_intact and len(content) >= SEGMENT_BYTES_MIN:
                 kind = content[2 + 2 * (content[0] == _LONG_ARRAY)]
-                yield RingSegment(path, place + _HEAD.size, len(content), link, kind), content
+                yield (
+                    RingSegment(path, start + _SEGMENT_HEADER.size, len(content), chain_hash, kind),
+                    content,
+                )
             else:
-                yield Gap(path.name, f"it was changed or damaged behind byte {place}")
+                yield Gap(path.name, f"modified or corrupt after byte {start}")
 
 
-def _decoded(path: Path, content: bytes) -> Iterator[Entry | Gap]:
+def _decode_entries(path: Path, content: bytes) -> Iterator[Entry | Gap]:
     try:
         for entry in _ENTRIES.decode(content) if content else ():
             if not isinstance(entry, RunReportEntry):
-                yield entry.whole() if isinstance(entry, BareInput) else entry
+                yield entry.to_input() if isinstance(entry, BareInput) else entry
     except DecodeError:
-        yield Gap(path.name, "another version of BitCraps wrote it")
+        yield Gap(path.name, "written by another version of BitCraps")
 
 
-def newest_entry(folder: Path) -> Entry | None:
-    """Return the last entry that can be read in the ring of a node's folder, None without any."""
-    for path in reversed(ring_files(folder / RING_FOLDER)):
-        entries = [one for one in read_entries([path]) if not isinstance(one, Gap)]
+def newest_entry(data_dir: Path) -> Entry | None:
+    """Return the last readable entry of the recording in `data_dir`, or None."""
+    for path in reversed(ring_files(data_dir / RING_DIR)):
+        entries = [entry for entry in read_entries([path]) if not isinstance(entry, Gap)]
         if entries:
             return entries[-1]
     return None
 
 
-def _contents(data: bytes, before: bytes) -> Iterator[tuple[bytes, bytes, bool]]:
-    """Yield content and link of each piece, and whether it is as it was written.
+def _split_segments(data: bytes, previous_hash: bytes) -> Iterator[tuple[bytes, bytes, bool]]:
+    """Yield (content, chain hash, is_intact) for each segment in `data`.
 
-    `before` is the link before them.
+    `previous_hash` is the chain hash before the first segment.
     """
-    at, is_whole = 0, True
-    while at + _HEAD.size <= len(data):
-        size, link = _HEAD.unpack_from(data, at)
-        at += _HEAD.size
-        was_whole, is_whole = is_whole, _link(before, data[at : at + size]) == link
-        # In a part that a power cut has emptied nothing would be found, again and again.
-        if not is_whole and was_whole and (true := _true_size(data, at, before, link)):
-            size, is_whole = true, True
-        if not 0 < size <= len(data) - at:
-            return  # the end was torn off
-        yield data[at : at + size], link, is_whole
-        at += size
-        before = link
+    offset, is_intact = 0, True
+    while offset + _SEGMENT_HEADER.size <= len(data):
+        size, chain_hash = _SEGMENT_HEADER.unpack_from(data, offset)
+        offset += _SEGMENT_HEADER.size
+        was_intact, is_intact = (
+            is_intact,
+            _chain_hash(previous_hash, data[offset : offset + size]) == chain_hash,
+        )
+        # Try to repair only the first bad segment in a row. In a region zeroed by a power failure,
+        # every attempt would fail slowly.
+        if (
+            not is_intact
+            and was_intact
+            and (real_size := _repair_size(data, offset, previous_hash, chain_hash))
+        ):
+            size, is_intact = real_size, True
+        if not 0 < size <= len(data) - offset:
+            return  # The last write was torn.
+        yield data[offset : offset + size], chain_hash, is_intact
+        offset += size
+        previous_hash = chain_hash
 
 
-def _true_size(data: bytes, at: int, before: bytes, link: bytes) -> int:
-    """Return the size of a piece if a bit of it has flipped, 0 if that is not its damage.
+def _repair_size(data: bytes, offset: int, previous_hash: bytes, chain_hash: bytes) -> int:
+    """Return a segment's real size if one bit of its length field is flipped, otherwise 0.
 
-    Otherwise the whole rest would seem torn off.
+    Without this repair, a bad length would make the rest of the file look like a torn write.
     """
-    (size,) = _SIZE.unpack_from(data, at - _HEAD.size)
-    for true in (size ^ 1 << bit for bit in range(8 * _SIZE.size)):
-        if at + true <= len(data) and _link(before, data[at : at + true]) == link:
-            return int(true)
+    (size,) = _SIZE.unpack_from(data, offset - _SEGMENT_HEADER.size)
+    for real_size in (size ^ 1 << bit for bit in range(8 * _SIZE.size)):
+        if (
+            offset + real_size <= len(data)
+            and _chain_hash(previous_hash, data[offset : offset + real_size]) == chain_hash
+        ):
+            return int(real_size)
     return 0
 
 
-def _last_link(path: Path) -> bytes:
-    """Return the link of the last whole piece of a file."""
+def _last_chain_hash(path: Path) -> bytes:
+    """Return the chain hash of the last completely written segment in a file."""
     data = path.read_bytes()
-    link = data[len(MAGIC) : HEADER_BYTES].ljust(LINK_BYTES, b"\0")
-    for _, said, _ in _contents(data[HEADER_BYTES:], link):
-        link = said
-    return link
+    chain_hash = data[len(MAGIC) : HEADER_BYTES].ljust(CHAIN_HASH_BYTES, b"\0")
+    for _, segment_hash, _ in _split_segments(data[HEADER_BYTES:], chain_hash):
+        chain_hash = segment_hash
+    return chain_hash

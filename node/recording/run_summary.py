@@ -1,8 +1,8 @@
-"""What a node went through in a run: when it stood still and why, and whom its rounds waited for.
+"""Summarize one run of a node: its stalls and their causes, and who delayed slow rounds.
 
-Everything is read off the replica as it is at each moment, while the node runs or when its recording is played
-again. A table that waits for players is at rest; one that has work and makes no block for a while is not, and
-`node/views/diagnosis.py` says why.
+`RunObserver` inspects the replica after each input, either in the running node or during a replay.
+A table that is waiting for players is idle. A table that has pending work but finalizes no block
+for a while is stalled, and `node/views/diagnosis.py` gives the reason.
 """
 
 from collections import Counter, defaultdict
@@ -25,56 +25,59 @@ from consensus.protocol.messages import (
     parse_vote,
 )
 from consensus.protocol.validators import ValidatorIndex
-from node.recording.entries import Kind
-from node.replica.effects import Played, Rebased, ReplicaEffect
+from node.recording.entries import InputKind
+from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted
 from node.replica.names import validate_name
 from node.replica.replica import Replica
 from node.views.diagnosis import Cause, clock_text, explain
 
 STALL_MS = 5_000
-"""So long without a block, though there is work, is what people call hanging."""
-SLOW_MS = 1_000
-"""A round that takes so long is noticed."""
-LOOK_MS = 1_000
-"""How often a stall is looked at: its reason may change."""
-STILL_MS = 2_000
-"""By how much more the time of the day has to move than the node ran."""
-EVENINGS_APART_MS = 4 * 3_600_000
-"""After so long without any message another evening begins."""
+"""Pending work without a final block for this long counts as a stall."""
+SLOW_ROUND_MS = 1_000
+"""A consensus round that takes at least this long is noticeable and counts as slow."""
+STALL_SAMPLE_MS = 1_000
+"""Interval at which the cause of a stall is sampled, because it may change."""
+CLOCK_JUMP_MS_MIN = 2_000
+"""Difference between elapsed wall-clock and monotonic time that counts as a clock jump."""
+PLAY_SESSION_GAP_MS = 4 * 3_600_000
+"""A pause of this length without any input starts a new play session."""
 STOPPED = "stopped"
-"""How a run ends in good order."""
-TRIP_MS_MIN = 300
-"""A voter that answers so late is slow, if others answer much faster."""
-MUCH = 3
-"""By so many times."""
-LATE_STEP_MS = 100
-"""How exactly it is kept how late somebody was."""
+"""Value of `NodeRun.end` after a clean shutdown."""
+SLOW_ROUND_TRIP_MS = 300
+"""A validator is slow if its round-trip time is at least this and far above the median."""
+SLOW_ROUND_TRIP_FACTOR = 3
+"""A slow validator's round-trip time is at least this many times the median."""
+ROUND_TRIP_RESOLUTION_MS = 100
+"""Resolution at which the round-trip times of slow validators are counted."""
 
 TIME_MS_MAX = 253_402_300_800_000
-"""The year 10,000, which no calendar here reaches."""
+"""Unix time of the year 10,000, which `datetime` cannot represent."""
 ROUND_BYTES_MAX = 4 << 20
-"""Of what came in a round: a peer may say a lot while a table stands still."""
+"""Limit on the frames retained for one round. A peer can send a lot during a stall."""
 
-_RECEIVE, _END = int(Kind.RECEIVE), int(Kind.END)
-_LINKS = frozenset(map(int, (Kind.START, Kind.PEER_UP, Kind.PEER_DOWN)))
-_TOLD = frozenset({Committed, Played, PeerFault, Halt, Rebased})
+_RECEIVE, _END = int(InputKind.RECEIVE), int(InputKind.END)
+_LINK_KINDS = frozenset(map(int, (InputKind.START, InputKind.PEER_UP, InputKind.PEER_DOWN)))
+_OBSERVED_EFFECTS = frozenset({Committed, BlockExecuted, PeerFault, Halt, StateSyncCompleted})
 _NEVER_MS = 1 << 63
-_Told = TypeVar("_Told")
-_Heard: TypeAlias = tuple[int, Sequence[tuple[int, bytes]]]
-"""When frames came, and those."""
+_Decoded = TypeVar("_Decoded")
+_Arrival: TypeAlias = tuple[int, Sequence[tuple[int, bytes]]]
+"""A monotonic arrival time in ms, and the (sender, frame) pairs received at that time."""
 
 
 class Stall(msgspec.Struct, array_like=True):
-    """A time without a block, though there was work; by the clock of the day."""
+    """A period with pending work but no final block, in wall-clock milliseconds."""
 
     since_ms: int
     until_ms: int | None = None
     reasons: Counter[tuple[str, bool]] = msgspec.field(default_factory=Counter)
-    """Why, for a person, and whether members are named; each as often as that was so."""
+    """Number of samples for each (explanation for players, whether it names members) pair."""
 
 
 class NodeRun(msgspec.Struct, array_like=True):
-    """From a start to an end; `end` says why it ended, None if the node was killed or still runs."""
+    """One period in which a node was running, in wall-clock milliseconds.
+
+    `end` is the reason why it ended, or None if the node was killed or is still running.
+    """
 
     since_ms: int
     until_ms: int
@@ -82,35 +85,38 @@ class NodeRun(msgspec.Struct, array_like=True):
 
 
 class NodeReport(msgspec.Struct, array_like=True):
-    """What a node says of its evening. Members are slots, times of the day milliseconds."""
+    """Summary of what one node observed during a play session.
+
+    Members are identified by slot, and times are wall-clock milliseconds.
+    """
 
     me: int | None = None
     names: tuple[str, ...] = ()
-    voters: tuple[int, ...] = ()
-    needed: int = 0
+    validators: tuple[int, ...] = ()
+    quorum: int = 0
     runs: list[NodeRun] = []
     stalls: list[Stall] = []
-    away: dict[int, list[tuple[int, int | None]]] = {}
-    """When there was no link to a member that had had one."""
+    offline: dict[int, list[tuple[int, int | None]]] = {}
+    """Periods without a link to a previously connected member, by slot."""
     linked_ms: dict[int, int] = {}
-    """When a member was linked first."""
-    still: list[tuple[int, int]] = []
-    """When this computer slept or its clock was set, and by how much."""
-    clock: str = ""
+    """Time of the first link to each member, by slot."""
+    clock_jumps: list[tuple[int, int]] = []
+    """(time, jump in ms) for each time that this computer slept or its clock was changed."""
+    clock_warning: str = ""
     rolls: int = 0
     height: int = 0
-    slow: Counter[int] = msgspec.field(default_factory=Counter)
-    """Rounds of more than a second, by whom they waited for."""
+    slow_rounds_by_slot: Counter[int] = msgspec.field(default_factory=Counter)
+    """Number of slow rounds attributed to each member, by slot."""
     slow_rounds: int = 0
     late_ms: dict[int, Counter[int]] = {}
-    """After how long voters answered that were much slower than others: at how many blocks."""
+    """For each slow validator, the number of blocks at each rounded round-trip time in ms."""
     faults: Counter[tuple[int, str]] = msgspec.field(default_factory=Counter)
-    halted: str = ""
+    halt_reason: str = ""
     gaps: list[str] = []
-    """What could not be read or played again."""
+    """Descriptions of the parts of the recording that could not be read or replayed."""
 
-    def go_on(self, later: "NodeReport", *, same_process: bool) -> None:
-        """Add what the same node went through in its next run."""
+    def extend(self, later: "NodeReport", *, same_process: bool) -> None:
+        """Merge the report of the same node's next run into this report."""
         until_ms = self.runs[-1].until_ms if self.runs else 0
         if same_process and self.runs and later.runs:
             run, *rest = later.runs
@@ -121,193 +127,210 @@ class NodeReport(msgspec.Struct, array_like=True):
             self.runs += later.runs
         if self.stalls and self.stalls[-1].until_ms is None and later.runs:
             self.stalls[-1].until_ms = until_ms
-        for peer, gone in self.away.items():
-            if gone and gone[-1][1] is None and peer in later.linked_ms:
-                gone[-1] = gone[-1][0], later.linked_ms[peer]
-        for peer, gone in later.away.items():
-            self.away.setdefault(peer, []).extend(gone)
+        for peer, periods in self.offline.items():
+            if periods and periods[-1][1] is None and peer in later.linked_ms:
+                periods[-1] = periods[-1][0], later.linked_ms[peer]
+        for peer, periods in later.offline.items():
+            self.offline.setdefault(peer, []).extend(periods)
         self.linked_ms = {**later.linked_ms, **self.linked_ms}
         self.stalls += later.stalls
-        self.still += later.still
+        self.clock_jumps += later.clock_jumps
         self.rolls += later.rolls
         self.height = max(self.height, later.height)
-        self.slow += later.slow
+        self.slow_rounds_by_slot += later.slow_rounds_by_slot
         self.slow_rounds += later.slow_rounds
         for slot, late_ms in later.late_ms.items():
             self.late_ms[slot] = self.late_ms.get(slot, Counter()) + late_ms
         self.faults += later.faults
         self.gaps += later.gaps
-        self.clock, self.halted = later.clock or self.clock, later.halted or self.halted
+        self.clock_warning, self.halt_reason = (
+            later.clock_warning or self.clock_warning,
+            later.halt_reason or self.halt_reason,
+        )
         if later.names:
             self.me, self.names = later.me, later.names
-            self.voters, self.needed = later.voters, later.needed
+            self.validators, self.quorum = later.validators, later.quorum
 
 
 class RunReport(msgspec.Struct, array_like=True):
-    """What a run says of one evening, from its first to its last input by both clocks."""
+    """Report for the part of one run that falls within one play session.
 
-    account: NodeReport
-    goes_on: bool
-    """Whether what was before is of the same process."""
+    `first` and `last` are the (monotonic, wall-clock) times of its first and last input, in ms.
+    """
+
+    report: NodeReport
+    same_process: bool
+    """True if the previous report came from the same process."""
     first: tuple[int, int]
     last: tuple[int, int]
 
 
-def decode_account(data: bytes, kind: type[_Told]) -> _Told:
-    """Return accounts that msgpack encoded; raises `msgspec.DecodeError`."""
+def decode_reports(data: bytes, kind: type[_Decoded]) -> _Decoded:
+    """Decode msgpack-encoded reports as type `kind`; raise `msgspec.DecodeError` if invalid."""
     return msgspec.msgpack.decode(data, type=kind, dec_hook=lambda _, value: Counter(value))
 
 
-def is_sound(account: NodeReport) -> bool:
-    """Say whether an account can be told: it has names, slots and times that there may be."""
+def is_valid_report(report: NodeReport) -> bool:
+    """Return True if a report's names, slots and times are valid, so it is safe to display."""
     slots = {
-        *account.voters, *account.away, *account.linked_ms, *account.slow, *account.late_ms,
-        *(slot for slot, _ in account.faults),
+        *report.validators, *report.offline, *report.linked_ms, *report.slow_rounds_by_slot,
+        *report.late_ms, *(slot for slot, _ in report.faults),
     }  # fmt: skip
     spans = [
-        *((run.since_ms, run.until_ms) for run in account.runs),
-        *((stall.since_ms, stall.until_ms) for stall in account.stalls),
-        *account.still,
-        *(span for gone in account.away.values() for span in gone),
+        *((run.since_ms, run.until_ms) for run in report.runs),
+        *((stall.since_ms, stall.until_ms) for stall in report.stalls),
+        *report.clock_jumps,
+        *(span for periods in report.offline.values() for span in periods),
     ]
     return (
-        all(validate_name("nickname", name) is None for name in account.names)
-        and all(0 <= slot < len(account.names) for slot in slots)
+        all(validate_name("nickname", name) is None for name in report.names)
+        and all(0 <= slot < len(report.names) for slot in slots)
         and all(abs(ms or 0) < TIME_MS_MAX for span in spans for ms in span)
     )
 
 
-class Observer:
-    """Goes along with one run of a node, and writes an account of each evening."""
+class RunObserver:
+    """Watches a replica during one run and builds a report for each play session."""
 
-    def __init__(self, replica: Replica, *, goes_on: bool) -> None:
-        """Begin before the first input; a run that `goes_on` is of the same process as the one before."""
-        self.account = NodeReport()
-        self.look_ms = _NEVER_MS
-        """When to look next why nothing moves, before an input is taken."""
+    def __init__(self, replica: Replica, *, same_process: bool) -> None:
+        """Start before the first input. `same_process` is True if no restart preceded this run."""
+        self.report = NodeReport()
+        self.next_sample_ms = _NEVER_MS
+        """Monotonic time from which the caller should call `sample_stall` before an input."""
         self._replica = replica
-        self._goes_on = goes_on
+        self._same_process = same_process
         self._linked: dict[int, None] = {}
-        self._past: list[RunReport] = []
+        self._earlier_reports: list[RunReport] = []
         self._first: tuple[int, int] | None = None
-        self._last = (0, 0)  # both clocks at the last input
-        self._voters: tuple[int, ...] = ()
-        self._are_few = True  # too few of them are linked
-        self._moved_ms: int | None = None  # since when there is work and no block
-        self._has_slept = False  # since the last block
+        self._last = (0, 0)  # Monotonic and wall-clock time of the last input.
+        self._validators: tuple[int, ...] = ()
+        self._lacks_quorum = True  # Fewer than a quorum of validators are connected.
+        self._waiting_since_ms: int | None = None  # Start of the current wait for a block.
+        self._has_slept = False  # True if the clock jumped since the last block.
         self._stall: Stall | None = None
-        # What came of late, block by block: only a slow round asks for it.
-        self._round: list[_Heard] = []
+        # Frames received for the current and the previous block. They are parsed only if the round
+        # turns out to be slow.
+        self._round_frames: list[_Arrival] = []
         self._round_bytes = 0
-        self._round_before: list[_Heard] = []
+        self._previous_round_frames: list[_Arrival] = []
 
-    def forget(self) -> None:
-        """Let the account begin now, in a run that may have begun before."""
-        self.account, self._first = NodeReport(), None
+    def reset(self) -> None:
+        """Discard the current report and start a new one, possibly in the middle of a run."""
+        self.report, self._first = NodeReport(), None
         self._stall = None
 
-    def look(self, now_ms: int) -> None:
-        """See why nothing moves, at `look_ms` or later."""
-        assert self._moved_ms is not None, "there is work"
-        self.look_ms = now_ms + LOOK_MS
-        self._round.clear()  # it is no slow round any more
+    def sample_stall(self, now_ms: int) -> None:
+        """Record why the table is making no progress. Call this at or after `next_sample_ms`."""
+        assert self._waiting_since_ms is not None, "stalls are sampled only while work is pending"
+        self.next_sample_ms = now_ms + STALL_SAMPLE_MS
+        self._round_frames.clear()  # This is now a stall rather than a slow round.
         replica, (mono_ms, wall_ms) = self._replica, self._last
-        why = explain(
-            replica.situation(lambda slot: slot in self._linked or slot == replica.player)
+        diagnosis = explain(
+            replica.status(lambda slot: slot in self._linked or slot == replica.player)
         )
-        if why.cause is Cause.PLAYERS:
+        if diagnosis.cause is Cause.PLAYERS:
             return
         if self._stall is None:
-            self._stall = Stall(wall_ms - (mono_ms - self._moved_ms))
-            self.account.stalls.append(self._stall)
-        self._stall.reasons[why.player, bool(why.slots)] += 1
+            self._stall = Stall(wall_ms - (mono_ms - self._waiting_since_ms))
+            self.report.stalls.append(self._stall)
+        self._stall.reasons[diagnosis.player, bool(diagnosis.slots)] += 1
 
-    def take(  # noqa: PLR0917  (an input as it is recorded, and what came of it)
+    def observe(  # noqa: PLR0917  (the fields of an input, and its effects)
         self,
         kind: int,
         mono_ms: int,
         wall_ms: int,
-        given: Sequence[tuple[int, bytes]],
+        arguments: Sequence[tuple[int, bytes]],
         effects: Sequence[ReplicaEffect],
         error: str = "",
     ) -> None:
-        """Take an input, behind which the replica stands; a node that runs has little time for it."""
+        """Update the report with an input that the replica has just processed.
+
+        A running node calls this for every input, so it must be fast.
+        """
         last_mono_ms, last_wall_ms = self._last
-        later_ms = wall_ms - last_wall_ms
-        jump_ms = later_ms - mono_ms + last_mono_ms
-        if later_ms > EVENINGS_APART_MS or not -STILL_MS < jump_ms < STILL_MS or not self._first:
-            self._see_clocks(mono_ms, wall_ms, jump_ms)
+        elapsed_ms = wall_ms - last_wall_ms
+        jump_ms = elapsed_ms - mono_ms + last_mono_ms
+        if (
+            elapsed_ms > PLAY_SESSION_GAP_MS
+            or not -CLOCK_JUMP_MS_MIN < jump_ms < CLOCK_JUMP_MS_MIN
+            or not self._first
+        ):
+            self._on_clock_change(mono_ms, wall_ms, jump_ms)
         self._last = mono_ms, wall_ms
         if kind == _RECEIVE:
-            self._round.append((mono_ms, given))
-            for _, frame in given:
+            self._round_frames.append((mono_ms, arguments))
+            for _, frame in arguments:
                 self._round_bytes += len(frame)
-            if self._round_bytes > ROUND_BYTES_MAX:  # then nobody is named for it
-                self._round, self._round_bytes = [], 0
-        elif kind in _LINKS:
-            self._link(kind, given, wall_ms)
+            if self._round_bytes > ROUND_BYTES_MAX:  # No member will be blamed for this round.
+                self._round_frames, self._round_bytes = [], 0
+        elif kind in _LINK_KINDS:
+            self._on_link_change(kind, arguments, wall_ms)
         if kind == _END or error:
-            self.account.runs[-1].end = self.account.runs[-1].end or error or STOPPED
+            self.report.runs[-1].end = self.report.runs[-1].end or error or STOPPED
         for effect in effects:
-            if type(effect) in _TOLD:
-                self._note(effect, mono_ms, wall_ms)
-        if self._are_few or self._replica.engine.awake or self._replica.final.closed:
-            if self._moved_ms is None:
-                self._moved_ms, self.look_ms = mono_ms, mono_ms + STALL_MS
+            if type(effect) in _OBSERVED_EFFECTS:
+                self._on_effect(effect, mono_ms, wall_ms)
+        if self._lacks_quorum or self._replica.engine.is_active or self._replica.final.closed:
+            if self._waiting_since_ms is None:
+                self._waiting_since_ms, self.next_sample_ms = mono_ms, mono_ms + STALL_MS
         else:
-            self._moved_ms, self.look_ms = None, _NEVER_MS
-            self._round.clear()
+            self._waiting_since_ms, self.next_sample_ms = None, _NEVER_MS
+            self._round_frames.clear()
             self._end_stall(wall_ms)
 
-    def _see_clocks(self, mono_ms: int, wall_ms: int, jump_ms: int) -> None:
-        """Begin an evening, or note that the time of the day moved otherwise than the node ran."""
+    def _on_clock_change(self, mono_ms: int, wall_ms: int, jump_ms: int) -> None:
+        """Start a new play session, or record that the wall clock jumped."""
         last_wall_ms = self._last[1]
-        if self._first is not None and wall_ms > last_wall_ms + EVENINGS_APART_MS:
-            self._past, self._goes_on = self.end(), True
-            self.forget()
+        if self._first is not None and wall_ms > last_wall_ms + PLAY_SESSION_GAP_MS:
+            self._earlier_reports, self._same_process = self.reports(), True
+            self.reset()
         if self._first is None:
             self._first = mono_ms, wall_ms
-            self.account.runs.append(NodeRun(wall_ms, wall_ms))
+            self.report.runs.append(NodeRun(wall_ms, wall_ms))
         else:
-            # A table may have been quiet for long before, while who wakes up hears news at once.
-            began_ms = max(last_wall_ms, wall_ms - jump_ms - STILL_MS)
-            self.account.still.append((began_ms, jump_ms))
+            # Date the jump from its end: the table may have been idle long before the sleep, but a
+            # node that wakes up receives messages immediately.
+            began_ms = max(last_wall_ms, wall_ms - jump_ms - CLOCK_JUMP_MS_MIN)
+            self.report.clock_jumps.append((began_ms, jump_ms))
             self._has_slept = True
 
-    def _link(self, kind: int, given: Sequence[tuple[int, bytes]], wall_ms: int) -> None:
-        if kind != Kind.START:
-            ((peer, _),) = given
-            gone = self.account.away.setdefault(peer, [])
-            if kind == Kind.PEER_UP:
+    def _on_link_change(
+        self, kind: int, arguments: Sequence[tuple[int, bytes]], wall_ms: int
+    ) -> None:
+        if kind != InputKind.START:
+            ((peer, _),) = arguments
+            periods = self.report.offline.setdefault(peer, [])
+            if kind == InputKind.PEER_UP:
                 self._linked[peer] = None
-                self.account.linked_ms.setdefault(peer, wall_ms)
-                if gone and gone[-1][1] is None:
-                    gone[-1] = (gone[-1][0], wall_ms)
+                self.report.linked_ms.setdefault(peer, wall_ms)
+                if periods and periods[-1][1] is None:
+                    periods[-1] = (periods[-1][0], wall_ms)
             elif peer in self._linked:
                 del self._linked[peer]
-                gone.append((wall_ms, None))
-        self._count_linked()
+                periods.append((wall_ms, None))
+        self._update_quorum()
 
-    def _count_linked(self) -> None:
+    def _update_quorum(self) -> None:
         replica = self._replica
-        self._voters = replica.final.membership.voters
-        linked = sum(slot in self._linked or slot == replica.player for slot in self._voters)
-        self._are_few = linked < replica.validators.q
+        self._validators = replica.final.membership.validator_slots
+        linked = sum(slot in self._linked or slot == replica.player for slot in self._validators)
+        self._lacks_quorum = linked < replica.validators.q
 
-    def _note(self, effect: ReplicaEffect, mono_ms: int, wall_ms: int) -> None:
-        account = self.account
+    def _on_effect(self, effect: ReplicaEffect, mono_ms: int, wall_ms: int) -> None:
+        report = self.report
         match effect:
             case Committed():
-                self._finish(effect, mono_ms)
+                self._on_finalized(effect, mono_ms)
                 self._end_stall(wall_ms)
-            case Played():
-                account.rolls += len(effect.result.rolls)
+            case BlockExecuted():
+                report.rolls += len(effect.result.rolls)
             case PeerFault(peer, fault):
-                account.faults[peer, fault] += 1
+                report.faults[peer, fault] += 1
             case Halt(reason):
-                account.halted = reason
-            case Rebased():
-                self._count_linked()
+                report.halt_reason = reason
+            case StateSyncCompleted():
+                self._update_quorum()
             case _:
                 pass
 
@@ -316,83 +339,107 @@ class Observer:
             self._stall.until_ms = wall_ms
             self._stall = None
 
-    def _finish(self, block: Committed, now_ms: int) -> None:
-        """Take a block that is final: how long it took, and whom it waited for."""
-        account, replica = self.account, self._replica
-        voters = replica.final.membership.voters
-        # A round that this node slept through was slow by nobody else.
-        began_ms = now_ms if self._moved_ms is None or self._has_slept else self._moved_ms
+    def _on_finalized(self, block: Committed, now_ms: int) -> None:
+        """Record how long a finalized block took, and which validator delayed it."""
+        report, replica = self.report, self._replica
+        validators = replica.final.membership.validator_slots
+        # Do not blame other members for a round during which this node slept.
+        began_ms = (
+            now_ms if self._waiting_since_ms is None or self._has_slept else self._waiting_since_ms
+        )
         self._has_slept = False
-        if SLOW_MS <= now_ms - began_ms < STALL_MS:
-            account.slow_rounds += 1
-            heard = (*self._round_before, *self._round)
-            who = _waited_for(heard, block.header.view, began_ms, now_ms, replica)
-            if who is not None:
-                account.slow[voters[who]] += 1
-        self._round_before, self._round, self._round_bytes = self._round, [], 0
+        if SLOW_ROUND_MS <= now_ms - began_ms < STALL_MS:
+            report.slow_rounds += 1
+            arrivals = (*self._previous_round_frames, *self._round_frames)
+            culprit = _find_slow_validator(arrivals, block.header.view, began_ms, now_ms, replica)
+            if culprit is not None:
+                report.slow_rounds_by_slot[validators[culprit]] += 1
+        self._previous_round_frames, self._round_frames, self._round_bytes = (
+            self._round_frames,
+            [],
+            0,
+        )
         timing = replica.engine.timing
-        account.clock = clock_text(timing.lead_ms or 0) or account.clock
-        if timing.longest_trip_ms >= TRIP_MS_MIN:
-            self._note_late(voters, timing.trips_ms())
-        self._moved_ms, self.look_ms = now_ms, now_ms + STALL_MS
-        if voters is not self._voters:
-            self._count_linked()
+        report.clock_warning = clock_text(timing.clock_lead_ms or 0) or report.clock_warning
+        if timing.longest_round_trip_ms >= SLOW_ROUND_TRIP_MS:
+            self._record_slow_validators(validators, timing.round_trips_ms())
+        self._waiting_since_ms, self.next_sample_ms = now_ms, now_ms + STALL_MS
+        if validators is not self._validators:
+            self._update_quorum()
 
-    def _note_late(self, voters: Sequence[int], trips: Sequence[int | None]) -> None:
-        known = sorted(trip_ms for trip_ms in trips if trip_ms is not None)
-        usual_ms = known[(len(known) - 1) // 2] if known else 0
-        for slot, trip_ms in zip(voters, trips, strict=False):  # a seal may change the voters
-            if trip_ms is not None and trip_ms >= max(TRIP_MS_MIN, MUCH * usual_ms):
-                late_ms = self.account.late_ms.setdefault(slot, Counter())
-                late_ms[(trip_ms + LATE_STEP_MS // 2) // LATE_STEP_MS * LATE_STEP_MS] += 1
+    def _record_slow_validators(
+        self, validators: Sequence[int], trips: Sequence[int | None]
+    ) -> None:
+        measured_ms = sorted(trip_ms for trip_ms in trips if trip_ms is not None)
+        median_ms = measured_ms[(len(measured_ms) - 1) // 2] if measured_ms else 0
+        # A seal may change the validator set.
+        for slot, trip_ms in zip(validators, trips, strict=False):
+            if trip_ms is not None and trip_ms >= max(
+                SLOW_ROUND_TRIP_MS, SLOW_ROUND_TRIP_FACTOR * median_ms
+            ):
+                late_ms = self.report.late_ms.setdefault(slot, Counter())
+                late_ms[
+                    (trip_ms + ROUND_TRIP_RESOLUTION_MS // 2)
+                    // ROUND_TRIP_RESOLUTION_MS
+                    * ROUND_TRIP_RESOLUTION_MS
+                ] += 1
 
-    def end(self) -> list[RunReport]:
-        """Return the accounts as they are by now, with who is who."""
+    def reports(self) -> list[RunReport]:
+        """Return the run's reports so far, updated with the current members and height."""
         if self._first is None:
-            return self._past
-        account, replica = self.account, self._replica
+            return self._earlier_reports
+        report, replica = self.report, self._replica
         membership = replica.final.membership
-        account.me, account.height = replica.player, replica.final.height
-        account.names = tuple(member.nickname for member in membership.members)
-        account.voters, account.needed = membership.voters, replica.validators.q
-        account.runs[-1].until_ms = self._last[1]
-        return [*self._past, RunReport(account, self._goes_on, self._first, self._last)]
+        report.me, report.height = replica.player, replica.final.height
+        report.names = tuple(member.nickname for member in membership.members)
+        report.validators, report.quorum = membership.validator_slots, replica.validators.q
+        report.runs[-1].until_ms = self._last[1]
+        return [
+            *self._earlier_reports,
+            RunReport(report, self._same_process, self._first, self._last),
+        ]
 
 
-def _waited_for(
-    heard: Iterable[_Heard], view: int, began_ms: int, done_ms: int, replica: Replica
+def _find_slow_validator(
+    arrivals: Iterable[_Arrival], view: int, began_ms: int, done_ms: int, replica: Replica
 ) -> ValidatorIndex | None:
-    """Return the validator behind most of the time of a round, None if it was nobody alone.
+    """Return the validator that caused at least half of a round's duration, or None.
 
-    The node here has no part in it: it does what it has to as soon as it hears of it.
+    The local node is never blamed, because it reacts to each message as soon as it arrives.
     """
-    validators, others = replica.validators, replica.validators.q - 1
+    validators, peer_votes_needed = replica.validators, replica.validators.q - 1
     blocks_ms, votes = [done_ms], defaultdict[int, dict[ValidatorIndex, int]](dict)
-    for now_ms, frames in heard:
+    for now_ms, frames in arrivals:
         for _, frame in frames:
-            with suppress(DecodeError):  # a peer may say anything
+            with suppress(DecodeError):  # A peer may send malformed frames.
                 header, vote = _header_and_vote(frame)
                 if header and decode_as(header, Header).view == view:
                     blocks_ms.append(now_ms)
-                if vote and (who := validators.index_of_kid.get(vote.kid)) is not None:
-                    said = parse_vote(vote.payload)
-                    if said.view == view:
-                        votes[said.kind].setdefault(who, now_ms)
+                if vote and (validator := validators.index_of_kid.get(vote.kid)) is not None:
+                    payload = parse_vote(vote.payload)
+                    if payload.view == view:
+                        votes[payload.kind].setdefault(validator, now_ms)
     leader = validators.leader(view)
-    steps = [] if leader == replica.engine.me else [(min(blocks_ms), leader)]
+    milestones = [] if leader == replica.engine.me else [(min(blocks_ms), leader)]
     for kind in (VoteKind.NOTARIZE, VoteKind.FINALIZE):
-        cast = sorted((ms, who) for who, ms in votes[kind].items())
-        steps += cast[others - 1 : others] if others else []
-    before_ms, waits = began_ms, [(0, leader)]
-    for ms, who in steps:
-        waits.append((ms - before_ms, who))
-        before_ms = max(ms, before_ms)
-    longest_ms, who = max(waits)
-    return who if 2 * longest_ms >= done_ms - began_ms else None
+        vote_times = sorted((ms, validator) for validator, ms in votes[kind].items())
+        milestones += (
+            vote_times[peer_votes_needed - 1 : peer_votes_needed] if peer_votes_needed else []
+        )
+    previous_ms, waits = began_ms, [(0, leader)]
+    for ms, validator in milestones:
+        waits.append((ms - previous_ms, validator))
+        previous_ms = max(ms, previous_ms)
+    longest_ms, validator = max(waits)
+    return validator if 2 * longest_ms >= done_ms - began_ms else None
 
 
 def _header_and_vote(frame: bytes) -> tuple[bytes, Envelope | None]:
-    """Return those that a frame has of them; raises `DecodeError`."""
+    """Extract the block header and the vote from a frame; b"" and None if they are absent.
+
+    Raises:
+        DecodeError: The frame is malformed.
+    """
     match parse_frame(frame):
         case _, Proposal(header, _, vote):
             return header, parse_envelope(vote)

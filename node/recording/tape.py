@@ -1,67 +1,73 @@
-"""All that answers a replica while it works: clocks, signers, keys for dice, stored blocks.
+"""Intercept a replica's calls to its environment: clocks, signers, dice keys and block store.
 
-Each answer goes through a `Tape`. One takes down what is really answered, another one gives back what
-was answered then, so a run can be played again where neither its keys nor its store are.
+Every call result passes through a `Tape`. A recording tape stores the real results, and a playback
+tape returns the stored ones. A run can therefore be replayed without the node's keys or store.
 """
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol, TypeVar
 
-from consensus.crypto.signing import PublicKey, Signer, purpose_and_payload
+from consensus.crypto.signing import PublicKey, Signer, domain_and_payload
 from consensus.protocol.messages import DealMessage
 from consensus.simplex.chain import LoadBlock
-from consensus.vss.dealing import BATCH, DealHeader, HeldShares, blind_text, read_text
+from consensus.vss.dealing import BATCH, DealHeader, HeldShares, parse_plaintext, redact_plaintext
 from consensus.vss.keys import DiceKey, OwnDealing
 from node.replica.key_ring import EpochKeys
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Setup
 
-Said = TypeVar("Said", bytes, tuple[bytes, ...])
+ResultT = TypeVar("ResultT", bytes, tuple[bytes, ...])
 
 
 class Tape(Protocol):
-    """What stands between a replica and its surroundings."""
+    """Records or replays the results of a replica's calls to its environment."""
 
-    def ask(self, kind: type[Said], really: Callable[[], Said]) -> Said:
-        """Return an answer: that of `really`, or in an old run what it was then.
+    def call(self, kind: type[ResultT], compute: Callable[[], ResultT]) -> ResultT:
+        """Return the result of `compute`, or during replay the recorded result of type `kind`.
 
         Raises:
-            DivergenceError: The old run went on in another way than this one does.
+            DivergenceError: The recorded run did not make this call.
         """
         ...
 
-    def expect(self, usual: int, said: int, /) -> int:
-        """Return an answer that is nearly always the `usual` one: only another is on the tape."""
+    def expect(self, default: int, actual: int, /) -> int:
+        """Return `actual`, or during replay the recorded value of this call.
+
+        This is for results that nearly always equal `default`. Only other values are recorded.
+        """
         ...
 
 
 class DivergenceError(Exception):
-    """A replica that plays an old run again does something else than was done then."""
+    """A replica behaved differently during replay than in the recorded run."""
 
-    def __init__(self, then: bytes, here: bytes = b"") -> None:
-        """Hold what was signed then and what would be signed now, each empty if it is nothing.
+    def __init__(self, recorded: bytes, replayed: bytes = b"") -> None:
+        """Store the message signed in the recorded run and the one signed during replay.
 
-        Both are a payload behind the number of its `Domain`.
+        Each is a `Domain` number followed by the payload, or empty if nothing was signed.
         """
-        super().__init__("this program decides otherwise than the one that wrote the recording")
-        self.then = then
-        self.here = here
+        super().__init__(
+            "the replay diverged: this version behaves differently from the one that made "
+            "the recording"
+        )
+        self.recorded = recorded
+        self.replayed = replayed
 
 
-def taped(setup: Setup, load_block: LoadBlock, tape: Tape) -> tuple[Setup, LoadBlock]:
-    """Return the surroundings of a replica with a tape between it and them."""
+def attach_tape(setup: Setup, load_block: LoadBlock, tape: Tape) -> tuple[Setup, LoadBlock]:
+    """Wrap a replica's setup and block loader so that all their results pass through `tape`."""
     check, expect = setup.verify, tape.expect
 
     def verify(key: PublicKey, message: bytes, signature: bytes, /) -> bool:
         return expect(1, check(key, message, signature)) == 1
 
-    def load(wanted: bytes) -> tuple[bytes, bytes, bytes] | None:
-        found = tape.ask(tuple, lambda: load_block(wanted) or ())
-        return (found[0], found[1], found[2]) if found else None
+    def load(block_hash: bytes) -> tuple[bytes, bytes, bytes] | None:
+        block = tape.call(tuple, lambda: load_block(block_hash) or ())
+        return (block[0], block[1], block[2]) if block else None
 
     keys = setup.keys
-    made = replace(
+    wrapped = replace(
         setup,
         identity=TapedSigner(setup.identity, tape),
         keys=EpochKeys(TapedSigner(keys.signer, tape), TapedDiceKey(keys.dice, tape), keys.is_new),
@@ -70,56 +76,58 @@ def taped(setup: Setup, load_block: LoadBlock, tape: Tape) -> tuple[Setup, LoadB
         verify=verify,
         stopwatch=TapedStopwatch(setup.stopwatch, tape),
     )
-    return made, load
+    return wrapped, load
 
 
 class TapedSigner:
-    """A signer whose signatures are on the tape, each behind what it signs."""
+    """Signer that puts each signed message and its signature on a tape."""
 
     def __init__(self, signer: Signer, tape: Tape) -> None:
-        """Stand before `signer`."""
+        """Wrap `signer`."""
         self.public_key = signer.public_key
         self._signer = signer
         self._tape = tape
 
     def sign(self, message: bytes) -> bytes:
         """Return the 64-byte signature of `message`."""
-        here = purpose_and_payload(message)
+        replayed = domain_and_payload(message)
         try:
-            then, signature = self._tape.ask(tuple, lambda: (here, self._signer.sign(message)))
+            recorded, signature = self._tape.call(
+                tuple, lambda: (replayed, self._signer.sign(message))
+            )
         except DivergenceError as error:
-            raise DivergenceError(error.then, here) from None
-        if then != here:
-            raise DivergenceError(then, here)
+            raise DivergenceError(error.recorded, replayed) from None
+        if recorded != replayed:
+            raise DivergenceError(recorded, replayed)
         return signature
 
 
 class TapedStopwatch(Stopwatch):
-    """A stopwatch; on the tape is what took longer than its price."""
+    """Stopwatch that puts a duration on the tape only if it exceeds the estimated cost."""
 
-    __slots__ = ("_expect", "_really")
+    __slots__ = ("_expect", "_measure_us")
 
     def __init__(self, stopwatch: Stopwatch, tape: Tape) -> None:
-        """Measure by the same clock as `stopwatch`."""
+        """Use the same clock as `stopwatch`."""
         super().__init__(stopwatch.read_ns)
         self._expect = tape.expect
-        self._really = super().took_us
+        self._measure_us = super().elapsed_us
 
-    def took_us(self, since_ns: int, price_us: int) -> int:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return what it took."""
-        return self._expect(price_us, self._really(since_ns, price_us))
+    def elapsed_us(self, since_ns: int, estimate_us: int) -> int:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return the measured duration in microseconds, or the recorded one during replay."""
+        return self._expect(estimate_us, self._measure_us(since_ns, estimate_us))
 
 
 class TapedDiceKey:
-    """A key for dice; of what it deals and holds that is on the tape which is no secret."""
+    """Dice key that puts the public parts of its dealings and shares on a tape."""
 
     def __init__(self, key: DiceKey, tape: Tape) -> None:
-        """Stand before `key`."""
+        """Wrap `key`."""
         self.public_key = key.public_key
         self._key = key
         self._tape = tape
 
-    def deal(  # noqa: PLR0917  (as `DiceKey` has them)
+    def deal(  # noqa: PLR0917  (same signature as in `DiceKey`)
         self,
         chain_id: bytes,
         epoch: int,
@@ -128,125 +136,125 @@ class TapedDiceKey:
         t: int,
         box_keys: Sequence[bytes],
     ) -> OwnDealing:
-        """Return the one dealing of this key as this batch."""
-        made: list[OwnDealing] = []
+        """Create this key's dealing for a batch. Only its root is recorded."""
+        dealings: list[OwnDealing] = []
 
-        def really() -> bytes:
-            made.append(self._key.deal(chain_id, epoch, dealer, batch, t, box_keys))
-            return made[0].header.root
+        def compute() -> bytes:
+            dealings.append(self._key.deal(chain_id, epoch, dealer, batch, t, box_keys))
+            return dealings[0].header.root
 
-        header = DealHeader(epoch, dealer, batch, BATCH, self._tape.ask(bytes, really))
-        return TapedDealing(header, len(box_keys), made, self._tape)
+        header = DealHeader(epoch, dealer, batch, BATCH, self._tape.call(bytes, compute))
+        return TapedDealing(header, len(box_keys), dealings, self._tape)
 
-    def open(
+    def decrypt_shares(
         self, message: DealMessage, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Return the holder's checked part of a dealing from its box, or say what is wrong."""
-        return _take_part(
-            lambda: self._key.open(message, chain_id, header, holder, n),
+        """Decrypt and verify a holder's shares of a dealing; return them or an error message."""
+        return _tape_shares(
+            lambda: self._key.decrypt_shares(message, chain_id, header, holder, n),
             header, holder, n, self._tape,
         )  # fmt: skip
 
     def restore(
-        self, text: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
+        self, plaintext: bytes, chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Return the same from what the journal holds; that is in the recording already."""
-        held = self._key.restore(text, chain_id, header, holder, n)
-        return held if isinstance(held, str) else TapedPart.of(held, self._tape)
+        """Restore a holder's shares from the journal, which the recording already contains."""
+        held = self._key.restore(plaintext, chain_id, header, holder, n)
+        return held if isinstance(held, str) else TapedShares.of(held, self._tape)
 
 
 class TapedDealing:
-    """An own dealing; on the tape is what others are shown of it."""
+    """This node's own dealing, with the parts that it sends to peers put on a tape."""
 
     def __init__(
         self, header: DealHeader, n: int, dealing: Sequence[OwnDealing], tape: Tape
     ) -> None:
-        """Stand before the one `dealing`, which an old run does not have."""
+        """Wrap the real dealing. `dealing` holds one item, or none during replay."""
         self.header = header
         self._n = n
         self._dealing = dealing
         self._tape = tape
 
-    def part(self, holder: int) -> HeldShares:
-        """Return what is dealt to `holder`."""
-        part = _take_part(
-            lambda: self._dealing[0].part(holder), self.header, holder, self._n, self._tape
+    def shares_for(self, holder: int) -> HeldShares:
+        """Return the shares dealt to `holder`."""
+        held = _tape_shares(
+            lambda: self._dealing[0].shares_for(holder), self.header, holder, self._n, self._tape
         )
-        assert isinstance(part, HeldShares), f"an own dealing: {part}"
-        return part
+        assert isinstance(held, HeldShares), f"this node's own dealing is invalid: {held}"
+        return held
 
-    def seal(self, holder: int, box_key: bytes, envelope: bytes) -> DealMessage | None:
-        """Return the message for `holder`, or None when its key agrees on nothing."""
+    def encrypt_for(self, holder: int, box_key: bytes, envelope: bytes) -> DealMessage | None:
+        """Return the encrypted shares for `holder`, or None if key agreement with it fails."""
 
-        def really() -> tuple[bytes, ...]:
-            message = self._dealing[0].seal(holder, box_key, envelope)
+        def compute() -> tuple[bytes, ...]:
+            message = self._dealing[0].encrypt_for(holder, box_key, envelope)
             return () if message is None else (message.ephemeral, message.box)
 
-        said = self._tape.ask(tuple, really)
-        return DealMessage(envelope, *said) if said else None
+        fields = self._tape.call(tuple, compute)
+        return DealMessage(envelope, *fields) if fields else None
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return what proves the shares of the holders `published`."""
-        return self._tape.ask(bytes, lambda: self._dealing[0].grid(published))
+        """Return the data that proves the shares of the holders in `published`."""
+        return self._tape.call(bytes, lambda: self._dealing[0].grid(published))
 
 
 @dataclass(frozen=True)
-class TapedPart(HeldShares):
-    """A holder's part of a dealing; on the tape is each share that was shown to everybody."""
+class TapedShares(HeldShares):
+    """A holder's shares of a dealing. A share is put on the tape only when it is revealed."""
 
     tape: Tape
 
     @classmethod
-    def of(cls, part: HeldShares, tape: Tape) -> "TapedPart":
-        """Stand before a part, whose shares are zeros in an old run."""
-        return cls(part.header, part.holder, part.roots, part.shares, part.siblings, tape)
+    def of(cls, held: HeldShares, tape: Tape) -> "TapedShares":
+        """Wrap `held`. During replay, its shares are zeros."""
+        return cls(held.header, held.holder, held.roots, held.shares, held.siblings, tape)
 
-    def show(self, index: int) -> bytes:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return share `index`, which everybody may know from now on."""
-        return self.tape.ask(bytes, lambda: self.shares[index])
+    def reveal_share(self, index: int) -> bytes:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return share `index` and record it, because it is public from now on."""
+        return self.tape.call(bytes, lambda: self.shares[index])
 
 
-def _take_part(
-    really: Callable[[], HeldShares | str], header: DealHeader, holder: int, n: int, tape: Tape
+def _tape_shares(
+    compute: Callable[[], HeldShares | str], header: DealHeader, holder: int, n: int, tape: Tape
 ) -> HeldShares | str:
-    """Return a part that is dealt, or what is wrong with it; its shares stay off the tape."""
-    taken: list[HeldShares] = []
+    """Return a holder's shares or an error message, recording them with the shares zeroed."""
+    real_shares: list[HeldShares] = []
 
-    def told() -> tuple[bytes, ...]:
-        part = really()
-        if isinstance(part, str):
-            return b"", part.encode()
-        taken.append(part)
-        return (blind_text(part.text()),)
+    def compute_redacted() -> tuple[bytes, ...]:
+        held = compute()
+        if isinstance(held, str):
+            return b"", held.encode()
+        real_shares.append(held)
+        return (redact_plaintext(held.plaintext()),)
 
-    text, *fault = tape.ask(tuple, told)
+    plaintext, *fault = tape.call(tuple, compute_redacted)
     if fault:
         return fault[0].decode()
-    part = taken[0] if taken else read_text(header, holder, n, text)
-    return part if isinstance(part, str) else TapedPart.of(part, tape)
+    held = real_shares[0] if real_shares else parse_plaintext(header, holder, n, plaintext)
+    return held if isinstance(held, str) else TapedShares.of(held, tape)
 
 
 class PublicKeyOnly:
-    """What a recording has of a signer and of a key for dice: nobody asks more of it."""
+    """Stand-in for a signer or dice key during replay, when only the public key is known."""
 
     def __init__(self, public_key: bytes) -> None:
-        """Stand for the key."""
+        """Store the public key."""
         self.public_key = PublicKey(public_key)
 
     def sign(self, message: bytes) -> bytes:
-        """Never called: the signature is on the tape."""
-        raise AssertionError(f"no key here signs {len(message)} bytes")
+        """Fail if called: during replay, signatures come from the tape."""
+        raise AssertionError(f"cannot sign {len(message)} bytes: a replay has no private key")
 
-    def deal(self, *_place: object) -> OwnDealing:
-        """Never called: the dealing is on the tape."""
-        raise AssertionError("no key here deals")
+    def deal(self, *_arguments: object) -> OwnDealing:
+        """Fail if called: during replay, dealings come from the tape."""
+        raise AssertionError("cannot deal: a replay has no private key")
 
-    def open(self, *_message: object) -> HeldShares | str:
-        """Never called: the part is on the tape."""
-        raise AssertionError("no key here opens a box")
+    def decrypt_shares(self, *_message: object) -> HeldShares | str:
+        """Fail if called: during replay, decrypted shares come from the tape."""
+        raise AssertionError("cannot decrypt shares: a replay has no private key")
 
     def restore(
-        self, text: bytes, _chain_id: bytes, header: DealHeader, holder: int, n: int
+        self, plaintext: bytes, _chain_id: bytes, header: DealHeader, holder: int, n: int
     ) -> HeldShares | str:
-        """Return a part of which the shares are zeros."""
-        return read_text(header, holder, n, text)
+        """Parse a recorded journal record of held shares, in which the shares are zeros."""
+        return parse_plaintext(header, holder, n, plaintext)

@@ -1,1 +1,5 @@
-"""One peer without I/O: messages, operations and time go in, effects come out. All of it is pure."""
+"""The deterministic core of a node, which performs no I/O.
+
+A replica takes messages, player operations and the time as input, and returns effects for the
+runtime or the simulator to perform.
+"""

@@ -1,4 +1,4 @@
-"""Showing peers the actions that the chain does not hold yet, again and ever more slowly."""
+"""Rebroadcast pending actions with exponential backoff (PROTOCOL 8)."""
 
 from consensus.protocol.effects import Now, Send
 from consensus.protocol.messages import FrameType, frame
@@ -7,39 +7,52 @@ from node.replica.mempool import Mempool
 from node.replica.state import ChainState
 
 RESEND_BYTES_MAX = 256 << 10
-"""Actions pushed again in one go to peers that may have missed them."""
+"""Maximum total size of the actions in one rebroadcast."""
 RESEND_DELTAS = 8
-"""Delays until the first repetition; each later one waits twice as long, up to `RESEND_STEPS_MAX`."""
-RESEND_STEPS_MAX = 5
+"""Delay before the first rebroadcast, in multiples of the delay estimate Δ̂. It doubles after each
+rebroadcast, up to `RESEND_DOUBLINGS_MAX` times.
+"""
+RESEND_DOUBLINGS_MAX = 5
 
 
 class ActionRelay:
-    """See the module's text."""
+    """Resends signed actions that are not yet in a block to peers that may have missed them."""
 
     def __init__(self, mempool: Mempool) -> None:
-        """Begin with nothing said."""
+        """Create a relay for the actions in `mempool`, with no rebroadcast scheduled."""
         self._mempool = mempool
-        self._repeated = 0
+        self._doublings = 0
         self.deadline_ms: int | None = None
-        """When the next repetition is due, monotonic milliseconds; None while nothing waits."""
+        """Monotonic time of the next rebroadcast, or None if no action is pending."""
 
-    def push(self, peer: PeerId | None, tip: ChainState) -> list[Send[PeerId]]:
-        """Return what shows one peer, or all, the actions behind the newest state."""
-        waiting = self._mempool.beyond(tip.game.seqs(), RESEND_BYTES_MAX)
-        return [Send(peer, frame(FrameType.ACTION, envelope)) for envelope in waiting]
+    def send_pending(self, peer: PeerId | None, tip: ChainState) -> list[Send[PeerId]]:
+        """Return messages that send `peer` the pending actions that `tip` has not executed.
 
-    def repeat(
-        self, tip: ChainState, delta_ms: int, now: Now, *, waits: bool
+        If `peer` is None, the messages are broadcast.
+        """
+        envelopes = self._mempool.envelopes_after(tip.game.seqs(), RESEND_BYTES_MAX)
+        return [Send(peer, frame(FrameType.ACTION, envelope)) for envelope in envelopes]
+
+    def rebroadcast(
+        self, tip: ChainState, delta_ms: int, now: Now, *, has_pending: bool
     ) -> list[Send[PeerId]]:
-        """Return what is due to be shown again, as something still `waits` that a block could take."""
-        if not waits:
-            self.deadline_ms, self._repeated = None, 0
+        """Return the rebroadcast that is due, if any, and schedule the next one.
+
+        Args:
+            tip: The state after the newest block.
+            delta_ms: The delay estimate Δ̂.
+            now: The current time.
+            has_pending: True if the next block could include a pending action. False cancels the
+                timer and resets the backoff.
+        """
+        if not has_pending:
+            self.deadline_ms, self._doublings = None, 0
             return []
         sends: list[Send[PeerId]] = []
         if self.deadline_ms is not None and now.mono_ms >= self.deadline_ms:
-            sends = self.push(None, tip)
-            self._repeated = min(self._repeated + 1, RESEND_STEPS_MAX)
+            sends = self.send_pending(None, tip)
+            self._doublings = min(self._doublings + 1, RESEND_DOUBLINGS_MAX)
             self.deadline_ms = None
         if self.deadline_ms is None:
-            self.deadline_ms = now.mono_ms + (RESEND_DELTAS * delta_ms << self._repeated)
+            self.deadline_ms = now.mono_ms + (RESEND_DELTAS * delta_ms << self._doublings)
         return sends

@@ -1,61 +1,79 @@
-"""Whom the next block waits for: nodes through which many speak without a pause (PROTOCOL 8).
+"""Delay a proposal briefly so that actions from busy nodes share one block (PROTOCOL 8).
 
-At a busy table each of them has its next action a moment after the last one is final. A leader that
-went on with the first of these would leave the others for the next block, and each block costs the same
-whatever it holds. People are never waited for: nobody says so many things at a time, eight times in a row.
+A block has a high fixed cost, and a busy node submits its next action just after the previous one
+is finalized. A leader that proposed as soon as the first such action arrived would leave the others
+for the next block. A node counts as busy only after eight large actions in a row, so human players
+never cause this delay.
 """
 
 from node.game.receipts import BlockResult
 from node.replica.mempool import Mempool
 
-GATHERED = range(4, 2_049)
-"""Operations in one action: more than a person says at a time, and so few that a block holds several such."""
-STREAK = 8
-"""Such actions without a pause after which a player is waited for."""
-STREAK_MAX = 3 * STREAK
-"""So many count. To be waited for in vain costs a `STREAK`, so who is rarely late is still waited for."""
-PAUSE_BLOCKS = 4
-"""Without a pause is who has the next one in one of so many blocks."""
-GATHER_DELTAS = 2
-"""So long a block waits at most, in Δ̂, from when its parent was seen here: nobody gives its leader up yet."""
+BATCH_SIZES = range(4, 2_049)
+"""Operation counts at which an action counts toward a streak. The range starts above what a person
+submits at once, and ends where a block can still hold several such actions.
+"""
+BUSY_STREAK = 8
+"""Number of large actions in a row after which the leader waits for a player's next action."""
+STREAK_MAX = 3 * BUSY_STREAK
+"""Upper limit of a streak. Each timeout subtracts `BUSY_STREAK`, so a player that is rarely late
+still counts as busy.
+"""
+STREAK_GAP_BLOCKS = 4
+"""A streak continues if the next action follows within this many blocks."""
+BATCH_WAIT_DELTAS = 2
+"""Maximum batching delay, in multiples of Δ̂, counted from when this node saw the parent block. It
+is shorter than the proposal timeout.
+"""
 
 
 class BatchWait:
-    """Who acted in the newest block and will again at once, and until when the next one waits."""
+    """Tracks the busy players whose next actions the leader briefly waits for."""
 
-    __slots__ = ("_awaited", "_streaks", "_until_ms")
+    __slots__ = ("_expected_seqs", "_streaks", "_until_ms")
 
     def __init__(self) -> None:
-        """Wait for nobody yet."""
-        self._streaks: dict[int, tuple[int, int]] = {}  # of each player: last block, and how many
-        self._awaited: dict[int, int] = {}  # the next number of each player
+        """Start with no busy players."""
+        # player -> (height of its last action, streak length)
+        self._streaks: dict[int, tuple[int, int]] = {}
+        self._expected_seqs: dict[int, int] = {}  # player -> expected sequence number
         self._until_ms = 0
 
-    def follow(self, parent: BlockResult, clock_ms: int, delta_ms: int) -> None:
-        """Take note of a new block to build on."""
-        self._awaited = {}
+    def on_parent(self, parent: BlockResult, clock_ms: int, delta_ms: int) -> None:
+        """Update the streaks from a new parent block and restart the batching delay.
+
+        Args:
+            parent: The execution result of the block that the next block will extend.
+            clock_ms: The current time on the table clock.
+            delta_ms: The delay estimate Δ̂.
+        """
+        self._expected_seqs = {}
         for player, seq, receipts in parent.actions:
             height, count = self._streaks.get(player, (0, 0))
             if height != parent.height:
-                is_one = len(receipts) in GATHERED and parent.height <= height + PAUSE_BLOCKS
-                count = min(count + 1, STREAK_MAX) if is_one else 0
+                continues_streak = (
+                    len(receipts) in BATCH_SIZES and parent.height <= height + STREAK_GAP_BLOCKS
+                )
+                count = min(count + 1, STREAK_MAX) if continues_streak else 0
                 self._streaks[player] = parent.height, count
-            if count >= STREAK:
-                self._awaited[player] = seq + 1
-        self._until_ms = clock_ms + GATHER_DELTAS * delta_ms
+            if count >= BUSY_STREAK:
+                self._expected_seqs[player] = seq + 1
+        self._until_ms = clock_ms + BATCH_WAIT_DELTAS * delta_ms
 
     def until_ms(self, mempool: Mempool) -> int:
-        """Return until when the next block waits, on the table clock; 0 if all are here."""
-        if not self._awaited:
+        """Return the table-clock time at which the delay ends, or 0 if no action is missing."""
+        if not self._expected_seqs:
             return 0
-        self._awaited = {
-            player: seq for player, seq in self._awaited.items() if not mempool.has(player, seq)
+        self._expected_seqs = {
+            player: seq
+            for player, seq in self._expected_seqs.items()
+            if not mempool.has(player, seq)
         }
-        return self._until_ms if self._awaited else 0
+        return self._until_ms if self._expected_seqs else 0
 
-    def give_up(self) -> None:
-        """Go on without who is missing; it has to have been quick for a while for each such time."""
-        for player in self._awaited:
+    def expire(self) -> None:
+        """Stop waiting, and shorten the streak of each player whose action did not arrive."""
+        for player in self._expected_seqs:
             height, count = self._streaks[player]
-            self._streaks[player] = height, count - STREAK
-        self._awaited = {}
+            self._streaks[player] = height, count - BUSY_STREAK
+        self._expected_seqs = {}

@@ -1,7 +1,8 @@
-"""A leader's block goes out before it is durable, and its vote behind that (PROTOCOL 9.1).
+"""Send a leader's block as an unsigned draft before it is written to disk (PROTOCOL 9.1).
 
-So the others write the block to their disks while the leader does, and a bet waits for two syncs in a
-row instead of three. A draft is not signed: a leader that forgets it has promised nothing.
+The other validators then store the block while the leader does, so a bet waits for two consecutive
+disk syncs instead of three. The leader's vote is sent after the write. A draft is unsigned, so a
+leader that loses it in a crash has not committed to anything.
 """
 
 from collections.abc import Sequence
@@ -10,28 +11,35 @@ from consensus.protocol.effects import BlockLogged, LogRecord, Persist, Send, Vo
 from consensus.protocol.messages import DRAFT_BYTES_MAX, Draft, FrameType, frame
 from node.replica.effects import ReplicaEffect
 
-_PROPOSAL = FrameType.PROPOSAL  # asked of every vote, and a member of an Enum is found slowly
+_PROPOSAL = FrameType.PROPOSAL  # checked for every vote, and Enum attribute access is slow
 
 
-def around(
+def order_effects(
     persist: Persist, urgent: Sequence[LogRecord], effects: Sequence[ReplicaEffect]
 ) -> list[ReplicaEffect]:
-    """Return the effects of a step with its `persist`, of whose records the `urgent` ones may not wait.
+    """Insert the disk write into a list of effects, sending a new proposal's block early.
 
-    It comes first, unless these are those of a proposal alone. Any other might show in the block: an own
-    vote in the certificate of its parent, say.
+    The write normally comes first. If the only urgent records are a small block and the leader's
+    vote for it, the proposal is split into a draft before the write and a vote after it. Any other
+    urgent record prevents this, because the block could disclose it. For example, the parent's
+    certificate may contain a vote that this node has not stored yet.
+
+    Args:
+        persist: The write of all pending records.
+        urgent: The records in `persist` that must be durable before the effects are performed.
+        effects: The other effects of this processing step, in order.
     """
     match urgent:
         case [BlockLogged() as block, VoteLogged() as vote] if len(block.body) <= DRAFT_BYTES_MAX:
-            for at, effect in enumerate(effects):
-                # One that is repeated goes to single peers.
+            for index, effect in enumerate(effects):
+                # Only a new proposal is broadcast. Retransmissions go to individual peers.
                 if type(effect) is Send and effect.to is None and effect.frame[0] == _PROPOSAL:
                     return [
-                        *effects[:at],
+                        *effects[:index],
                         Send(None, frame(FrameType.DRAFT, Draft(block.header, block.body))),
                         persist,
                         Send(None, frame(FrameType.VOTE, vote.envelope)),
-                        *effects[at + 1 :],
+                        *effects[index + 1 :],
                     ]
         case _:
             pass

@@ -1,4 +1,4 @@
-"""What a replica takes from its player, and what it answers beside the effects of the core."""
+"""Player submissions, and the effects that a replica adds to those of the consensus core."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -19,61 +19,80 @@ from node.game.receipts import BlockResult, Receipt
 from node.replica.mempool import AnyOperation
 
 PeerId = NewType("PeerId", int)
-"""A member of the table by its slot: so everybody names a peer but engine and beacon, which know the
-voters of their epoch by `ValidatorIndex`."""
+"""Identifies a peer by its member slot. Only the engine and the beacon use another numbering, the
+per-epoch `ValidatorIndex`.
+"""
 
 
 class Submission(msgspec.Struct, frozen=True, gc=False):
-    """One operation of the player here; the ticket comes back with its answer."""
+    """An operation from the local player, with a ticket number that identifies its result."""
 
     ticket: int
     operation: AnyOperation
 
 
 @final
-class Answer(msgspec.Struct, frozen=True, gc=False):
-    """What became of a submission: at once with height 0 if refused here, else when final."""
+class SubmissionResult(msgspec.Struct, frozen=True, gc=False):
+    """The receipt for an operation that the local player submitted.
+
+    `height` is that of the final block that executed the operation. It is 0 if this node refused
+    the operation without a block.
+    """
 
     ticket: int
     height: int
     receipt: Receipt
 
 
-class Played(msgspec.Struct, frozen=True, gc=False):
-    """A final block's result, behind its `Committed`."""
+class BlockExecuted(msgspec.Struct, frozen=True, gc=False):
+    """Reports the execution result of a final block. It follows that block's `Committed` effect."""
 
     height: int
     result: BlockResult
 
 
 @dataclass(frozen=True, slots=True)
-class Rebased:
-    """The journal begins at a state that was fetched: this object is over, make one from it."""
+class StateSyncCompleted:
+    """Reports that state sync has stored a snapshot at `height` in the journal.
+
+    The caller must discard the replica and create a new one from the journal.
+    """
 
     height: int
 
 
-SingleEffect: TypeAlias = (
-    Send[PeerId] | RequestEntropy | PeerFault[PeerId] | Committed | Halt | Played | Rebased
+OtherEffect: TypeAlias = (
+    Send[PeerId]
+    | RequestEntropy
+    | PeerFault[PeerId]
+    | Committed
+    | Halt
+    | BlockExecuted
+    | StateSyncCompleted
 )
-ReplicaEffect: TypeAlias = Persist | Answer | SingleEffect
+ReplicaEffect: TypeAlias = Persist | SubmissionResult | OtherEffect
 
 
-def sort_effects(
+def partition_effects(
     effects: Iterable[ReplicaEffect],
-) -> tuple[list[Send[PeerId]], list[LogRecord], list[Answer], list[SingleEffect]]:
-    """Return sends that stand before all records, the records, answers, and the rest; each in order."""
-    ahead: list[Send[PeerId]] = []
+) -> tuple[list[Send[PeerId]], list[LogRecord], list[SubmissionResult], list[OtherEffect]]:
+    """Split a replica's effects into four groups, preserving the order within each group.
+
+    Returns:
+        The messages that precede the first disk write, the records to write, the results of
+        submitted operations, and all other effects.
+    """
+    early_sends: list[Send[PeerId]] = []
     records: list[LogRecord] = []
-    answers: list[Answer] = []
-    others: list[SingleEffect] = []
+    results: list[SubmissionResult] = []
+    others: list[OtherEffect] = []
     for effect in effects:
-        if type(effect) is Answer:
-            answers.append(effect)
+        if type(effect) is SubmissionResult:
+            results.append(effect)
         elif type(effect) is Persist:
             records += effect.records
         elif type(effect) is Send and not records:
-            ahead.append(effect)
+            early_sends.append(effect)
         else:
             others.append(effect)
-    return ahead, records, answers, others
+    return early_sends, records, results, others

@@ -1,7 +1,8 @@
-"""One epoch as one node lives through it: engine, beacon, execution, and who is who (PROTOCOL 13).
+"""The consensus engine, dice beacon and block execution of one node in one epoch (PROTOCOL 13).
 
-Engine and beacon number the parties of their epoch: the voters in the order of their keys, then the
-other members by slot. Everybody else names a peer by its slot. A node without a vote has no beacon.
+The engine and the beacon identify peers by a per-epoch index: first the validators in key order,
+then the other members in slot order. All other code identifies peers by member slot, and `Epoch`
+translates between the two. A follower does not run a beacon.
 """
 
 from collections.abc import Sequence
@@ -25,7 +26,7 @@ from consensus.protocol.messages import BlockHash, FrameType, Header, Message, S
 from consensus.protocol.timing import earliest
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.chain import LoadBlock
-from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, SigningFloor
+from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
 from consensus.simplex.engine import Engine, Tip
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.evidence_pool import EvidencePool
@@ -35,9 +36,9 @@ from node.replica.membership import Membership
 from node.replica.mempool import Mempool
 from node.replica.state import ChainContext, ChainState
 
-NOWHERE = -1
-"""The slot of a node that is no member yet; nobody sends there."""
-_BEACON_NUMBERS = frozenset(
+NO_SLOT = -1
+"""Placeholder slot of a node that has not been admitted yet. No message is sent to it."""
+_BEACON_FRAME_TYPES = frozenset(
     {
         FrameType.DEAL,
         FrameType.ACK,
@@ -51,22 +52,25 @@ _BEACON_NUMBERS = frozenset(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalNode:
-    """Who this node is: its identity, its keys, its stored blocks, what it may have forgotten."""
+    """The identity, keys, block store and signing floor that this node passes to each epoch."""
 
     kid: KeyId
     keys: KeyRing
     load_block: LoadBlock
-    slots: int
-    """Slots that may have a member beyond those of the state."""
-    forgotten: SigningFloor
+    slot_count: int
+    """Number of member slots known from outside the replicated state, which may lag behind."""
+    signing_floor: SigningFloor
 
 
 class Epoch:
-    """See the module's text. It ends when `engine.sealed` is set."""
+    """Runs consensus, the dice beacon and block execution for one validator set.
+
+    Call the input methods, then `advance`. The epoch ends when `engine.sealed` is set.
+    """
 
     def __init__(
         self,
-        terms: ChainContext,
+        context: ChainContext,
         state: ChainState,
         base: BlockHash,
         me: LocalNode,
@@ -74,72 +78,90 @@ class Epoch:
         mempool: Mempool,
         recovered: Recovered = NOTHING_RECOVERED,
     ) -> None:
-        """Begin on the final block `base`, or resume above it from the journal.
+        """Start an epoch on a final block, or resume it from the journal.
 
-        The node votes with the one of its keys that the membership names.
+        The node votes if it is a validator and holds the consensus key that the membership lists
+        for it.
+
+        Args:
+            context: The chain id, table parameters and signature verifier.
+            state: The state after `base`.
+            base: The hash of the final block to start from.
+            me: This node's identity, keys and block store.
+            mempool: The pending actions, which are shared across epochs.
+            recovered: The journal contents. Final blocks above `base` are executed again.
         """
         membership = state.membership
         self.number = membership.epoch
-        self._terms, self._mempool = terms, mempool
-        self._kid, self._slots = me.kid, me.slots
+        self._chain_context, self._mempool = context, mempool
+        self._kid, self._slot_count = me.kid, me.slot_count
         self._membership = membership
         self.evidence = EvidencePool(recovered.evidence)
-        self._gathered = 0  # proofs that engine and beacon had found
-        self._said: list[Effect] = []
-        self._advanced = -1  # how often what may be work had changed when the engine was last asked
-        self.execution = Execution(terms, base, state, mempool, self._items)
+        # how much of the engine's and beacon's evidence has been collected
+        self._evidence_count = 0
+        self._queued_effects: list[Effect] = []
+        self._processed_changes = -1  # `_change_count()` when the engine last advanced
+        self.execution = Execution(context, base, state, mempool, self._system_items)
         slot = membership.slot_of(me.kid)
-        named = membership.members[slot].consensus_key if slot in membership.voters else b""
-        own = me.keys.named_by(named)
-        self._peers = [*membership.voters]
-        self._index = {voter: ValidatorIndex(at) for at, voter in enumerate(self._peers)}
-        self.voting_keys = own
-        self.votes = own is not None
-        """Whether this node votes in this epoch."""
-        if own is not None and slot is not None:
+        consensus_key = (
+            membership.members[slot].consensus_key if slot in membership.validator_slots else b""
+        )
+        keys = me.keys.find(consensus_key)
+        self._peers = [*membership.validator_slots]
+        self._index = {
+            validator: ValidatorIndex(index) for index, validator in enumerate(self._peers)
+        }
+        self.voting_keys = keys
+        self.is_validator = keys is not None
+        """True if this node votes in this epoch."""
+        if keys is not None and slot is not None:
             self._me = self._index[slot]
-        else:  # a follower, wherever its slot will be; also a voter that has lost its key
+        else:  # a follower, possibly without a slot yet, or a validator that has lost its key
             self._me = ValidatorIndex(len(self._peers))
-            self._peers.append(NOWHERE)
-        self._grow(membership)
-        is_new = own is not None and own.is_new
-        self.execution.trusting = True
+            self._peers.append(NO_SLOT)
+        self._index_members(membership)
+        is_new = keys is not None and keys.is_new
+        self.execution.is_replaying = True
         self.engine = Engine(
-            chain_id=terms.chain_id,
+            chain_id=context.chain_id,
             epoch=self.number,
             validators=self.execution.validators,
             me=self._me,
-            signer=own.signer if own is not None else None,
-            verify=terms.verify,
+            signer=keys.signer if keys is not None else None,
+            verify=context.verify,
             app=self.execution,
-            base=Tip(state.height, state.place.view, base, state.time_ms),
+            base=Tip(state.height, state.position.view, base, state.time_ms),
             recovered=recovered,
             load_block=me.load_block,
-            parties=len(self._peers),
-            forgotten=NOTHING_FORGOTTEN if is_new else me.forgotten,
+            peer_count=len(self._peers),
+            signing_floor=NO_SIGNING_FLOOR if is_new else me.signing_floor,
         )
-        self.execution.trusting = False
+        self.execution.is_replaying = False
         self.beacon: Beacon | None = None
-        if own is not None:
+        if keys is not None:
             self.beacon = Beacon(
-                state.beacon.context,  # what a settle opens is then known to both, and worked out once
+                # shared with execution, so that each secret is reconstructed only once
+                state.beacon.context,
                 self._me,
-                own.signer,
-                own.dice,
-                [membership.members[voter].box_key for voter in membership.voters],
+                keys.signer,
+                keys.dice,
+                [
+                    membership.members[validator].dealing_key
+                    for validator in membership.validator_slots
+                ],
                 recovered,
             )
         self.deadline_ms: int | None = None
-        """When `advance` has something to do without an input, as far as it knew the last time."""
-        self.take_members(self.execution.final.membership)
+        """Monotonic time at which `advance` is next due, as of its last call."""
+        self.update_members(self.execution.final.membership)
         self._review_evidence()
 
-    def _grow(self, membership: Membership) -> None:
-        self._members = len(membership.members)
-        self.slot = own = membership.slot_of(self._kid)
-        """That of this node's member, None while the table has not admitted it."""
-        for slot in range(max(self._slots, len(membership.members))):
-            if slot == own:
+    def _index_members(self, membership: Membership) -> None:
+        self._member_count = len(membership.members)
+        self.slot = own_slot = membership.slot_of(self._kid)
+        """This node's member slot, or None if it has not been admitted yet."""
+        for slot in range(max(self._slot_count, len(membership.members))):
+            if slot == own_slot:
                 self._index[slot] = self._me
                 self._peers[self._me] = slot
             elif slot not in self._index:
@@ -147,226 +169,253 @@ class Epoch:
                 self._peers.append(slot)
 
     def rolls_waiting(self) -> tuple[RollWaiting, ...]:
-        """Return the closed rolls whose secrets are not all known here."""
+        """Return the closed rolls for which this node has not yet reconstructed all secrets."""
         return self.beacon.waiting() if self.beacon is not None else ()
 
-    def take_members(self, membership: Membership) -> None:
-        """Take note of final members: newcomers are parties that only follow, convicts lead no more."""
-        if len(membership.members) > self._members:
-            self._grow(membership)
-            self.engine.grow(len(self._peers))
-        own = self.slot
-        self.has_left = (
-            own not in membership.voters and own is not None and membership.has_left(own)
+    def update_members(self, membership: Membership) -> None:
+        """Apply a final membership: add new members as followers and mark convicts as faulty."""
+        if len(membership.members) > self._member_count:
+            self._index_members(membership)
+            self.engine.add_followers(len(self._peers))
+        own_slot = self.slot
+        self.has_retired = (
+            own_slot not in membership.validator_slots
+            and own_slot is not None
+            and membership.has_retired(own_slot)
         )
-        """Whether this node's member has left and votes no more."""
-        for slot in self._membership.voters:
-            if membership.members[slot].cheated:
-                self.engine.distrust(self._index[slot])
-        for slot, _ in self.evidence.held():
-            if membership.members[slot].cheated:
+        """True if this node's member has retired and is no longer a validator."""
+        for slot in self._membership.validator_slots:
+            if membership.members[slot].offence:
+                self.engine.mark_faulty(self._index[slot])
+        for slot, _ in self.evidence.entries():
+            if membership.members[slot].offence:
                 self.evidence.erase(slot)
 
     def seal_proof(self, seal: BlockHash) -> FinalHeader:
-        """Return what shows the seal final: its certificate, or that of a tail behind it."""
+        """Return the finality proof for `seal`, the last block of this epoch.
+
+        The proof contains the finalization of the seal itself or of a tail block after it.
+        """
         proof = self.engine.sealed
-        assert proof is not None, "a final seal seals its engine"
+        assert proof is not None, "the engine must be sealed once the seal is final"
         headers: list[bytes] = []
-        named: bytes = proof.digest
+        block_hash: bytes = proof.digest
         while True:
-            found = self.engine.bytes_of(named)
-            assert found is not None, "what seals an epoch is held here"
-            headers.append(found[0])
-            if named == seal:
+            block = self.engine.bytes_of(block_hash)
+            assert block is not None, "the seal and its tail blocks must be available"
+            headers.append(block[0])
+            if block_hash == seal:
                 break
-            named = decode_as(found[0], Header).parent_hash
+            block_hash = decode_as(block[0], Header).parent_hash
         first, *path = reversed(headers)
         return FinalHeader(first, tuple(path), proof.data)
 
-    # Inputs. Each takes note; `advance` follows.
+    # Input methods. Each only records its input; the caller then calls `advance`.
 
     def start(self, now: Now) -> None:
-        """Begin, or resume after a restart."""
+        """Start the engine and the beacon, or resume them after a restart."""
         self.engine.start(now)
-        self.finalized(self.execution.final, self.execution.base, now)
+        self.on_finalized(self.execution.final, self.execution.base, now)
 
-    def finalized(
+    def on_finalized(
         self, state: ChainState, block: BlockHash, now: Now, items: Sequence[bytes] = ()
     ) -> None:
-        """Take note that the block with this state is final and durable before more is sent.
+        """Notify the beacon that a block is final.
 
-        `items` are the system items in it.
+        The caller must make the block's finality durable before it sends any further message.
+
+        Args:
+            state: The state after the block.
+            block: The hash of the block.
+            now: The current time.
+            items: The system items in the block.
         """
         if self.beacon is not None:
             self.beacon.finalized(
-                state.beacon, now, block=block, wanted=state.game.has_bets(), items=items
+                state.beacon, now, block=block, needed=state.game.has_bets(), items=items
             )
 
     def peer_up(self, peer: int, now: Now) -> None:
-        """Greet a peer whose link came up."""
+        """Send a newly connected peer this node's status and the messages it may have missed."""
         index = self._index.get(peer)
         if index is not None:
             self.engine.peer_up(index, now)
             if self.beacon is not None and index < self.execution.validators.n:
                 self.beacon.peer_up(index, now)
-                self._show_proofs(index)
+                self._send_evidence(index)
 
-    def receive(self, peer: int, number: FrameType, message: Message, now: Now) -> None:
-        """Take a decoded message; what is from another epoch is for the caller to see to."""
+    def receive(self, peer: int, frame_type: FrameType, message: Message, now: Now) -> None:
+        """Pass a decoded message to the engine or the beacon.
+
+        The caller is responsible for handling messages from other epochs.
+        """
         index = self._index.get(peer)
         if index is None:
             return
-        if number not in _BEACON_NUMBERS:
-            self.engine.receive(index, number, message, now)
+        if frame_type not in _BEACON_FRAME_TYPES:
+            self.engine.receive(index, frame_type, message, now)
         elif self.beacon is not None:
             if isinstance(message, SystemItems):
-                message = self._take_proofs(index, message)
-            self.beacon.receive(index, number, message, now)
+                message = self._extract_evidence(index, message)
+            self.beacon.receive(index, frame_type, message, now)
 
     @property
-    def has_news(self) -> bool:
-        """Whether `advance` has something to do before its deadline."""
-        return self.engine.has_pending_work or self._changes() != self._advanced
+    def has_pending_work(self) -> bool:
+        """True if `advance` has work to do before its deadline."""
+        return self.engine.has_pending_work or self._change_count() != self._processed_changes
 
-    def _changes(self) -> int:
-        """Return how often what may be work for a block has changed."""
+    def _change_count(self) -> int:
+        """Return a counter that increases whenever new content for a block may be available."""
         changes = self._mempool.changes + self.evidence.changes
         return changes if self.beacon is None else changes + self.beacon.changes
 
     def advance(self, now: Now) -> list[ReplicaEffect]:
-        """Let both machines act; peers in the effects are members by their slot."""
+        """Advance the engine and the beacon, and return their effects with peers as slots."""
         engine, beacon = self.engine, self.beacon
-        changes = self._changes()
+        changes = self._change_count()
         timing = engine.timing
-        is_freed = self.execution.set_clocks(now.mono_ms, timing.table_clock(now), timing.delta_ms)
-        news, self._advanced = is_freed or changes != self._advanced, changes
-        effects = engine.advance(now, news=news)
+        is_action_ready = self.execution.set_clocks(
+            now.mono_ms, timing.table_clock(now), timing.delta_ms
+        )
+        has_new_input, self._processed_changes = (
+            is_action_ready or changes != self._processed_changes,
+            changes,
+        )
+        effects = engine.advance(now, new_input=has_new_input)
         if beacon is not None and engine.sealed is None:
             beacon.delta_ms = engine.timing.delta_ms
-            if engine.own_key.remembers is not beacon.remembers:
-                beacon.remember(now, everything=engine.own_key.remembers)
-            spoken = beacon.advance(now)
-            # Whom the engine proves anything of, it reports as well.
-            if (news or effects) and (engine.evidence or beacon.evidence):
-                spoken += self._show_found()
-            if spoken:  # there may be an item for a block now
-                effects += spoken
+            if engine.sign_guard.journal_is_complete is not beacon.journal_is_complete:
+                beacon.set_journal_complete(now, complete=engine.sign_guard.journal_is_complete)
+            beacon_effects = beacon.advance(now)
+            # The engine always emits an effect when it finds evidence, so none is overlooked.
+            if (has_new_input or effects) and (engine.evidence or beacon.evidence):
+                beacon_effects += self._broadcast_new_evidence()
+            if beacon_effects:  # the beacon may have produced a system item for the next block
+                effects += beacon_effects
                 effects += engine.advance(now)
         self.deadline_ms = engine.deadline_ms
         if beacon is not None and beacon.deadline_ms is not None and engine.sealed is None:
             self.deadline_ms = earliest(engine.deadline_ms, beacon.deadline_ms)
         if (wait_ms := self.execution.wait_ms()) is not None:
             self.deadline_ms = earliest(now.mono_ms + wait_ms, self.deadline_ms)
-        if self.evidence.fresh:
-            effects.insert(0, Persist(self.evidence.take_fresh()))
-        if self._said:
-            effects += self._said
-            self._said = []
-        return [*map(self._outward, effects)]
+        if self.evidence.new_records:
+            effects.insert(0, Persist(self.evidence.pop_records()))
+        if self._queued_effects:
+            effects += self._queued_effects
+            self._queued_effects = []
+        return [*map(self._with_peer_slot, effects)]
 
-    def _outward(self, effect: Effect) -> ReplicaEffect:
-        """Name peers as everybody outside of the epoch does."""
+    def _with_peer_slot(self, effect: Effect) -> ReplicaEffect:
+        """Translate the per-epoch peer index in an effect to a member slot."""
         if type(effect) is Send and effect.to is not None:
             return Send(PeerId(self._peers[effect.to]), effect.frame)
         if type(effect) is PeerFault:
             return PeerFault(PeerId(self._peers[effect.peer]), effect.fault)
-        return effect  # type: ignore[return-value]  # it names nobody
+        return effect  # type: ignore[return-value]  # it has no peer field
 
-    def _items(self, state: ChainState) -> Sequence[bytes]:
-        """Return the system items that this node could put behind a state."""
+    def _system_items(self, state: ChainState) -> Sequence[bytes]:
+        """Return the system items that this node could include in a block on top of `state`."""
         items = self.beacon.items(state.beacon) if self.beacon is not None else ()
-        return (*self.evidence.against(state.membership), *items)
+        return (*self.evidence.pending(state.membership), *items)
 
-    # Proofs of fault.
+    # Evidence.
 
-    def inherit(self, ended: "Epoch") -> None:
-        """Go on with what could be proven of the epoch before, and with doubts about the own key."""
-        before, engine = ended.engine, self.engine
-        self.execution.inherit(ended.execution)
-        engine.own_key.is_listening = before.own_key.is_listening
-        if self.voting_keys is ended.voting_keys:
-            engine.own_key.muted = before.own_key.muted
-        self.evidence = ended.evidence
+    def inherit(self, previous: "Epoch") -> None:
+        """Carry over evidence, betting timers and voting restrictions from the previous epoch."""
+        previous_engine, engine = previous.engine, self.engine
+        self.execution.inherit(previous.execution)
+        engine.sign_guard.is_waiting_for_peers = previous_engine.sign_guard.is_waiting_for_peers
+        if self.voting_keys is previous.voting_keys:
+            engine.sign_guard.disabled_reason = previous_engine.sign_guard.disabled_reason
+        self.evidence = previous.evidence
         self._review_evidence()
-        for proof in ended.proofs:
-            self._take_proof(proof)
+        for proof in previous.all_evidence:
+            self._add_evidence(proof)
 
     def _review_evidence(self) -> None:
-        """Drop the proofs that are of too old an epoch; whom the others are against leads no more."""
-        for slot, proof in self.evidence.held():
+        """Drop evidence that is too old to convict, and mark the remaining offenders as faulty."""
+        for slot, proof in self.evidence.entries():
             if isinstance(self._offender_of(proof), str):
                 self.evidence.erase(slot)
             else:
-                self._distrust(slot)
+                self._mark_faulty(slot)
 
     @property
-    def proofs(self) -> tuple[bytes, ...]:
-        """Every proof that this node holds, also of what the table was shown already."""
-        return (*(proof for _, proof in self.evidence.held()), *self._found())
+    def all_evidence(self) -> tuple[bytes, ...]:
+        """All evidence that this node holds or has found, including any already in the chain."""
+        return (*(proof for _, proof in self.evidence.entries()), *self._detected_evidence())
 
     def accused(self) -> dict[int, OffenceKind]:
-        """Return of what this node can convict members that no final block has convicted."""
+        """Return the offence of each member whose evidence is not yet in a final block, by slot."""
         validators, accused = self.execution.validators, {}
-        for _, proof in self.evidence.held():
-            found = find_offender(proof, self._membership, validators, self._terms)
-            assert not isinstance(found, str), f"a proof is held that is none: {found}"
-            accused[found[0]] = found[1]
+        for _, proof in self.evidence.entries():
+            offender = find_offender(proof, self._membership, validators, self._chain_context)
+            assert not isinstance(offender, str), (
+                f"the evidence pool holds invalid evidence: {offender}"
+            )
+            accused[offender[0]] = offender[1]
         return accused
 
-    def _found(self) -> tuple[bytes, ...]:
-        own = self.beacon.evidence if self.beacon is not None else ()
-        return (*self.engine.evidence, *own)
+    def _detected_evidence(self) -> tuple[bytes, ...]:
+        beacon_evidence = self.beacon.evidence if self.beacon is not None else ()
+        return (*self.engine.evidence, *beacon_evidence)
 
-    def _show_found(self) -> list[Effect]:
-        """Take over what engine and beacon have found, and show it to all, so any may propose it."""
-        found = self._found()
-        if len(found) == self._gathered:
+    def _broadcast_new_evidence(self) -> list[Effect]:
+        """Add new evidence from the engine and the beacon to the pool, and broadcast it.
+
+        Any leader can then include it in a block.
+        """
+        evidence = self._detected_evidence()
+        if len(evidence) == self._evidence_count:
             return []
-        self._gathered = len(found)
-        fresh = [proof for proof in found if self._take_proof(proof) is None]
+        self._evidence_count = len(evidence)
+        accepted = [proof for proof in evidence if self._add_evidence(proof) is None]
         return [
             Send(None, frame(FrameType.SYSTEM_ITEMS, SystemItems((proof,))))
-            for proof in fresh
+            for proof in accepted
             if proof in self.evidence
         ]
 
-    def _take_proof(self, proof: bytes) -> str | None:
-        """Keep a proof against a member that nothing is proven of; the text says why it is none."""
+    def _add_evidence(self, proof: bytes) -> str | None:
+        """Verify evidence and add it to the pool, unless the offender is already convicted.
+
+        Return an error message, or None if the evidence is valid.
+        """
         if proof in self.evidence:
             return None
         slot = self._offender_of(proof)
         if isinstance(slot, str):
             return slot
-        is_convicted = self.execution.final.membership.members[slot].cheated
-        if slot != self._peers[self._me] and not is_convicted:  # nobody testifies against itself
+        is_convicted = self.execution.final.membership.members[slot].offence
+        if slot != self._peers[self._me] and not is_convicted:  # a node never reports itself
             self.evidence.add(slot, proof)
-            self._distrust(slot)
+            self._mark_faulty(slot)
         return None
 
     def _offender_of(self, proof: bytes) -> int | str:
-        """Return the slot of the member whom a proof convicts, or why it convicts nobody."""
+        """Return the slot of the offender, or an error message if the evidence is invalid."""
         validators = self.execution.validators
-        found = find_offender(proof, self._membership, validators, self._terms)
-        return found if isinstance(found, str) else found[0]
+        offender = find_offender(proof, self._membership, validators, self._chain_context)
+        return offender if isinstance(offender, str) else offender[0]
 
-    def _distrust(self, slot: int) -> None:
-        if slot in self._membership.voters:
-            self.engine.distrust(self._index[slot])
+    def _mark_faulty(self, slot: int) -> None:
+        if slot in self._membership.validator_slots:
+            self.engine.mark_faulty(self._index[slot])
 
-    def _take_proofs(self, sender: ValidatorIndex, message: SystemItems) -> SystemItems:
-        """Take the proofs in a message; return it without them."""
+    def _extract_evidence(self, sender: ValidatorIndex, message: SystemItems) -> SystemItems:
+        """Add the evidence in a peer's message to the pool, and return the remaining items."""
         for item in filter(is_evidence, message.items):
             epoch = epoch_of(item)
-            # A peer may be in another epoch still, or already.
+            # Not a peer fault: the peer may be in an earlier or later epoch.
             if isinstance(epoch, int) and epoch not in {self.number, self.number - 1}:
                 continue
-            fault = epoch if isinstance(epoch, str) else self._take_proof(item)
+            fault = epoch if isinstance(epoch, str) else self._add_evidence(item)
             if fault is not None:
-                self._said.append(PeerFault(sender, fault))
+                self._queued_effects.append(PeerFault(sender, fault))
         return SystemItems(tuple(item for item in message.items if not is_evidence(item)))
 
-    def _show_proofs(self, peer: ValidatorIndex) -> None:
-        """Show a peer that is back what the chain does not hold yet."""
-        for proof in self.evidence.against(self.execution.final.membership):
+    def _send_evidence(self, peer: ValidatorIndex) -> None:
+        """Send a newly connected peer the evidence that is not yet in the chain."""
+        for proof in self.evidence.pending(self.execution.final.membership):
             message = frame(FrameType.SYSTEM_ITEMS, SystemItems((proof,)))
-            self._said.append(Send(peer, message))
+            self._queued_effects.append(Send(peer, message))

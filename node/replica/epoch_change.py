@@ -1,7 +1,7 @@
-"""From one epoch to the next by proof: the seal that a quorum made final, and whom it names to vote.
+"""Epoch change proofs, which show that one validator set certified the next (PROTOCOL 13.2).
 
-A stranger with a bundle and a node that was away for long climb the same stairs (PROTOCOL 13.2),
-and read leaves of a block in the same way (PROTOCOL 4).
+Third-party verifiers and nodes in state sync follow the same chain of proofs from epoch to epoch.
+Both also use the Merkle leaf proofs defined here (PROTOCOL 4).
 """
 
 from collections.abc import Sequence
@@ -9,13 +9,13 @@ from typing import Annotated
 
 import msgspec
 
-from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, root_above, verify_proof
+from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, root_from_proof, verify_proof
 from consensus.crypto.signing import Verify
 from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
 from consensus.light_client import (
     PATH_MAX as HEADERS_MAX,
     FinalHeader,
-    Trusted,
+    TrustedEpoch,
     check_final,
     trust_next,
 )
@@ -37,40 +37,44 @@ Path = Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=PATH_MAX)]
 
 
 class Leaf(Record, frozen=True):
-    """One leaf of a Merkle tree with what leads from it to the root."""
+    """A Merkle leaf with its inclusion proof: the tree size, the leaf's index and its path."""
 
     count: Uint
     index: Uint
     content: bytes
     path: Path
 
-    def is_under(self, root: bytes) -> bool:
-        """Say whether the leaf stands under this root."""
+    def is_in_tree(self, root: bytes) -> bool:
+        """Return True if the Merkle path proves that this leaf is in the tree with this root."""
         return verify_proof(root, self.count, self.index, self.content, self.path)
 
 
 class MemberLeaves(Record, frozen=True):
-    """Leaves of the membership under the state root of a header, with what stands beside it.
+    """Proves that some member records are part of a block's state.
 
-    `others` are the digest of the chain leaf and the roots of accounts, sessions and beacon.
+    `root` is the root of the members tree. `others` are the remaining inputs of the state root: the
+    digest of the chain leaf and the roots of the accounts, sessions and beacon trees.
     """
 
     root: Bytes32
     others: tuple[Bytes32, Bytes32, Bytes32, Bytes32]
     leaves: tuple[Leaf, ...]
 
-    def why_not_under(self, header: Header) -> str:
-        """Say what does not fit, or nothing."""
+    def validate(self, header: Header) -> str:
+        """Check the leaves against the header's state root. Return an error message or ""."""
         chain, *others = self.others
         if StateRoots(chain, self.root, *others).root() != header.state_root:
-            return f"members that are not under the state root of block {header.height}"
-        if not all(leaf.is_under(self.root) for leaf in self.leaves):
-            return f"a member that is not under the state root of block {header.height}"
+            return f"the members root does not match the state root of block {header.height}"
+        if not all(leaf.is_in_tree(self.root) for leaf in self.leaves):
+            return f"a member record is not in the state of block {header.height}"
         return ""
 
 
 class Tail(Record, frozen=True):
-    """What an empty block behind a seal has of its own."""
+    """The header fields of a tail block that cannot be derived from the preceding block.
+
+    A tail block is an empty block that follows the last block of an epoch to make it final.
+    """
 
     view: Uint
     time_ms: Uint
@@ -78,12 +82,13 @@ class Tail(Record, frozen=True):
 
 
 class EpochChange(Record, frozen=True):
-    """How one epoch ends, and who votes in the next.
+    """Proves that an epoch's validators finalized its last block and chose their successors.
 
-    Only what does not follow from the epoch that ends: the seal's header but for table, epoch,
-    leader and receipts root, to which a path leads from the voters, its last leaf; the tails up to
-    the one that the votes name; the votes' signatures. A wrong byte gives a header that the voters
-    did not sign.
+    The proof omits everything that a verifier can derive. It contains the seal's header without the
+    chain id, epoch, leader and receipts root. The receipts root is computed from the next
+    validators' keys, which are its last leaf, and their Merkle path. The proof also contains the
+    tail blocks up to the finalized one, and the finalization's signatures. Any altered byte yields
+    a header that the validators did not sign.
     """
 
     view: Uint
@@ -93,18 +98,24 @@ class EpochChange(Record, frozen=True):
     parent_hash: Bytes32
     body_hash: Bytes32
     state_root: Bytes32
-    voters: tuple[Bytes32, ...]
-    receipts: Uint
+    validator_keys: tuple[Bytes32, ...]
+    receipt_count: Uint
     path: Path
     tails: Annotated[tuple[Tail, ...], msgspec.Meta(max_length=HEADERS_MAX)]
     signers: Bitmap
     signatures: tuple[Signature, ...]
 
-    def seal(self, trusted: Trusted) -> FinalHeader:
-        """Return the seal of an epoch with what shows it final; `DecodeError` if it cannot be."""
-        root = root_above(self.receipts, self.receipts - 1, encode(self.voters), self.path)
+    def seal(self, trusted: TrustedEpoch) -> FinalHeader:
+        """Rebuild the header of the epoch's last block and its finality proof, unverified.
+
+        Raises:
+            DecodeError: The Merkle path does not have the right shape for the receipts tree.
+        """
+        root = root_from_proof(
+            self.receipt_count, self.receipt_count - 1, encode(self.validator_keys), self.path
+        )
         if root is None:
-            raise DecodeError("the path from the voters leads to no receipts root")
+            raise DecodeError("invalid Merkle path from the validator keys to the receipts root")
         header = Header(
             version=1,
             chain_id=trusted.chain_id,
@@ -148,25 +159,25 @@ class EpochChange(Record, frozen=True):
 
 
 def leaf_of(leaves: Sequence[bytes], index: int) -> Leaf:
-    """Return a leaf with its path."""
+    """Return the leaf at `index` with its Merkle inclusion proof."""
     tree = MerkleTree(leaves)
     return Leaf(len(leaves), index, leaves[index], tree.proof(index))
 
 
 def member_leaves(state: ChainState, indices: Sequence[int]) -> MemberLeaves:
-    """Return leaves of the membership of a state."""
+    """Return the member records at `indices`, with proofs that they are part of `state`."""
     leaves = state.membership.leaves()
-    roots = state_roots(state.place, state.closed, state.game, state.membership, state.beacon)
+    roots = state_roots(state.position, state.closed, state.game, state.membership, state.beacon)
     tree = MerkleTree(leaves)
     return MemberLeaves(
         roots.members,
         (roots.chain, roots.accounts, roots.sessions, roots.beacon),
-        tuple(Leaf(len(leaves), at, leaves[at], tree.proof(at)) for at in indices),
+        tuple(Leaf(len(leaves), index, leaves[index], tree.proof(index)) for index in indices),
     )
 
 
-def step_of(result: BlockResult, seal: FinalHeader) -> EpochChange:
-    """Return the step over a seal, by what its block did."""
+def build_epoch_change(result: BlockResult, seal: FinalHeader) -> EpochChange:
+    """Build an epoch change proof from the result and finality proof of an epoch's last block."""
     header, leaves = decode_as(seal.header, Header), receipt_leaves(result)
     tails = [decode_as(data, Header) for data in seal.path]
     certificate = decode_as(seal.certificate, Certificate)
@@ -178,8 +189,8 @@ def step_of(result: BlockResult, seal: FinalHeader) -> EpochChange:
         parent_hash=header.parent_hash,
         body_hash=header.body_hash,
         state_root=header.state_root,
-        voters=result.voters,
-        receipts=len(leaves),
+        validator_keys=result.voters,
+        receipt_count=len(leaves),
         path=MerkleTree(leaves).proof(len(leaves) - 1),
         tails=tuple(Tail(tail.view, tail.time_ms, tail.body_hash) for tail in tails),
         signers=certificate.signers,
@@ -187,18 +198,22 @@ def step_of(result: BlockResult, seal: FinalHeader) -> EpochChange:
     )
 
 
-def follow(
-    trusted: Trusted, step: EpochChange, verify: Verify
-) -> tuple[Trusted, FinalHeader] | str:
-    """Return the epoch that a step leads to and the seal before it, or why it leads nowhere."""
+def verify_epoch_change(
+    trusted: TrustedEpoch, change: EpochChange, verify: Verify
+) -> tuple[TrustedEpoch, FinalHeader] | str:
+    """Verify an epoch change proof against a trusted validator set.
+
+    Returns:
+        The next trusted epoch and the finality proof of the seal, or an error message.
+    """
     try:
-        seal = step.seal(trusted)
+        seal = change.seal(trusted)
     except DecodeError as error:
-        return f"the seal of epoch {trusted.epoch}: {error}"
+        return f"invalid seal of epoch {trusted.epoch}: {error}"
     header = check_final(trusted, seal, verify)
     if isinstance(header, str):
-        return f"the seal of epoch {trusted.epoch}: {header}"
-    found = trust_next(trusted, seal.header, step.voters)
-    if isinstance(found, str):
-        return f"the voters of epoch {trusted.epoch + 1}: {found}"
-    return found, seal
+        return f"invalid seal of epoch {trusted.epoch}: {header}"
+    next_epoch = trust_next(trusted, seal.header, change.validator_keys)
+    if isinstance(next_epoch, str):
+        return f"invalid validator set for epoch {trusted.epoch + 1}: {next_epoch}"
+    return next_epoch, seal

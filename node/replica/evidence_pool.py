@@ -1,8 +1,9 @@
-"""The proofs of fault that a node holds until the chain has them, over restarts (PROTOCOL 9.3).
+"""Durable pool of evidence that is waiting to be included in a block (PROTOCOL 9.3).
 
-There is one for each member that was caught, for a member is convicted once. So whatever strangers
-show, there are no more than members that ever voted, of 23 KiB each. What comes in or goes is a
-record of the journal; the caller has it durable before anything else of the same step happens.
+A member can be convicted only once, so the pool keeps one proof per offender. Whatever peers send,
+it holds at most 23 KiB for each member that has ever been a validator. Every addition and removal
+produces a journal record, which the caller must write before it performs the other effects of the
+same step.
 """
 
 from collections.abc import Sequence
@@ -10,55 +11,57 @@ from collections.abc import Sequence
 from consensus.protocol.effects import EvidenceErased, EvidenceLogged, LogRecord
 from node.replica.membership import Membership
 
-PROOFS_BYTES_MAX = 64 << 10
-"""Proofs of fault in one block or message; the largest is 23 KiB. Others wait for the next one."""
+EVIDENCE_BYTES_MAX = 64 << 10
+"""Maximum total size of the evidence in one block or message. The largest proof is 23 KiB. Evidence
+that does not fit waits for the next block.
+"""
 
 
 class EvidencePool:
-    """See the module's text. Who verifies a proof, and against whom it is, is the caller's."""
+    """Holds one proof of misbehavior per member. The caller verifies proofs before adding them."""
 
     def __init__(self, logged: Sequence[EvidenceLogged] = ()) -> None:
-        """Hold what a journal holds."""
-        self._proofs = {one.slot: one.proof for one in logged}
-        self.fresh: list[LogRecord] = []
-        """Records of what came and went that nobody has made durable yet."""
+        """Restore the pool from its journal records."""
+        self._proofs = {record.slot: record.proof for record in logged}
+        self.new_records: list[LogRecord] = []
+        """Journal records of additions and removals that have not been written yet."""
         self.changes = 0
-        """How often it has changed: what was looked up before stands as long as this does."""
+        """Counts changes to the pool. An earlier lookup remains valid while this is unchanged."""
 
     def __contains__(self, proof: bytes) -> bool:
         return proof in self._proofs.values()
 
-    def held(self) -> tuple[tuple[int, bytes], ...]:
-        """Return the members that were caught, by slot, and the proof against each."""
+    def entries(self) -> tuple[tuple[int, bytes], ...]:
+        """Return each offender's slot together with the evidence against it."""
         return tuple(self._proofs.items())
 
     def add(self, slot: int, proof: bytes) -> None:
-        """Hold a valid proof against a member, unless one is held."""
+        """Store verified evidence against a member, unless the pool already has some."""
         if slot not in self._proofs:
             self._proofs[slot] = proof
-            self._note(EvidenceLogged(slot=slot, proof=proof))
+            self._log(EvidenceLogged(slot=slot, proof=proof))
 
     def erase(self, slot: int) -> None:
-        """Forget the proof against a member: it has done its work, or can do it no more."""
+        """Remove the evidence against a member because it is in the chain or has expired."""
         if self._proofs.pop(slot, None) is not None:
-            self._note(EvidenceErased(slot=slot))
+            self._log(EvidenceErased(slot=slot))
 
-    def _note(self, record: LogRecord) -> None:
-        self.fresh.append(record)
+    def _log(self, record: LogRecord) -> None:
+        self.new_records.append(record)
         self.changes += 1
 
-    def take_fresh(self) -> tuple[LogRecord, ...]:
-        """Return, once, what has to be durable before anything else of this step happens."""
-        records, self.fresh = tuple(self.fresh), []
+    def pop_records(self) -> tuple[LogRecord, ...]:
+        """Return and clear the journal records that must be written before any other effect."""
+        records, self.new_records = tuple(self.new_records), []
         return records
 
-    def against(self, membership: Membership) -> list[bytes]:
-        """Return proofs against members that are not convicted, as many as one block has room for."""
-        waiting, size = [], 0
+    def pending(self, membership: Membership) -> list[bytes]:
+        """Return evidence against members that are not yet convicted, up to the block limit."""
+        proofs, size = [], 0
         for slot, proof in self._proofs.items():
-            if not membership.members[slot].cheated:
+            if not membership.members[slot].offence:
                 size += len(proof)
-                if size > PROOFS_BYTES_MAX:
+                if size > EVIDENCE_BYTES_MAX:
                     break
-                waiting.append(proof)
-        return waiting
+                proofs.append(proof)
+        return proofs

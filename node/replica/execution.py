@@ -1,9 +1,9 @@
-"""How a block changes the replicated state of a table (PROTOCOL 12.1, 13).
+"""Block execution: how a block changes the replicated state of a table (PROTOCOL 12.1, 13).
 
-Order inside a block: evidence, deal certificates, settlements, then actions, each with its
-operations in order; the closing of betting comes next, and the seal of an epoch last. States are
-kept by block hash: the final one and those of notarized or proposed blocks above it, each made on
-its parent's by copy on write.
+A block applies evidence, deal certificates, settlements and then actions, with the operations of
+each action in order. It then closes betting, and finally ends the epoch if a validator change is
+due. States are indexed by block hash. The node keeps the final state and the states of proposed or
+notarized blocks above it. Each is a copy-on-write fork of its parent's state.
 """
 
 from collections import deque
@@ -26,7 +26,7 @@ from node.replica.membership import (
     NextKeys,
     Retire,
     SetVote,
-    open_newcomer,
+    verify_join_request,
 )
 from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, Action, AnyOperation, Mempool, rotation
 from node.replica.state import (
@@ -34,204 +34,224 @@ from node.replica.state import (
     ChainContext,
     ChainState,
     RollRecord,
+    is_validator_change_due,
     receipts_root,
     state_roots,
-    tail_of,
-    voters_change,
+    tail_state,
 )
 
 SYSTEM_ITEMS_MAX = 256
-"""System items in one block: two batches of every dealer, with room for settlements."""
+"""Maximum system items per block: two dealings from every dealer, plus room for settlements."""
 MEMBER_OPERATIONS_MAX = 8
-"""Of one player in one block: each may cost the check of a key or a signature, 0.1 ms or more."""
+"""Maximum membership operations per player and block. Each may require a key or signature check,
+which takes 0.1 ms or more.
+"""
 _JUSTIFICATION_BYTES = 64 << 10
-_DEAL_CERTIFICATE, _SETTLE = 1, 2
+_DEAL_CERTIFICATE, _SETTLEMENT = 1, 2
 _MOVES_CHIPS = frozenset({PlaceBet, PlaceBets, Reduce, TakeDown})
 
 
 class Execution:
-    """The engine's application: builds, executes and finalizes blocks over `ChainState`."""
+    """The state machine that consensus replicates: it builds, executes and finalizes blocks."""
 
     def __init__(
         self,
-        terms: ChainContext,
+        context: ChainContext,
         base: BlockHash,
         state: ChainState,
         mempool: Mempool,
         system_items: Callable[[ChainState], Sequence[bytes]],
     ) -> None:
-        """Start at the final block `base`; `system_items` are what this node could propose."""
-        self.terms = terms
-        self.validators = state.membership.validators(Digest(state.place.leader_seed))
-        """The voters of the epoch, in which all blocks here are."""
+        """Start execution at a final block.
+
+        Args:
+            context: The chain id, table parameters and signature verifier.
+            base: The hash of the final block.
+            state: The state after that block.
+            mempool: The pending actions.
+            system_items: Returns the system items that this node could propose on a given state.
+        """
+        self.context = context
+        self.validators = state.membership.validators(Digest(state.position.leader_seed))
+        """The validator set of the epoch. One `Execution` handles the blocks of one epoch."""
         self._states: dict[BlockHash, ChainState] = {base: state}
         self._parents: dict[BlockHash, BlockHash] = {}
-        self._draft: tuple[BlockHash, ChainState] | None = None
-        self._awaited: tuple[ChainState, int, int | None] = (state, -1, None)
-        self._gathering = BatchWait()
+        self._built: tuple[BlockHash, ChainState] | None = None
+        self._due_cache: tuple[ChainState, int, int | None] = (state, -1, None)
+        self._batch_wait = BatchWait()
         self._clock_ms = self._now_ms = self._delta_ms = 0
-        self._seen_ms: dict[BlockHash, int] = {}  # when this node executed an open block
-        self._opened_ms: dict[int, int] = {}  # the same of final ones, by their agreed time
+        self._executed_ms: dict[BlockHash, int] = {}  # when this node executed each non-final block
+        # block time of a final block -> when this node executed it
+        self._final_executed_ms: dict[int, int] = {}
         self._mempool = mempool
         self._system_items = system_items
         self.base = base
         self.final = state
-        """The state after the last final block."""
+        """The state after the newest final block."""
         self._finalized: deque[ChainState] = deque()
         self.replayed: list[BlockResult] = []
-        """Results of the blocks above the newest snapshot, when the journal was replayed."""
-        self.trusting = False
-        """Whether blocks come from this node's own journal: their signatures were verified and
-        their results reported before the restart."""
+        """Results of the blocks above the newest snapshot that were executed again at startup."""
+        self.is_replaying = False
+        """True while blocks come from this node's journal. Their signatures were verified and their
+        results reported before the restart.
+        """
 
     def state_of(self, block: BlockHash) -> ChainState:
-        """Return the state after an executed block that is final or extends the final one."""
+        """Return the state after `block`, the newest final block or an executed descendant."""
         return self._states[block]
 
     def build(self, parent: BlockHash, height: int, time_ms: int, view: int) -> BuiltBlock:
-        """Choose and execute the next block's content on the parent's state."""
-        before = self._states[parent]
-        if before.is_sealed:
-            state = tail_of(before, view, time_ms)
-            self._draft = (parent, state)
+        """Choose the contents of a new block and execute them on the parent's state."""
+        parent_state = self._states[parent]
+        if parent_state.is_sealed:
+            state = tail_state(parent_state, view, time_ms)
+            self._built = (parent, state)
             return BuiltBlock((), (), state.root, state.receipts_root, BlockFlag.TAIL)
-        change = _Change(self, parent, before, view, time_ms)
+        transition = _Transition(self, parent, parent_state, view, time_ms)
         system = tuple(
-            item for item in self._system_items(before) if change.take_item(item) is None
+            item for item in self._system_items(parent_state) if transition.apply_item(item) is None
         )
-        room = BODY_BYTES_MAX - _JUSTIFICATION_BYTES - sum(map(len, system))
+        bytes_left = BODY_BYTES_MAX - _JUSTIFICATION_BYTES - sum(map(len, system))
         actions = self._mempool.next_actions(
-            before.game.seqs(),
+            parent_state.game.seqs(),
             height,
-            room,
-            free=lambda player: before.game.accounts[player].free_ms <= time_ms,
+            bytes_left,
+            is_eligible=lambda player: parent_state.game.accounts[player].free_ms <= time_ms,
         )
-        change.take_actions(actions)
-        state = change.finish()
-        self._draft = (parent, state)
+        transition.apply_actions(actions)
+        state = transition.finish()
+        self._built = (parent, state)
         envelopes = tuple(action.envelope for action in actions)
-        flags = BlockFlag(state.place.flags)
+        flags = BlockFlag(state.position.flags)
         return BuiltBlock(system, envelopes, state.root, state.receipts_root, flags)
 
     def adopt(self, block: BlockHash) -> None:
-        """The last built draft is this block."""
-        assert self._draft is not None, "adopt follows build"
-        self._parents[block], self._states[block] = self._draft
-        self._seen_ms[block] = self._now_ms
-        self._draft = None
+        """Keep the state from the last `build` call as the state of `block`."""
+        assert self._built is not None, "adopt() must follow build()"
+        self._parents[block], self._states[block] = self._built
+        self._executed_ms[block] = self._now_ms
+        self._built = None
 
     def execute(self, block: BlockHash, header: Header, body: Body) -> str | None:
-        """Execute a block on its parent's state; the text says why it is invalid."""
+        """Execute a block on its parent's state. Return an error message, or None if valid."""
         parent = BlockHash(Digest(header.parent_hash))
-        before = self._states[parent]
-        if before.is_sealed:
+        parent_state = self._states[parent]
+        if parent_state.is_sealed:
             if body.system or body.actions:
-                return "content behind the seal of an epoch"
-            state = tail_of(before, header.view, header.time_ms)
+                return "a block after the seal of an epoch must be empty"
+            state = tail_state(parent_state, header.view, header.time_ms)
         else:
-            change = _Change(self, parent, before, header.view, header.time_ms)
-            if why := self._change(change, before, body):
-                return why
-            state = change.finish()
-        if header.flags != state.place.flags:
-            return f"flags {header.flags} where {state.place.flags} belongs"
+            transition = _Transition(self, parent, parent_state, header.view, header.time_ms)
+            if error := self._apply_body(transition, parent_state, body):
+                return error
+            state = transition.finish()
+        if header.flags != state.position.flags:
+            return f"block has flags {header.flags}, expected {state.position.flags}"
         if state.root != header.state_root:
             return "state root differs"
         if state.receipts_root != header.receipts_root:
             return "receipts root differs"
         self._parents[block], self._states[block] = parent, state
-        if not self.trusting:
-            self._seen_ms[block] = self._now_ms
+        if not self.is_replaying:
+            self._executed_ms[block] = self._now_ms
         return None
 
     def early_ms(self, block: BlockHash) -> int:
-        """Return how much longer betting has to be open before a block may close it (PROTOCOL 12.5).
+        """Return how long this node must wait before it votes for a block that closes betting.
 
-        Agreed time is what leaders say; this is what has passed here since the betting began.
+        Leaders choose the block time, so a Byzantine leader could use it to shorten the betting
+        window. This method measures the minimum betting time on the local clock (PROTOCOL 12.5).
         """
-        state, least_ms = self._states[block], self.terms.params.betting_min_ms
+        state, betting_min_ms = self._states[block], self.context.params.betting_min_ms
         early_ms = 0
         for slot in state.result.closed:
             session = state.game.sessions[slot]
-            assert session is not None, f"session {slot} waits for its dice"
-            if state.time_ms >= session.since_ms + least_ms:  # else all were ready
-                seen_ms = self._when_seen(block, session.since_ms)
+            assert session is not None, f"session {slot} closed betting but does not exist"
+            # otherwise all players were ready
+            if state.time_ms >= session.since_ms + betting_min_ms:
+                seen_ms = self._execution_time_ms(block, session.since_ms)
                 if seen_ms is not None:
-                    early_ms = max(early_ms, seen_ms + least_ms - self._now_ms)
+                    early_ms = max(early_ms, seen_ms + betting_min_ms - self._now_ms)
         return early_ms
 
-    def _when_seen(self, block: BlockHash, time_ms: int) -> int | None:
-        """Return when this node executed the block of an agreed time, None if it began after that."""
+    def _execution_time_ms(self, block: BlockHash, time_ms: int) -> int | None:
+        """Return when this node executed the block whose timestamp is `time_ms`.
+
+        Return None if that is unknown, for example because the node started later.
+        """
         while block != self.base:
             if self._states[block].time_ms == time_ms:
-                return self._seen_ms.get(block)
+                return self._executed_ms.get(block)
             block = self._parents[block]
-        return self._opened_ms.get(time_ms)
+        return self._final_executed_ms.get(time_ms)
 
-    def inherit(self, ended: "Execution") -> None:
-        """Go on with what the epoch before saw of the betting that is open."""
-        self._opened_ms = ended._opened_ms  # noqa: SLF001  (one and the same class)
+    def inherit(self, previous: "Execution") -> None:
+        """Carry over the local start times of open betting windows from the previous epoch."""
+        self._final_executed_ms = previous._final_executed_ms  # noqa: SLF001  # (same class)
 
-    def _change(self, change: "_Change", before: ChainState, body: Body) -> str | None:
-        actions = self._read_actions(before.membership, body)
+    def _apply_body(
+        self, transition: "_Transition", parent_state: ChainState, body: Body
+    ) -> str | None:
+        actions = self._read_actions(parent_state.membership, body)
         if isinstance(actions, str):
             return actions
         if len(body.system) > SYSTEM_ITEMS_MAX:
-            return f"{len(body.system)} system items; the limit is {SYSTEM_ITEMS_MAX}"
+            return f"block has {len(body.system)} system items; the limit is {SYSTEM_ITEMS_MAX}"
         for item in body.system:
-            if why := change.take_item(item):
-                return why
-        return change.take_actions(actions)
+            if error := transition.apply_item(item):
+                return error
+        return transition.apply_actions(actions)
 
     def _read_actions(self, roster: Membership, body: Body) -> list[Action] | str:
         actions = []
         operations = 0
         for envelope in body.actions:
-            action = self._mempool.find(envelope, roster, trusted=self.trusting)
+            action = self._mempool.verify_and_add(envelope, roster, trusted=self.is_replaying)
             if isinstance(action, str):
                 return action
             operations += action.weight
             if operations > OPERATIONS_PER_BLOCK_MAX:
-                return f"block of more than {OPERATIONS_PER_BLOCK_MAX} operations"
+                return f"block has more than {OPERATIONS_PER_BLOCK_MAX} operations"
             actions.append(action)
         return actions
 
     def finalize(self, block: BlockHash) -> None:
-        """Make this block's state the base and drop every state that does not extend it."""
-        kept = {block: self._states[block]}
+        """Make the state of `block` the base state, and drop states that do not extend it."""
+        states = {block: self._states[block]}
         parents: dict[BlockHash, BlockHash] = {}
-        # Insertion order puts every parent before its children.
+        # Dict insertion order puts every parent before its children.
         for other, parent in self._parents.items():
-            if parent in kept:
-                kept[other] = self._states[other]
+            if parent in states:
+                states[other] = self._states[other]
                 parents[other] = parent
-        self._states, self._parents, self.base = kept, parents, block
-        self.final = kept[block]
-        self._remember(block)
-        if self.trusting:
+        self._states, self._parents, self.base = states, parents, block
+        self.final = states[block]
+        self._update_execution_times(block)
+        if self.is_replaying:
             self.replayed.append(self.final.result)
         else:
             self._finalized.append(self.final)
         self._mempool.prune(self.final.game.seqs())
 
-    def _remember(self, final: BlockHash) -> None:
-        """Keep when the final blocks were executed whose betting may still be too short."""
-        seen_ms, past_ms = self._seen_ms, self._now_ms - self.terms.params.betting_min_ms
-        self._seen_ms = {block: seen_ms[block] for block in self._parents if block in seen_ms}
-        opened_ms = self._opened_ms
-        while opened_ms and opened_ms[oldest := next(iter(opened_ms))] <= past_ms:
+    def _update_execution_times(self, final: BlockHash) -> None:
+        """Keep the local execution times of final blocks for the minimum betting time."""
+        seen_ms, cutoff_ms = self._executed_ms, self._now_ms - self.context.params.betting_min_ms
+        self._executed_ms = {block: seen_ms[block] for block in self._parents if block in seen_ms}
+        opened_ms = self._final_executed_ms
+        while opened_ms and opened_ms[oldest := next(iter(opened_ms))] <= cutoff_ms:
             del opened_ms[oldest]
         if final in seen_ms:
-            opened_ms[self.final.place.time_ms] = seen_ms[final]
+            opened_ms[self.final.position.time_ms] = seen_ms[final]
 
-    def take_finalized(self) -> ChainState:
-        """Return the next state that became final and was not taken yet, lowest height first."""
+    def pop_finalized(self) -> ChainState:
+        """Remove and return the oldest final state that the caller has not yet processed."""
         return self._finalized.popleft()
 
     def has_work(self, tip: BlockHash) -> bool:
-        """Say whether something valid waits that the chain ending at `tip` does not hold.
+        """Return True if valid pending input is not yet included in the chain ending at `tip`.
 
-        Evidence waits for other work: whoever alone holds it would be awake alone (PROTOCOL 8).
+        Evidence does not count. Often only one node has it, and that node would then run its view
+        timers while the others stay idle (PROTOCOL 8).
         """
         state = self._states[tip]
         if state.is_sealed:
@@ -239,115 +259,129 @@ class Execution:
         if self.has_actions(state):
             return True
         items = self._system_items(state)
-        return bool(items) and any(kind_of(item) != ITEM_EVIDENCE for item in items)
+        return bool(items) and any(item_kind(item) != ITEM_EVIDENCE for item in items)
 
     def has_actions(self, state: ChainState) -> bool:
-        """Say whether some action waits that could follow on a state; asked of the tip each time."""
-        known, at, due_ms = self._awaited
+        """Return True if a block on top of `state` could include a pending action now.
+
+        Call this with the tip's state. The result is cached until that state or the mempool
+        changes.
+        """
+        cached_state, cached_changes, due_ms = self._due_cache
         changes = self._mempool.changes
-        if known is not state or at != changes:
-            if known is not state:
-                self._gathering.follow(state.result, self._clock_ms, self._delta_ms)
-            due_ms = self._mempool.next_ms(state.game.accounts)
+        if cached_state is not state or cached_changes != changes:
+            if cached_state is not state:
+                self._batch_wait.on_parent(state.result, self._clock_ms, self._delta_ms)
+            due_ms = self._mempool.earliest_inclusion_ms(state.game.accounts)
             if due_ms is not None:
-                due_ms = max(due_ms, self._gathering.until_ms(self._mempool))
-            self._awaited = (state, changes, due_ms)
+                due_ms = max(due_ms, self._batch_wait.until_ms(self._mempool))
+            self._due_cache = (state, changes, due_ms)
         if due_ms is None or due_ms > self._clock_ms:
             return False
-        self._gathering.give_up()
+        self._batch_wait.expire()
         return True
 
     def set_clocks(self, now_ms: int, clock_ms: int, delta_ms: int) -> bool:
-        """Take note of monotonic time, of the table clock, and of the delay between nodes.
+        """Update the monotonic time, the table clock and the delay estimate.
 
-        Returns whether an action need not wait any more since then.
+        Return True if a delayed action has become eligible for a block since the previous call.
         """
         self._now_ms, self._delta_ms = now_ms, delta_ms
         before_ms, self._clock_ms = self._clock_ms, clock_ms
-        due_ms = self._awaited[2]
+        due_ms = self._due_cache[2]
         return due_ms is not None and before_ms < due_ms <= clock_ms
 
     def wait_ms(self) -> int | None:
-        """Return for how long all actions that are here have to wait, None if that is not all."""
-        due_ms = self._awaited[2]
+        """Return the time until the first delayed action becomes eligible for a block.
+
+        Return None if no action is pending or one is eligible already.
+        """
+        due_ms = self._due_cache[2]
         return None if due_ms is None or due_ms <= self._clock_ms else due_ms - self._clock_ms
 
 
-class _Change:
-    """One block being applied to a copy of its parent's state."""
+class _Transition:
+    """Applies the contents of one block to a fork of its parent's state."""
 
     def __init__(
-        self, execution: Execution, parent: BlockHash, before: ChainState, view: int, time_ms: int
+        self,
+        execution: Execution,
+        parent: BlockHash,
+        parent_state: ChainState,
+        view: int,
+        time_ms: int,
     ) -> None:
-        self._terms, self._validators = execution.terms, execution.validators
-        self._before = before
-        self.height, self.view, self.time_ms = before.place.height + 1, view, time_ms
-        self.game, self.beacon = before.game.fork(), before.beacon.fork()
-        self.membership = before.membership.fork()
-        self.closed = dict(before.closed)
+        self._chain_context, self._validators = execution.context, execution.validators
+        self._parent_state = parent_state
+        self.height, self.view, self.time_ms = parent_state.position.height + 1, view, time_ms
+        self.game, self.beacon = parent_state.game.fork(), parent_state.beacon.fork()
+        self.membership = parent_state.membership.fork()
+        self.closed = dict(parent_state.closed)
         self.beacon.bind(parent)
         leader = self._validators.leader
-        missed = [*map(leader, range(before.place.view + 1, view))]
-        self.membership.count_turns(missed, leader(view), time_ms)
+        skipped_leaders = [*map(leader, range(parent_state.position.view + 1, view))]
+        self.membership.count_turns(skipped_leaders, leader(view), time_ms)
         self._stage = 0
         self._began = False
         self._rolls: list[RollResult] = []
-        self._proved: list[RollRecord] = []
+        self._roll_proofs: list[RollRecord] = []
         self._actions: list[tuple[int, int, tuple[Receipt, ...]]] = []
         self._member_operations: dict[int, int] = {}
 
-    def take_item(self, item: bytes) -> str | None:
-        """Apply one system item, or change nothing and say why it is invalid here."""
-        kind = kind_of(item)
-        stage = {ITEM_EVIDENCE: 1, _DEAL_CERTIFICATE: 2, _SETTLE: 3}.get(kind)
+    def apply_item(self, item: bytes) -> str | None:
+        """Apply one system item. If it is invalid, change nothing and return an error message."""
+        kind = item_kind(item)
+        stage = {ITEM_EVIDENCE: 1, _DEAL_CERTIFICATE: 2, _SETTLEMENT: 3}.get(kind)
         if stage is None:
-            return f"system item of unknown kind {kind}"
+            return f"system item has unknown kind {kind}"
         if stage < self._stage:
             return "system items out of order"
         if kind == ITEM_EVIDENCE:
-            why = self._convict(item)
+            error = self._convict(item)
         elif kind == _DEAL_CERTIFICATE:
-            why = self.beacon.add_certificate(item)
+            error = self.beacon.add_certificate(item)
         else:
-            why = self._take_settle(item)
-        if why is None:
+            error = self._apply_settlement(item)
+        if error is None:
             self._stage = stage
-        return why
+        return error
 
     def _convict(self, item: bytes) -> str | None:
-        """Note a proven offence of this epoch, or of the one before."""
-        found = find_offender(item, self.membership, self._validators, self._terms)
-        return found if isinstance(found, str) else self.membership.convict(*found)
+        """Convict the offender in evidence from the current or the previous epoch."""
+        offender = find_offender(item, self.membership, self._validators, self._chain_context)
+        return offender if isinstance(offender, str) else self.membership.convict(*offender)
 
-    def _take_settle(self, item: bytes) -> str | None:
+    def _apply_settlement(self, item: bytes) -> str | None:
         settled = self.beacon.settle(item)
         if isinstance(settled, str):
             return settled
         for dealer in settled.faulty:
-            # The settle proves it, whether or not the dealer was convicted of something before.
-            self.membership.convict(self.membership.voters[dealer], OffenceKind.FALSE_DEALING)
+            # The settlement is valid even if the dealer has already been convicted.
+            self.membership.convict(
+                self.membership.validator_slots[dealer], OffenceKind.FALSE_DEALING
+            )
         self._begin()
         self._settle(settled)
         return None
 
     def _begin(self) -> None:
-        """Open the block for settlements and actions: what was certified before them counts."""
+        """Begin the game's part of the block, once, after the deal certificates are applied."""
         if not self._began:
             self._began = True
-            can_close = self.beacon.can_close() and not self._voters_change()
+            can_close = self.beacon.can_close() and not self._is_validator_change_due()
             self.game.begin_block(self.height, self.time_ms, can_close)
 
-    def _voters_change(self) -> bool:
-        return voters_change(self.game, self.beacon, self.membership, self.time_ms)
+    def _is_validator_change_due(self) -> bool:
+        return is_validator_change_due(self.game, self.beacon, self.membership, self.time_ms)
 
     def _settle(self, settled: SettledRoll) -> None:
         for session in self.closed.pop(settled.roll):
             result = self.game.settle(session, settled.seed)
             self._rolls.append(result)
-            self._proved.append(RollRecord(result.serial, result.number, settled.proof))
+            self._roll_proofs.append(RollRecord(result.serial, result.number, settled.proof))
 
-    def take_actions(self, actions: Sequence[Action]) -> str | None:
-        """Apply actions in their order, or say why they cannot stand like this in a block."""
+    def apply_actions(self, actions: Sequence[Action]) -> str | None:
+        """Apply actions in order. Return an error message if they make the block invalid."""
         self._begin()
         game = self.game
         rank = {player: i for i, player in enumerate(rotation(len(game.seqs()), self.height))}
@@ -357,46 +391,50 @@ class _Change:
                 return "actions out of order"
             last_rank = rank[action.player]
             if action.seq != game.accounts[action.player].seq + 1:
-                return f"action {action.seq} of player {action.player} is not its next"
-            free_ms = self._before.game.accounts[action.player].free_ms
+                return f"action {action.seq} of player {action.player} is out of sequence"
+            free_ms = self._parent_state.game.accounts[action.player].free_ms
             if free_ms > self.time_ms:
-                return f"player {action.player} has to wait for {free_ms - self.time_ms} ms more"
+                return (
+                    f"player {action.player} is rate limited for another "
+                    f"{free_ms - self.time_ms} ms"
+                )
             game.next_seq(action.player)
             self._actions.append((action.player, action.seq, self._apply(action, index)))
             index += len(action.operations)
         return None
 
     def _apply(self, action: Action, first: int) -> tuple[Receipt, ...]:
-        """Apply the operations of an action, which stand in the block from `first` on."""
+        """Apply an action's operations. `first` is the index of its first one in the block."""
         game, player, operations = self.game, action.player, action.operations
-        has_left = self.membership.has_left(player)
-        receipts = None if has_left else game.apply_batch(player, operations, first)
+        has_retired = self.membership.has_retired(player)
+        receipts = None if has_retired else game.apply_batch(player, operations, first)
         if receipts is not None:
-            idle = len([receipt for receipt in receipts if receipt.code])
+            charged_count = len([receipt for receipt in receipts if receipt.code])
         else:
-            receipts, idle = [], 0
+            receipts, charged_count = [], 0
             for index, operation in enumerate(operations, first):
                 receipts.append(self._apply_one(player, operation, index))
                 if receipts[-1].code or type(operation) not in _MOVES_CHIPS:
-                    idle += weight(operation)
-        if idle:
-            game.accounts[player].owe(idle, self.time_ms)  # `next_seq` has made it our own
+                    charged_count += weight(operation)
+        if charged_count:
+            # `next_seq` has already copied this account
+            game.accounts[player].charge(charged_count, self.time_ms)
         return tuple(receipts)
 
     def _apply_one(self, player: int, operation: AnyOperation, index: int) -> Receipt:
-        if self.membership.has_left(player):
+        if self.membership.has_retired(player):
             return Receipt(ReceiptCode.HAS_LEFT)
         if type(operation) in MEMBER_OPERATIONS:
             return self._apply_member(player, operation)
         receipt = self.game.apply(player, operation, index)
-        if receipt.code == ReceiptCode.NO_DICE and self._voters_change():
-            return Receipt(ReceiptCode.VOTERS_CHANGE)
+        if receipt.code == ReceiptCode.NO_DICE and self._is_validator_change_due():
+            return Receipt(ReceiptCode.VALIDATORS_CHANGING)
         return receipt
 
     def _apply_member(self, player: int, operation: AnyOperation) -> Receipt:
         count = self._member_operations.get(player, 0)
         if count >= MEMBER_OPERATIONS_MAX:
-            return Receipt(ReceiptCode.OPERATIONS, (MEMBER_OPERATIONS_MAX,))
+            return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (MEMBER_OPERATIONS_MAX,))
         self._member_operations[player] = count + 1
         match operation:
             case Admit(join):
@@ -406,97 +444,103 @@ class _Change:
             case NextKeys() | SetVote() | Retire():
                 return self.membership.apply(player, operation)
             case _:
-                raise AssertionError(f"{operation} is of the game")
+                raise AssertionError(f"{operation} is not a membership operation")
 
     def _admit(self, player: int, join: bytes) -> Receipt:
-        rule, voters = self._terms.params.join_rule, len(self.membership.voters)
+        rule, validator_count = (
+            self._chain_context.params.join_rule,
+            len(self.membership.validator_slots),
+        )
         if rule == JoinRule.CLOSED:
             return Receipt(ReceiptCode.CLOSED_TABLE)
         if not self.membership.may_approve(player):
-            return Receipt(ReceiptCode.NO_VOTE)
+            return Receipt(ReceiptCode.NOT_A_VALIDATOR)
         if len(join) == DIGEST_BYTES:
-            newcomer = self.membership.proposed(join)
+            applicant = self.membership.find_applicant(join)
         else:
-            newcomer = open_newcomer(join, self._terms.chain_id, self._terms.verify)
-        if newcomer is None:
+            applicant = verify_join_request(
+                join, self._chain_context.chain_id, self._chain_context.verify
+            )
+        if applicant is None:
             return Receipt(ReceiptCode.JOIN_INVALID)
-        if not self.game.has_place():
+        if not self.game.has_room():
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.game.accounts),))
-        needed = approvals_needed(rule, voters)
-        slot = self.membership.approve(player, newcomer, needed)
+        needed = approvals_needed(rule, validator_count)
+        slot = self.membership.approve(player, applicant, needed)
         if isinstance(slot, Receipt):
             return slot
         admitted = self.game.admit()
-        assert admitted == slot, f"account {admitted} for member {slot}"
+        assert admitted == slot, f"account {admitted} was created for member {slot}"
         return DONE
 
     def finish(self) -> ChainState:
-        """Close what is to be closed, seal the epoch if it is time, return the state with roots."""
-        assert self._began, "behind the actions"
+        """Close betting, end the epoch if that is due, and return the resulting state."""
+        assert self._began, "finish() must follow apply_actions()"
         closed = self.game.end_block()
         if closed:
             self.closed[self.beacon.close(self.height)] = closed
         flags = BlockFlag.PLAIN
-        voters: tuple[bytes, ...] = ()
-        if not self.closed and self._voters_change():
+        next_validator_keys: tuple[bytes, ...] = ()
+        if not self.closed and self._is_validator_change_due():
             flags = BlockFlag.SEAL
             self.membership.seal(self.time_ms)
-            voters = self.membership.validators(self._terms.chain_id).keys
-            self.beacon = BeaconState.genesis(self._terms.beacon_context(self.membership))
+            next_validator_keys = self.membership.validators(self._chain_context.chain_id).keys
+            self.beacon = BeaconState.genesis(self._chain_context.beacon_context(self.membership))
         result = BlockResult(
             self.height,
             self.time_ms,
             tuple(self._actions),
             tuple(self._rolls),
             closed,
-            voters,
+            next_validator_keys,
             tuple(self.game.failures),
         )
-        seed = self._before.place.leader_seed
-        place = BlockPosition(self.height, self.view, self.time_ms, flags, seed)
+        seed = self._parent_state.position.leader_seed
+        position = BlockPosition(self.height, self.view, self.time_ms, flags, seed)
         return ChainState(
-            place=place,
+            position=position,
             game=self.game,
             beacon=self.beacon,
             membership=self.membership,
             closed=self.closed,
-            root=state_roots(place, self.closed, self.game, self.membership, self.beacon).root(),
+            root=state_roots(position, self.closed, self.game, self.membership, self.beacon).root(),
             receipts_root=receipts_root(result),
             result=result,
-            rolls=tuple(self._proved),
+            rolls=tuple(self._roll_proofs),
         )
 
 
 def find_offender(
-    proof: bytes, membership: Membership, validators: Validators, terms: ChainContext
+    proof: bytes, membership: Membership, validators: Validators, context: ChainContext
 ) -> tuple[int, OffenceKind] | str:
-    """Return the member whom a proof convicts, and of what, or why it proves nothing.
+    """Verify evidence, and return the offender's slot and offence or an error message.
 
-    It is of the membership's epoch, whose voters are `validators`, or of the one before.
+    The evidence must be from the epoch of `membership`, whose validator set is `validators`, or
+    from the epoch before it.
     """
     epoch = epoch_of(proof)
     if isinstance(epoch, str):
         return epoch
-    accused = validators if epoch == membership.epoch else None
+    epoch_validators = validators if epoch == membership.epoch else None
     if epoch == membership.epoch - 1:
-        accused = membership.previous_validators()
-    if accused is None:
-        return f"evidence of epoch {epoch} in epoch {membership.epoch}"
-    offence = verify_evidence(proof, accused, terms.chain_id, epoch, terms.verify)
+        epoch_validators = membership.previous_validators()
+    if epoch_validators is None:
+        return f"evidence from epoch {epoch} is not valid in epoch {membership.epoch}"
+    offence = verify_evidence(proof, epoch_validators, context.chain_id, epoch, context.verify)
     if isinstance(offence, str):
         return offence
-    if accused is validators:
-        return membership.voters[offence.offender], offence.kind
-    key = accused.keys[offence.offender]
-    [slot] = [i for i, one in enumerate(membership.members) if one.previous_key == key]
+    if epoch_validators is validators:
+        return membership.validator_slots[offence.offender], offence.kind
+    key = epoch_validators.keys[offence.offender]
+    [slot] = [i for i, member in enumerate(membership.members) if member.previous_key == key]
     return slot, offence.kind
 
 
-def approvals_needed(rule: int, voters: int) -> int:
-    """Return how many of the voters have to let a newcomer in."""
-    return 1 if rule == JoinRule.ANY_VOTER else voters // 2 + 1
+def approvals_needed(rule: int, validator_count: int) -> int:
+    """Return the number of validators that must approve a join request under a join rule."""
+    return 1 if rule == JoinRule.ANY_VOTER else validator_count // 2 + 1
 
 
-def kind_of(item: bytes) -> int:
-    """Return the kind of a system item, the first of its fields, or 0 if there is none."""
+def item_kind(item: bytes) -> int:
+    """Return the kind of an encoded system item, which is its first field, or 0 if malformed."""
     return item[1] if len(item) > 1 and 0x80 < item[0] < 0x98 and item[1] < 24 else 0

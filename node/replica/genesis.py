@@ -1,7 +1,8 @@
-"""What a table is: its descriptor, everybody's consent, and the invite to its lobby (PROTOCOL 15).
+"""The descriptor that creates a table, and the join request for its lobby (PROTOCOL 15).
 
-The chain id is the hash of the descriptor, so whoever signs for the chain has agreed to every term
-in it. Nothing here waits or talks; `node/network/lobby.py` carries these values between people.
+The chain id is the hash of the descriptor, so a signature that covers the chain id also covers
+every table parameter. This module only defines and validates the data. `node/network/lobby.py`
+exchanges it between players.
 """
 
 from collections.abc import Sequence
@@ -14,17 +15,18 @@ from consensus.encoding import Bytes32, Digest, Record, digest, encode
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
 RULES_VERSION = 2
-"""Of all that the state of a table follows from. The descriptor and the invites name it, so that nodes
-of two versions tell their players instead of disagreeing."""
+"""Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
+with different versions report the mismatch instead of diverging.
+"""
 MEMBERS_MAX = 16
 ADDRESSES_MAX = 8
 ADDRESS_CHARS_MAX = 80
 NONCE_BYTES = 16
 SECRET_BYTES = 16
 NO_INVITE = bytes(SECRET_BYTES)
-"""In place of an invite's secret: who asks is a guest, without a node."""
+"""Invite secret in the join request of a guest, who plays without a node."""
 ACCEPT_BYTES_MAX = 128
-"""An envelope around 35 bytes has 119."""
+"""Maximum size of a signed acceptance. The envelope for its 35-byte payload takes 119 bytes."""
 
 Text = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_CHARS_MAX)]
 AddressText = Annotated[str, msgspec.Meta(min_length=3, max_length=ADDRESS_CHARS_MAX)]
@@ -37,11 +39,11 @@ Indices = Annotated[
 
 
 ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=4096)]
-"""An encoded `GameParams`: the lobby agrees to its bytes, the game gives them a meaning."""
+"""An encoded `GameParams`. The lobby treats it as opaque bytes, and the game decodes it."""
 
 
 class MemberKeys(Record, frozen=True):
-    """One seat: three public keys and the name that the others see."""
+    """A member's three public keys and nickname."""
 
     identity: Bytes32
     consensus_key: Bytes32
@@ -50,10 +52,10 @@ class MemberKeys(Record, frozen=True):
 
 
 class Descriptor(Record, frozen=True):
-    """Every term of a table. Members are sorted by consensus key.
+    """The genesis record of a table: its name, members and table parameters.
 
-    `validators` and `seats` index `members`: who votes as the table begins, and who plays, which is
-    everybody.
+    `members` is sorted by consensus key. `validators` and `seats` are indices into `members`. They
+    list the validators of the first epoch and the players, who are always all members.
     """
 
     version: Annotated[int, msgspec.Meta(ge=RULES_VERSION, le=RULES_VERSION)]
@@ -66,9 +68,9 @@ class Descriptor(Record, frozen=True):
 
 
 class Join(Record, frozen=True):
-    """What a joiner signs: that it knows the invite's secret, its keys, where it will listen.
+    """A join request: the invite secret, and the applicant's keys and listening addresses.
 
-    A guest has no invite and listens nowhere.
+    The applicant signs it. A guest's request has the secret `NO_INVITE` and no addresses.
     """
 
     secret: Bytes16
@@ -81,70 +83,78 @@ def build_descriptor(
     nonce: bytes,
     members: Sequence[MemberKeys],
     params: ParamsBytes,
-    voters: int | None = None,
+    validator_count: int | None = None,
 ) -> Descriptor:
-    """Return the descriptor in which all members play, and the first `voters` of them vote."""
-    voting = members[: len(members) if voters is None else voters]
+    """Return the descriptor for a new table at which all `members` play.
+
+    The first `validator_count` members become validators. By default, all of them do.
+    """
+    validators = members[: len(members) if validator_count is None else validator_count]
     ordered = tuple(sorted(members, key=lambda member: member.consensus_key))
     indices = tuple(range(len(members)))
-    voters_at = tuple(index for index in indices if ordered[index] in voting)
-    return Descriptor(RULES_VERSION, name, nonce, ordered, voters_at, indices, params)
+    validator_slots = tuple(index for index in indices if ordered[index] in validators)
+    return Descriptor(RULES_VERSION, name, nonce, ordered, validator_slots, indices, params)
 
 
 def validate_members(members: Sequence[MemberKeys]) -> str | None:
-    """Return why these cannot sit at one table, or None.
+    """Check that these members can share a table. Return an error message, or None.
 
-    Keys are admitted once, here: canonical and of prime order (PROTOCOL 3), no key twice, no two
-    with one key id, and no two nicknames that differ only in case.
+    Keys are validated once, here. They must be canonical and of prime order (PROTOCOL 3). No two
+    members may share a key or a key id, or have nicknames that differ only in case.
     """
     for member in members:
-        if problem := validate_name("nickname", member.nickname):
-            return problem
+        if error := validate_name("nickname", member.nickname):
+            return error
         for key in (member.identity, member.consensus_key):
             if not is_acceptable_key(key):
-                return f"a key of {member.nickname} is not an acceptable Ed25519 key"
+                return f"{member.nickname} has an invalid Ed25519 key"
     names = {name_key(member.nickname) for member in members}
     if len(names) != len(members):
         return "two members have the same nickname"
-    kids = {key_id(key) for member in members for key in (member.identity, member.consensus_key)}
-    dealing = {member.dealing_key for member in members}
-    if len(kids) != 2 * len(members) or len(dealing) != len(members):
-        return "two keys of the table are the same or share a key id"
+    key_ids = {key_id(key) for member in members for key in (member.identity, member.consensus_key)}
+    dealing_keys = {member.dealing_key for member in members}
+    if len(key_ids) != 2 * len(members) or len(dealing_keys) != len(members):
+        return "two keys at the table are identical or share a key id"
     return None
 
 
 def validate_descriptor(descriptor: Descriptor) -> str | None:
-    """Return why nobody should sign this descriptor, or None."""
+    """Check a descriptor before signing it. Return an error message, or None if it is valid."""
     members = descriptor.members
-    if problem := validate_name("table name", descriptor.name):
-        return problem
-    if problem := validate_members(members):
-        return problem
+    if error := validate_name("table name", descriptor.name):
+        return error
+    if error := validate_members(members):
+        return error
     keys = [member.consensus_key for member in members]
     if keys != sorted(keys):
         return "the members are not sorted by consensus key"
-    everybody = tuple(range(len(members)))
-    if descriptor.seats != everybody:
-        return "the seats are not all members"
-    voters = descriptor.validators
-    if list(voters) != sorted(dict.fromkeys(voters)) or voters[-1] >= len(members):
-        return "the voters are not members in order, each once"
+    all_slots = tuple(range(len(members)))
+    if descriptor.seats != all_slots:
+        return "the seats must list every member in order"
+    validators = descriptor.validators
+    if list(validators) != sorted(dict.fromkeys(validators)) or validators[-1] >= len(members):
+        return "the validators must be distinct member slots in ascending order"
     return None
 
 
 def chain_id_of(descriptor: Descriptor) -> Digest:
-    """Return the hash that names the table and separates its signatures from all others."""
+    """Return the chain id, the hash that identifies a table and binds signatures to it."""
     return digest("table", encode(descriptor))
 
 
-def lobby_id_of(  # noqa: PLR0917  (what a lobby is about)
-    host: bytes, name: str, nonce: bytes, seats: int, params: ParamsBytes, voters: int | None = None
+def lobby_id_of(  # noqa: PLR0917  # (every argument is hashed)
+    host: bytes,
+    name: str,
+    nonce: bytes,
+    seats: int,
+    params: ParamsBytes,
+    validator_count: int | None = None,
 ) -> Digest:
-    """Return the id of a lobby: the host cannot change what is in it after inviting.
+    """Return the lobby id, a hash that stops the host from changing settings after inviting.
 
-    The number of voters is named only where not all vote.
+    `validator_count` is included in the hash only if some players will not be validators.
     """
-    terms: tuple[object, ...] = (host, name, nonce, seats, params)
-    if voters is not None and voters != seats:
-        terms = (*terms, voters)
-    return digest("lobby", encode(terms))
+    fields: tuple[object, ...] = (host, name, nonce, seats, params)
+    if validator_count is not None and validator_count != seats:
+        fields = (*fields, validator_count)
+    return digest("lobby", encode(fields))

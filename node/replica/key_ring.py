@@ -1,7 +1,8 @@
-"""The private keys of one node: those that the table named first, and those of later epochs.
+"""A node's private consensus and dealing keys, and their rotation (PROTOCOL 13.4).
 
-New keys are made here from entropy, durable before anybody is told of them, and named to the table
-by the first action of an epoch (PROTOCOL 13.4).
+The first action that a node signs in an epoch triggers a request for entropy. The node generates
+its next keys from that entropy and stores them in the journal. A later action then registers their
+public halves with a `NextKeys` operation.
 """
 
 from collections.abc import Callable, Sequence
@@ -13,21 +14,21 @@ from consensus.vss.keys import DiceKey
 from node.replica.membership import Member, NextKeys
 
 VOTE_SEED_BYTES, BOX_SECRET_BYTES = 32, 32
-"""Entropy of one epoch's keys."""
+"""Bytes of entropy for one epoch's consensus key and dealing key."""
 
 
 @dataclass(frozen=True, slots=True)
 class EpochKeys:
-    """The private keys with which this node votes and opens boxes in an epoch."""
+    """The private keys with which a node signs votes and decrypts shares in one epoch."""
 
     signer: Signer
     dice: DiceKey
     is_new: bool = False
-    """Whether they were made since this start: then nothing that they signed is forgotten."""
+    """True if the keys were generated since startup, so none of their votes can have been lost."""
 
 
 class KeyRing:
-    """See the module's text."""
+    """Holds a node's initial keys and the keys that it has generated for later epochs."""
 
     def __init__(
         self,
@@ -36,65 +37,80 @@ class KeyRing:
         make_dice_key: Callable[[bytes], DiceKey],
         logged: Sequence[EpochKeysLogged] = (),
     ) -> None:
-        """Hold the keys of the descriptor, or of the request to join, and what the journal holds."""
+        """Load the initial keys and the generated keys from the journal.
+
+        Args:
+            first: The keys listed in the descriptor or in this node's join request.
+            make_signer: Creates a consensus key from a seed.
+            make_dice_key: Creates a dealing key from a secret.
+            logged: The key records in the journal.
+        """
         self._make_signer = make_signer
         self._make_dice_key = make_dice_key
         self._keys = [first]
-        self._made: dict[int, EpochKeysLogged] = {}
-        self._asked_in = -1  # the epoch in which entropy was asked for
+        self._records: dict[int, EpochKeysLogged] = {}
+        self._entropy_epoch = -1  # the epoch for whose keys entropy was last requested
         for record in logged:
-            self._take(record, is_new=False)
+            self._add(record, is_new=False)
 
-    def _take(self, record: EpochKeysLogged, *, is_new: bool) -> None:
-        self._made[record.epoch] = record
+    def _add(self, record: EpochKeysLogged, *, is_new: bool) -> None:
+        self._records[record.epoch] = record
         signer = self._make_signer(record.vote_seed)
         self._keys.append(EpochKeys(signer, self._make_dice_key(record.box_secret), is_new))
 
-    def named_by(self, key: bytes) -> EpochKeys | None:
-        """Return the keys whose public voting key the table has named."""
-        return next((known for known in self._keys if known.signer.public_key == key), None)
+    def find(self, key: bytes) -> EpochKeys | None:
+        """Return the private keys that belong to a public consensus key, or None."""
+        return next((keys for keys in self._keys if keys.signer.public_key == key), None)
 
-    def make(self, epoch: int, entropy: bytes) -> EpochKeysLogged | None:
-        """Make the keys of an epoch; return what is to be durable, None if they are made already."""
-        if epoch in self._made:
+    def generate(self, epoch: int, entropy: bytes) -> EpochKeysLogged | None:
+        """Generate the keys for `epoch` from `entropy`, and return the journal record to write.
+
+        Return None if the keys for that epoch already exist.
+        """
+        if epoch in self._records:
             return None
         record = EpochKeysLogged(
             epoch=epoch,
             vote_seed=entropy[:VOTE_SEED_BYTES],
             box_secret=entropy[VOTE_SEED_BYTES:],
         )
-        self._take(record, is_new=True)
+        self._add(record, is_new=True)
         return record
 
-    def name_next(self, member: Member, epoch: int) -> NextKeys | RequestEntropy | None:
-        """Return what names a member's keys for the coming `epoch`, or asks for what makes them.
+    def next_rotation_step(self, member: Member, epoch: int) -> NextKeys | RequestEntropy | None:
+        """Return the next step toward registering this member's keys for the coming `epoch`.
 
-        None if that is done, or under way. It travels with the first action of an epoch, so a table
-        that rests stays at rest; who does not act keeps its keys for another epoch.
+        The replica calls this only when it signs an action, so key rotation never wakes an idle
+        table. A member that submits no actions keeps its keys for another epoch.
+
+        Returns:
+            `RequestEntropy` if the keys must be generated first, or the `NextKeys` operation to
+            append to the action. None if the member does not want to vote, has registered its keys,
+            or is still waiting for entropy.
         """
-        if not member.wants or member.next_consensus_key != member.consensus_key:
+        if not member.wants_vote or member.next_consensus_key != member.consensus_key:
             return None
-        made = self._made.get(epoch)
-        if made is None:
-            if self._asked_in == epoch:
+        record = self._records.get(epoch)
+        if record is None:
+            if self._entropy_epoch == epoch:
                 return None
-            self._asked_in = epoch
+            self._entropy_epoch = epoch
             return RequestEntropy(VOTE_SEED_BYTES + BOX_SECRET_BYTES)
-        vote_key = self._make_signer(made.vote_seed).public_key
-        return NextKeys(epoch, vote_key, self._make_dice_key(made.box_secret).public_key)
+        consensus_key = self._make_signer(record.vote_seed).public_key
+        return NextKeys(epoch, consensus_key, self._make_dice_key(record.box_secret).public_key)
 
-    def needed_from(self, member: Member | None, epoch: int) -> int:
-        """Return the least epoch that keys were made for with which a member may yet vote.
+    def prune(self, member: Member | None, epoch: int) -> int:
+        """Discard obsolete key records, and return the oldest epoch whose keys must be kept.
 
-        Who names no keys votes on with the old ones, however many epochs pass.
+        A member that registers no new keys keeps voting with its old ones for any number of epochs.
         """
         if member is None:
             return 0
-        named = (member.consensus_key, member.next_consensus_key)
-        for made_for, made in sorted(self._made.items()):
-            if self._make_signer(made.vote_seed).public_key in named:
-                return made_for
-            if made_for > epoch:
+        keys_in_use = (member.consensus_key, member.next_consensus_key)
+        for key_epoch, record in sorted(self._records.items()):
+            if self._make_signer(record.vote_seed).public_key in keys_in_use:
+                return key_epoch
+            if key_epoch > epoch:
                 break
-            del self._made[made_for]
+            del self._records[key_epoch]
         return epoch + 1

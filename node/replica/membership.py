@@ -1,8 +1,9 @@
-"""Who belongs to a table, and who votes in which epoch (PROTOCOL 13).
+"""The members of a table and the validator set of each epoch (PROTOCOL 13).
 
-A member has a slot that never moves: it is the player's number as well. Some members vote; the set
-of voters is fixed for an epoch, and changes only by a block that seals it, while no roll is pending.
-Pure values: a fork shares everything until something is replaced.
+Each member has a permanent slot, which is also its player number. Some members are validators. The
+validator set is fixed for an epoch. It changes only in the epoch's last block, the seal, and only
+while no roll is pending. All records are immutable, so a fork shares them with the original until
+one is replaced.
 """
 
 from collections.abc import Sequence
@@ -29,58 +30,67 @@ from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import NO_INVITE, Descriptor, Join
 from node.replica.names import name_key, validate_name
 
-VOTERS_MAX = 64
-"""Of a table. With 80, a roll for which f of them dealt what is no sharing could not be settled: the
-proofs against them would not fit a block."""
+TABLE_VALIDATORS_MAX = 64
+"""Maximum number of validators. With 80, the proofs of f false dealings would not fit into one
+block, and the roll could not be settled.
+"""
 MISSED_TURNS_MAX = 3
-"""Turns in a row that a voter may miss, proven by nullifications, before it counts as vanished."""
-TURN_APART_MS = 60_000
-"""Agreed time from one missed turn that counts to the next. Of who is away, further turns take no time,
-so without it a few lost messages would take the vote of honest members within seconds, and leave as
-many cheats among fewer voters."""
+"""Consecutive missed turns as leader, proven by nullifications, that make a validator inactive."""
+MISSED_TURN_INTERVAL_MS = 60_000
+"""Minimum block time between two missed turns that both count. An unresponsive leader's views are
+skipped immediately. Without this interval, a few lost messages could remove honest validators
+within seconds, which would raise the proportion of Byzantine ones.
+"""
 EPOCH_MS_MIN = 20_000
-"""Agreed time that an epoch lasts in which somebody bets: its dice are made, and thrown several times.
-Without it, who asks for a vote and gives it up over and over would end each before its first roll."""
-REQUESTS_PER_VOTER = 4
-"""Requests to join that one voter may have waiting; another takes the place of its oldest, so no
-voter's requests keep those of others out."""
+"""Minimum duration, in block time, of an epoch with bets. It is long enough to deal secrets and
+roll several times. Without it, a member that kept switching its vote on and off could end every
+epoch before the first roll.
+"""
+REQUESTS_PER_VALIDATOR = 4
+"""Maximum pending join requests per validator. A further request replaces that validator's oldest
+one, so no validator can displace the requests of others.
+"""
 JOIN_BYTES_MAX = 1024
 NAME_BYTES_MAX = 96
-"""24 characters of any script."""
+"""Enough for 24 characters of any script in UTF-8."""
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Slot = Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
 
 
 class Admit(Record, frozen=True, tag=20):
-    """Propose a newcomer by its signed Join for this chain, or approve one that is proposed.
+    """Operation that submits or approves a request to join the table.
 
-    To approve, the 32 bytes of its identity are enough.
+    `join` is a `Join` signed for this chain. To approve a pending request, the applicant's 32-byte
+    identity key is enough.
     """
 
     join: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
 
 
 class NextKeys(Record, frozen=True, tag=21):
-    """Name the keys that the sender will vote and hold shares with from the next epoch on."""
+    """Operation that registers the sender's consensus and dealing keys for the next epoch."""
 
     epoch: Uint
     consensus_key: Bytes32
-    box_key: Bytes32
+    dealing_key: Bytes32
 
 
 class SetVote(Record, frozen=True, tag=22):
-    """Ask for a vote (1) or give it up and only play (0), from the next epoch on.
+    """Operation that asks to be a validator (1) or only a player (0) from the next epoch on.
 
-    To wish what one wishes already changes nothing; when an epoch is to end, a voter says it so that
-    there is a block in which it ends.
+    Repeating the current setting changes nothing. A validator does this to trigger a block when an
+    epoch is due to end at an idle table.
     """
 
     vote: Bit
 
 
 class Retire(Record, frozen=True, tag=23):
-    """Leave the table for good: games first (R30), the vote at the next epoch."""
+    """Operation that leaves the table permanently.
+
+    The member must leave all sessions first (R30). A validator keeps voting until the next epoch.
+    """
 
 
 MemberOperation: TypeAlias = Admit | NextKeys | SetVote | Retire
@@ -88,41 +98,53 @@ MEMBER_OPERATIONS = (Admit, NextKeys, SetVote, Retire)
 
 
 class Member(Record, frozen=True):
-    """One slot. `wants` is the wish for a vote, `next_*` are the keys from the next epoch on.
+    """The replicated record of one member of a table (PROTOCOL 13.1).
 
-    `previous_key` voted in the epoch before, so that its offences can still be proven. `missed`
-    counts turns in a row, the last one at the agreed time `missed_ms`. `cheated` is the kind of the
-    offence that was proven, if one was: such a member never votes again. One that `left` never acts.
-    A `guest` came without a node and never votes: its phone could stop the table.
+    Attributes:
+        identity: The permanent public key that signs the member's actions.
+        nickname: The name shown to other players.
+        consensus_key: The public key that signs votes in this epoch.
+        dealing_key: The public key to which shares are encrypted in this epoch.
+        next_consensus_key: The consensus key from the next epoch on.
+        next_dealing_key: The dealing key from the next epoch on.
+        previous_key: The consensus key with which the member voted in the previous epoch, or empty.
+            It is kept so that offences from that epoch can still be proven.
+        wants_vote: 1 if the member wants to be a validator.
+        missed_turns: The number of consecutive missed turns as leader.
+        last_missed_ms: The block time of the last missed turn that counted.
+        offence: The `OffenceKind` of a conviction, or 0. A convicted member never votes again.
+        retired: 1 if the member has left permanently. Its operations are then refused.
+        guest: 1 if the member has no node. A guest never votes, because a phone that went offline
+            could halt the table.
     """
 
     identity: Bytes32
     nickname: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_BYTES_MAX)]
     consensus_key: Bytes32
-    box_key: Bytes32
+    dealing_key: Bytes32
     next_consensus_key: Bytes32
-    next_box_key: Bytes32
+    next_dealing_key: Bytes32
     previous_key: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
-    wants: Bit = 1
-    missed: Uint = 0
-    missed_ms: Uint = 0
-    cheated: Annotated[int, msgspec.Meta(ge=0, le=OffenceKind.FALSE_DEALING.value)] = 0
-    left: Bit = 0
+    wants_vote: Bit = 1
+    missed_turns: Uint = 0
+    last_missed_ms: Uint = 0
+    offence: Annotated[int, msgspec.Meta(ge=0, le=OffenceKind.FALSE_DEALING.value)] = 0
+    retired: Bit = 0
     guest: Bit = 0
 
 
-def founder(
-    identity: bytes, nickname: str, consensus_key: bytes, box_key: bytes, *, votes: bool
+def new_member(
+    identity: bytes, nickname: str, consensus_key: bytes, dealing_key: bytes, *, votes: bool
 ) -> Member:
-    """Return a member as the table begins: its first keys are its next ones as well."""
-    keys = consensus_key, box_key
-    return Member(identity, nickname, *keys, *keys, wants=int(votes))
+    """Return the record of a new member, whose next keys are the same as its current keys."""
+    keys = consensus_key, dealing_key
+    return Member(identity, nickname, *keys, *keys, wants_vote=int(votes))
 
 
-def founders_of(descriptor: Descriptor) -> tuple[Member, ...]:
-    """Return the members of a table as it begins, in slot order."""
+def genesis_members(descriptor: Descriptor) -> tuple[Member, ...]:
+    """Return the records of a table's genesis members, in slot order."""
     return tuple(
-        founder(
+        new_member(
             member.identity,
             member.nickname,
             member.consensus_key,
@@ -133,415 +155,474 @@ def founders_of(descriptor: Descriptor) -> tuple[Member, ...]:
     )
 
 
-class Newcomer(Record, frozen=True):
-    """A request to join as the members see it: verified, not yet approved by enough of them."""
+class JoinRequest(Record, frozen=True):
+    """A verified join request that does not have enough approvals yet."""
 
     member: Member
     approvers: tuple[Slot, ...]
 
 
-class _Electorate(Record, frozen=True):
-    """The leaf of what belongs to no one member. The epoch began at the agreed time `began_ms`."""
+class _EpochLeaf(Record, frozen=True):
+    """The last leaf of the members tree: the epoch, its validators and pending join requests.
+
+    `start_ms` is the block time at which the epoch started.
+    """
 
     epoch: Uint
-    began_ms: Uint
-    voters: tuple[Slot, ...]
-    newcomers: tuple[Newcomer, ...]
+    start_ms: Uint
+    validator_slots: tuple[Slot, ...]
+    join_requests: tuple[JoinRequest, ...]
 
 
 class Membership:
-    """Members and voters; every method that returns a refusal has then changed nothing."""
+    """The replicated list of members, validators and pending join requests.
+
+    A method that returns a refusal leaves the membership unchanged.
+    """
 
     __slots__ = (
-        "_following",
-        "_kids",
+        "_next_cache",
         "_root",
-        "began_ms",
+        "_slots_by_key_id",
         "epoch",
+        "join_requests",
         "members",
-        "newcomers",
-        "voters",
+        "start_ms",
+        "validator_slots",
     )
 
-    def __init__(self, members: Sequence[Member], electorate: _Electorate) -> None:
-        """Use `genesis`, `from_leaves` or `fork`."""
+    def __init__(self, members: Sequence[Member], epoch_leaf: _EpochLeaf) -> None:
+        """Build a membership from its records. Callers use `genesis`, `from_leaves` or `fork`."""
         self.members = tuple(members)
-        self.epoch = electorate.epoch
-        self.began_ms = electorate.began_ms
-        """When the epoch began, in agreed time."""
-        self.voters = electorate.voters
-        """Slots of this epoch's voters, in the order of their consensus keys."""
-        self.newcomers = electorate.newcomers
+        self.epoch = epoch_leaf.epoch
+        self.start_ms = epoch_leaf.start_ms
+        """The block time at which the epoch started."""
+        self.validator_slots = epoch_leaf.validator_slots
+        """The slots of this epoch's validators, sorted by consensus key."""
+        self.join_requests = epoch_leaf.join_requests
         self._root: Digest | None = None
-        # Of which members those are that vote next, and whether they are others than now.
-        self._following: tuple[tuple[Member, ...], tuple[int, ...], bool] | None = None
-        self._kids: dict[KeyId, int] = {
+        # Cache: the members it was computed from, the next validators, and whether they differ from
+        # the current ones.
+        self._next_cache: tuple[tuple[Member, ...], tuple[int, ...], bool] | None = None
+        self._slots_by_key_id: dict[KeyId, int] = {
             key_id(member.identity): slot for slot, member in enumerate(self.members)
         }
 
     @classmethod
-    def genesis(cls, members: Sequence[Member], voters: Sequence[int]) -> "Membership":
-        """Return epoch 0 as the descriptor has it."""
-        ordered = sorted(voters, key=lambda slot: members[slot].consensus_key)
-        return cls(members, _Electorate(0, 0, tuple(ordered), ()))
+    def genesis(cls, members: Sequence[Member], validator_slots: Sequence[int]) -> "Membership":
+        """Return the membership of epoch 0, with the given slots as validators."""
+        ordered = sorted(validator_slots, key=lambda slot: members[slot].consensus_key)
+        return cls(members, _EpochLeaf(0, 0, tuple(ordered), ()))
 
     @classmethod
     def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
-        """Rebuild from `leaves`; `DecodeError` if they are none."""
+        """Rebuild a membership from the result of `leaves`. Raises `DecodeError` if invalid."""
         if not leaves:
-            raise DecodeError("a membership without leaves")
-        *members, electorate = leaves
-        return cls(
-            [decode_as(leaf, Member) for leaf in members], decode_as(electorate, _Electorate)
-        )
+            raise DecodeError("the members tree has no leaves")
+        *members, epoch_leaf = leaves
+        return cls([decode_as(leaf, Member) for leaf in members], decode_as(epoch_leaf, _EpochLeaf))
 
     def fork(self) -> "Membership":
-        """Return an independent membership with the same content."""
-        twin: Membership = Membership.__new__(Membership)
-        twin.members, twin.voters, twin.newcomers = self.members, self.voters, self.newcomers
-        twin.epoch, twin.began_ms = self.epoch, self.began_ms
-        twin._root, twin._following, twin._kids = self._root, self._following, self._kids
-        return twin
+        """Return a copy that can be changed without affecting this membership."""
+        clone: Membership = Membership.__new__(Membership)
+        clone.members, clone.validator_slots, clone.join_requests = (
+            self.members,
+            self.validator_slots,
+            self.join_requests,
+        )
+        clone.epoch, clone.start_ms = self.epoch, self.start_ms
+        clone._root, clone._next_cache, clone._slots_by_key_id = (
+            self._root,
+            self._next_cache,
+            self._slots_by_key_id,
+        )
+        return clone
 
     def leaves(self) -> tuple[bytes, ...]:
-        """Return one leaf for each member, then that of the electorate."""
-        electorate = _Electorate(self.epoch, self.began_ms, self.voters, self.newcomers)
-        return (*map(encode, self.members), encode(electorate))
+        """Return the leaves of the members tree: one per member, then the epoch leaf."""
+        epoch_leaf = _EpochLeaf(self.epoch, self.start_ms, self.validator_slots, self.join_requests)
+        return (*map(encode, self.members), encode(epoch_leaf))
 
     def root(self) -> Digest:
-        """Return the Merkle root over `leaves`."""
+        """Return the Merkle root of the members tree."""
         if self._root is None:
             self._root = merkle_root(self.leaves())
         return self._root
 
     def slot_of(self, kid: KeyId) -> int | None:
-        """Return the slot of the member whose identity key has this id."""
-        return self._kids.get(kid)
+        """Return the slot of the member whose identity key has this key id, or None."""
+        return self._slots_by_key_id.get(kid)
 
     def identity_of(self, slot: int) -> PublicKey:
-        """Return the identity key of a member."""
+        """Return the public identity key of the member in `slot`."""
         return PublicKey(self.members[slot].identity)
 
-    def has_left(self, slot: int) -> bool:
-        """Say whether a member has left for good."""
-        return bool(self.members[slot].left)
+    def has_retired(self, slot: int) -> bool:
+        """Return True if the member in `slot` has left the table permanently."""
+        return bool(self.members[slot].retired)
 
     def validators(self, leader_seed: Digest) -> Validators:
-        """Return this epoch's voters as the engine wants them."""
-        keys = tuple(PublicKey(self.members[slot].consensus_key) for slot in self.voters)
+        """Return this epoch's validator set, with a leader order derived from `leader_seed`."""
+        keys = tuple(PublicKey(self.members[slot].consensus_key) for slot in self.validator_slots)
         return Validators(keys, leader_seed)
 
     def previous_validators(self) -> Validators | None:
-        """Return the voters of the epoch before, for proofs against them; None in the first."""
+        """Return the previous epoch's validator set, to verify evidence, or None in epoch 0."""
         keys = sorted(m.previous_key for m in self.members if m.previous_key)
         if not keys:
             return None
         return Validators(tuple(map(PublicKey, keys)), Digest(bytes(32)))
 
-    # What members do.
+    # Membership operations.
 
     def apply(self, slot: int, operation: MemberOperation) -> Receipt:
-        """Apply an operation of the member at `slot`, or refuse it. `Admit` is for `approve`."""
+        """Apply a membership operation by the member in `slot`, and return its receipt.
+
+        `Admit` operations must go through `approve` instead.
+        """
         member = self.members[slot]
         match operation:
             case NextKeys():
-                return self._take_keys(slot, member, operation)
+                return self._register_keys(slot, member, operation)
             case SetVote(1) if member.guest:
                 return Receipt(ReceiptCode.GUEST)
             case SetVote(vote):
-                if vote and member.cheated:
+                if vote and member.offence:
                     return Receipt(ReceiptCode.CHEATED)
-                if not vote and self._is_needed(slot):
-                    return Receipt(ReceiptCode.LAST_VOTER)
-                if slot not in self.voters:  # it is there again
-                    member = msgspec.structs.replace(member, missed=0, missed_ms=0)
-                self._replace(slot, msgspec.structs.replace(member, wants=vote))
+                if not vote and self._is_indispensable(slot):
+                    return Receipt(ReceiptCode.LAST_VALIDATOR)
+                # the operation shows that the member is back online
+                if slot not in self.validator_slots:
+                    member = msgspec.structs.replace(member, missed_turns=0, last_missed_ms=0)
+                self._replace(slot, msgspec.structs.replace(member, wants_vote=vote))
                 return DONE
             case Retire():
-                if self._is_needed(slot):
-                    return Receipt(ReceiptCode.LAST_VOTER)
-                self._replace(slot, msgspec.structs.replace(member, wants=0, left=1))
+                if self._is_indispensable(slot):
+                    return Receipt(ReceiptCode.LAST_VALIDATOR)
+                self._replace(slot, msgspec.structs.replace(member, wants_vote=0, retired=1))
                 return DONE
             case Admit():
-                raise AssertionError("an admission is opened before it is approved")
+                raise AssertionError("Admit must be verified by the caller and passed to approve()")
 
-    def _take_keys(self, slot: int, member: Member, keys: NextKeys) -> Receipt:
+    def _register_keys(self, slot: int, member: Member, keys: NextKeys) -> Receipt:
         if keys.epoch != self.epoch + 1:
-            return Receipt(ReceiptCode.KEYS_OF_EPOCH, (keys.epoch, self.epoch + 1))
-        if not is_acceptable_key(keys.consensus_key) or not self._are_new(
-            keys.consensus_key, keys.box_key
+            return Receipt(ReceiptCode.KEYS_FOR_WRONG_EPOCH, (keys.epoch, self.epoch + 1))
+        if not is_acceptable_key(keys.consensus_key) or not self._are_keys_unused(
+            keys.consensus_key, keys.dealing_key
         ):
             return Receipt(ReceiptCode.KEYS_IN_USE)
         self._replace(
             slot,
             msgspec.structs.replace(
-                member, next_consensus_key=keys.consensus_key, next_box_key=keys.box_key
+                member, next_consensus_key=keys.consensus_key, next_dealing_key=keys.dealing_key
             ),
         )
         return DONE
 
-    def _are_new(self, consensus_key: bytes, box_key: bytes) -> bool:
+    def _are_keys_unused(self, consensus_key: bytes, dealing_key: bytes) -> bool:
         kid = key_id(consensus_key)
         for member in self.members:
-            own = (
+            member_keys = (
                 member.consensus_key,
                 member.next_consensus_key,
                 member.identity,
                 member.previous_key,
             )
-            if any(key_id(key) == kid for key in own if key):
+            if any(key_id(key) == kid for key in member_keys if key):
                 return False
-            if box_key in (member.box_key, member.next_box_key):
+            if dealing_key in (member.dealing_key, member.next_dealing_key):
                 return False
         return True
 
-    def approve(self, slot: int, newcomer: Member, needed: int) -> int | Receipt:
-        """Count an approval of a verified request; return the new slot once there are enough.
+    def approve(self, slot: int, applicant: Member, needed: int) -> int | Receipt:
+        """Record a validator's approval of a verified join request.
 
-        `needed` is the number of voters that have to approve. Without enough of them yet the
-        receipt is DONE; a refusal names what forbids it.
+        Args:
+            slot: The slot of the approving validator.
+            applicant: The member record that the request would create.
+            needed: The number of approvals required for admission.
+
+        Returns:
+            The new member's slot if this approval admits it. Otherwise a receipt: `DONE` if more
+            approvals are needed, or the reason for the refusal.
         """
         if not self.may_approve(slot):
-            return Receipt(ReceiptCode.NO_VOTE)
-        if refusal := self.refusal_of(newcomer):
+            return Receipt(ReceiptCode.NOT_A_VALIDATOR)
+        if refusal := self.validate_applicant(applicant):
             return refusal
-        waiting = {known.member: known for known in self.newcomers}
-        known = waiting.pop(newcomer, Newcomer(newcomer, ()))
-        if slot in known.approvers:
+        pending = {request.member: request for request in self.join_requests}
+        request = pending.pop(applicant, JoinRequest(applicant, ()))
+        if slot in request.approvers:
             return Receipt(ReceiptCode.APPROVED_ALREADY)
-        approvers = (*known.approvers, slot)
+        approvers = (*request.approvers, slot)
         self._root = None
         if sum(map(self.may_approve, approvers)) >= needed:
-            self.newcomers = tuple(waiting.values())
-            self._kids = {**self._kids, key_id(newcomer.identity): len(self.members)}
-            self.members = (*self.members, newcomer)
+            self.join_requests = tuple(pending.values())
+            self._slots_by_key_id = {
+                **self._slots_by_key_id,
+                key_id(applicant.identity): len(self.members),
+            }
+            self.members = (*self.members, applicant)
             return len(self.members) - 1
-        if not known.approvers:
-            own = [other.member for other in waiting.values() if other.approvers[0] == slot]
-            for oldest in own[: max(len(own) - REQUESTS_PER_VOTER + 1, 0)]:
-                del waiting[oldest]
-        self.newcomers = (*waiting.values(), Newcomer(newcomer, approvers))
+        if not request.approvers:
+            own_requests = [
+                other.member for other in pending.values() if other.approvers[0] == slot
+            ]
+            for oldest in own_requests[: max(len(own_requests) - REQUESTS_PER_VALIDATOR + 1, 0)]:
+                del pending[oldest]
+        self.join_requests = (*pending.values(), JoinRequest(applicant, approvers))
         return DONE
 
     def may_approve(self, slot: int) -> bool:
-        """Say whether a member lets newcomers in: it votes, and was not convicted."""
-        return slot in self.voters and not self._banned(slot)
+        """Return True if the member is a validator that is neither convicted nor retired."""
+        return slot in self.validator_slots and not self._is_barred(slot)
 
-    def refusal_of(self, newcomer: Member) -> Receipt | None:
-        """Return why nobody could approve a request, or None."""
+    def validate_applicant(self, applicant: Member) -> Receipt | None:
+        """Return a refusal if the table is full or the applicant's name or keys are taken."""
         if len(self.members) >= PLAYERS_MAX:
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.members),))
         names = {name_key(member.nickname) for member in self.members}
         if (
-            name_key(newcomer.nickname) in names
-            or key_id(newcomer.identity) in self._kids
-            or not self._are_new(newcomer.consensus_key, newcomer.box_key)
+            name_key(applicant.nickname) in names
+            or key_id(applicant.identity) in self._slots_by_key_id
+            or not self._are_keys_unused(applicant.consensus_key, applicant.dealing_key)
         ):
-            return Receipt(ReceiptCode.NEWCOMER_KNOWN)
+            return Receipt(ReceiptCode.DUPLICATE_MEMBER)
         return None
 
-    def proposed(self, identity: bytes) -> Member | None:
-        """Return the member that a request which waits for approvals would make."""
-        for newcomer in self.newcomers:
-            if newcomer.member.identity == identity:
-                return newcomer.member
+    def find_applicant(self, identity: bytes) -> Member | None:
+        """Return the applicant with this identity key from the pending join requests, or None."""
+        for request in self.join_requests:
+            if request.member.identity == identity:
+                return request.member
         return None
 
-    def _is_needed(self, slot: int) -> bool:
-        """Say whether the voters could not go on without this one, as far as the chain knows."""
-        if slot not in self.voters:
+    def _is_indispensable(self, slot: int) -> bool:
+        """Return True if too few active validators would remain without this one."""
+        if slot not in self.validator_slots:
             return False
-        staying = self._staying(without=slot)
-        return not staying or len(self._vanished(staying)) > faults_tolerated(len(staying))
+        remaining = self._remaining_validators(without=slot)
+        return not remaining or len(self._inactive_among(remaining)) > faults_tolerated(
+            len(remaining)
+        )
 
     def _replace(self, slot: int, member: Member) -> None:
         if member != self.members[slot]:
             self.members = (*self.members[:slot], member, *self.members[slot + 1 :])
             self._root = None
 
-    # What blocks show.
+    # Missed turns and convictions.
 
-    def count_turns(self, missed: Sequence[int], led: int | None, time_ms: int) -> None:
-        """Note turns by validator index: those that a block proves missed, and who led it.
+    def count_turns(self, skipped_leaders: Sequence[int], leader: int | None, time_ms: int) -> None:
+        """Update the validators' missed-turn counters for one block.
 
-        `time_ms` is the time of the block. Turns missed soon after one that counted are one absence.
+        Turns missed within `MISSED_TURN_INTERVAL_MS` of a counted one belong to the same absence
+        and are ignored.
+
+        Args:
+            skipped_leaders: The validator indices of the leaders whose views the block skipped.
+            leader: The validator index of the block's leader, whose counter is reset.
+            time_ms: The block time.
         """
-        for index in missed:
-            slot = self.voters[index]
+        for index in skipped_leaders:
+            slot = self.validator_slots[index]
             member = self.members[slot]
-            if time_ms >= member.missed_ms + TURN_APART_MS:
-                count = member.missed + 1
-                changed = msgspec.structs.replace(member, missed=count, missed_ms=time_ms)
-                self._replace(slot, changed)
-        if led is not None:
-            slot = self.voters[led]
-            if self.members[slot].missed:
-                present = msgspec.structs.replace(self.members[slot], missed=0, missed_ms=0)
-                self._replace(slot, present)
+            if time_ms >= member.last_missed_ms + MISSED_TURN_INTERVAL_MS:
+                count = member.missed_turns + 1
+                updated = msgspec.structs.replace(
+                    member, missed_turns=count, last_missed_ms=time_ms
+                )
+                self._replace(slot, updated)
+        if leader is not None:
+            slot = self.validator_slots[leader]
+            if self.members[slot].missed_turns:
+                updated_leader = msgspec.structs.replace(
+                    self.members[slot], missed_turns=0, last_missed_ms=0
+                )
+                self._replace(slot, updated_leader)
 
     def convict(self, slot: int, kind: OffenceKind) -> str | None:
-        """Note how a member cheated, once for ever; the text says why there is nothing to note."""
+        """Permanently record a member's offence. Return an error if it is already convicted."""
         member = self.members[slot]
-        if member.cheated:
-            return f"an offence of member {slot}, who is convicted"
-        self._replace(slot, msgspec.structs.replace(member, cheated=kind.value, wants=0))
+        if member.offence:
+            return f"member {slot} is already convicted"
+        self._replace(slot, msgspec.structs.replace(member, offence=kind.value, wants_vote=0))
         return None
 
-    # Epochs.
+    # Epoch changes.
 
-    def next_voters(self) -> tuple[int, ...]:
-        """Return the slots that vote next, in slot order: what a seal now would lead to.
+    def next_validators(self) -> tuple[int, ...]:
+        """Return the slots of the next validator set, in slot order, if the epoch ended now.
 
-        Who cheated goes. The vanished go together, and only if those that stay then stand more
-        absences than the present voters have left. At most max(1, f) newcomers come at a time, f
-        of those that stay, so that the known decide; those that wait take turns in being first.
+        Convicted validators are removed. Inactive validators are removed all together, and only if
+        the smaller set tolerates more additional failures. At most max(1, f) candidates are added,
+        where f is the number of faults that the remaining validators tolerate, so that established
+        validators keep control. The order of the candidates rotates with each epoch.
         """
-        return self._follow()[1]
+        return self._cached_next_validators()[1]
 
-    def _follow(self) -> tuple[tuple[Member, ...], tuple[int, ...], bool]:
-        # Asked for every block, while members change rarely; voters only change with them.
-        known = self._following
-        if known is None or known[0] is not self.members:
-            following = self._choose()
-            differs = following != tuple(sorted(self.voters))
-            known = self._following = (self.members, following, differs)
-        return known
+    def _cached_next_validators(self) -> tuple[tuple[Member, ...], tuple[int, ...], bool]:
+        # This runs for every block, but the result changes only when the member records do.
+        cache = self._next_cache
+        if cache is None or cache[0] is not self.members:
+            next_slots = self._choose_validators()
+            differs = next_slots != tuple(sorted(self.validator_slots))
+            cache = self._next_cache = (self.members, next_slots, differs)
+        return cache
 
-    def _choose(self) -> tuple[int, ...]:
-        staying = self._staying()
-        coming = [
+    def _choose_validators(self) -> tuple[int, ...]:
+        remaining = self._remaining_validators()
+        candidates = [
             slot
             for slot, member in enumerate(self.members)
-            if slot not in self.voters
-            and member.wants
-            and not self._banned(slot)
+            if slot not in self.validator_slots
+            and member.wants_vote
+            and not self._is_barred(slot)
             and not self.is_inactive(slot)
         ]
-        coming.sort(key=lambda slot: (slot - self.epoch) % len(self.members))
-        places = min(max(1, faults_tolerated(len(staying))), max(VOTERS_MAX - len(staying), 0))
-        following = sorted((*staying, *coming[:places]) if staying else self.voters)
-        return tuple(following)
+        candidates.sort(key=lambda slot: (slot - self.epoch) % len(self.members))
+        openings = min(
+            max(1, faults_tolerated(len(remaining))), max(TABLE_VALIDATORS_MAX - len(remaining), 0)
+        )
+        next_slots = sorted(
+            (*remaining, *candidates[:openings]) if remaining else self.validator_slots
+        )
+        return tuple(next_slots)
 
-    def _staying(self, without: int = -1) -> list[int]:
-        """Return the voters that stay voters, if `without` goes as well."""
-        staying = [
+    def _remaining_validators(self, without: int = -1) -> list[int]:
+        """Return the current validators that stay in the next epoch if slot `without` leaves."""
+        remaining = [
             slot
-            for slot in self.voters
-            if slot != without and self.members[slot].wants and not self._banned(slot)
+            for slot in self.validator_slots
+            if slot != without and self.members[slot].wants_vote and not self._is_barred(slot)
         ]
-        vanished = self._vanished(staying)
-        n, gone = len(staying), len(vanished)
-        if n > gone and faults_tolerated(n - gone) > max(faults_tolerated(n) - gone, 0):
-            staying = [slot for slot in staying if slot not in vanished]
-        return staying
+        inactive = self._inactive_among(remaining)
+        n, inactive_count = len(remaining), len(inactive)
+        if n > inactive_count and faults_tolerated(n - inactive_count) > max(
+            faults_tolerated(n) - inactive_count, 0
+        ):
+            remaining = [slot for slot in remaining if slot not in inactive]
+        return remaining
 
-    def _vanished(self, slots: Sequence[int]) -> list[int]:
+    def _inactive_among(self, slots: Sequence[int]) -> list[int]:
         return [slot for slot in slots if self.is_inactive(slot)]
 
     def is_inactive(self, slot: int) -> bool:
-        """Say whether a member missed its turns; without its vote until it asks for one again."""
-        return self.members[slot].missed >= MISSED_TURNS_MAX
+        """Return True if the member has missed too many turns as leader.
 
-    def _banned(self, slot: int) -> bool:
+        Once removed for inactivity, a member stays a follower until it asks to vote again.
+        """
+        return self.members[slot].missed_turns >= MISSED_TURNS_MAX
+
+    def _is_barred(self, slot: int) -> bool:
         member = self.members[slot]
-        return bool(member.cheated or member.left)
+        return bool(member.offence or member.retired)
 
     @property
-    def differs(self) -> bool:
-        """Whether the next voters are others than the present ones."""
-        return self._follow()[2]
+    def next_set_differs(self) -> bool:
+        """True if the next validator set differs from the current one."""
+        return self._cached_next_validators()[2]
 
-    def is_changing(self, time_ms: int, *, in_play: bool) -> bool:
-        """Say whether the voters have to change: from now on no betting closes until the seal.
+    def is_change_due(self, time_ms: int, *, in_play: bool) -> bool:
+        """Return True if a validator change is due, which blocks new rolls until the epoch ends.
 
-        An epoch `in_play` is left its time, whoever comes and goes.
+        If the epoch has bets or rolls (`in_play`), no change is due before `EPOCH_MS_MIN` has
+        passed.
         """
-        return self.differs and not (in_play and time_ms < self.began_ms + EPOCH_MS_MIN)
+        return self.next_set_differs and not (in_play and time_ms < self.start_ms + EPOCH_MS_MIN)
 
     def seal(self, time_ms: int) -> None:
-        """Begin the next epoch: its voters, their next keys, no missed turns.
+        """Start the next epoch: install its validators and keys, and reset their missed turns.
 
-        Approvals by those who vote no more are forgotten.
+        Approvals of join requests by members that are no longer validators are discarded.
         """
-        following = self.next_voters()
-        before = self.voters
+        next_slots = self.next_validators()
+        previous_slots = self.validator_slots
         members = []
         for slot, member in enumerate(self.members):
             members.append(
                 msgspec.structs.replace(
                     member,
-                    previous_key=member.consensus_key if slot in before else b"",
+                    previous_key=member.consensus_key if slot in previous_slots else b"",
                     consensus_key=member.next_consensus_key,
-                    box_key=member.next_box_key,
-                    missed=0 if slot in following else member.missed,
-                    missed_ms=0,
+                    dealing_key=member.next_dealing_key,
+                    missed_turns=0 if slot in next_slots else member.missed_turns,
+                    last_missed_ms=0,
                 )
             )
         self.members = tuple(members)
         self.epoch += 1
-        self.began_ms = time_ms
-        self.voters = tuple(sorted(following, key=lambda slot: members[slot].consensus_key))
-        counted = [
-            Newcomer(known.member, tuple(filter(self.may_approve, known.approvers)))
-            for known in self.newcomers
+        self.start_ms = time_ms
+        self.validator_slots = tuple(
+            sorted(next_slots, key=lambda slot: members[slot].consensus_key)
+        )
+        requests = [
+            JoinRequest(request.member, tuple(filter(self.may_approve, request.approvers)))
+            for request in self.join_requests
         ]
-        self.newcomers = tuple(known for known in counted if known.approvers)
+        self.join_requests = tuple(request for request in requests if request.approvers)
         self._root = None
 
 
 OFFENCES = {
     OffenceKind.TWO_NOTARIZE: "voted for two blocks in one view",
-    OffenceKind.NULLIFY_AND_FINALIZE: "voted to skip a view and to make its block final",
-    OffenceKind.TWO_FINALIZE: "voted to make two blocks of one view final",
-    OffenceKind.TWO_DEALINGS: "dealt two sets of secrets for the dice as one",
-    OffenceKind.FALSE_SHARE: "showed a false share of a secret for the dice",
-    OffenceKind.FALSE_DEALING: "dealt secrets for the dice that nobody could open",
+    OffenceKind.NULLIFY_AND_FINALIZE: "voted both to skip a view and to finalize its block",
+    OffenceKind.TWO_FINALIZE: "voted to finalize two blocks in one view",
+    OffenceKind.TWO_DEALINGS: "dealt two conflicting sets of dice secrets",
+    OffenceKind.FALSE_SHARE: "revealed a false share of a dice secret",
+    OffenceKind.FALSE_DEALING: "dealt dice secrets that could not be reconstructed",
 }
-"""What a convicted member did, as the end of a sentence that begins with its name."""
+"""Player-facing description of each offence. Each text follows the offender's name."""
 
 
 def offence_text(member: Member) -> str:
-    """Return what a member was proven to have done, empty if nothing was."""
-    return OFFENCES[OffenceKind(member.cheated)] if member.cheated else ""
+    """Return a description of the member's proven offence, or "" if it has none."""
+    return OFFENCES[OffenceKind(member.offence)] if member.offence else ""
 
 
-def caught_text(name: str, offence: str, *, votes: bool) -> str:
-    """Say that a block proved a member to have cheated; it votes until the voters change."""
-    what = "loses the vote" if votes else "votes no more"
-    return f"{name} was caught cheating and {what}: {name} {offence}"
+def conviction_text(name: str, offence: str, *, votes: bool) -> str:
+    """Return the message that tells players that a member was convicted of cheating.
+
+    Pass `votes=True` if the member is still a validator, which it remains until the epoch ends.
+    """
+    consequence = "will lose their vote" if votes else "can no longer vote"
+    return f"{name} was caught cheating and {consequence}: {name} {offence}"
 
 
-def member_facts(membership: Membership, slot: int) -> dict[str, object]:
-    """Return what a person may want to know about a member, as plain values."""
+def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
+    """Return a member's name, role and conviction status as a JSON-serializable dict."""
     member = membership.members[slot]
     return {
         "name": member.nickname,
         "guest": bool(member.guest),
-        "votes": slot in membership.voters,
-        "wants_vote": bool(member.wants),
-        "missed": member.missed,
-        "cheated": bool(member.cheated),
+        "votes": slot in membership.validator_slots,
+        "wants_vote": bool(member.wants_vote),
+        "missed": member.missed_turns,
+        "cheated": bool(member.offence),
         "offence": offence_text(member),
-        "left": bool(member.left),
+        "left": bool(member.retired),
     }
 
 
-def open_newcomer(envelope: bytes, chain_id: bytes, verify: Verify) -> Member | None:
-    """Return who asks to join by an envelope signed for this chain, or None if it is not one."""
+def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Member | None:
+    """Verify a join request signed for this chain, and return the applicant's member record.
+
+    Return None if the request is malformed or its keys, nickname or signature are invalid.
+    """
     try:
         parsed = parse_envelope(envelope)
         join = decode_as(parsed.payload, Join)
     except DecodeError:
         return None
-    asked = join.member
-    key = PublicKey(asked.identity)
+    member_keys = join.member
+    key = PublicKey(member_keys.identity)
     if (
         not is_acceptable_key(key)
-        or not is_acceptable_key(asked.consensus_key)
-        or validate_name("nickname", asked.nickname)
+        or not is_acceptable_key(member_keys.consensus_key)
+        or validate_name("nickname", member_keys.nickname)
         or not verify_envelope(verify, key, Domain.JOIN, chain_id, parsed)
     ):
         return None
-    keys = asked.consensus_key, asked.dealing_key
-    newcomer = founder(key, asked.nickname, *keys, votes=False)
-    return msgspec.structs.replace(newcomer, guest=int(join.secret == NO_INVITE))
+    keys = member_keys.consensus_key, member_keys.dealing_key
+    applicant = new_member(key, member_keys.nickname, *keys, votes=False)
+    return msgspec.structs.replace(applicant, guest=int(join.secret == NO_INVITE))

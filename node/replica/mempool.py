@@ -1,7 +1,7 @@
-"""Signed actions that wait for a block, and every action that a block may need again (PROTOCOL 11.8).
+"""The mempool: signed actions that are waiting to be finalized (PROTOCOL 11.8).
 
-An action is decoded and its signature verified once, here, whether it comes by gossip or inside a
-block. Bounds are per player, so that one player's flood never takes another's place.
+Each action is decoded and its signature verified once, whether it arrives by gossip or inside a
+block. All limits are per player, so one player's flood cannot displace another player's actions.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -25,28 +25,32 @@ from consensus.encoding import (
     Record,
     decode_as,
     encode_array,
-    encode_common,
+    encode_cached,
     encode_uint,
 )
 from consensus.protocol.messages import ACTION_BYTES_MAX
-from node.game.operations import Operation, weight_of
+from node.game.operations import Operation, total_weight
 from node.game.players import Account
 from node.replica.membership import MemberOperation
 
 OPERATIONS_PER_ACTION_MAX = 3_500
-"""Operations under one signature; at up to 18 bytes each they fit an action."""
+"""Maximum operations under one signature. At up to 18 bytes each, they fit the action size
+limit.
+"""
 ACTIONS_AHEAD_MAX = 16
-"""How far a player's actions may run ahead of the state: what one block interval can need."""
+"""How many sequence numbers past a player's last final action are accepted. This covers what one
+block interval can require.
+"""
 OPERATIONS_PER_BLOCK_MAX = 8_192
-"""Keeps one block's execution near 40 ms on a laptop core, well below a timer of the engine."""
+"""Keeps the execution of a block near 40 ms on a laptop core, well below the view timeouts."""
 
 
 AnyOperation: TypeAlias = Operation | MemberOperation
-"""What an action may hold: moves in a game, and changes of who belongs to the table."""
+"""Any operation that an action can contain: a game operation or a membership operation."""
 
 
 class ActionBody(Record, frozen=True):
-    """What an action signs: the player's next number and its operations, applied in order."""
+    """The signed payload of an action: a sequence number and the operations to apply in order."""
 
     seq: Annotated[int, msgspec.Meta(ge=1, le=2**63 - 1)]
     operations: Annotated[
@@ -55,205 +59,241 @@ class ActionBody(Record, frozen=True):
 
 
 class Roster(Protocol):
-    """The members that may act, as some state has them."""
+    """Looks up the members that may sign actions in a given state."""
 
     def slot_of(self, kid: KeyId) -> int | None:
-        """Return the member with this key id, or None for a stranger."""
+        """Return the slot of the member with this key id, or None if there is no such member."""
         ...
 
     def identity_of(self, slot: int) -> PublicKey:
-        """Return a member's identity key."""
+        """Return the public identity key of the member in `slot`."""
         ...
 
 
 class Action(msgspec.Struct, frozen=True, gc=False):
-    """A verified action with the bytes that travel and are stored."""
+    """A verified batch of one player's operations, together with its signed envelope."""
 
     player: int
     seq: int
     operations: tuple[AnyOperation, ...]
     envelope: bytes
     weight: int
-    """As how many operations it counts."""
+    """The number of operations that the action counts as toward the size limits."""
 
     def is_same(self, envelope: bytes) -> bool:
-        """Say whether an envelope signs the same; its signature may be another (PROTOCOL 3)."""
+        """Return True if `envelope` has this action's payload, whatever its signature.
+
+        One payload can have several valid signatures (PROTOCOL 3).
+        """
         if envelope == self.envelope:
             return True
         return parse_envelope(envelope).payload == parse_envelope(self.envelope).payload
 
 
 class Mempool:
-    """Actions by player and number, with a memory of what was verified."""
+    """Verified pending actions, indexed by player and sequence number."""
 
     def __init__(self, chain_id: bytes, verify: Verify) -> None:
-        """Start empty; `prune` tells what is final."""
+        """Create an empty mempool. Call `prune` with the final state before adding actions."""
         self._chain_id = chain_id
         self._verify = verify
-        self._waiting: list[dict[int, Action]] = []
-        self._known: dict[bytes, Action] = {}
-        self._final: tuple[int, ...] = ()
+        self._pending: list[dict[int, Action]] = []
+        self._by_envelope: dict[bytes, Action] = {}
+        self._final_seqs: tuple[int, ...] = ()
         self.changes = 0
-        """How often an action came: what is worked out for a state holds until then, for only final ones go."""
+        """Counts added actions. A result computed for a state stays valid while this is unchanged,
+        because only finalized actions are removed.
+        """
 
     def __len__(self) -> int:
-        return sum(map(len, self._waiting))
+        return sum(map(len, self._pending))
 
-    def find(self, envelope: bytes, roster: Roster, *, trusted: bool = False) -> Action | str:
-        """Return the action of an envelope, verified now or before, or what is wrong with it.
+    def verify_and_add(
+        self, envelope: bytes, roster: Roster, *, trusted: bool = False
+    ) -> Action | str:
+        """Decode and verify an action, and keep it in the mempool if it is new.
 
-        `roster` is that of the state on which the action is to be applied.
+        Args:
+            envelope: The signed action.
+            roster: The members in the state to which the action will be applied.
+            trusted: Skip the signature check, because the action comes from this node's journal. It
+                is still kept, because its block may never become final.
 
-        `trusted` skips the signature: the envelope comes from a block that this node has stored. It is
-        kept as well, for that block may lose to another one.
+        Returns:
+            The action, or an error message.
         """
-        found = self.open(envelope, roster, trusted=trusted)
-        if isinstance(found, Action) and self._is_news(found):
-            self.add(found)
-        return found
+        action = self.verify_action(envelope, roster, trusted=trusted)
+        if isinstance(action, Action) and self._is_new(action):
+            self.add(action)
+        return action
 
-    def open(self, envelope: bytes, roster: Roster, *, trusted: bool = False) -> Action | str:
-        """Do as `find`, but keep nothing."""
-        known = self._known.get(envelope)
-        if known is not None:
-            return known
+    def verify_action(
+        self, envelope: bytes, roster: Roster, *, trusted: bool = False
+    ) -> Action | str:
+        """Decode and verify an action like `verify_and_add`, but do not keep it."""
+        cached = self._by_envelope.get(envelope)
+        if cached is not None:
+            return cached
         try:
             parsed = parse_envelope(envelope)
-            found = self._read(parsed, envelope, roster)
+            action = self._decode(parsed, envelope, roster)
         except DecodeError as error:
-            return f"action does not parse: {error}"
-        if isinstance(found, str) or trusted:
-            return found
-        if not self._is_signed(parsed, roster.identity_of(found.player)):
-            return "action whose signature does not verify"
-        return found
+            return f"malformed action: {error}"
+        if isinstance(action, str) or trusted:
+            return action
+        if not self._is_signed(parsed, roster.identity_of(action.player)):
+            return "action has an invalid signature"
+        return action
 
-    def admit(self, parsed: Envelope, envelope: bytes, roster: Roster) -> str | None:
-        """Take an action from gossip; the text says what its sender did wrong.
+    def add_from_peer(self, parsed: Envelope, envelope: bytes, roster: Roster) -> str | None:
+        """Add an action received by gossip. Return an error message if the sender is at fault.
 
-        Old, repeated and far-ahead actions are dropped without a word: they happen. So do those of
-        members that are not final here yet, when this node is behind.
+        Old, duplicate and far-ahead actions are dropped silently, because honest peers send them
+        too. So are actions by members whose admission this node has not finalized yet.
         """
-        if envelope in self._known or roster.slot_of(parsed.kid) is None:
+        if envelope in self._by_envelope or roster.slot_of(parsed.kid) is None:
             return None
         try:
-            found = self._read(parsed, envelope, roster)
+            action = self._decode(parsed, envelope, roster)
         except DecodeError as error:
-            return f"action does not parse: {error}"
-        if isinstance(found, str):
-            return found
-        if self._is_news(found):
-            if not self._is_signed(parsed, roster.identity_of(found.player)):
-                return "action whose signature does not verify"
-            self.add(found)
+            return f"malformed action: {error}"
+        if isinstance(action, str):
+            return action
+        if self._is_new(action):
+            if not self._is_signed(parsed, roster.identity_of(action.player)):
+                return "action has an invalid signature"
+            self.add(action)
         return None
 
     def add(self, action: Action) -> None:
-        """Keep a verified action until a final block is past it."""
-        waiting = self._waiting[action.player]
-        if action.seq in waiting:  # an own one that was forgotten, or another device's
-            del self._known[waiting[action.seq].envelope]
-        waiting[action.seq] = action
-        self._known[action.envelope] = action
+        """Keep a verified action until a final block has consumed its sequence number."""
+        pending = self._pending[action.player]
+        if action.seq in pending:  # this node's action lost in a crash, or another device's
+            del self._by_envelope[pending[action.seq].envelope]
+        pending[action.seq] = action
+        self._by_envelope[action.envelope] = action
         self.changes += 1
 
     def has(self, player: int, seq: int) -> bool:
-        """Say whether a player's action with this number waits here."""
-        return player < len(self._waiting) and seq in self._waiting[player]
+        """Return True if the mempool has the player's action with this sequence number."""
+        return player < len(self._pending) and seq in self._pending[player]
 
     def prune(self, final_seqs: Sequence[int]) -> None:
-        """Forget what the final state, with these last numbers, has behind it."""
-        self._final = tuple(final_seqs)
-        while len(self._waiting) < len(final_seqs):
-            self._waiting.append({})
-        for waiting, final_seq in zip(self._waiting, final_seqs, strict=True):
-            if waiting:
-                for seq in [seq for seq in waiting if seq <= final_seq]:
-                    del self._known[waiting.pop(seq).envelope]
+        """Remove finalized actions, given each player's last final sequence number."""
+        self._final_seqs = tuple(final_seqs)
+        while len(self._pending) < len(final_seqs):
+            self._pending.append({})
+        for pending, final_seq in zip(self._pending, final_seqs, strict=True):
+            if pending:
+                for seq in [seq for seq in pending if seq <= final_seq]:
+                    del self._by_envelope[pending.pop(seq).envelope]
 
-    def _is_news(self, action: Action) -> bool:
-        """Say whether the number is within reach and free: a second action for it has to wait."""
-        if action.player >= len(self._final):
-            return False  # a newcomer that is not final here yet
-        final = self._final[action.player]
+    def _is_new(self, action: Action) -> bool:
+        """Return True if the action's sequence number is unused and in the accepted window."""
+        if action.player >= len(self._final_seqs):
+            return False  # this node has not finalized the player's admission yet
+        final = self._final_seqs[action.player]
         return (
             final < action.seq <= final + ACTIONS_AHEAD_MAX
-            and action.seq not in self._waiting[action.player]
+            and action.seq not in self._pending[action.player]
         )
 
-    def _read(self, parsed: Envelope, envelope: bytes, roster: Roster) -> Action | str:
+    def _decode(self, parsed: Envelope, envelope: bytes, roster: Roster) -> Action | str:
         if len(envelope) > ACTION_BYTES_MAX:
-            return f"action of {len(envelope)} bytes; the limit is {ACTION_BYTES_MAX}"
+            return f"action has {len(envelope)} bytes; the limit is {ACTION_BYTES_MAX}"
         player = roster.slot_of(parsed.kid)
         if player is None:
-            return "action of no player at this table"
+            return "action is not from a player at this table"
         body = decode_as(parsed.payload, ActionBody)
-        action = Action(player, body.seq, body.operations, envelope, weight_of(body.operations))
+        action = Action(player, body.seq, body.operations, envelope, total_weight(body.operations))
         if action.weight > OPERATIONS_PER_ACTION_MAX:
-            return f"action of {action.weight} operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
+            return (
+                f"action has {action.weight} operations; the limit is {OPERATIONS_PER_ACTION_MAX}"
+            )
         return action
 
     def _is_signed(self, parsed: Envelope, key: PublicKey) -> bool:
         return verify_envelope(self._verify, key, Domain.ACTION, self._chain_id, parsed)
 
-    def next_ms(self, accounts: Sequence[Account]) -> int | None:
-        """Return the agreed time from which a block may hold what waits, None if nothing does."""
-        if not self._known:
+    def earliest_inclusion_ms(self, accounts: Sequence[Account]) -> int | None:
+        """Return the earliest block time at which the rate limit allows a pending action.
+
+        Return None if no player's next action is pending.
+        """
+        if not self._by_envelope:
             return None
         free_ms = [
             account.free_ms
-            for waiting, account in zip(self._waiting, accounts, strict=False)
-            if account.seq + 1 in waiting
+            for pending, account in zip(self._pending, accounts, strict=False)
+            if account.seq + 1 in pending
         ]
         return min(free_ms) if free_ms else None
 
     def next_actions(
-        self, seqs: Sequence[int], height: int, bytes_max: int, *, free: Callable[[int], bool]
+        self,
+        seqs: Sequence[int],
+        height: int,
+        bytes_max: int,
+        *,
+        is_eligible: Callable[[int], bool],
     ) -> list[Action]:
-        """Return what a block at `height` takes, in its order: players rotated, then numbers.
+        """Select the actions for a new block, sharing its space fairly among the players.
 
-        Of the players who are `free` each has the same part of the block, and after that what the
-        others left of theirs. Only the next action of the first one may be greater than its part, so
-        that no action is too great for ever.
+        Each eligible player first gets an equal part of the block, and then any space that is left.
+        Only the first player's next action may exceed its part. The first position rotates, so a
+        large action is never excluded indefinitely.
+
+        Args:
+            seqs: Each player's last executed sequence number.
+            height: The height of the new block, which determines the order of the players.
+            bytes_max: The space available for actions.
+            is_eligible: Returns False for a player that is currently rate limited.
+
+        Returns:
+            The actions in block order: by rotated player slot, then by sequence number.
         """
-        waits = [
+        ready_players = [
             player
             for player in rotation(len(seqs), height)
-            if player < len(self._waiting) and seqs[player] + 1 in self._waiting[player]
+            if player < len(self._pending) and seqs[player] + 1 in self._pending[player]
         ]
-        picked: dict[int, list[Action]] = {player: [] for player in waits if free(player)}
-        # A part of the bytes and one of the operations, whichever is greater, as one integer.
-        whole = left = bytes_max * OPERATIONS_PER_BLOCK_MAX
-        spent = dict.fromkeys(picked, 0)
-        for part in (whole // max(len(picked), 1), whole):
-            for player, taken in picked.items():
-                waiting, seq = self._waiting[player], seqs[player] + len(taken)
-                while (action := waiting.get(seq + 1)) is not None:
+        selected: dict[int, list[Action]] = {
+            player: [] for player in ready_players if is_eligible(player)
+        }
+        # An action costs the larger of its fractions of the byte limit and the operation limit,
+        # scaled to an integer.
+        capacity = remaining = bytes_max * OPERATIONS_PER_BLOCK_MAX
+        spent = dict.fromkeys(selected, 0)
+        for quota in (capacity // max(len(selected), 1), capacity):
+            for player, actions in selected.items():
+                pending, seq = self._pending[player], seqs[player] + len(actions)
+                while (action := pending.get(seq + 1)) is not None:
                     size, operations = len(action.envelope) + 3, action.weight
                     cost = max(size * OPERATIONS_PER_BLOCK_MAX, operations * bytes_max)
-                    if left < whole and (cost > left or spent[player] + cost > part):
+                    if remaining < capacity and (cost > remaining or spent[player] + cost > quota):
                         break
-                    taken.append(action)
+                    actions.append(action)
                     spent[player] += cost
-                    left -= cost
+                    remaining -= cost
                     seq += 1
-        return [action for taken in picked.values() for action in taken]
+        return [action for actions in selected.values() for action in actions]
 
-    def beyond(self, seqs: Sequence[int], bytes_max: int) -> Iterator[bytes]:
-        """Yield envelopes that a state with these numbers does not hold, up to a size.
+    def envelopes_after(self, seqs: Sequence[int], bytes_max: int) -> Iterator[bytes]:
+        """Yield up to `bytes_max` bytes of signed actions with sequence numbers after `seqs`.
 
-        First the next one of each player, so that nobody's many keep those of others from going out.
+        Every player's next action comes first, so that a player with many actions cannot crowd out
+        the others.
         """
         for ahead in range(1, ACTIONS_AHEAD_MAX + 1):
-            for waiting, seq in zip(self._waiting, seqs, strict=False):
-                action = waiting.get(seq + ahead) if waiting else None
+            for pending, seq in zip(self._pending, seqs, strict=False):
+                action = pending.get(seq + ahead) if pending else None
                 if action is not None and len(action.envelope) <= bytes_max:
                     bytes_max -= len(action.envelope)
                     yield action.envelope
 
 
 def rotation(players: int, height: int) -> Sequence[int]:
-    """Return the players in the order of a block: nobody is first for ever."""
+    """Return the player slots in block order. The first position rotates with the height."""
     start = height % players
     return (*range(start, players), *range(start))
 
@@ -261,7 +301,7 @@ def rotation(players: int, height: int) -> Sequence[int]:
 def sign_action(
     signer: Signer, chain_id: bytes, player: int, seq: int, operations: Sequence[AnyOperation]
 ) -> Action:
-    """Return a new action of this node's player: it signs an `ActionBody`."""
-    body = encode_array((encode_uint(seq), encode_array([*map(encode_common, operations)])))
+    """Sign the local player's operations as one action with sequence number `seq`."""
+    body = encode_array((encode_uint(seq), encode_array([*map(encode_cached, operations)])))
     envelope = sign_envelope(signer, Domain.ACTION, chain_id, body)
-    return Action(player, seq, tuple(operations), envelope, weight_of(operations))
+    return Action(player, seq, tuple(operations), envelope, total_weight(operations))

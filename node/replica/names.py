@@ -1,7 +1,7 @@
-"""Names of players and tables: what may stand in one, and which two are the same (PROTOCOL 15).
+"""Validation and comparison of nicknames and table names (PROTOCOL 15).
 
-Every node decides this alike, whatever Unicode its Python knows: only the tables of Unicode 3.2 are
-asked, which each of them has, and ranges that stand here.
+Every node must reach the same result, whichever Unicode version its Python supports. The checks
+therefore use only the Unicode 3.2 tables, which every Python includes, and the ranges listed here.
 """
 
 import re
@@ -9,40 +9,45 @@ from unicodedata import ucd_3_2_0 as frozen
 
 NAME_CHARS_MAX = 24
 
-_PICTURE = (
+_EMOJI = (
     "[\u203c\u2049\u2122-\u27bf\u2900-\u2bff\u3030-\u303d\u3297\u3299\U0001f000-\U0001faff]\ufe0f?"
 )
-_PICTURES = re.compile(
-    f"\U0001f3f4[\U000e0020-\U000e007e]+\U000e007f|{_PICTURE}(?:\u200d{_PICTURE})*|[0-9#*]\ufe0f\u20e3"
+_EMOJI_SEQUENCE = re.compile(
+    f"\U0001f3f4[\U000e0020-\U000e007e]+\U000e007f|{_EMOJI}(?:\u200d{_EMOJI})*|[0-9#*]\ufe0f\u20e3"
 )
-"""An emoji of several characters, with the invisible ones that join them: a family, a flag."""
-_UNSEEN = re.compile(
+"""Matches an emoji sequence, such as a family or a flag, including its invisible joiners."""
+_INVISIBLE = re.compile(
     "[\0-\x1f\x7f-\xa0\xad\u034f\u0600-\u0605\u061c\u070f\u115f\u1160\u1680\u17b4\u17b5\u180b-\u180f"
     "\u2000-\u200f\u2028-\u202f\u205f-\u206f\u2800\u3000\u3164\ud800-\uf8ff\ufe00-\ufe0f\ufeff\uffa0"
     "\ufff0-\uffff\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U0010ffff]"
 )
-"""Control characters, those that show nothing or turn the text around, and other spaces than one."""
+"""Matches control, invisible and text-direction characters, and all spaces except U+0020."""
 
 
-def typed_name(text: str) -> str:
-    """Return a name as somebody typed it in the one form that all nodes write: a Mac splits an ü."""
+def normalize_name(text: str) -> str:
+    """Normalize a typed name to NFC. For example, macOS may enter "ü" as two code points."""
     return frozen.normalize("NFC", text)
 
 
 def name_key(name: str) -> str:
-    """Return what two names have in common that a reader takes for the same."""
-    shown = name.replace("\ufe0f", "")
-    return "".join(c.casefold() if frozen.category(c) != "Cn" else c for c in shown)
+    """Return a comparison key that is equal for names that differ only in case or emoji style."""
+    visible = name.replace("\ufe0f", "")
+    return "".join(c.casefold() if frozen.category(c) != "Cn" else c for c in visible)
 
 
-def validate_name(what: str, name: str) -> str | None:
-    """Return why `name` cannot be shown to others, or None: 1 to `NAME_CHARS_MAX` visible characters."""
+def validate_name(label: str, name: str) -> str | None:
+    """Check that a name has 1 to `NAME_CHARS_MAX` visible characters in normal form.
+
+    Return an error message that starts with `label`, such as "nickname", or None if it is valid.
+    """
     if not 1 <= len(name) <= NAME_CHARS_MAX:
-        return f"{what} {name[:40]!r} has {len(name)} characters; allowed are 1 to {NAME_CHARS_MAX}"
-    if unseen := _UNSEEN.search(_PICTURES.sub("", name)):
-        return f"{what} {name!r} has a character that does not print, {unseen[0]!r}"
-    if typed_name(name) != name:
-        return f"{what} {name!r} is not in normal form"
+        return (
+            f"{label} {name[:40]!r} has {len(name)} characters; it must have 1 to {NAME_CHARS_MAX}"
+        )
+    if invisible := _INVISIBLE.search(_EMOJI_SEQUENCE.sub("", name)):
+        return f"{label} {name!r} contains the unprintable character {invisible[0]!r}"
+    if normalize_name(name) != name:
+        return f"{label} {name!r} is not in Unicode normal form (NFC)"
     if " ".join(name.split()) != name:
-        return f"{what} {name!r} begins, ends or is filled with spaces"
+        return f"{label} {name!r} has leading, trailing or repeated spaces"
     return None

@@ -1,8 +1,7 @@
-"""The operations of the player at this node, from submission to answer.
+"""Tracks the local player's operations from submission to result (PROTOCOL 11.8).
 
-One that was submitted waits here, is signed together with the others of the moment as one action,
-and is answered when a final block holds that action. Nothing else in a replica knows who waits for
-what (PROTOCOL 11.8).
+Submitted operations are queued and then signed together as one action. Their results are reported
+when a final block contains that action. No other part of the replica tracks submission tickets.
 """
 
 from bisect import bisect_right
@@ -14,8 +13,8 @@ from consensus.protocol.effects import ActionLogged
 from node.game.operations import weight
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.game.state import GameState
-from node.replica.batch_wait import GATHERED
-from node.replica.effects import Answer, Submission
+from node.replica.batch_wait import BATCH_SIZES
+from node.replica.effects import Submission, SubmissionResult
 from node.replica.membership import MEMBER_OPERATIONS, NextKeys
 from node.replica.mempool import (
     OPERATIONS_PER_ACTION_MAX,
@@ -27,154 +26,184 @@ from node.replica.mempool import (
 from node.replica.state import ChainContext, ChainState
 
 PREVIEWED_MAX = 16
-"""With more operations under way than a person has, the next ones are not tried here before they are
-signed: each costs as much as in a block. What cannot be done is then refused by the block."""
-WAITING_MAX = 65_536
-"""Operations of this node that wait for their action; a local caller is told when it is full."""
+"""Maximum number of in-flight operations for which new ones are checked locally before signing. A
+person never has more, and each check costs as much as execution in a block. Above this limit,
+invalid operations are refused by the block instead.
+"""
+QUEUED_MAX = 65_536
+"""Maximum number of queued operations. Further submissions are refused."""
 NO_TICKET = -1
-"""The ticket of an operation that the node itself submitted; it gets no answer."""
+"""Ticket of an operation that the node submits by itself. No result is reported for it."""
 
 
 class Outbox:
-    """See the module's text. `player` is the slot of this node's member, `tip` the newest state."""
+    """Queues the local player's operations, signs them as actions and reports their results.
 
-    def __init__(  # noqa: PLR0917  (the order is that of who signs, where, and what was signed)
+    In all methods, `player` is this node's member slot and `tip` is the state after the newest
+    block.
+    """
+
+    def __init__(  # noqa: PLR0917  # (ordered as signer, chain, then earlier actions)
         self,
         identity: Signer,
-        terms: ChainContext,
+        context: ChainContext,
         mempool: Mempool,
         final: ChainState,
         player: int | None,
         logged: Sequence[ActionLogged] = (),
     ) -> None:
-        """Go on with the journal's own actions that the final state does not hold."""
+        """Restore the actions in `logged` that the `final` state has not executed."""
         self._identity = identity
-        self._terms = terms
+        self._chain_context = context
         self._mempool = mempool
-        self.waiting: list[Submission] = []
-        """What waits to be signed."""
+        self.queued: list[Submission] = []
+        """Submissions that have not been signed yet."""
         self._signed: dict[int, Action] = {}
         self._tickets: dict[int, Sequence[int]] = {}
         self._preview: tuple[ChainState, GameState] | None = None
         self._last_seq = 0 if player is None else final.game.accounts[player].seq
         for record in logged:
             if record.seq > self._last_seq:
-                action = mempool.find(record.envelope, final.membership, trusted=True)
-                assert isinstance(action, Action), f"own action in the journal: {action}"
+                action = mempool.verify_and_add(record.envelope, final.membership, trusted=True)
+                assert isinstance(action, Action), f"invalid own action in the journal: {action}"
                 self._signed[action.seq] = action
         self._last_seq = max((self._last_seq, *self._signed))
-        # An action may have gone out under this number before a crash took its record.
-        self._unsure_seq = self._last_seq + 1
+        # An action with this number may have been sent before a crash lost its journal record.
+        self._in_doubt_seq = self._last_seq + 1
 
     @property
     def next_seq(self) -> int:
-        """The number behind the last one that this node knows to have used."""
+        """The sequence number after the last one that this node has a record of using."""
         return self._last_seq + 1
 
     @property
     def pending(self) -> tuple[AnyOperation, ...]:
-        """The operations that no final block holds."""
-        return self._behind(0)
+        """The local player's operations that are not yet in a final block."""
+        return self._operations_after(0)
 
-    def _behind(self, seq: int) -> tuple[AnyOperation, ...]:
-        """Return the operations that a state does not hold whose last own number is `seq`."""
-        signed = (one for own in self._signed.values() if own.seq > seq for one in own.operations)
-        return (*signed, *(submission.operation for submission in self.waiting))
+    def _operations_after(self, seq: int) -> tuple[AnyOperation, ...]:
+        """Return the operations of actions after number `seq`, followed by the queued ones."""
+        signed = (
+            operation
+            for action in self._signed.values()
+            if action.seq > seq
+            for operation in action.operations
+        )
+        return (*signed, *(submission.operation for submission in self.queued))
 
     def submit(
         self, batch: Sequence[Submission], player: int | None, tip: ChainState, time_ms: int
-    ) -> list[Answer]:
-        """Take operations; return the answers to those that are refused at once.
+    ) -> list[SubmissionResult]:
+        """Queue operations for signing, and return results for those refused immediately.
 
-        What a block of `time_ms` behind `tip` would refuse is, while few operations are under way.
+        While few operations are in flight, each is first tried on `tip` at block time `time_ms`,
+        and refused if it fails there.
         """
         if player is None:
-            return [Answer(one.ticket, 0, Receipt(ReceiptCode.STRANGER, (0,))) for one in batch]
-        # Once some were not tried, none is until they are final; the tip is another one by then.
-        if len(batch) + self._under_way() > PREVIEWED_MAX:
-            room = max(WAITING_MAX - len(self.waiting), 0)
-            self.waiting += batch[:room]
-            return [Answer(one.ticket, 0, Receipt(ReceiptCode.BLOCK_FULL)) for one in batch[room:]]
+            return [
+                SubmissionResult(submission.ticket, 0, Receipt(ReceiptCode.NOT_A_MEMBER, (0,)))
+                for submission in batch
+            ]
+        # After a skipped preview, none runs until those operations are final. The tip has changed
+        # by then, so the preview state is rebuilt.
+        if len(batch) + self._in_flight_count() > PREVIEWED_MAX:
+            capacity = max(QUEUED_MAX - len(self.queued), 0)
+            self.queued += batch[:capacity]
+            return [
+                SubmissionResult(submission.ticket, 0, Receipt(ReceiptCode.BLOCK_FULL))
+                for submission in batch[capacity:]
+            ]
         refused = []
         for submission in batch:
-            receipt = self._try(player, submission.operation, tip, time_ms)
+            receipt = self._dry_run(player, submission.operation, tip, time_ms)
             if receipt.code:
-                refused.append(Answer(submission.ticket, 0, receipt))
+                refused.append(SubmissionResult(submission.ticket, 0, receipt))
             else:
-                self.waiting.append(submission)
+                self.queued.append(submission)
         return refused
 
-    def say(self, operation: AnyOperation) -> None:
-        """Submit an operation of the node itself: nobody waits for its answer."""
-        self.waiting.append(Submission(NO_TICKET, operation))
+    def submit_internal(self, operation: AnyOperation) -> None:
+        """Queue an operation that the node generated itself, whose result is not reported."""
+        self.queued.append(Submission(NO_TICKET, operation))
 
-    def _under_way(self) -> int:
-        return sum(len(own.operations) for own in self._signed.values()) + len(self.waiting)
+    def _in_flight_count(self) -> int:
+        return sum(len(action.operations) for action in self._signed.values()) + len(self.queued)
 
-    def _try(self, player: int, operation: AnyOperation, tip: ChainState, time_ms: int) -> Receipt:
-        """Return what would become of an operation behind all others that wait here."""
+    def _dry_run(
+        self, player: int, operation: AnyOperation, tip: ChainState, time_ms: int
+    ) -> Receipt:
+        """Return the receipt that an operation would get after all in-flight operations."""
         if self._preview is None or self._preview[0] is not tip:
             self._preview = (tip, tip.game.fork())
-            for other in self._behind(tip.game.accounts[player].seq):
-                self._foresee(player, other, time_ms)
-        return self._foresee(player, operation, time_ms)
+            for other in self._operations_after(tip.game.accounts[player].seq):
+                self._apply_to_preview(player, other, time_ms)
+        return self._apply_to_preview(player, operation, time_ms)
 
-    def _foresee(self, player: int, operation: AnyOperation, time_ms: int) -> Receipt:
-        """Apply an operation to the preview as if it came alone in a block of this moment."""
-        assert self._preview is not None, "there is a preview"
+    def _apply_to_preview(self, player: int, operation: AnyOperation, time_ms: int) -> Receipt:
+        """Apply an operation to the preview state, as if it were alone in a block at `time_ms`."""
+        assert self._preview is not None, "the preview state must exist"
         if type(operation) in MEMBER_OPERATIONS:
-            return DONE  # the block decides: they are rare, and others may come first
+            # left to the block: these are rare, and other members' operations may come first
+            return DONE
         tip, game = self._preview
         game.begin_block(tip.height + 1, time_ms, tip.beacon.can_close())
         return game.apply(player, operation, 0)
 
     def may_sign(self, player: int, tip: ChainState) -> bool:
-        """Say whether no action is under way; else what waits gathers meanwhile.
+        """Return True if a new action can be signed because none is in flight.
 
-        One of some operations is under way until it is final: then those who wait for it say what
-        comes next, and all of that is one action again.
+        A large action counts as in flight until it is final. Its submitters send their next
+        operations at that point, and these again share one action.
         """
         if tip.is_sealed or self._last_seq > tip.game.accounts[player].seq:
             return False
-        if self._unsure_seq in self._signed:
-            return False  # it may have to be signed anew, and nothing is to overtake it
+        if self._in_doubt_seq in self._signed:
+            return False  # it may need to be signed again, and no later action may overtake it
         last = self._signed.get(self._last_seq)
-        return last is None or len(last.operations) not in GATHERED
+        return last is None or len(last.operations) not in BATCH_SIZES
 
     def sign(self, player: int, tip: ChainState, next_keys: NextKeys | None) -> Action:
-        """Sign what waits as one action, behind it `next_keys`, if there are any."""
-        # One place is for the next keys; what a block would refuse waits for the next one.
-        most = min(OPERATIONS_PER_ACTION_MAX - 1, self._terms.params.operations_per_block)
-        sums = [*accumulate([weight(submission.operation) for submission in self.waiting[:most]])]
-        taken = self.waiting[: bisect_right(sums, most) or 1]
-        del self.waiting[: len(taken)]
+        """Sign queued operations as one action, appending `next_keys` if it is given."""
+        # Reserve one operation for `next_keys`. Operations over the per-block limit stay queued.
+        limit = min(OPERATIONS_PER_ACTION_MAX - 1, self._chain_context.params.operations_per_block)
+        cumulative_weights = [
+            *accumulate([weight(submission.operation) for submission in self.queued[:limit]])
+        ]
+        batch = self.queued[: bisect_right(cumulative_weights, limit) or 1]
+        del self.queued[: len(batch)]
         if next_keys is not None:
-            taken.append(Submission(NO_TICKET, next_keys))
-        # A node that lost its journal learns its own last number from the chain.
+            batch.append(Submission(NO_TICKET, next_keys))
+        # A node that lost its journal takes its last sequence number from the chain.
         self._last_seq = max(self._last_seq, tip.game.accounts[player].seq) + 1
-        operations = [submission.operation for submission in taken]
-        chain_id = self._terms.chain_id
+        operations = [submission.operation for submission in batch]
+        chain_id = self._chain_context.chain_id
         action = sign_action(self._identity, chain_id, player, self._last_seq, operations)
-        self._tickets[action.seq] = [submission.ticket for submission in taken]
+        self._tickets[action.seq] = [submission.ticket for submission in batch]
         self._signed[action.seq] = action
         self._mempool.add(action)
         return action
 
-    def settle(
+    def on_finalized(
         self, height: int, seq: int, receipts: Sequence[Receipt], envelope: bytes
-    ) -> list[Answer]:
-        """Return what became of an action that is final, for those who wait.
+    ) -> list[SubmissionResult]:
+        """Return the results of the local player's operations in a finalized action.
 
-        Another one with the same number may have ousted it: one that a crash made this node forget, and
-        then it is signed anew (PROTOCOL 9.1), or else somebody else signs as this player.
+        The finalized action may differ from the one that this node signed with that number. If the
+        node may have lost such an action in a crash, the displaced operations are queued again
+        (PROTOCOL 9.1). Otherwise another device is signing as this player, and the operations are
+        refused.
         """
         signed, tickets = self._signed.pop(seq, None), self._tickets.pop(seq, ())
         if signed is not None and not signed.is_same(envelope):
-            if seq == self._unsure_seq:
-                self.waiting[:0] = map(Submission, tickets, signed.operations)
+            if seq == self._in_doubt_seq:
+                self.queued[:0] = map(Submission, tickets, signed.operations)
                 self._preview = None
                 return []
             height, receipts = 0, [Receipt(ReceiptCode.OTHER_DEVICE, (seq,))] * len(tickets)
-        # After a restart nobody waits for the answers.
-        answered = zip(tickets, receipts, strict=False)
-        return [Answer(one, height, receipt) for one, receipt in answered if one != NO_TICKET]
+        # Actions restored after a restart have no tickets, so they produce no results.
+        results = zip(tickets, receipts, strict=False)
+        return [
+            SubmissionResult(ticket, height, receipt)
+            for ticket, receipt in results
+            if ticket != NO_TICKET
+        ]

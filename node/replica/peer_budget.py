@@ -1,9 +1,9 @@
-"""What peers make this node do, and how much of it one of them may (PROTOCOL 8).
+"""Per-peer work budget: limits the CPU time that each peer can consume (PROTOCOL 8).
 
-Each message is charged for what it took here: signatures that were verified, blocks that were read,
-bytes that came and that were made for an answer. A slow or busy machine measures itself what a message
-takes, and charges that if it is more. Whoever has used up its allowance waits, and what it
-says with it, in order; nothing of it is lost, so a peer that catches up honestly is only slowed down.
+Each message is charged to its sender for the signatures verified, the blocks read, and the bytes
+received and sent in response. If handling it takes longer than that estimate, as on a slow or busy
+machine, the measured time is charged instead. A peer that exceeds its budget has its messages
+postponed and handled later in order. An honest peer that is catching up is thus only slowed down.
 """
 
 from collections import deque
@@ -15,134 +15,143 @@ from consensus.protocol.validators import faults_tolerated
 from consensus.simplex.chain import LoadBlock
 from node.replica.effects import PeerId
 
-# Processor time on one core of a rented server, in microseconds: `python -m bench.messages`.
+# CPU time on one core of a rented server, in microseconds, from `python -m bench.messages`.
 MESSAGE_US = 60
-"""Any message: its link, its parsing, and a look at what it is about."""
+"""Base cost of any message: receiving, parsing and dispatching it."""
 SIGNATURE_US = 180
-"""One Ed25519 verification."""
+"""Cost of one Ed25519 signature verification."""
 BLOCK_US = 25
-"""One block that is put into an answer."""
+"""Cost of adding one block to a response."""
 READ_US = 90
-"""The same block, if it has to come from the store, where its row is checked."""
+"""Additional cost of reading a block from the store and verifying its row hash."""
 KIB_US = 8
-"""1 KiB that is parsed, or read, encoded and encrypted."""
-KIB_OF_STATE_US = 40
-"""1 KiB of a state, cut into leaves with their paths."""
-KIB_OF_JUNK_US = 40
-"""1 KiB that is no message, at its worst."""
+"""Cost of parsing 1 KiB, or of reading, encoding and encrypting it."""
+STATE_KIB_US = 40
+"""Cost of serving 1 KiB of a snapshot as leaves with Merkle paths."""
+MALFORMED_KIB_US = 40
+"""Worst-case cost of rejecting 1 KiB of malformed data."""
 
-THIRD = 3
-"""So much of a node's time is for as many peers as may cheat together: with what links and disk add to
-it, which nobody can measure for each message, the others have more than half."""
+COALITION_TIME_DIVISOR = 3
+"""The largest tolerated coalition of Byzantine peers may use one third of a node's time. Network
+and disk overhead cannot be measured per message and comes on top, which still leaves more than half
+for the other peers.
+"""
 BURST_MS = 250
-"""What a peer has not used in so long is still its own."""
-WAITING_FRAMES_MAX = 256
-"""Of one peer: more than a runtime hands over that leaves alone who waits. Further ones are dropped."""
+"""A peer can save up unused budget for this long."""
+POSTPONED_FRAMES_MAX = 256
+"""Maximum postponed frames per peer; further frames are dropped. A runtime that stops reading from
+a postponed peer never reaches this limit.
+"""
 
 Frames: TypeAlias = Sequence[tuple[PeerId, bytes]]
 
 
 class Stopwatch:
-    """Says what a message took on this machine: its price at least."""
+    """Measures the time spent on a message, with its estimated cost as the lower bound."""
 
     __slots__ = ("read_ns",)
 
     def __init__(self, read_ns: Callable[[], int] = lambda: 0) -> None:
-        """Measure by this clock; without one the prices alone count."""
+        """Use `read_ns` as the clock. With the default, only the estimated costs are charged."""
         self.read_ns = read_ns
 
-    def took_us(self, since_ns: int, price_us: int) -> int:
-        """Return what it took that began at this reading."""
-        return max(price_us, (self.read_ns() - since_ns) // 1_000)
+    def elapsed_us(self, since_ns: int, estimate_us: int) -> int:
+        """Return the microseconds since the reading `since_ns`, but at least `estimate_us`."""
+        return max(estimate_us, (self.read_ns() - since_ns) // 1_000)
 
 
 class PeerBudget:
-    """Measures the work for each peer's messages, and says whose turn it is."""
+    """Charges each peer for the work that it causes, and postpones peers that are over budget."""
 
     __slots__ = (
+        "_cost_multiplier",
         "_load_block",
-        "_paid_us",
-        "_shares",
+        "_spent_until_us",
         "_stopwatch",
         "_verify",
-        "done_us",
-        "waiting",
+        "postponed",
+        "total_us",
     )
 
     def __init__(self, verify: Verify, load_block: LoadBlock, stopwatch: Stopwatch) -> None:
-        """Measure what is done with these; nothing was yet."""
+        """Wrap `verify` and `load_block` so that their cost is charged to the current peer."""
         self._stopwatch = stopwatch
         self._verify = verify
         self._load_block = load_block
-        self._paid_us: dict[int, int] = {}  # until when a peer has had its share, monotonic
-        self.count_members(0)
-        self.done_us = 0
-        """All work so far, whoever asked for it."""
-        self.waiting: dict[int, deque[bytes]] = {}
-        """What peers have said that used up their allowance."""
+        self._spent_until_us: dict[
+            int, int
+        ] = {}  # peer -> monotonic time until which its budget is spent
+        self.set_member_count(0)
+        self.total_us = 0
+        """Total estimated cost of all work so far, for all peers."""
+        self.postponed: dict[int, deque[bytes]] = {}
+        """The postponed frames of each peer that has exceeded its budget."""
 
     def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
-        """Verify a signature."""
-        self.done_us += SIGNATURE_US
+        """Verify a signature and record the cost."""
+        self.total_us += SIGNATURE_US
         return self._verify(key, message, signature)
 
-    def load_block(self, wanted: bytes) -> tuple[bytes, bytes, bytes] | None:
-        """Read a block from the store."""
-        found = self._load_block(wanted)
-        self.done_us += READ_US
-        if found is not None:
-            self.done_us += sum(map(len, found)) * KIB_US >> 10
-        return found
+    def load_block(self, block_hash: bytes) -> tuple[bytes, bytes, bytes] | None:
+        """Read a block from the store by hash and record the cost."""
+        block = self._load_block(block_hash)
+        self.total_us += READ_US
+        if block is not None:
+            self.total_us += sum(map(len, block)) * KIB_US >> 10
+        return block
 
-    def serve_blocks(self, count: int) -> None:
-        """Count blocks that somebody asks for."""
-        self.done_us += count * BLOCK_US
+    def charge_blocks(self, count: int) -> None:
+        """Record the cost of serving `count` blocks to a peer."""
+        self.total_us += count * BLOCK_US
 
-    def serve_state(self, answer: bytes) -> None:
-        """Count an answer with parts of a state."""
-        self.done_us += len(answer) * KIB_OF_STATE_US >> 10
+    def charge_state(self, response: bytes) -> None:
+        """Record the cost of building a state sync response."""
+        self.total_us += len(response) * STATE_KIB_US >> 10
 
-    def refuse(self, frame: bytes) -> None:
-        """Count what could not be parsed."""
-        self.done_us += len(frame) * KIB_OF_JUNK_US >> 10
+    def charge_malformed(self, frame: bytes) -> None:
+        """Record the cost of rejecting a malformed frame."""
+        self.total_us += len(frame) * MALFORMED_KIB_US >> 10
 
-    def send(self, peer: int, frame: bytes) -> None:
-        """Charge a peer for what is said to it alone, whether it asked or needs help."""
+    def charge_send(self, peer: int, frame: bytes) -> None:
+        """Charge a peer for a frame sent only to it, whether requested or sent as catch-up."""
         work_us = MESSAGE_US + (len(frame) * KIB_US >> 10)
-        self.done_us += work_us
-        self._paid_us[peer] = self._paid_us.get(peer, 0) + work_us * self._shares
+        self.total_us += work_us
+        self._spent_until_us[peer] = (
+            self._spent_until_us.get(peer, 0) + work_us * self._cost_multiplier
+        )
 
-    def count_members(self, members: int) -> None:
-        """Take note of how many belong to the table: all who may cheat get a third of the time."""
-        self._shares = THIRD * max(1, faults_tolerated(members))
+    def set_member_count(self, members: int) -> None:
+        """Resize the budgets so that a Byzantine coalition gets at most a third of the time."""
+        self._cost_multiplier = COALITION_TIME_DIVISOR * max(1, faults_tolerated(members))
 
-    def turns(self, batch: Frames, now_ms: int) -> Iterator[tuple[PeerId, bytes]]:
-        """Yield what may be handled now, first what has waited; its handling is charged to its sender.
+    def schedule(self, batch: Frames, now_ms: int) -> Iterator[tuple[PeerId, bytes]]:
+        """Yield the frames that may be handled now, previously postponed frames first.
 
-        A message is charged when it is done, so a peer may owe for one.
+        The work that the caller does before it requests the next frame is charged to the sender.
+        The charge comes afterwards, so a peer can overdraw its budget by one message.
         """
-        now_us, paid_us = now_ms * 1_000, self._paid_us
-        for peer, frame in (*self._released(now_us), *batch) if self.waiting else batch:
-            if paid_us.get(peer, 0) > now_us:
-                waiting = self.waiting.setdefault(peer, deque())
-                if len(waiting) < WAITING_FRAMES_MAX:
-                    waiting.append(frame)
+        now_us, spent_until_us = now_ms * 1_000, self._spent_until_us
+        for peer, frame in (*self._release(now_us), *batch) if self.postponed else batch:
+            if spent_until_us.get(peer, 0) > now_us:
+                queue = self.postponed.setdefault(peer, deque())
+                if len(queue) < POSTPONED_FRAMES_MAX:
+                    queue.append(frame)
                 continue
-            before_us, since_ns = self.done_us, self._stopwatch.read_ns()
+            before_us, since_ns = self.total_us, self._stopwatch.read_ns()
             yield peer, frame
-            self.done_us += MESSAGE_US + (len(frame) * KIB_US >> 10)
-            work_us = self._stopwatch.took_us(since_ns, self.done_us - before_us)
-            since_us = max(paid_us.get(peer, 0), now_us - BURST_MS * 1_000)
-            paid_us[peer] = since_us + work_us * self._shares
+            self.total_us += MESSAGE_US + (len(frame) * KIB_US >> 10)
+            work_us = self._stopwatch.elapsed_us(since_ns, self.total_us - before_us)
+            since_us = max(spent_until_us.get(peer, 0), now_us - BURST_MS * 1_000)
+            spent_until_us[peer] = since_us + work_us * self._cost_multiplier
 
-    def _released(self, now_us: int) -> Frames:
-        """Return what those have said who need not wait any more, or not for all of it."""
-        due = [peer for peer in self.waiting if self._paid_us[peer] <= now_us]
-        return [(PeerId(peer), frame) for peer in due for frame in self.waiting.pop(peer)]
+    def _release(self, now_us: int) -> Frames:
+        """Remove and return the postponed frames of peers whose budget has recovered."""
+        due = [peer for peer in self.postponed if self._spent_until_us[peer] <= now_us]
+        return [(PeerId(peer), frame) for peer in due for frame in self.postponed.pop(peer)]
 
     @property
     def deadline_ms(self) -> int | None:
-        """When the next one that waits has its turn, monotonic milliseconds."""
-        if not self.waiting:
+        """Monotonic time at which the next postponed peer may be served, or None."""
+        if not self.postponed:
             return None
-        return min(-(-self._paid_us[peer] // 1_000) for peer in self.waiting)
+        return min(-(-self._spent_until_us[peer] // 1_000) for peer in self.postponed)

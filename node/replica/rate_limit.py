@@ -1,29 +1,31 @@
-"""How often something may happen: a token bucket."""
+"""Token bucket rate limiter."""
 
 _MILLI = 1_000
 
 
 class TokenBucket:
-    """Lets `per_second` things pass in a second, and `burst` at once after a quiet time."""
+    """Rate limiter that refills at `per_second` tokens per second and holds up to `burst`."""
 
-    __slots__ = ("_at_ms", "_burst", "_level", "per_second")
+    __slots__ = ("_burst", "_level", "_updated_ms", "per_second")
 
     def __init__(self, per_second: int, burst: int) -> None:
-        """Start full."""
-        assert 0 < per_second <= burst, f"{per_second} a second, {burst} at once"
+        """Create a full bucket."""
+        assert 0 < per_second <= burst, f"need 0 < per_second ({per_second}) <= burst ({burst})"
         self.per_second = per_second
         self._burst = burst * _MILLI
-        self._level = self._burst  # in thousandths of a token: one millisecond brings whole ones
-        self._at_ms = 0
+        self._level = self._burst  # in thousandths of a token, so each millisecond adds an integer
+        self._updated_ms = 0
 
     def take(self, count: int, now_ms: int) -> int:
-        """Let `count` <= `burst` things pass and return 0, or return the ms to wait, taking none.
+        """Take `count` tokens and return 0, or take none and return the milliseconds to wait.
 
-        `now_ms` is a monotonic time.
+        `count` must not exceed `burst`. `now_ms` is a monotonic time.
         """
-        assert 0 <= count * _MILLI <= self._burst, f"{count} at once"
-        self._level = min(self._burst, self._level + max(0, now_ms - self._at_ms) * self.per_second)
-        self._at_ms = now_ms
+        assert 0 <= count * _MILLI <= self._burst, f"cannot take {count} tokens at once"
+        self._level = min(
+            self._burst, self._level + max(0, now_ms - self._updated_ms) * self.per_second
+        )
+        self._updated_ms = now_ms
         missing = count * _MILLI - self._level
         if missing > 0:
             return -(-missing // self.per_second)
@@ -31,5 +33,5 @@ class TokenBucket:
         return 0
 
     def level(self) -> int:
-        """Return the things that might pass at once, as of the last `take`."""
+        """Return the number of whole tokens available after the last call to `take`."""
         return self._level // _MILLI

@@ -1,7 +1,7 @@
-"""The replicated state of a table after one block, its roots and leaves (PROTOCOL 12.1).
+"""The replicated state of a table after a block, and its Merkle commitments (PROTOCOL 12.1).
 
-Four trees, members, accounts, sessions and beacon, and one leaf for the chain stand under the state
-root. `execution.py` says how a block leads from one state to the next.
+The state root commits to one chain leaf and four Merkle trees: members, accounts, sessions and
+beacon. `execution.py` defines how a block transforms one state into the next.
 """
 
 from collections.abc import Mapping
@@ -24,7 +24,7 @@ from consensus.encoding import (
     digest,
     encode,
     encode_array,
-    encode_common,
+    encode_cached,
     encode_uint,
 )
 from consensus.protocol.messages import BlockFlag
@@ -35,15 +35,15 @@ from node.game.state import GameState
 from node.replica.membership import EPOCH_MS_MIN, Membership
 
 NO_SESSION = -1
-"""What is due is no game's."""
+"""Session slot that marks a deadline as the end of the epoch rather than a game timer."""
 RECEIPTS_PER_LEAF = 64
-"""One leaf of the receipts tree: small enough for a proof, large enough to hash rarely."""
-_PLAIN = BlockFlag.PLAIN  # asked for in every step, and a member of an Enum is found slowly
+"""Receipts per leaf of the receipts tree. This keeps proofs small and the number of hashes low."""
+_PLAIN = BlockFlag.PLAIN  # checked in every step, and Enum attribute access is slow
 
 
 @dataclass(frozen=True, slots=True)
 class RollRecord:
-    """A settled roll with what recomputes its seed: an encoded proof of the beacon."""
+    """A settled roll with the encoded beacon proof from which its seed can be recomputed."""
 
     session: int
     number: int
@@ -51,10 +51,11 @@ class RollRecord:
 
 
 class BlockPosition(Record, frozen=True):
-    """Where on the chain a state stands.
+    """The height, view, time and flags of the block that produced a state.
 
-    `leader_seed` orders the leaders of the epoch in which the block was made: the chain id, later
-    the hash of the block that sealed the epoch before. After a SEAL the membership is of the next.
+    `leader_seed` determines the leader order in the block's epoch. It is the chain id in epoch 0,
+    and afterwards the hash of the previous epoch's last block. In the state after a seal, the
+    membership already belongs to the next epoch.
     """
 
     height: Uint
@@ -65,14 +66,14 @@ class BlockPosition(Record, frozen=True):
 
 
 class ChainState(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything replicated, after one block."""
+    """The complete replicated state of a table after one block."""
 
-    place: BlockPosition
+    position: BlockPosition
     game: GameState
     beacon: BeaconState
     membership: Membership
     closed: dict[int, tuple[int, ...]]
-    """Sessions that wait for each beacon roll."""
+    """Maps each pending beacon roll to the slots of the sessions that are waiting for it."""
     root: Digest
     receipts_root: Digest
     result: BlockResult
@@ -80,45 +81,51 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def height(self) -> int:
-        """The height of the block."""
-        return self.place.height
+        """The height of the block that produced this state."""
+        return self.position.height
 
     @property
     def time_ms(self) -> int:
-        """The agreed time of the block."""
-        return self.place.time_ms
+        """The timestamp of the block that produced this state."""
+        return self.position.time_ms
 
     @property
     def is_sealed(self) -> bool:
-        """Whether the epoch ends here: only tails may follow in it."""
-        return self.place.flags != _PLAIN
+        """True if the epoch has ended, so that only empty tail blocks may follow in it."""
+        return self.position.flags != _PLAIN
 
     def next_due(self) -> tuple[int, int] | None:
-        """Return agreed time and session of the next timer, `NO_SESSION` if the epoch ends then.
+        """Return the block time and session slot of the next timer to expire, or None.
 
-        A timer that could do nothing yet is none: whoever said that it is due would be refused, in a
-        block, and could say so again. The block that changes this brings it back.
+        The slot is `NO_SESSION` if the deadline is the end of the epoch. Timers that cannot take
+        effect yet are omitted, because validators would keep submitting ticks that blocks refuse.
+        Such a timer reappears after the block that removes the obstacle.
         """
-        is_changing = voters_change(self.game, self.beacon, self.membership, self.time_ms)
-        due = self.game.due(can_close=self.beacon.can_close() and not is_changing)
-        if self.is_sealed or self.closed or not self.membership.differs:
+        is_change_due = is_validator_change_due(
+            self.game, self.beacon, self.membership, self.time_ms
+        )
+        due = self.game.due(can_close=self.beacon.can_close() and not is_change_due)
+        if self.is_sealed or self.closed or not self.membership.next_set_differs:
             return due
-        change_ms = self.membership.began_ms + EPOCH_MS_MIN
+        change_ms = self.membership.start_ms + EPOCH_MS_MIN
         return due if due is not None and due[0] <= change_ms else (change_ms, NO_SESSION)
 
 
-def voters_change(
+def is_validator_change_due(
     game: GameState, beacon: BeaconState, membership: Membership, time_ms: int
 ) -> bool:
-    """Say whether the voters have to change; who bets, or saw dice, plays in the epoch."""
+    """Return True if the validator set must change, so that the epoch has to end.
+
+    An epoch with bets or past rolls first runs for its minimum duration.
+    """
     in_play = game.has_bets() or beacon.next_roll > 0
-    return membership.is_changing(time_ms, in_play=in_play)
+    return membership.is_change_due(time_ms, in_play=in_play)
 
 
 class Snapshot(Record, frozen=True):
-    """A whole state as its leaves."""
+    """A complete replicated state, stored as the leaves of its Merkle trees."""
 
-    place: BlockPosition
+    position: BlockPosition
     closed: tuple[tuple[Uint, tuple[Uint, ...]], ...]
     game: GameLeaves
     membership: tuple[bytes, ...]
@@ -127,31 +134,34 @@ class Snapshot(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ChainContext:
-    """What all states of a table have in common: its chain, terms and signature scheme."""
+    """The chain id, table parameters and signature verifier shared by all states of a table."""
 
     chain_id: Digest
     params: GameParams
     verify: Verify
 
     def beacon_context(self, membership: Membership) -> BeaconContext:
-        """Return the context of the membership's epoch; its leader order is nobody's concern."""
+        """Return the beacon context for the membership's epoch.
+
+        Leader order is irrelevant to it.
+        """
         validators = membership.validators(self.chain_id)
         return BeaconContext(self.chain_id, membership.epoch, validators, self.verify)
 
 
-def genesis_state(terms: ChainContext, membership: Membership) -> ChainState:
-    """Return the state before the first block; it has no header and proves nothing yet."""
-    place = BlockPosition(0, 0, 0, BlockFlag.PLAIN, terms.chain_id)
-    game = GameState.genesis(terms.params, len(membership.members))
-    beacon = BeaconState.genesis(terms.beacon_context(membership))
-    return _idle_state(place, {}, game, membership, beacon)
+def genesis_state(context: ChainContext, membership: Membership) -> ChainState:
+    """Return the state before the first block. No header commits to it."""
+    position = BlockPosition(0, 0, 0, BlockFlag.PLAIN, context.chain_id)
+    game = GameState.genesis(context.params, len(membership.members))
+    beacon = BeaconState.genesis(context.beacon_context(membership))
+    return _state_without_result(position, {}, game, membership, beacon)
 
 
 def encode_snapshot(state: ChainState) -> bytes:
-    """Return the state of a final block, for the journal."""
+    """Encode the state of a final block as a snapshot for the journal."""
     return encode(
         Snapshot(
-            state.place,
+            state.position,
             tuple(state.closed.items()),
             state.game.leaves(),
             state.membership.leaves(),
@@ -160,36 +170,36 @@ def encode_snapshot(state: ChainState) -> bytes:
     )
 
 
-def decode_snapshot(data: bytes, terms: ChainContext) -> ChainState:
-    """Return the state of a snapshot; raises `DecodeError`."""
+def decode_snapshot(data: bytes, context: ChainContext) -> ChainState:
+    """Rebuild a state from an encoded snapshot. Raises `DecodeError` if it is invalid."""
     record = decode_as(data, Snapshot)
     membership = Membership.from_leaves(record.membership)
-    context = terms.beacon_context(membership)
-    return _idle_state(
-        record.place,
+    beacon_context = context.beacon_context(membership)
+    return _state_without_result(
+        record.position,
         dict(record.closed),
-        GameState.from_leaves(terms.params, record.game),
+        GameState.from_leaves(context.params, record.game),
         membership,
-        BeaconState.from_leaves(context, record.beacon),
+        BeaconState.from_leaves(beacon_context, record.beacon),
     )
 
 
-def _idle_state(
-    place: BlockPosition,
+def _state_without_result(
+    position: BlockPosition,
     closed: dict[int, tuple[int, ...]],
     game: GameState,
     membership: Membership,
     beacon: BeaconState,
 ) -> ChainState:
-    """Return a state whose block's results are not at hand."""
-    result = BlockResult(place.height, place.time_ms, (), (), ())
+    """Assemble a state with an empty block result, for when the real one is not available."""
+    result = BlockResult(position.height, position.time_ms, (), (), ())
     return ChainState(
-        place=place,
+        position=position,
         game=game,
         beacon=beacon,
         membership=membership,
         closed=closed,
-        root=state_roots(place, closed, game, membership, beacon).root(),
+        root=state_roots(position, closed, game, membership, beacon).root(),
         receipts_root=receipts_root(result),
         result=result,
         rolls=(),
@@ -197,24 +207,24 @@ def _idle_state(
 
 
 def open_epoch(state: ChainState, seal: Digest) -> ChainState:
-    """Return the state behind the block `seal` as the next epoch begins on it, at view 0."""
-    place = BlockPosition(state.height, 0, state.time_ms, BlockFlag.PLAIN, seal)
-    return replace(state, place=place)
+    """Return the initial state of the next epoch, with the block `seal` as its view 0."""
+    position = BlockPosition(state.height, 0, state.time_ms, BlockFlag.PLAIN, seal)
+    return replace(state, position=position)
 
 
-def tail_of(sealed: ChainState, view: int, time_ms: int) -> ChainState:
-    """Return the state of an empty block behind a seal: that of the seal, root included."""
-    place = BlockPosition(
-        sealed.height + 1, view, time_ms, BlockFlag.TAIL, sealed.place.leader_seed
+def tail_state(sealed: ChainState, view: int, time_ms: int) -> ChainState:
+    """Return the state after a tail block, which keeps the contents and root of the seal."""
+    position = BlockPosition(
+        sealed.height + 1, view, time_ms, BlockFlag.TAIL, sealed.position.leader_seed
     )
-    result = BlockResult(place.height, time_ms, (), (), ())
+    result = BlockResult(position.height, time_ms, (), (), ())
     return replace(
-        sealed, place=place, result=result, receipts_root=receipts_root(result), rolls=()
+        sealed, position=position, result=result, receipts_root=receipts_root(result), rolls=()
     )
 
 
 class StateRoots(Record, frozen=True):
-    """What the state root is the hash of: the digest of the chain leaf, then four trees."""
+    """The five inputs of the state root: the chain leaf's digest and the roots of four trees."""
 
     chain: Bytes32
     members: Bytes32
@@ -223,22 +233,22 @@ class StateRoots(Record, frozen=True):
     beacon: Bytes32
 
     def root(self) -> Digest:
-        """Return the root over everything replicated (PROTOCOL 12.1)."""
+        """Return the state root, which commits to the whole replicated state (PROTOCOL 12.1)."""
         return digest(
             "state", self.chain + self.members + self.accounts + self.sessions + self.beacon
         )
 
 
 def state_roots(
-    place: BlockPosition,
+    position: BlockPosition,
     closed: Mapping[int, tuple[int, ...]],
     game: GameState,
     membership: Membership,
     beacon: BeaconState,
 ) -> StateRoots:
-    """Return the roots of a state from its parts."""
+    """Compute the five inputs of the state root from the components of a state."""
     return StateRoots(
-        chain_digest(chain_leaf(place, closed, game)),
+        chain_digest(chain_leaf(position, closed, game)),
         membership.root(),
         game.accounts_root(),
         game.sessions_root(),
@@ -247,28 +257,33 @@ def state_roots(
 
 
 def chain_digest(leaf: bytes) -> Digest:
-    """Return the digest of the chain leaf, which stands beside the roots of the trees."""
+    """Return the hash of the chain leaf, which is one of the inputs of the state root."""
     return digest("state/chain", leaf)
 
 
 def chain_leaf(
-    place: BlockPosition, closed: Mapping[int, tuple[int, ...]], game: GameState
+    position: BlockPosition, closed: Mapping[int, tuple[int, ...]], game: GameState
 ) -> bytes:
-    """Return the leaf of the chain: its place, which games wait for which roll, the treasury."""
-    return encode((place, tuple(closed.items()), game.leaf()))
+    """Encode the chain leaf: the block's position, the sessions awaiting dice, and the bank."""
+    return encode((position, tuple(closed.items()), game.leaf()))
 
 
-def chain_parts(
+def decode_chain_leaf(
     leaf: bytes,
 ) -> tuple[BlockPosition, tuple[tuple[int, tuple[int, ...]], ...], bytes]:
-    """Return place, waiting games and treasury of a chain leaf; raises `DecodeError`."""
+    """Decode a chain leaf into the block's position, the sessions awaiting dice, and the bank.
+
+    Raises:
+        DecodeError: The leaf is malformed.
+    """
     return decode_as(leaf, tuple[BlockPosition, tuple[tuple[Uint, tuple[Uint, ...]], ...], bytes])
 
 
 class ActionReceipts(Record, frozen=True):
-    """Receipts of one action, as a leaf holds them.
+    """A leaf of the receipts tree, with consecutive receipts of one action.
 
-    The first is of the operation at `index` in the block, and at `start` in the action.
+    The first receipt belongs to the operation at position `index` in the block and at position
+    `start` in the action.
     """
 
     player: Uint
@@ -279,20 +294,24 @@ class ActionReceipts(Record, frozen=True):
 
 
 def receipts_root(result: BlockResult) -> Digest:
-    """Return the Merkle root over `receipt_leaves`."""
+    """Return the Merkle root of a block's receipts tree."""
     return merkle_root(receipt_leaves(result))
 
 
 def receipt_leaves(result: BlockResult) -> list[bytes]:
-    """Return receipts, 64 to a leaf (`ActionReceipts`), then what each roll settled, then a seal's next voters."""
+    """Return the leaves of a block's receipts tree.
+
+    The leaves are the operation receipts in groups of up to 64 (`ActionReceipts`), then the result
+    of each roll, and in a seal the keys of the next validators.
+    """
     leaves, index = [], 0
     for player, seq, receipts in result.actions:
-        named = (encode_uint(player), encode_uint(seq))
-        encoded = [*map(encode_common, receipts)]
+        action_id = (encode_uint(player), encode_uint(seq))
+        encoded = [*map(encode_cached, receipts)]
         for start in range(0, len(receipts), RECEIPTS_PER_LEAF):
-            part = encode_array(encoded[start : start + RECEIPTS_PER_LEAF])
-            places = (encode_uint(index + start), encode_uint(start))
-            leaves.append(encode_array((*named, *places, part)))
+            group = encode_array(encoded[start : start + RECEIPTS_PER_LEAF])
+            offsets = (encode_uint(index + start), encode_uint(start))
+            leaves.append(encode_array((*action_id, *offsets, group)))
         index += len(receipts)
     leaves += map(encode, result.rolls)
     if result.voters:

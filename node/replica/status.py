@@ -1,4 +1,4 @@
-"""Where one node stands, for whoever asks why nothing moves (PROTOCOL 10)."""
+"""Status of a replica, used to diagnose why a table has stalled (PROTOCOL 10)."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,30 +11,39 @@ from node.replica.state import ChainState
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaStatus:
-    """One node as it stands.
+    """A point-in-time summary of one node's consensus, state sync and dice progress.
 
-    `muted` says why this node votes no more, `floor` up to which view it does not, None while it asks.
-    `fetched` is the height of the state that is fetched, 0 before one is proven, and how many leaves
-    of it are here. `rolls` are closed and not opened here. `accused` are members against whom a proof is
-    here that no final block holds. `up` says whether a member is linked, if that is known.
+    Attributes:
+        halted: The reason why the engine halted, or "".
+        disabled_reason: The reason why this node has stopped voting, or "".
+        floor: The view up to which this node must not vote, or None while it is still determining
+            that from its peers.
+        progress: The progress of the consensus engine.
+        state_sync: During state sync, the target height and the number of leaves downloaded. The
+            height is 0 until a target is proven final.
+        rolls: The closed rolls whose secrets this node has not yet reconstructed.
+        final: The state after the newest final block.
+        accused: The offences for which this node has evidence that is not in a final block, by
+            member slot.
+        is_connected: Returns True if this node has a link to a slot. None if unknown.
     """
 
     halted: str
-    muted: str
+    disabled_reason: str
     floor: int | None
-    standing: EngineProgress
-    fetched: tuple[int, int] | None = None
+    progress: EngineProgress
+    state_sync: tuple[int, int] | None = None
     rolls: tuple[RollWaiting, ...]
     final: ChainState
     accused: Mapping[int, OffenceKind]
-    up: Callable[[int], bool] | None = None
+    is_connected: Callable[[int], bool] | None = None
 
     @property
-    def voters(self) -> tuple[int, ...]:
-        """Slots by validator index."""
-        return self.final.membership.voters
+    def validator_slots(self) -> tuple[int, ...]:
+        """The member slot of each validator, in validator index order."""
+        return self.final.membership.validator_slots
 
     @property
     def names(self) -> Sequence[str]:
-        """Nicknames by slot."""
+        """The nickname of each member, in slot order."""
         return [member.nickname for member in self.final.membership.members]

@@ -1,4 +1,7 @@
-"""The table's agreed timers, said by one voter at a time so that one tick is enough (PROTOCOL 12.4)."""
+"""Submit the operations that fire expired game timers (PROTOCOL 12.4).
+
+Validators take turns, so that one tick per timer is normally enough.
+"""
 
 from consensus.protocol.effects import Now
 from consensus.protocol.timing import Timing, earliest
@@ -7,63 +10,79 @@ from node.replica.membership import Membership, SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.state import NO_SESSION, ChainState
 
-LOOK_MS = 50
-"""The timers of all games are looked through so soon after a block, and no oftener however fast blocks come."""
+SCAN_INTERVAL_MS = 50
+"""The game timers are scanned within this time after a block, and at most once per interval."""
 
 
 class TableTimers:
-    """See the module's text."""
+    """Decides when this node submits a tick, ends an epoch or asks to become a validator again."""
 
     def __init__(self) -> None:
-        """Begin with nothing said."""
-        self._said: tuple[int, AnyOperation] | None = None  # at which height what
-        self._back_in = -1  # the epoch in which this node asked for the vote that it had
-        # What is due in which state: asked for in every step, while few of them have another one.
+        """Start with no operation submitted and no timer known."""
+        # the last operation and the final height at that time
+        self._submitted: tuple[int, AnyOperation] | None = None
+        self._vote_request_epoch = -1  # the epoch in which this node last asked to vote again
+        # The next timer is cached per final state, because most steps do not change that state.
         self._final: ChainState | None = None
         self._due: tuple[int, int] | None = None
-        self._look_ms = 0
+        self._next_scan_ms = 0
         self.deadline_ms: int | None = None
-        """When `announce` may have something to say, monotonic milliseconds."""
+        """Monotonic time at which `due_operation` must be called again, or None."""
 
     def schedule_check(self, now: Now) -> None:
-        """Take note that a block is final: it may have started a timer, and nothing else need follow."""
-        self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + LOOK_MS)
+        """Schedule a timer scan after a final block, which may have started a timer.
 
-    def announce(
-        self, final: ChainState, voter: int | None, timing: Timing, now: Now
+        Without it, the timer would be overlooked if no further input arrived.
+        """
+        self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + SCAN_INTERVAL_MS)
+
+    def due_operation(
+        self, final: ChainState, validator_slot: int | None, timing: Timing, now: Now
     ) -> AnyOperation | None:
-        """Return what is to be said now of the timer that is due next, once a block.
+        """Return the operation that fires an expired timer, if it is this node's turn to send it.
 
-        `voter` is the slot of this node's member, None if it has no vote: then others say it.
+        The same operation is returned at most once per final block. `validator_slot` is this node's
+        member slot, or None for a follower, which leaves timers to the validators.
         """
         self.deadline_ms = None
         if self._final is not final:
-            if now.mono_ms < self._look_ms:
-                self.deadline_ms = self._look_ms
+            if now.mono_ms < self._next_scan_ms:
+                self.deadline_ms = self._next_scan_ms
                 return None
-            self._final, self._due, self._look_ms = final, final.next_due(), now.mono_ms + LOOK_MS
-        if self._due is None or voter is None:
+            self._final, self._due, self._next_scan_ms = (
+                final,
+                final.next_due(),
+                now.mono_ms + SCAN_INTERVAL_MS,
+            )
+        if self._due is None or validator_slot is None:
             return None
-        (due_ms, session), voters = self._due, final.membership.voters
-        turn = (voters.index(voter) - final.height) % len(voters)
+        (due_ms, session), validator_slots = self._due, final.membership.validator_slots
+        turn = (validator_slots.index(validator_slot) - final.height) % len(validator_slots)
         wait_ms = due_ms + 2 * turn * timing.delta_ms - timing.table_clock(now)
         if wait_ms > 0:
             self.deadline_ms = now.mono_ms + wait_ms
             return None
-        # When the voters are due to change, the next block changes them, whatever is in it. Whoever
-        # wishes again what it wished before makes such a block, and changes nothing else.
-        wish = final.membership.members[voter].wants
-        operation = SetVote(wish) if session == NO_SESSION else Tick(session)
-        if self._said == (final.height, operation):
+        # When a validator change is due, any block ends the epoch. Repeating this member's current
+        # vote setting triggers a block and changes nothing else.
+        wants_vote = final.membership.members[validator_slot].wants_vote
+        operation = SetVote(wants_vote) if session == NO_SESSION else Tick(session)
+        if self._submitted == (final.height, operation):
             return None
-        self._said = (final.height, operation)
+        self._submitted = (final.height, operation)
         return operation
 
     def request_vote_back(self, membership: Membership, player: int | None) -> AnyOperation | None:
-        """Return what asks for the vote that a member lost by being away, once in an epoch."""
-        if player is None or player in membership.voters or not membership.is_inactive(player):
+        """Return an operation that asks to vote again if `player` was removed for inactivity.
+
+        The operation is returned at most once per epoch.
+        """
+        if (
+            player is None
+            or player in membership.validator_slots
+            or not membership.is_inactive(player)
+        ):
             return None
-        if self._back_in == membership.epoch:
+        if self._vote_request_epoch == membership.epoch:
             return None
-        self._back_in = membership.epoch
+        self._vote_request_epoch = membership.epoch
         return SetVote(1)

@@ -1,1 +1,1 @@
-"""A running node: it owns the replica, performs its effects, and serves its own machine."""
+"""The running node: event loop around the replica, control API, statistics and logging."""

@@ -1,39 +1,44 @@
-"""The clock of a node's time-outs: it leaves out the time in which this process stood still.
+"""The node's clocks: wall-clock time, and a timeout clock that excludes suspended time.
 
-A laptop that was closed, a process that was stopped, a machine too busy to run it: whoever was waited
-for meanwhile may have answered long ago, and the answer is in a buffer here. A time-out that counted
-that time would cut off everybody at once, and always in the wrong.
+While a laptop sleeps, or the process is stopped or starved of CPU, responses from peers may already
+be waiting in local buffers. If timeouts counted that time, the node would wrongly disconnect all of
+its peers when it resumes.
 """
 
 import time
 
 import trio
 
-READ_SECONDS = 1.0
-"""A process that runs reads its clock at least so often: trio is woken for it."""
-STEP_SECONDS_MAX = 2 * READ_SECONDS
-"""What passes at most between two readings; the rest was no time in which this process ran."""
+READ_INTERVAL_SECONDS = 1.0
+"""A running process reads the clock at least this often, because trio is woken up to do so."""
+STEP_SECONDS_MAX = 2 * READ_INTERVAL_SECONDS
+"""The most time counted between two readings. Any excess is treated as time spent suspended."""
+
+
+def wall_clock_ms() -> int:
+    """Return Unix time in milliseconds. This is the node's only source of wall-clock time."""
+    return time.time_ns() // 1_000_000
 
 
 class RunningClock(trio.abc.Clock):
-    """Seconds in which this process ran, for `trio.run`."""
+    """A clock for `trio.run` that advances only while this process is running."""
 
     def __init__(self) -> None:
-        """Begin at 0."""
+        """Start the clock at 0."""
         self._seconds = 0.0
         self._read_at = time.monotonic()
 
     def start_clock(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Count from now on."""
+        """Start counting time from this moment."""
         self._read_at = time.monotonic()
 
     def current_time(self) -> float:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the seconds since the start."""
+        """Return the seconds that the process has been running since the clock started."""
         now = time.monotonic()
         self._seconds += min(now - self._read_at, STEP_SECONDS_MAX)
         self._read_at = now
         return self._seconds
 
     def deadline_to_sleep_time(self, deadline: float) -> float:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return how long trio may sleep."""
-        return min(deadline - self.current_time(), READ_SECONDS)
+        """Return how long trio may sleep, capped so that the clock is read regularly."""
+        return min(deadline - self.current_time(), READ_INTERVAL_SECONDS)

@@ -1,8 +1,8 @@
-"""What anybody may ask of a running node: requests and answers as records, and the checks between.
+"""The control API of a running node: request and reply types, validation and dispatch.
 
-A terminal or bot in the node's process, the control socket and pages all come through `Control.ask`, so
-all of them may do the same and are refused the same. How a request came here is none of its business:
-lines and sockets are in `node/runtime/control_socket.py`.
+In-process terminals and bots, the control socket and the web UI all call `Control.call`, so they
+have the same capabilities and the same checks. This module is independent of the transport; the
+socket protocol is in `node/runtime/control_socket.py`.
 """
 
 import logging
@@ -17,22 +17,23 @@ import trio
 from node.errors import NodeEndedError, OperatorError
 from node.game.receipts import Receipt
 from node.network.address_book import is_guest_address
-from node.replica.effects import Answer
+from node.replica.effects import SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.replica.rate_limit import TokenBucket
-from node.runtime.events import EVENTS, VIEW_EVENTS, Event, EventSource, Final
+from node.runtime.events import EVENTS, VIEW_EVENTS, BlockFinalized, Event, EventSource
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
+from node.runtime.reporting import diagnose, node_status, table_view
 from node.runtime.runtime import ProtocolRuntime
-from node.views.diagnosis import facts_of
+from node.views.diagnosis import diagnosis_to_dict
 from node.views.table import TableView
 
 log = logging.getLogger(__name__)
 
 OPERATIONS_MAX = 4_096
 OPERATIONS_PER_SECOND = 2_000
-"""Of one user, in the long run: more than any player means, less than the table settles."""
+"""Sustained rate limit per client: more than any player needs, less than a table can finalize."""
 OPERATIONS_BURST = 8_192
-SENTENCE_CHARS_MAX = 400
+ERROR_CHARS_MAX = 400
 
 Id = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
 
@@ -40,16 +41,19 @@ Id = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
 class _Request(
     msgspec.Struct, frozen=True, kw_only=True, tag_field="do", forbid_unknown_fields=True
 ):
-    """`id` is for who asks several things at once over one connection: the answer carries it."""
+    """Base class of requests. The reply echoes `id`, so a client can pipeline several requests."""
 
     id: Id = 0
 
 
 class GetView(_Request, frozen=True, tag="view"):
-    """Ask for the table as the player here sees it; `session` is the game to show, -1 any.
+    """Request the table as the local player sees it.
 
-    It shows the last six rolls, and those behind roll `since`, 64 at most; -1 asks for no more.
-    `member` is the identity key of somebody else who looks, a member or not.
+    Attributes:
+        session: The game to show, or -1 for any.
+        since: Include up to 64 rolls after this roll number in addition to the last six; -1 for the
+            last six only.
+        member: The identity key of a different viewer, who need not be a member yet.
     """
 
     session: Annotated[int, msgspec.Meta(ge=-1)] = -1
@@ -58,98 +62,105 @@ class GetView(_Request, frozen=True, tag="view"):
 
 
 class GetStatus(_Request, frozen=True, tag="status"):
-    """Ask for what the node has done and whom it is linked to."""
+    """Request the node's statistics and the status of its peers."""
 
 
 class GetDiagnosis(_Request, frozen=True, tag="why"):
-    """Ask why nothing moves."""
+    """Request an explanation of what the table is waiting for."""
 
 
 class Submit(_Request, frozen=True, tag="submit"):
-    """Submit operations together; answered when each is refused or final."""
+    """Submit a batch of operations. The reply comes when each one is refused or finalized."""
 
     operations: Annotated[tuple[AnyOperation, ...], msgspec.Meta(max_length=OPERATIONS_MAX)]
 
 
 class Relay(_Request, frozen=True, tag="relay"):
-    """Pass on an action that a member signed elsewhere (PROTOCOL 11.8); answered when it is final.
+    """Forward an action that a member signed elsewhere, such as in a browser (PROTOCOL 11.8).
 
-    The same one may be asked for again: it counts once, and has one answer.
+    The reply comes when the action is finalized. The request is idempotent: a resent action
+    executes once and gets the same reply.
     """
 
     envelope: Annotated[bytes, msgspec.Meta(max_length=RELAYED_BYTES_MAX)]
 
 
 class GetInvite(_Request, frozen=True, tag="invite"):
-    """Ask for an invite to this table, for one person."""
+    """Request a single-use invite to this table."""
 
 
-class OpenDoor(_Request, frozen=True, tag="door"):
-    """Say where guests come in with a browser, such as 192.168.1.20:7777; the others are told."""
+class SetGuestAddress(_Request, frozen=True, tag="guest_address"):
+    """Announce the address of this node's guest server, such as 192.168.1.20:7777, to its peers."""
 
-    at: str
+    address: str
 
 
 class Stop(_Request, frozen=True, tag="stop"):
-    """End the node in good order."""
+    """Shut the node down gracefully."""
 
 
 class Watch(_Request, frozen=True, tag="watch"):
-    """Ask for every event from now on, or for those of the kinds named in `only`.
+    """Subscribe to all future events, or only to the event types named in `only`.
 
-    It is answered by `Control.watch`, with events for as long as somebody takes them.
+    `Control.watch` serves this request with a stream of events instead of a single reply.
     """
 
     only: tuple[str, ...] = ()
 
 
 class ViewReply(msgspec.Struct, frozen=True):
-    """The table."""
+    """Reply to `GetView`: the table as of the last finalized block."""
 
     view: TableView
 
 
 class StatusReply(msgspec.Struct, frozen=True):
-    """What the node says of itself, as plain values."""
+    """Reply to `GetStatus`: the node's status as a JSON-serializable dict."""
 
     status: dict[str, Any]
 
 
 class DiagnosisReply(msgspec.Struct, frozen=True):
-    """Why nothing moves, as plain values: `player` and `developer` are a sentence each."""
+    """Reply to `GetDiagnosis`. The dict has one message for the `player`, one for a `developer`."""
 
     why: dict[str, Any]
 
 
 class SubmitReply(msgspec.Struct, frozen=True):
-    """What became of each operation: the height of its block, 0 if refused here, and its receipt."""
+    """The block height and receipt of each operation. The height is 0 if it was refused locally."""
 
     answers: tuple[tuple[int, Receipt], ...]
 
 
 class InviteReply(msgspec.Struct, frozen=True):
-    """An invite for one person."""
+    """Reply to `GetInvite`: the text of a single-use invite."""
 
     invite: str
 
 
-class DoorReply(msgspec.Struct, frozen=True):
-    """The others are told that guests come in here."""
+class GuestAddressReply(msgspec.Struct, frozen=True):
+    """Reply to `SetGuestAddress`: the guest server address that is now being announced."""
 
-    door: str
+    address: str
 
 
 class StopReply(msgspec.Struct, frozen=True):
-    """The node ends."""
+    """Reply to `Stop`: confirms that the node is shutting down."""
 
     stopping: bool
 
 
 Request: TypeAlias = (
-    GetView | GetStatus | GetDiagnosis | Submit | Relay | GetInvite | OpenDoor | Stop
+    GetView | GetStatus | GetDiagnosis | Submit | Relay | GetInvite | SetGuestAddress | Stop
 )
 Reply: TypeAlias = (
-    ViewReply | StatusReply | DiagnosisReply | SubmitReply | InviteReply | DoorReply | StopReply
+    ViewReply
+    | StatusReply
+    | DiagnosisReply
+    | SubmitReply
+    | InviteReply
+    | GuestAddressReply
+    | StopReply
 )
 REPLIES: dict[type[Request], type[Reply]] = {
     GetView: ViewReply,
@@ -158,7 +169,7 @@ REPLIES: dict[type[Request], type[Reply]] = {
     Submit: SubmitReply,
     Relay: SubmitReply,
     GetInvite: InviteReply,
-    OpenDoor: DoorReply,
+    SetGuestAddress: GuestAddressReply,
     Stop: StopReply,
 }
 _decode_request = msgspec.json.Decoder(Request | Watch).decode
@@ -166,102 +177,114 @@ R = TypeVar("R", bound=Reply)
 
 
 class NodeAccess(ABC):
-    """A node as its users know it, in this process or in another. Several tasks may call it at once.
+    """Client interface to a node, whether it runs in this process or in another one.
 
-    Every method raises `OperatorError` with the node's sentence, `NodeEndedError` when it is gone.
+    Several tasks may use one instance concurrently. Every method raises `OperatorError` if the node
+    refuses the request, and `NodeEndedError` if the node has stopped.
     """
 
     @abstractmethod
-    async def ask(self, request: Request) -> Reply:
-        """Return the answer to a request, of the kind that `REPLIES` names."""
+    async def call(self, request: Request) -> Reply:
+        """Send a request and return its reply, whose type is listed in `REPLIES`."""
 
     @abstractmethod
-    def watch(self, *kinds: type[Event]) -> AbstractAsyncContextManager[EventSource]:
-        """Open a source of all events from now on, or of those of some kinds."""
+    def watch(self, *types: type[Event]) -> AbstractAsyncContextManager[EventSource]:
+        """Subscribe to future events of the given types, or to all events if none are given."""
 
     async def view(self, session: int = -1, since: int = -1, member: bytes = b"") -> TableView:
-        """Return the table as the player at the node sees it, with this game if it is open.
+        """Return the table as the node's player sees it.
 
-        With `since` the rolls behind that one are in it, not only the last six. With the identity key
-        of a `member` it is the table as that one sees it.
+        Args:
+            session: The game to show if it is open, or -1 for any.
+            since: Also include the rolls after this roll number, not only the last six.
+            member: The identity key of a different viewer whose view to return.
         """
         request = GetView(session=session, since=since, member=member)
-        return (await self._get(request, ViewReply)).view
+        return (await self._call_expecting(request, ViewReply)).view
 
-    async def see(self, condition: Callable[[TableView], bool]) -> TableView:
-        """Return the first view of which the condition is true, looking again at whatever happens."""
+    async def wait_for_view(self, condition: Callable[[TableView], bool]) -> TableView:
+        """Wait until the table view satisfies `condition`, and return that view."""
         async with self.watch(*VIEW_EVENTS) as events:
             while not condition(view := await self.view()):
-                await news(events, view)
+                await wait_for_change(events, view)
         return view
 
     async def status(self) -> dict[str, Any]:
-        """Return what the node has done, its peers, and whether it halted."""
-        return (await self._get(GetStatus(), StatusReply)).status
+        """Return the node's statistics, the status of its peers, and whether it has halted."""
+        return (await self._call_expecting(GetStatus(), StatusReply)).status
 
     async def why(self) -> dict[str, Any]:
-        """Return why nothing moves: `player` and `developer` are a sentence each."""
-        return (await self._get(GetDiagnosis(), DiagnosisReply)).why
+        """Return what the table is waiting for, with messages under `player` and `developer`."""
+        return (await self._call_expecting(GetDiagnosis(), DiagnosisReply)).why
 
-    async def submit(self, operations: Sequence[AnyOperation]) -> list[Answer]:
-        """Submit operations together; answers in order, the tickets count them from 0."""
-        return _answers(await self._get(Submit(operations=tuple(operations)), SubmitReply))
+    async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
+        """Submit a batch of operations and return their results in order, with tickets from 0."""
+        return _answers(
+            await self._call_expecting(Submit(operations=tuple(operations)), SubmitReply)
+        )
 
-    async def relay(self, envelope: bytes) -> list[Answer]:
-        """Pass on an action that a member signed elsewhere; answers as from `submit`."""
-        return _answers(await self._get(Relay(envelope=envelope), SubmitReply))
+    async def relay(self, envelope: bytes) -> list[SubmissionResult]:
+        """Forward an action that a member signed elsewhere, and return results like `submit`."""
+        return _answers(await self._call_expecting(Relay(envelope=envelope), SubmitReply))
 
     async def invite(self) -> str:
-        """Return an invite to the node's table, for one person."""
-        return (await self._get(GetInvite(), InviteReply)).invite
+        """Return a single-use invite to the node's table."""
+        return (await self._call_expecting(GetInvite(), InviteReply)).invite
 
-    async def open_door(self, at: str) -> None:
-        """Tell the table where guests come in here with a browser."""
-        await self.ask(OpenDoor(at=at))
+    async def set_guest_address(self, address: str) -> None:
+        """Announce the address of this node's guest server to the other members."""
+        await self.call(SetGuestAddress(address=address))
 
     async def stop(self) -> None:
-        """End the node in good order."""
-        await self.ask(Stop())
+        """Shut the node down gracefully."""
+        await self.call(Stop())
 
-    async def _get(self, request: Request, kind: type[R]) -> R:
-        reply = await self.ask(request)
-        assert isinstance(reply, kind), f"{type(reply).__name__} to {type(request).__name__}"
+    async def _call_expecting(self, request: Request, reply_type: type[R]) -> R:
+        reply = await self.call(request)
+        assert isinstance(reply, reply_type), (
+            f"unexpected {type(reply).__name__} in reply to {type(request).__name__}"
+        )
         return reply
 
 
-def _answers(reply: SubmitReply) -> list[Answer]:
-    return [Answer(ticket, *answer) for ticket, answer in enumerate(reply.answers)]
+def _answers(reply: SubmitReply) -> list[SubmissionResult]:
+    return [SubmissionResult(ticket, *answer) for ticket, answer in enumerate(reply.answers)]
 
 
-async def news(events: EventSource, view: TableView) -> None:
-    """Wait until something happens that this view does not show yet."""
-    while isinstance(event := await events.receive(), Final) and event.height <= view.height:
+async def wait_for_change(events: EventSource, view: TableView) -> None:
+    """Wait for an event that `view` does not already reflect."""
+    while (
+        isinstance(event := await events.receive(), BlockFinalized) and event.height <= view.height
+    ):
         pass
 
 
 class Control(NodeAccess):
-    """What one user may do at the node of this process."""
+    """One client's access to the node that runs in this process."""
 
     def __init__(self, runtime: ProtocolRuntime) -> None:
-        """Let somebody use a node; what one user submits is bounded for each alone."""
+        """Create a client of `runtime` with a rate limit of its own for submitted operations."""
         self._runtime = runtime
         self._rate = TokenBucket(OPERATIONS_PER_SECOND, OPERATIONS_BURST)
 
-    async def ask(self, request: Request) -> Reply:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Check a request, do it, and return the answer."""
+    async def call(self, request: Request) -> Reply:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Validate and execute a request, and return its reply."""
         runtime = self._runtime
         if runtime.ended.is_set():
             raise NodeEndedError
         match request:
             case GetView(session=session, since=since, member=member):
-                shown = None if session < 0 else session
-                return ViewReply(runtime.view(shown, None if since < 0 else since, member))
+                selected = None if session < 0 else session
+                return ViewReply(
+                    table_view(runtime, selected, None if since < 0 else since, member)
+                )
             case GetStatus():
-                return StatusReply(runtime.status())
+                return StatusReply(node_status(runtime))
             case GetDiagnosis():
-                return DiagnosisReply(facts_of(runtime.diagnosis()))
+                return DiagnosisReply(diagnosis_to_dict(diagnose(runtime)))
             case Submit(operations=operations):
-                # A record made here has the types that it says, but nobody has looked at its bounds.
+                # A request built in this process was never decoded, so its size limits are still
+                # unchecked.
                 parse_request(msgspec.json.encode(request))
                 self._check_rate(len(operations))
                 answers = await runtime.submit(operations)
@@ -272,13 +295,13 @@ class Control(NodeAccess):
                 return SubmitReply(tuple((height, receipt) for receipt in receipts))
             case GetInvite():
                 return InviteReply(runtime.invite())
-            case OpenDoor(at=at):
-                if not is_guest_address(at):
-                    raise OperatorError(f"{at[:40]!r} is not an IPv4 address with a port")
-                runtime.open_door(at)
-                return DoorReply(at)
+            case SetGuestAddress(address=address):
+                if not is_guest_address(address):
+                    raise OperatorError(f"{address[:40]!r} is not an IPv4 address with a port")
+                runtime.announcer.set_guest_address(address)
+                return GuestAddressReply(address)
             case Stop():
-                log.info("stopping, as one of its users asks")
+                log.info("stop requested by a client")
                 runtime.stop()
                 return StopReply(stopping=True)
 
@@ -286,30 +309,30 @@ class Control(NodeAccess):
         now_ms = round(trio.current_time() * 1000)
         if wait_ms := self._rate.take(operations, now_ms):
             raise OperatorError(
-                f"one client may submit {OPERATIONS_PER_SECOND} operations in a second, "
-                f"and {operations} now are too many: try again in {wait_ms} ms"
+                f"rate limit exceeded: a client may submit {OPERATIONS_PER_SECOND} "
+                f"operations per second; retry these {operations} in {wait_ms} ms"
             )
 
     @asynccontextmanager
-    async def watch(self, *kinds: type[Event]) -> AsyncIterator[EventSource]:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Open a source of events; `OperatorError` if too many watch already."""
-        with self._runtime.events.subscribe(*kinds) as events:
+    async def watch(self, *types: type[Event]) -> AsyncIterator[EventSource]:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Subscribe to events. Raises `OperatorError` if there are too many subscribers."""
+        with self._runtime.events.subscribe(*types) as events:
             yield events
 
 
 def parse_request(data: bytes) -> Request | Watch:
-    """Return the request that a JSON object holds; raises `OperatorError`."""
+    """Decode and validate a JSON request. Raises `OperatorError` if it is invalid."""
     try:
         request: Request | Watch = _decode_request(data)
     except msgspec.DecodeError as error:
-        problem = str(error)[:SENTENCE_CHARS_MAX]
-        raise OperatorError(f"the request cannot be read: {problem}") from None
+        problem = str(error)[:ERROR_CHARS_MAX]
+        raise OperatorError(f"invalid request: {problem}") from None
     return request
 
 
-def kinds_of(names: Sequence[str]) -> tuple[type[Event], ...]:
-    """Return the events of these names; raises `OperatorError`."""
+def event_types(names: Sequence[str]) -> tuple[type[Event], ...]:
+    """Return the event types with these names. Raises `OperatorError` for an unknown name."""
     for name in names:
         if name not in EVENTS:
-            raise OperatorError(f"no event is called {name!r}; there are {', '.join(EVENTS)}")
+            raise OperatorError(f"unknown event {name!r}; the events are {', '.join(EVENTS)}")
     return tuple(EVENTS[name] for name in names)

@@ -1,8 +1,9 @@
-"""The control socket: how other processes on the same machine come to a node's `Control`.
+"""Unix socket through which other local processes use a node's control API.
 
-`DIR/control.sock`, mode 0600, so it is the file system that says who may. One JSON object a line
-each way: a request names what to `do` and an `id`, which its reply carries; replies come in any
-order. What cannot be served is answered with one sentence and changes nothing.
+The socket is `DIR/control.sock` with mode 0600, so file permissions control access. Each direction
+carries one JSON object per line. A request has a command in `do` and an `id`, which its reply
+echoes; replies may arrive in any order. A request that cannot be served gets an `error` reply and
+has no effect.
 """
 
 import logging
@@ -28,52 +29,53 @@ from node.runtime.control import (
     Request,
     Submit,
     Watch,
-    kinds_of,
+    event_types,
     parse_request,
 )
-from node.runtime.events import EVENTS, Event, EventSource, Missed
+from node.runtime.events import EVENTS, Event, EventsDropped, EventSource
 from node.runtime.runtime import ProtocolRuntime
 
 log = logging.getLogger(__name__)
 
 SOCKET_FILE = "control.sock"
-NAME_BYTES_MAX = 107
-"""What the operating system stores of a socket's name (unix(7))."""
-OPEN_FILES = Path("/proc/self/fd")
-"""Where Linux names a process's open folders (proc(5))."""
+SOCKET_PATH_BYTES_MAX = 107
+"""Maximum length of a Unix socket path (unix(7))."""
+PROC_FD_DIR = Path("/proc/self/fd")
+"""The directory in which Linux lists a process's open file descriptors (proc(5))."""
 CLIENTS_MAX = 64
 REQUESTS_MAX = 64
-"""Requests of one client under way; it is not read further until one is answered."""
+"""Maximum concurrent requests per client. At the limit, reading pauses until one completes."""
 LINE_BYTES_MAX = 256 << 10
-"""One request: more operations than one action holds."""
+"""Size limit of one request, which allows more operations than fit in one action."""
 REPLY_BYTES_MAX = 4 << 20
-"""One reply, as a client puts up with it: a view of a table with every bet made."""
-WRITE_SECONDS = 10
-"""A client that takes nothing for so long is disconnected; it may come back."""
-EVENTS_KEPT = 256
-"""Events that a client has received and not handed over; the oldest give way."""
-TRIES_MAX = 3
-"""How often a client asks when its connection is cut each time."""
-CUT_OFF = (
-    "the connection to the node was cut off meanwhile: look at the table for what became of it"
+"""Size limit of one reply at the client, which fits the view of a table with every bet placed."""
+WRITE_TIMEOUT_SECONDS = 10
+"""A client that reads nothing for this long is disconnected. It may reconnect."""
+BUFFERED_EVENTS_MAX = 256
+"""Maximum number of unread events that a client buffers. The oldest are dropped first."""
+ATTEMPTS_MAX = 3
+"""How often a client sends a request if its connection is lost each time."""
+CONNECTION_LOST = (
+    "lost the connection to the node; check the table to see whether your request went through"
 )
 _READ_BYTES = 64 << 10
 
 
 async def serve_control(
     runtime: ProtocolRuntime,
-    folder: Path,
+    data_dir: Path,
     task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Serve the runtime on the folder's control socket until it ends or this is cancelled.
+    """Serve the control socket in a data directory until the node stops or this is cancelled.
 
-    The caller holds the folder for itself: a socket that is there is one that a crash left.
+    The caller must hold the data directory's lock. An existing socket file is therefore left over
+    from a crash, and is replaced.
 
     Raises:
-        OperatorError: The socket cannot be made; in a group, as it leaves a nursery.
+        OperatorError: The socket cannot be created. A nursery wraps it in an exception group.
     """
-    path = folder / SOCKET_FILE
-    listener = trio.SocketListener(trio.socket.from_stdlib_socket(_listen(folder)))
+    path = data_dir / SOCKET_FILE
+    listener = trio.SocketListener(trio.socket.from_stdlib_socket(_listen(data_dir)))
     server = _Server(runtime)
     try:
         async with trio.open_nursery() as nursery:
@@ -85,18 +87,19 @@ async def serve_control(
         path.unlink(missing_ok=True)
 
 
-def _listen(folder: Path) -> socket.socket:
-    path = folder / SOCKET_FILE
+def _listen(data_dir: Path) -> socket.socket:
+    path = data_dir / SOCKET_FILE
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         path.unlink(missing_ok=True)
-        with _socket_name(folder) as name:
+        with _socket_name(data_dir) as name:
             listener.bind(name)
-        path.chmod(stat.S_IRUSR | stat.S_IWUSR)  # nobody can connect before it listens
+        # No client can connect before `listen`, so setting the mode here is safe.
+        path.chmod(stat.S_IRUSR | stat.S_IWUSR)
         listener.listen(CLIENTS_MAX)
     except OSError as error:
         listener.close()
-        raise OperatorError(f"cannot make {path}: {error.strerror}") from None
+        raise OperatorError(f"cannot create {path}: {error.strerror}") from None
     except OperatorError:
         listener.close()
         raise
@@ -104,116 +107,120 @@ def _listen(folder: Path) -> socket.socket:
 
 
 @contextmanager
-def _socket_name(folder: Path) -> Iterator[str]:
-    """Yield a name for the folder's socket that fits; a long path is named by an open folder."""
-    path = folder / SOCKET_FILE
-    if len(os.fsencode(path)) <= NAME_BYTES_MAX:
+def _socket_name(data_dir: Path) -> Iterator[str]:
+    """Yield a path to the control socket that fits the length limit for socket paths.
+
+    If the real path is too long, the socket is addressed through a descriptor of its directory.
+    """
+    path = data_dir / SOCKET_FILE
+    if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX:
         yield str(path)
         return
-    if not OPEN_FILES.is_dir():
+    if not PROC_FD_DIR.is_dir():
         raise OperatorError(
-            f"{path} has {len(os.fsencode(path))} bytes, and the name of a socket "
-            f"{NAME_BYTES_MAX} at most: use a folder with a shorter path"
+            f"the socket path {path} has {len(os.fsencode(path))} bytes, but the limit is "
+            f"{SOCKET_PATH_BYTES_MAX}: use a data directory with a shorter path"
         )
-    opened = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(data_dir, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield str(OPEN_FILES / str(opened) / SOCKET_FILE)
+        yield str(PROC_FD_DIR / str(descriptor) / SOCKET_FILE)
     finally:
-        os.close(opened)
+        os.close(descriptor)
 
 
 class _Server:
-    """Serves clients side by side; one that misbehaves ends its own connection only."""
+    """Serves control clients concurrently. A misbehaving client affects only its own connection."""
 
     def __init__(self, runtime: ProtocolRuntime) -> None:
         self._runtime = runtime
         self._clients = 0
 
     async def handle(self, stream: trio.SocketStream) -> None:
-        """Serve one client to its end; no exception of it leaves, but a cancellation."""
+        """Serve one client until it disconnects. Logs exceptions instead of propagating them."""
         if self._clients >= CLIENTS_MAX:
-            await _Connection(stream, self._runtime).refuse(
-                f"{CLIENTS_MAX} clients use this node already; no more are served"
+            await _ServerConnection(stream, self._runtime).refuse(
+                f"too many clients: this node serves at most {CLIENTS_MAX}"
             )
             return
         self._clients += 1
         try:
-            await _Connection(stream, self._runtime).run()
+            await _ServerConnection(stream, self._runtime).run()
         except Exception:
-            # A terminal must not end the node that it looks at.
+            # A failing client must not crash the node.
             log.exception("control client failed")
         finally:
             self._clients -= 1
 
 
-class _Connection:
-    """One client: reads its lines, starts a task for each request, and writes the replies."""
+class _ServerConnection:
+    """Server side of one connection: runs a task for each request line and writes the replies."""
 
     def __init__(self, stream: trio.SocketStream, runtime: ProtocolRuntime) -> None:
         self._stream = stream
         self._control = Control(runtime)
-        self._writing = trio.Lock()
-        self._free = trio.Semaphore(REQUESTS_MAX)
+        self._write_lock = trio.Lock()
+        self._request_slots = trio.Semaphore(REQUESTS_MAX)
 
     async def run(self) -> None:
-        lines = _Lines(self._stream, LINE_BYTES_MAX)
+        lines = _LineReader(self._stream, LINE_BYTES_MAX)
         async with trio.open_nursery() as nursery:
             try:
                 while (line := await lines.next()) is not None:
-                    await self._free.acquire()
+                    await self._request_slots.acquire()
                     nursery.start_soon(self._serve, line)
-            except _TooLongError:
-                await self.refuse(f"a line of more than {LINE_BYTES_MAX} bytes")
+            except _LineTooLongError:
+                await self.refuse(f"the request is longer than {LINE_BYTES_MAX} bytes")
             except trio.BrokenResourceError:
-                pass  # it is gone
+                pass  # the client disconnected
             nursery.cancel_scope.cancel()
 
-    async def refuse(self, sentence: str) -> None:
-        """Say why and close."""
-        await self._reply({"id": 0, "error": sentence})
+    async def refuse(self, message: str) -> None:
+        """Send an error message and close the connection."""
+        await self._reply({"id": 0, "error": message})
         await trio.aclose_forcefully(self._stream)
 
     async def _serve(self, line: bytes) -> None:
-        ident = 0
+        request_id = 0
         try:
             request = parse_request(line)
-            ident = request.id
+            request_id = request.id
             if isinstance(request, Watch):
                 await self._watch(request)
             else:
-                reply = await self._control.ask(request)
-                await self._reply({"id": ident, **msgspec.structs.asdict(reply)})
+                reply = await self._control.call(request)
+                await self._reply({"id": request_id, **msgspec.structs.asdict(reply)})
         except OperatorError as error:
-            await self._reply({"id": ident, "error": str(error)})
+            await self._reply({"id": request_id, "error": str(error)})
         finally:
-            self._free.release()
+            self._request_slots.release()
 
     async def _watch(self, request: Watch) -> None:
-        async with self._control.watch(*kinds_of(request.only)) as events:
-            event: Event | Missed = Missed(0)  # says that it watches from now on
+        async with self._control.watch(*event_types(request.only)) as events:
+            # The first reply confirms that the subscription is active.
+            event: Event | EventsDropped = EventsDropped(0)
             while True:
                 name = type(event).__name__
-                await self._reply({"id": request.id, "event": name, "of": event})
+                await self._reply({"id": request.id, "event": name, "data": event})
                 event = await events.receive()
 
     async def _reply(self, reply: Mapping[str, object]) -> None:
         line = msgspec.json.encode(reply) + b"\n"
-        with trio.move_on_after(WRITE_SECONDS) as patience:
-            async with self._writing:
+        with trio.move_on_after(WRITE_TIMEOUT_SECONDS) as timeout:
+            async with self._write_lock:
                 try:
                     await self._stream.send_all(line)
                 except (trio.BrokenResourceError, trio.ClosedResourceError):
-                    await trio.aclose_forcefully(self._stream)  # the reader notices
-        if patience.cancelled_caught:
+                    await trio.aclose_forcefully(self._stream)  # This also ends the reader task.
+        if timeout.cancelled_caught:
             await trio.aclose_forcefully(self._stream)
 
 
-class _TooLongError(Exception):
-    """A line is longer than the limit."""
+class _LineTooLongError(Exception):
+    """Raised when a line on the control socket exceeds the size limit."""
 
 
-class _Lines:
-    """Cuts a stream into lines of bounded length; `next` may be cancelled and called again."""
+class _LineReader:
+    """Splits a stream into lines of bounded length. `next` can safely be cancelled and retried."""
 
     def __init__(self, stream: trio.SocketStream, bytes_max: int) -> None:
         self._stream = stream
@@ -221,113 +228,116 @@ class _Lines:
         self._buffer = bytearray()
 
     async def next(self) -> bytes | None:
-        """Return the next line without its end, None at the end of the stream."""
+        """Return the next line without its newline, or None at the end of the stream."""
         searched = 0
         while (end := self._buffer.find(b"\n", searched)) < 0:
             searched = len(self._buffer)
             if searched > self._bytes_max:
-                raise _TooLongError
+                raise _LineTooLongError
             data = await self._stream.receive_some(_READ_BYTES)
             if not data:
                 return None
             self._buffer += data
         if end > self._bytes_max:
-            raise _TooLongError
+            raise _LineTooLongError
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         return line
 
 
-async def open_control(folder: Path) -> "ControlClient":
-    """Connect to the node that runs on a folder; use the client in `async with`.
+async def open_control(data_dir: Path) -> "ControlClient":
+    """Connect to the node that runs in a data directory. Use the result with `async with`.
 
     Raises:
-        OperatorError: No node runs there, or its socket is not for this user.
+        OperatorError: No node is running there, or this user may not open its socket.
     """
-    return ControlClient(folder, await _connect(folder))
+    return ControlClient(data_dir, await _connect(data_dir))
 
 
-async def _connect(folder: Path) -> "_ClientConnection":
-    path = folder / SOCKET_FILE
+async def _connect(data_dir: Path) -> "_ClientConnection":
+    path = data_dir / SOCKET_FILE
     try:
-        with _socket_name(folder) as name:
+        with _socket_name(data_dir) as name:
             return _ClientConnection(await trio.open_unix_socket(name))
     except (FileNotFoundError, ConnectionRefusedError):
-        raise OperatorError(f"no node runs on {folder}: start it with `play` or `run`") from None
+        raise OperatorError(
+            f"no node is running in {data_dir}: start one with `play` or `run`"
+        ) from None
     except OSError as error:
-        raise OperatorError(f"cannot use {path}: {error.strerror or error}") from None
+        raise OperatorError(f"cannot connect to {path}: {error.strerror or error}") from None
 
 
 class ControlClient(NodeAccess):
-    """A node in another process.
+    """Client for a node in another process, connected through its control socket.
 
-    A connection that is cut is made again as long as the node runs: one of the two may have stood
-    still for so long that the other did not wait.
+    The client reconnects automatically while the node is running. A connection can be lost when one
+    side is suspended for so long that the other side times out.
     """
 
-    def __init__(self, folder: Path, connection: "_ClientConnection") -> None:
-        """Made by `open_control`."""
-        self._folder = folder
+    def __init__(self, data_dir: Path, connection: "_ClientConnection") -> None:
+        """Wrap an open connection. Use `open_control` instead of calling this directly."""
+        self._data_dir = data_dir
         self._connection = connection
-        self._connecting = trio.Lock()
+        self._reconnect_lock = trio.Lock()
 
     async def __aenter__(self) -> "ControlClient":
         return self
 
     async def __aexit__(
         self,
-        kind: type[BaseException] | None,
+        error_type: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Close the connection; operations that were submitted stand."""
+        """Close the connection. Operations that were already submitted still take effect."""
         await self._connection.aclose()
 
-    async def ask(self, request: Request) -> Reply:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Return the node's answer; what submits something is not asked twice."""
-        for _ in range(TRIES_MAX):
+    async def call(self, request: Request) -> Reply:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Send a request and return its reply. Retries after a disconnect, except for `Submit`."""
+        for _ in range(ATTEMPTS_MAX):
             connection = self._connection
             try:
                 reply = await connection.call(request)
                 return msgspec.convert(reply, REPLIES[type(request)])
-            except _CutOffError:
-                await self._connect_again(connection)
+            except _DisconnectedError:
+                await self._replace_connection(connection)
             if isinstance(request, Submit):
                 break
-        raise OperatorError(CUT_OFF)
+        raise OperatorError(CONNECTION_LOST)
 
-    async def _connect_again(self, cut: "_ClientConnection") -> None:
-        async with self._connecting:
-            if self._connection is cut:
-                await cut.aclose()
-                self._connection = await _come_back(self._folder)
+    async def _replace_connection(self, lost_connection: "_ClientConnection") -> None:
+        async with self._reconnect_lock:
+            if self._connection is lost_connection:
+                await lost_connection.aclose()
+                self._connection = await _reconnect(self._data_dir)
 
     @asynccontextmanager
-    async def watch(self, *kinds: type[Event]) -> AsyncIterator[EventSource]:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Open a source of events, on a connection of its own: its end ends it at the node too."""
-        source = _DistantEvents(self._folder, Watch(only=tuple(kind.__name__ for kind in kinds)))
+    async def watch(self, *types: type[Event]) -> AsyncIterator[EventSource]:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Subscribe to events on a separate connection, whose closing ends the subscription."""
+        source = _RemoteEvents(self._data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
         try:
-            await source.receive()  # from now on nothing is missed
+            await source.receive()  # Wait for the confirmation, so that no later event is lost.
             yield source
         finally:
             await source.aclose()
 
 
-async def _come_back(folder: Path) -> "_ClientConnection":
+async def _reconnect(data_dir: Path) -> "_ClientConnection":
+    """Connect again after a disconnect. Raises `NodeEndedError` if that fails."""
     try:
-        return await _connect(folder)
+        return await _connect(data_dir)
     except OperatorError:
         raise NodeEndedError from None
 
 
-class _DistantEvents:
-    """The events of a node in another process; each connection to it begins with a `Missed`."""
+class _RemoteEvents:
+    """Event stream from a node in another process. Every reconnect yields `EventsDropped`."""
 
-    def __init__(self, folder: Path, request: Watch) -> None:
-        self._folder = folder
+    def __init__(self, data_dir: Path, request: Watch) -> None:
+        self._data_dir = data_dir
         self._request = request
         self._connection: _ClientConnection | None = None
         self._id = 0
@@ -336,36 +346,40 @@ class _DistantEvents:
         if self._connection is not None:
             await self._connection.aclose()
 
-    async def receive(self) -> Event | Missed:
+    async def receive(self) -> Event | EventsDropped:
         while True:
             if self._connection is None:
-                self._connection = await _come_back(self._folder)
+                self._connection = await _reconnect(self._data_dir)
                 self._id = await self._connection.send(self._request)
             try:
                 reply = await self._connection.next_reply(self._id)
-            except _CutOffError:
+            except _DisconnectedError:
                 await self._connection.aclose()
                 self._connection = None
                 continue
-            kind = Missed if reply["event"] == Missed.__name__ else EVENTS[reply["event"]]
-            event = msgspec.convert(reply["of"], kind)
-            assert isinstance(event, kind), "it was converted to that"
+            event_type = (
+                EventsDropped
+                if reply["event"] == EventsDropped.__name__
+                else EVENTS[reply["event"]]
+            )
+            event = msgspec.convert(reply["data"], event_type)
+            assert isinstance(event, event_type), "msgspec.convert returns the requested type"
             return event
 
 
-class _CutOffError(Exception):
-    """The connection is gone, and with it the answer."""
+class _DisconnectedError(Exception):
+    """Raised when the connection to the node is lost before a reply arrives."""
 
 
 class _ClientConnection:
-    """One connection to a control socket. Several tasks may call it at once."""
+    """Client side of one control socket connection. Several tasks may use it concurrently."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
-        self._lines = _Lines(stream, REPLY_BYTES_MAX)
-        self._is_read = False
-        self._news = trio.Event()
-        self._writing = trio.Lock()
+        self._lines = _LineReader(stream, REPLY_BYTES_MAX)
+        self._has_reader = False
+        self._reply_received = trio.Event()
+        self._write_lock = trio.Lock()
         self._replies: dict[int, deque[dict[str, Any]]] = {}
         self._last_id = 0
 
@@ -373,54 +387,59 @@ class _ClientConnection:
         await trio.aclose_forcefully(self._stream)
 
     async def call(self, request: Request) -> dict[str, Any]:
-        """Return the reply; raises `_CutOffError` or the `OperatorError` in it."""
-        ident = await self.send(request)
+        """Send a request and return the decoded reply.
+
+        Raises:
+            _DisconnectedError: The connection was lost.
+            OperatorError: The node replied with an error.
+        """
+        request_id = await self.send(request)
         try:
-            return await self.next_reply(ident)
+            return await self.next_reply(request_id)
         finally:
-            self._replies.pop(ident, None)
+            self._replies.pop(request_id, None)
 
     async def send(self, request: Request | Watch) -> int:
-        """Send a request and return its number, for `next_reply`."""
+        """Send a request and return its ID, to be passed to `next_reply`."""
         self._last_id += 1
-        ident = self._last_id
-        line = msgspec.json.encode(msgspec.structs.replace(request, id=ident)) + b"\n"
-        async with self._writing:
-            self._replies[ident] = deque(maxlen=EVENTS_KEPT)
+        request_id = self._last_id
+        line = msgspec.json.encode(msgspec.structs.replace(request, id=request_id)) + b"\n"
+        async with self._write_lock:
+            self._replies[request_id] = deque(maxlen=BUFFERED_EVENTS_MAX)
             try:
                 await self._write(line)
             except trio.Cancelled:
-                del self._replies[ident]
+                del self._replies[request_id]
                 raise
             except (OSError, trio.ClosedResourceError):
-                pass  # who reads finds out as well
-        return ident
+                pass  # The next read detects the closed connection.
+        return request_id
 
     async def _write(self, line: bytes) -> None:
-        """Send a line, or nothing of it if this is cancelled before; halfway, the connection ends."""
+        """Send one line. If cancelled after a partial write, close the connection."""
         sent = 0
         try:
             while sent < len(line):
                 sent += await self._stream.socket.send(line[sent:])
         except trio.Cancelled:
             if sent:
-                await self.aclose()  # nothing may follow half a line
+                await self.aclose()  # Anything sent after a partial line would be corrupt.
             raise
 
-    async def next_reply(self, ident: int) -> dict[str, Any]:
-        """Wait for the next reply to a request; one of those who wait reads for all."""
-        while not self._replies[ident]:
-            if self._is_read:
-                await self._news.wait()
+    async def next_reply(self, request_id: int) -> dict[str, Any]:
+        """Wait for the next reply to a request. One waiting task reads on behalf of all of them."""
+        while not self._replies[request_id]:
+            if self._has_reader:
+                await self._reply_received.wait()
                 continue
-            self._is_read = True
+            self._has_reader = True
             try:
-                self._sort(await self._read())
+                self._dispatch(await self._read())
             finally:
-                self._is_read = False
-                self._news.set()
-                self._news = trio.Event()
-        reply = self._replies[ident].popleft()
+                self._has_reader = False
+                self._reply_received.set()
+                self._reply_received = trio.Event()
+        reply = self._replies[request_id].popleft()
         if "error" in reply:
             if reply["error"] == NODE_ENDED:
                 raise NodeEndedError
@@ -432,18 +451,18 @@ class _ClientConnection:
             line = await self._lines.next()
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             line = None
-        except _TooLongError:
+        except _LineTooLongError:
             raise OperatorError(
-                f"the node sent a line of more than {REPLY_BYTES_MAX} bytes"
+                f"the node sent a reply longer than {REPLY_BYTES_MAX} bytes"
             ) from None
         if line is None:
-            raise _CutOffError
+            raise _DisconnectedError
         reply: dict[str, Any] = msgspec.json.decode(line)
         return reply
 
-    def _sort(self, reply: dict[str, Any]) -> None:
-        waiting = self._replies.get(reply["id"])
-        if waiting is not None:
-            waiting.append(reply)
+    def _dispatch(self, reply: dict[str, Any]) -> None:
+        queue = self._replies.get(reply["id"])
+        if queue is not None:
+            queue.append(reply)
         elif reply["id"] == 0:
             raise OperatorError(str(reply["error"]))

@@ -1,7 +1,7 @@
-"""What happens at a node, told to whoever watches: terminal, bot, page, control socket.
+"""Events that a node publishes to subscribers: terminal, bots, web UI and control socket.
 
-The owner of the replica publishes and never waits: a subscriber that is slow loses its oldest events,
-and finds a `Missed` with their number in their place.
+Publishing never blocks the event loop. A slow subscriber loses its oldest events and receives one
+`EventsDropped` with their count instead.
 """
 
 from collections import deque
@@ -14,15 +14,18 @@ import msgspec
 import trio
 
 from node.errors import NodeEndedError, OperatorError
-from node.replica.effects import PeerId, Played
+from node.replica.effects import BlockExecuted, PeerId
 
 EVENTS_MAX = 256
-"""Events that wait for one subscriber: some seconds of a busy table."""
+"""Queue limit per subscriber, which holds a few seconds of events at a busy table."""
 SUBSCRIBERS_MAX = 64
 
 
-class Final(msgspec.Struct, frozen=True, gc=False):
-    """A block is final and durable here; its `Played` follows. `actions` are signed actions."""
+class BlockFinalized(msgspec.Struct, frozen=True, gc=False):
+    """Event: a block is finalized and stored durably. Its `BlockExecuted` event follows.
+
+    `actions` is the number of signed actions in the block.
+    """
 
     height: int
     hash: bytes
@@ -32,15 +35,15 @@ class Final(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class LinkChanged:
-    """The link to a peer came up (again) or is gone."""
+    """Event: the link to a peer was established, replaced or closed."""
 
     peer: PeerId
     up: bool
 
 
 @dataclass(frozen=True, slots=True)
-class PeerHeldOff:
-    """A peer broke the rules so often that its link was closed; `fault` is the last one."""
+class PeerBanned:
+    """Event: a peer was temporarily banned for too many faults. `fault` is the last one."""
 
     peer: PeerId
     fault: str
@@ -48,150 +51,159 @@ class PeerHeldOff:
 
 @dataclass(frozen=True, slots=True)
 class Halted:
-    """This node stopped voting and says why; it still shows what it knows."""
+    """Event: this node halted and no longer votes. It still serves its last state to clients."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
-class Leapt:
-    """This node was far behind and goes on from the state of this height, which it has fetched."""
+class StateSynced:
+    """Event: this node was far behind and resumed from a downloaded state at `height`."""
 
     height: int
 
 
 @dataclass(frozen=True, slots=True)
-class AskingChanged:
-    """Somebody asks at this node to be let in, or asks no longer; `names` are all who do."""
+class JoinRequestsChanged:
+    """Event: a join request arrived or was withdrawn. `names` lists all waiting players."""
 
     names: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class VoteChanged:
-    """This node casts no vote any more and says why, or votes again: then `reason` is empty."""
+class VotingChanged:
+    """Event: this node stopped voting because of `reason`, or resumed if `reason` is empty."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class ClockChanged:
-    """The clock here is wrong by what most others' say, as `problem` tells, or is no longer."""
+    """Event: the local clock disagrees with most peers, or agrees again if `problem` is empty."""
 
     problem: str
 
 
 @dataclass(frozen=True, slots=True)
-class Missed:
-    """This many events stood here and were lost, because they were not taken in time.
+class EventsDropped:
+    """Placeholder for `count` events that were dropped because the subscriber was too slow.
 
-    0 if nobody has counted them: so begins a connection to another process, and each further one.
+    A count of 0 means that the number is unknown. Every new control socket subscription starts with
+    such a placeholder, including after a reconnect.
     """
 
     count: int
 
 
 Event: TypeAlias = (
-    Final
-    | Played
+    BlockFinalized
+    | BlockExecuted
     | LinkChanged
-    | PeerHeldOff
+    | PeerBanned
     | Halted
-    | Leapt
-    | AskingChanged
-    | VoteChanged
+    | StateSynced
+    | JoinRequestsChanged
+    | VotingChanged
     | ClockChanged
 )
-"""What is published; a subscriber may find a `Missed` as well."""
-EVENTS: dict[str, type[Event]] = {kind.__name__: kind for kind in get_args(Event)}
-"""By their names, as the control socket writes them."""
-VIEW_EVENTS = (Final, LinkChanged, Halted, Leapt, AskingChanged, VoteChanged, ClockChanged)
-"""What changes a view of the table; a `Played` is no further change after its `Final`."""
+"""All published event types. A subscriber may also receive `EventsDropped`."""
+EVENTS: dict[str, type[Event]] = {event_type.__name__: event_type for event_type in get_args(Event)}
+"""Event types by the name that they have on the control socket."""
+VIEW_EVENTS = (
+    BlockFinalized,
+    LinkChanged,
+    Halted,
+    StateSynced,
+    JoinRequestsChanged,
+    VotingChanged,
+    ClockChanged,
+)
+"""Events that change the table view. `BlockExecuted` adds nothing to its `BlockFinalized`."""
 
 
 class EventSource(Protocol):
-    """Where events come from: the node in this process, or a connection to one."""
+    """A stream of events from a node in this process or in another one."""
 
-    async def receive(self) -> Event | Missed:
-        """Wait for the next event; raises `NodeEndedError`."""
+    async def receive(self) -> Event | EventsDropped:
+        """Wait for the next event. Raises `NodeEndedError` if the node has stopped."""
         ...
 
 
 class Subscription:
-    """The events since it was made, oldest first. One task receives."""
+    """Bounded first-in, first-out event queue of one subscriber. Only one task may receive."""
 
-    __slots__ = ("_awaited", "_events", "_kinds", "_missed", "is_over", "lost")
+    __slots__ = ("_available", "_events", "_types", "_unreported_drops", "is_closed", "lost")
 
-    def __init__(self, kinds: tuple[type[Event], ...]) -> None:
-        """Made by `EventDispatcher.subscribe`."""
+    def __init__(self, types: tuple[type[Event], ...]) -> None:
+        """Create an empty queue. Use `EventDispatcher.subscribe` instead of calling this."""
         self.lost = 0
-        """All events lost so far."""
-        self.is_over = False
-        """Whether there will be no more."""
-        self._kinds = kinds
-        self._missed = 0
+        """Total number of events dropped from this subscription."""
+        self.is_closed = False
+        """True once no more events will be added."""
+        self._types = types
+        self._unreported_drops = 0
         self._events: deque[Event] = deque()
-        self._awaited = trio.Event()
+        self._available = trio.Event()
 
     def put(self, event: Event) -> bool:
-        """Add an event if it is wanted; say whether the oldest one was lost for it."""
-        if self._kinds and not isinstance(event, self._kinds):
+        """Queue an event if its type is subscribed. Return True if the oldest was dropped."""
+        if self._types and not isinstance(event, self._types):
             return False
-        full = len(self._events) >= EVENTS_MAX
-        if full:
+        is_full = len(self._events) >= EVENTS_MAX
+        if is_full:
             self._events.popleft()
-            self._missed += 1
+            self._unreported_drops += 1
             self.lost += 1
         self._events.append(event)
-        self._awaited.set()
-        return full
+        self._available.set()
+        return is_full
 
-    def end(self) -> None:
-        """Let the receiver go when it has taken what there is."""
-        self.is_over = True
-        self._awaited.set()
+    def close(self) -> None:
+        """Close the subscription. Events that are already queued can still be received."""
+        self.is_closed = True
+        self._available.set()
 
-    async def receive(self) -> Event | Missed:
-        """Wait for the next event; a gap comes as one `Missed` before what follows it.
+    async def receive(self) -> Event | EventsDropped:
+        """Wait for the next event. A gap is reported first, as one `EventsDropped`.
 
         Raises:
-            NodeEndedError: The node has ended, and all its events were taken.
+            NodeEndedError: The node has stopped and all queued events have been received.
         """
         while not self._events:
-            if self.is_over:
+            if self.is_closed:
                 raise NodeEndedError
-            self._awaited = trio.Event()
-            await self._awaited.wait()
-        if self._missed:
-            missed, self._missed = self._missed, 0
-            return Missed(missed)
+            self._available = trio.Event()
+            await self._available.wait()
+        if self._unreported_drops:
+            count, self._unreported_drops = self._unreported_drops, 0
+            return EventsDropped(count)
         return self._events.popleft()
 
 
 class EventDispatcher:
-    """Hands every event to every subscriber, without waiting for any."""
+    """Delivers each published event to all subscribers without blocking."""
 
     def __init__(self) -> None:
-        """Start without subscribers."""
+        """Create a dispatcher with no subscribers."""
         self.lost = 0
-        """All events that subscribers, present and past, have missed."""
+        """Total number of events dropped from all current and past subscriptions."""
         self._subscriptions: list[Subscription] = []
-        self._is_over = False
+        self._is_closed = False
 
     def __len__(self) -> int:
         return len(self._subscriptions)
 
     @contextmanager
-    def subscribe(self, *kinds: type[Event]) -> Iterator[Subscription]:
-        """Subscribe to these kinds of events, or to all, until the block ends.
+    def subscribe(self, *types: type[Event]) -> Iterator[Subscription]:
+        """Subscribe to the given event types, or to all, for the duration of a `with` block.
 
         Raises:
-            OperatorError: There are 64 subscribers already.
+            OperatorError: There are already 64 subscribers.
         """
         if len(self._subscriptions) >= SUBSCRIBERS_MAX:
-            raise OperatorError(f"{SUBSCRIBERS_MAX} subscribers; no more are served")
-        subscription = Subscription(kinds)
-        subscription.is_over = self._is_over
+            raise OperatorError(f"too many subscribers: this node serves at most {SUBSCRIBERS_MAX}")
+        subscription = Subscription(types)
+        subscription.is_closed = self._is_closed
         self._subscriptions.append(subscription)
         try:
             yield subscription
@@ -199,12 +211,12 @@ class EventDispatcher:
             self._subscriptions.remove(subscription)
 
     def publish(self, event: Event) -> None:
-        """Hand an event to all subscribers."""
+        """Add an event to the queue of every subscriber."""
         for subscription in self._subscriptions:
             self.lost += subscription.put(event)
 
-    def end(self) -> None:
-        """Let all subscribers go: the node has ended."""
-        self._is_over = True
+    def close(self) -> None:
+        """Close all subscriptions because the node has stopped."""
+        self._is_closed = True
         for subscription in self._subscriptions:
-            subscription.end()
+            subscription.close()

@@ -1,8 +1,9 @@
-"""Actions that members signed elsewhere, as in a browser: from the asking to the answer.
+"""Forwarding of actions that were signed elsewhere, such as in a guest's browser.
 
-This node passes them on as they are, and could not make one. It tells what became of an action once that
-is final. The last one of each member it remembers, whoever passed it on, so that who lost the connection, or
-the node that was asked before, may ask again.
+The node forwards these actions unchanged and cannot forge them. It returns the result once the
+action is finalized. It also caches each member's latest result, whichever node forwarded the
+action. A guest that loses its connection or switches to another node can therefore resend the
+action and get the result.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,82 +16,97 @@ from node.errors import OperatorError
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action
 
-ANSWER_SECONDS = 20
-"""Who asks from far away may be gone: nothing is held for them for long, as they can ask again."""
+RESULT_TIMEOUT_SECONDS = 20
+"""How long a request waits for its result. The guest may have disconnected, and it can retry."""
 
 RELAYED_BYTES_MAX = 4_096
-"""An action that somebody signed in a browser: 200 operations, more than any tap means."""
+"""Size limit of an action signed in a browser: 200 operations, more than any one tap produces."""
 
 Outcome: TypeAlias = tuple[int, tuple[Receipt, ...]]
-"""The height of the block, 0 if none took the action, and a receipt for each operation."""
+"""The block height (0 if no block included the action) and a receipt for each operation."""
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PendingAction:
+    """A forwarded action that is not finalized yet."""
+
     action: Action
     done: trio.Event = field(default_factory=trio.Event)
     outcome: Outcome | None = None
 
 
 class GuestActions:
-    """See the module's text. Of a member it holds one action for each number that may come next."""
+    """Tracks actions forwarded for guests until they are finalized.
+
+    It holds at most one action for each member and each sequence number that may execute next.
+    """
 
     def __init__(self, wake: Callable[[], None]) -> None:
-        """Begin without any; `wake` is called when there is something to `take`."""
+        """Create an empty tracker. `wake` is called when `take` has something to return."""
         self._wake = wake
-        self._waiting: dict[tuple[int, int], _Waiting] = {}
-        self._last: dict[int, tuple[int, bytes, Outcome]] = {}
-        self.untaken: list[bytes] = []
-        """What there is to `take`."""
+        self._pending: dict[tuple[int, int], _PendingAction] = {}
+        self._last_results: dict[int, tuple[int, bytes, Outcome]] = {}
+        self.queued: list[bytes] = []
+        """Signed actions that have not been passed to the replica yet."""
 
     async def relay(self, action: Action, final_seq: int) -> Outcome:
-        """Pass on a verified action of a member whose last final one is `final_seq`; wait for its end.
+        """Forward a verified action and wait until it is finalized.
+
+        Args:
+            action: The action, with its signature already verified.
+            final_seq: The sequence number of the signer's last finalized action.
 
         Raises:
-            OperatorError: It is not final yet, and may be asked for again.
+            OperatorError: The action was not finalized in time. The caller may resend it.
         """
         if action.seq <= final_seq:
-            seq, envelope, outcome = self._last.get(action.player, (0, b"", _ousted(action)))
-            return outcome if seq == action.seq and action.is_same(envelope) else _ousted(action)
-        place = (action.player, action.seq)
-        found = self._waiting.get(place)
-        if found is None and action.seq <= final_seq + ACTIONS_AHEAD_MAX:
-            found = self._waiting[place] = _Waiting(action)
-            self.untaken.append(action.envelope)
+            seq, envelope, outcome = self._last_results.get(
+                action.player, (0, b"", _conflict_outcome(action))
+            )
+            return (
+                outcome
+                if seq == action.seq and action.is_same(envelope)
+                else _conflict_outcome(action)
+            )
+        key = (action.player, action.seq)
+        pending = self._pending.get(key)
+        if pending is None and action.seq <= final_seq + ACTIONS_AHEAD_MAX:
+            pending = self._pending[key] = _PendingAction(action)
+            self.queued.append(action.envelope)
             self._wake()
-        if found is None or not found.action.is_same(action.envelope):
-            return _ousted(action)
-        with trio.move_on_after(ANSWER_SECONDS):
-            await found.done.wait()
-        if found.outcome is None:
-            raise OperatorError("this is not final yet: ask for it again")
-        return found.outcome
+        if pending is None or not pending.action.is_same(action.envelope):
+            return _conflict_outcome(action)
+        with trio.move_on_after(RESULT_TIMEOUT_SECONDS):
+            await pending.done.wait()
+        if pending.outcome is None:
+            raise OperatorError("the action is not final yet; send it again")
+        return pending.outcome
 
     def take(self) -> list[bytes]:
-        """Return the envelopes since the last call, for the replica."""
-        taken, self.untaken = self.untaken, []
-        return taken
+        """Remove and return the queued signed actions, to be passed to the replica."""
+        envelopes, self.queued = self.queued, []
+        return envelopes
 
-    def settle(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
-        """Tell those who wait what a final block did; `envelopes` are its actions, in order."""
+    def on_block_executed(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
+        """Complete the requests for a finalized block, whose actions are `envelopes` in order."""
         for (player, seq, receipts), envelope in zip(result.actions, envelopes, strict=True):
             outcome = result.height, receipts
             if len(envelope) <= RELAYED_BYTES_MAX:
-                self._last[player] = seq, envelope, outcome
-            if (found := self._waiting.pop((player, seq), None)) is not None:
-                is_same = found.action.is_same(envelope)
-                found.outcome = outcome if is_same else _ousted(found.action)
-                found.done.set()
+                self._last_results[player] = seq, envelope, outcome
+            if (pending := self._pending.pop((player, seq), None)) is not None:
+                is_same = pending.action.is_same(envelope)
+                pending.outcome = outcome if is_same else _conflict_outcome(pending.action)
+                pending.done.set()
 
-    def drop(self) -> None:
-        """Let nobody wait for an answer that cannot come."""
-        waiting, self._waiting = self._waiting, {}
-        self.untaken.clear()
-        for one in waiting.values():
-            one.done.set()
+    def fail_all(self) -> None:
+        """Fail all waiting requests, because their results can no longer arrive."""
+        waiting, self._pending = self._pending, {}
+        self.queued.clear()
+        for pending in waiting.values():
+            pending.done.set()
 
 
-def _ousted(action: Action) -> Outcome:
-    """Say that another action has this number, so that this one never counts."""
+def _conflict_outcome(action: Action) -> Outcome:
+    """Return the result for an action whose sequence number is used by a different action."""
     receipt = Receipt(ReceiptCode.OTHER_DEVICE, (action.seq,))
     return 0, (receipt,) * len(action.operations)

@@ -1,7 +1,7 @@
-"""What folders can show without their nodes: where each stands, its rolls, and whether they agree.
+"""Read-only inspection of data directories: balances, rolls, and agreement between nodes.
 
-Reading changes nothing and works beside a running node. A standing is worked out again from the
-journal, as a node that starts would do, so it is this program's result and not a stored claim.
+These functions need no running node and are safe to use next to one. They recompute the state from
+the journal, as a starting node would, instead of trusting stored results.
 """
 
 from collections.abc import Iterator, Mapping
@@ -14,27 +14,27 @@ from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import Header
 from node.errors import OperatorError
 from node.game.rules import GameRules
-from node.replica.membership import member_facts
+from node.replica.membership import member_to_dict
 from node.replica.replica import Replica
-from node.runtime.startup import setup_of
+from node.runtime.startup import replica_setup
 from node.storage.config import DataDir
-from node.storage.encryption import readable
-from node.storage.journal import open_to_read
+from node.storage.encryption import without_secrets
+from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
 from node.storage.store import Store
 from node.storage.table_file import load_table, rules_of
-from node.views.diagnosis import Diagnosis, explain_down
-from node.views.players import agreed_half
+from node.views.diagnosis import Diagnosis, explain_offline
+from node.views.players import replicated_player
 
-ROOTS_READ = 32
-"""Blocks below the last one whose state roots a standing holds."""
-_NOBODY = Keys(bytes(32))
-"""A replica that is never started signs nothing and opens no box."""
+RECENT_ROOTS = 32
+"""Number of blocks before the latest one whose state roots a `NodeSummary` includes."""
+_PLACEHOLDER_KEYS = Keys(bytes(32))
+"""Placeholder keys. A replica that is never started neither signs nor decrypts anything."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RollFacts:
-    """A settled roll as one node stored it. `proof` is what recomputes the dice."""
+class SettledRoll:
+    """A settled roll from a node's store. The dice can be recomputed from `proof`."""
 
     session: int
     number: int
@@ -45,14 +45,15 @@ class RollFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSummary:
-    """Where one node stands after its last final block: chips by player, `layout` all bets.
+    """Balances, rolls and state roots of one node after its last finalized block.
 
-    `roots` are the state roots (hex) after its latest blocks by height, that of `height` among them.
+    `chips` maps each nickname to its stack, and `layout` is the total of all bets. `roots` maps the
+    heights of the latest blocks, including `height`, to their state roots in hex.
     """
 
     height: int
     roots: Mapping[int, str]
-    rolls: tuple[RollFacts, ...]
+    rolls: tuple[SettledRoll, ...]
     chips: Mapping[str, int]
     bank: int
     layout: int
@@ -60,32 +61,37 @@ class NodeSummary:
 
     @property
     def total(self) -> int:
-        """Every chip there is; equal to `minted`, always."""
+        """The sum of all stacks, bets and the bank. It must always equal `minted`."""
         return sum(self.chips.values()) + self.layout + self.bank
 
 
 @contextmanager
-def open_store(folder: DataDir) -> Iterator[Store]:
-    """Open a folder's store to read; raises `OperatorError`."""
-    store = open_to_read(folder.root)
+def open_store(data_dir: DataDir) -> Iterator[Store]:
+    """Open the store of a data directory read-only. Raises `OperatorError` on failure."""
+    store = open_for_reading(data_dir.root)
     try:
         yield store
     finally:
         store.close()
 
 
-def read_node_summary(folder: DataDir) -> NodeSummary:
-    """Return where the node of a folder stands, worked out from its journal.
+def read_node_summary(data_dir: DataDir) -> NodeSummary:
+    """Recompute a node's balances, rolls and state roots from its journal.
 
     Raises:
-        OperatorError: There is no table or store, or it is damaged or diverges.
+        OperatorError: The table file or store is missing or corrupt, or execution diverges.
     """
-    table = load_table(folder.table)
-    with open_store(folder) as store:
-        replica = Replica(setup_of(table, _NOBODY), readable(store.load()), store.block)
+    table = load_table(data_dir.table)
+    with open_store(data_dir) as store:
+        replica = Replica(
+            replica_setup(table, _PLACEHOLDER_KEYS), without_secrets(store.load()), store.block
+        )
         rolls = tuple(read_rolls(store, rules_of(table)))
         height = replica.final.height
-        roots = {at: state_root_at(store, at) for at in range(max(1, height - ROOTS_READ), height)}
+        roots = {
+            earlier: state_root_at(store, earlier)
+            for earlier in range(max(1, height - RECENT_ROOTS), height)
+        }
     game = replica.final.game
     return NodeSummary(
         height=height,
@@ -101,48 +107,50 @@ def read_node_summary(folder: DataDir) -> NodeSummary:
     )
 
 
-def read_members(folder: DataDir) -> dict[str, list[dict[str, object]]]:
-    """Return `members` and `players` as a running node tells them, as far as they are agreed."""
-    with open_store(folder) as store:
-        setup = setup_of(load_table(folder.table), _NOBODY)
-        final = Replica(setup, readable(store.load()), store.block).final
+def read_members(data_dir: DataDir) -> dict[str, list[dict[str, object]]]:
+    """Return the replicated parts of a node's `members` and `players` status from its store."""
+    with open_store(data_dir) as store:
+        setup = replica_setup(load_table(data_dir.table), _PLACEHOLDER_KEYS)
+        final = Replica(setup, without_secrets(store.load()), store.block).final
     membership = final.membership
     slots = range(len(membership.members))
     return {
-        "members": [member_facts(membership, slot) for slot in slots],
+        "members": [member_to_dict(membership, slot) for slot in slots],
         "players": [
-            {"agreed": asdict(agreed_half(final.game, membership, slot))} for slot in slots
+            {"agreed": asdict(replicated_player(final.game, membership, slot))} for slot in slots
         ],
     }
 
 
-def read_diagnosis(folder: DataDir) -> Diagnosis:
-    """Return why a node that does not run is where it is; raises `OperatorError`."""
-    table = load_table(folder.table)
-    with open_store(folder) as store:
-        found = readable(store.load())
-        replica = Replica(setup_of(table, _NOBODY), replace(found, votes=()), store.block)
-        return explain_down(replica.situation(), found.votes)
+def read_diagnosis(data_dir: DataDir) -> Diagnosis:
+    """Explain from its store why a stopped node made no progress. Raises `OperatorError`."""
+    table = load_table(data_dir.table)
+    with open_store(data_dir) as store:
+        recovered = without_secrets(store.load())
+        replica = Replica(
+            replica_setup(table, _PLACEHOLDER_KEYS), replace(recovered, votes=()), store.block
+        )
+        return explain_offline(replica.status(), recovered.votes)
 
 
 def state_root_at(store: Store, height: int) -> str:
-    """Return the state root that the final block at a height states, as hex; "" if there is none."""
+    """Return the state root of the finalized block at `height` in hex, or "" if there is none."""
     final = store.final(height)
     return "" if final is None else decode_as(final.header, Header).state_root.hex()
 
 
-def read_rolls(store: Store, rules: GameRules) -> Iterator[RollFacts]:
-    """Yield every settled roll, its dice recomputed from its proof."""
+def read_rolls(store: Store, rules: GameRules) -> Iterator[SettledRoll]:
+    """Yield every settled roll in the store, with the dice recomputed from the proof."""
     for record in store.rolls():
-        yield _facts_of(record, rules)
+        yield _settled_roll(record, rules)
 
 
-def _facts_of(record: RollLogged, rules: GameRules) -> RollFacts:
+def _settled_roll(record: RollLogged, rules: GameRules) -> SettledRoll:
     try:
         dice = dice_of(rules, record.proof, record.session, record.number)
     except DecodeError as error:
-        raise OperatorError(f"roll {record.number} has no proof: {error}") from None
-    return RollFacts(
+        raise OperatorError(f"roll {record.number} has an invalid proof: {error}") from None
+    return SettledRoll(
         session=record.session,
         number=record.number,
         height=record.height,
@@ -152,97 +160,109 @@ def _facts_of(record: RollLogged, rules: GameRules) -> RollFacts:
 
 
 def dice_of(rules: GameRules, proof: bytes, serial: int, number: int) -> tuple[int, ...]:
-    """Return the dice of roll `number` of session `serial`; raises `DecodeError`."""
+    """Compute the dice of roll `number` in session `serial`.
+
+    Raises `DecodeError` on a bad proof.
+    """
     seed = recompute_seed(proof) + serial.to_bytes(8, "big") + number.to_bytes(8, "big")
     return rules.outcome(digest("dice", seed))[1]
 
 
-def recipe(roll: RollFacts) -> str:
-    """Return one line of Python that recomputes the dice with nothing but SHA-256.
+def verification_command(roll: SettledRoll) -> str:
+    """Return a Python one-liner that recomputes the dice of a roll using only SHA-256.
 
-    A byte of 252 or more is passed over, so every side is as likely as the others.
+    Bytes of 252 or more are skipped, so that all six faces are equally likely.
     """
-    what = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
+    roll_id = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
     return (
         'python3 -c "from hashlib import sha256 as h; '
         f"p = bytes.fromhex('{roll.proof.hex()}'); "
         r"s = h(b'\x04roll' + p).digest(); "
-        rf"d = h(b'\x04dice' + s + bytes.fromhex('{what.hex()}')).digest(); "
+        rf"d = h(b'\x04dice' + s + bytes.fromhex('{roll_id.hex()}')).digest(); "
         f'print([b % 6 + 1 for b in d if b < 252][:{len(roll.dice)}])"'
     )
 
 
-def find_roll(folder: DataDir, number: int, session: int | None) -> RollFacts:
-    """Return a settled roll by its number, of the game that threw last if none is named.
+def find_roll(data_dir: DataDir, number: int, session: int | None) -> SettledRoll:
+    """Return a settled roll by its number. `session` defaults to the game that rolled last.
 
     Raises:
-        OperatorError: There is none; the text names how many the newest game has.
+        OperatorError: There is no such roll. The message names the latest roll.
     """
-    with open_store(folder) as store:
-        last = store.newest_roll()
-        if last is None:
-            raise OperatorError("no roll is settled yet")
-        found = store.roll(last.session if session is None else session, number)
-    if found is None:
+    with open_store(data_dir) as store:
+        latest = store.newest_roll()
+        if latest is None:
+            raise OperatorError("no rolls have been settled yet")
+        record = store.roll(latest.session if session is None else session, number)
+    if record is None:
         raise OperatorError(
-            f"this game has no settled roll {number}; the newest one, {last.session}, has {last.number}"
+            f"this game has no settled roll {number}; the latest is roll {latest.number} of "
+            f"game {latest.session}"
         )
-    return _facts_of(found, rules_of(load_table(folder.table)))
+    return _settled_roll(record, rules_of(load_table(data_dir.table)))
 
 
-def common_height(standings: Mapping[str, NodeSummary]) -> int:
-    """Return the greatest height that every node has reached: nodes end within a block or two."""
-    return min(standing.height for standing in standings.values())
+def common_height(summaries: Mapping[str, NodeSummary]) -> int:
+    """Return the greatest height that all nodes have reached. Nodes stop a block or two apart."""
+    return min(summary.height for summary in summaries.values())
 
 
-def disagreement(standings: Mapping[str, NodeSummary], rolls: int) -> str | None:
-    """Say where the first two nodes differ, or what none of them may look like; None if all agree.
+def find_inconsistency(summaries: Mapping[str, NodeSummary], rolls: int) -> str | None:
+    """Compare the summaries of several nodes, and describe the first inconsistency found.
 
-    They agree if at the greatest height that all have reached they have one state root, if until
-    there they hold the same `rolls` or more rolls with the same dice and proofs, and if each counts
-    as many chips as were minted.
+    The nodes are consistent if three conditions hold. They have the same state root at their common
+    height. Up to that height they have identical rolls and proofs, and at least `rolls` of them.
+    Each node's chip total equals the number of chips minted.
+
+    Returns:
+        A description of the inconsistency, or None if the nodes are consistent.
     """
-    height = common_height(standings)
-    behind = next(name for name, standing in standings.items() if standing.height == height)
-    for name, standing in standings.items():
-        if height not in standing.roots:
-            return f"{name} stands at block {standing.height}, {behind} at block {height}"
-    (first, one), *others = standings.items()
+    height = common_height(summaries)
+    slowest = next(name for name, summary in summaries.items() if summary.height == height)
+    for name, summary in summaries.items():
+        if height not in summary.roots:
+            return f"{name} is at block {summary.height}, {slowest} at block {height}"
+    (first_name, first_summary), *others = summaries.items()
     for name, other in others:
-        if difference := _difference(first, one, name, other, height):
+        if difference := _difference(first_name, first_summary, name, other, height):
             return difference
-    held = len(_until(standings[behind], height))
-    if held < rolls:
-        return f"{behind} holds {held} settled rolls of {rolls} at block {height}"
-    for name, standing in standings.items():
-        if standing.total != standing.minted:
-            return f"{name} counts {standing.total:,} chips; {standing.minted:,} were minted"
+    roll_count = len(_rolls_up_to(summaries[slowest], height))
+    if roll_count < rolls:
+        return f"{slowest} has {roll_count} of {rolls} settled rolls at block {height}"
+    for name, summary in summaries.items():
+        if summary.total != summary.minted:
+            return f"{name} counts {summary.total:,} chips; {summary.minted:,} were minted"
     return None
 
 
 def _difference(
-    first: str, one: NodeSummary, name: str, other: NodeSummary, height: int
+    first_name: str, first_summary: NodeSummary, name: str, other: NodeSummary, height: int
 ) -> str | None:
-    mine, theirs = _until(one, height), _until(other, height)
-    for here, there in zip(mine, theirs, strict=False):
-        if here != there:
+    first_rolls, other_rolls = _rolls_up_to(first_summary, height), _rolls_up_to(other, height)
+    for first_roll, other_roll in zip(first_rolls, other_rolls, strict=False):
+        if first_roll != other_roll:
             return (
-                f"roll {here.number} of session {here.session} is {_dice(here)} at {first}, "
-                f"roll {there.number} of session {there.session} is {_dice(there)} at {name}"
+                f"roll {first_roll.number} of session {first_roll.session} is "
+                f"{_describe_roll(first_roll)} at {first_name}, "
+                f"roll {other_roll.number} of session {other_roll.session} is "
+                f"{_describe_roll(other_roll)} at {name}"
             )
-    if len(mine) != len(theirs):
-        return f"at block {height} {first} holds {len(mine)} settled rolls, {name} {len(theirs)}"
-    if one.roots[height] != other.roots[height]:
+    if len(first_rolls) != len(other_rolls):
         return (
-            f"at block {height} {first} has state root {one.roots[height]}, "
+            f"at block {height} {first_name} has {len(first_rolls)} settled rolls, "
+            f"{name} {len(other_rolls)}"
+        )
+    if first_summary.roots[height] != other.roots[height]:
+        return (
+            f"at block {height} {first_name} has state root {first_summary.roots[height]}, "
             f"{name} {other.roots[height]}"
         )
     return None
 
 
-def _until(standing: NodeSummary, height: int) -> list[RollFacts]:
-    return [roll for roll in standing.rolls if roll.height <= height]
+def _rolls_up_to(summary: NodeSummary, height: int) -> list[SettledRoll]:
+    return [roll for roll in summary.rolls if roll.height <= height]
 
 
-def _dice(roll: RollFacts) -> str:
+def _describe_roll(roll: SettledRoll) -> str:
     return f"{' '.join(map(str, roll.dice))} (block {roll.height}, proof {roll.proof[:4].hex()}…)"

@@ -1,6 +1,6 @@
-"""The log of a node: `DIR/node.log`, rotating, one event a line as key=value.
+"""The node's rotating log file, `DIR/node.log`, with one key=value line per event.
 
-It is for people who look for a fault, and for what watches nodes. What was agreed is in the journal.
+The log is for troubleshooting and monitoring. The authoritative record of play is the journal.
 """
 
 import json
@@ -21,24 +21,31 @@ from node.errors import OperatorError
 LOG_FILE = "node.log"
 LOG_BYTES_MAX = 4 << 20
 LOG_FILES_KEPT = 3
-"""Older logs beside the current one: together the log of some weeks of play, or of one bad hour."""
+"""Number of rotated log files; enough for weeks of normal play or an hour of errors."""
 REPEAT_SECONDS = 60
-"""What happens again and again is one line in so long, with how often it did."""
-CHANGES = ("link up", "link down", "stall", "clock jumped")
-CHANGES_MAX = 5
-"""Of these the last line says how things stand, so that many are written before any is only counted."""
-KINDS_MAX = 256
-"""Beyond so many kinds of lines at once those of one place in the program count as one kind."""
-_VARIES = re.compile(r"\[[^]]*\]:\d+|\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b")
-"""What differs between two events of a kind: addresses, long numbers, keys. A peer's number stays."""
+"""Repeated messages are collapsed into one line with a count per interval of this length."""
+STATE_CHANGE_PREFIXES = ("link up", "link down", "stall", "clock jumped")
+"""Prefixes of messages that report a change of state."""
+STATE_CHANGES_MAX = 5
+"""Number of similar state changes logged in full before further ones are only counted.
+
+The last such line shows the current state, so it should not be suppressed immediately.
+"""
+GROUPS_MAX = 256
+"""Beyond this many distinct messages, all those with the same format string count as one group."""
+_VARIABLE_PARTS = re.compile(r"\[[^]]*\]:\d+|\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b")
+"""Matches the parts ignored when grouping messages: addresses, long numbers and keys.
+
+Short numbers, such as a peer's slot, do not match.
+"""
 
 
-_VALUE = re.compile(r" ?(?:(\w+)=)?(%[-+.0-9]*[sdf])")
-"""A value in the text of an event, with its name if it has one."""
+_PLACEHOLDER = re.compile(r" ?(?:(\w+)=)?(%[-+.0-9]*[sdf])")
+"""Matches a placeholder in a log format string, together with its `key=` prefix if it has one."""
 
 
-class _Lines(logging.Formatter):
-    """UTC with milliseconds; a text of others cannot begin a line of its own."""
+class _TextFormatter(logging.Formatter):
+    """Formats text lines in UTC, escaping newlines so that peer input cannot forge a log line."""
 
     converter = staticmethod(time.gmtime)
 
@@ -47,77 +54,84 @@ class _Lines(logging.Formatter):
         return super().formatMessage(record)
 
 
-class _JsonLines(logging.Formatter):
-    """One object a line: when, how grave, from where, what happened, and its values by name."""
+class _JsonFormatter(logging.Formatter):
+    """Formats each record as one JSON object: time, level, logger, event, and named values."""
 
     def format(self, record: logging.LogRecord) -> str:  # type: ignore[explicit-override]
-        names = [name for name, _ in _VALUE.findall(str(record.msg))]
+        names = [name for name, _ in _PLACEHOLDER.findall(str(record.msg))]
         values = record.args if isinstance(record.args, tuple) else (record.args,)
-        named = dict(zip(names, values, strict=False)) if names and all(names) else {}
-        what = _VALUE.sub("", str(record.msg)).strip() if named else record.getMessage()
-        when = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
-        line: dict[str, object] = {"time": when, "level": record.levelname, "from": record.name}
+        fields = dict(zip(names, values, strict=False)) if names and all(names) else {}
+        event = _PLACEHOLDER.sub("", str(record.msg)).strip() if fields else record.getMessage()
+        timestamp = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
+        line: dict[str, object] = {
+            "time": timestamp,
+            "level": record.levelname,
+            "logger": record.name,
+        }
         if record.exc_info:
-            named["error"] = self.formatException(record.exc_info)
-        return json.dumps({**line, "what": what, **named}, default=str, ensure_ascii=False)
+            fields["error"] = self.formatException(record.exc_info)
+        return json.dumps({**line, "event": event, **fields}, default=str, ensure_ascii=False)
 
 
 @dataclass(slots=True)
-class _Kind:
-    since: float
+class _MessageGroup:
+    """Suppression state of one group of similar log messages."""
+
+    written_at: float
     last: logging.LogRecord
-    spare: int = 0
+    unsuppressed_left: int = 0
     repeats: int = 0
 
 
 class _LogFile(RotatingFileHandler):
-    """A log that nobody outside can fill, and that a disk which refuses only makes shorter.
+    """Rotating log file that collapses repeated messages, so that peers cannot flood it.
 
-    The journal ends a node if need be.
+    Write errors are ignored. If the disk fails, the journal stops the node.
     """
 
     def __init__(self, path: Path) -> None:
-        """Append to `path`."""
+        """Open the log file at `path` for appending."""
         super().__init__(path, maxBytes=LOG_BYTES_MAX, backupCount=LOG_FILES_KEPT, encoding="utf-8")
-        self._kinds: dict[tuple[str, str], _Kind] = {}  # those written longest ago first
+        self._groups: dict[tuple[str, str], _MessageGroup] = {}  # least recently written first
 
     def emit(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]
-        """Write a record, or count it if its like was written a moment ago."""
-        if record.levelno < logging.INFO:  # who asks for a trace wants all of it
+        """Write a record, or only count it if a similar one was written recently."""
+        if record.levelno < logging.INFO:  # A debug trace must be complete.
             super().emit(record)
             return
         now, text = time.monotonic(), record.getMessage()
         self._write_repeats(now, now - REPEAT_SECONDS)
-        key = record.name, _VARIES.sub("", text)
-        if key not in self._kinds and len(self._kinds) >= KINDS_MAX:
+        key = record.name, _VARIABLE_PARTS.sub("", text)
+        if key not in self._groups and len(self._groups) >= GROUPS_MAX:
             key = record.name, record.msg
-        if (kind := self._kinds.get(key)) is None:
-            self._kinds[key] = _Kind(
-                now, record, CHANGES_MAX - 1 if text.startswith(CHANGES) else 0
+        if (group := self._groups.get(key)) is None:
+            self._groups[key] = _MessageGroup(
+                now, record, STATE_CHANGES_MAX - 1 if text.startswith(STATE_CHANGE_PREFIXES) else 0
             )
             super().emit(record)
-        elif kind.spare:
-            kind.spare -= 1
+        elif group.unsuppressed_left:
+            group.unsuppressed_left -= 1
             super().emit(record)
         else:
-            kind.last = record
-            kind.repeats += 1
+            group.last = record
+            group.repeats += 1
 
     def _write_repeats(self, now: float, until: float) -> None:
-        """Write what has happened again of each kind whose last line is older than `until`."""
-        while self._kinds:
-            key, kind = next(iter(self._kinds.items()))
-            if kind.since > until:
+        """Write the repeat count of each message group that was last written before `until`."""
+        while self._groups:
+            key, group = next(iter(self._groups.items()))
+            if group.written_at > until:
                 return
-            del self._kinds[key]
-            if kind.repeats:
-                last = kind.last
-                args = (*(last.args if isinstance(last.args, tuple) else ()), kind.repeats)
+            del self._groups[key]
+            if group.repeats:
+                last = group.last
+                args = (*(last.args if isinstance(last.args, tuple) else ()), group.repeats)
                 text = f"{last.msg} times=%d"
                 summary = logging.LogRecord(key[0], last.levelno, "", 0, text, args, None)
-                summary.created, summary.msecs = last.created, last.msecs  # it may be long ago
+                # Use the time of the last repeat, which may be long ago.
+                summary.created, summary.msecs = last.created, last.msecs
                 super().emit(summary)
-                self._kinds[key] = _Kind(now, last)
+                self._groups[key] = _MessageGroup(now, last)
 
     def handleError(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]  # noqa: N802  (logging's name)
         if not isinstance(sys.exc_info()[1], OSError):
@@ -130,28 +144,30 @@ class _LogFile(RotatingFileHandler):
 
 
 @contextmanager
-def logging_to(folder: Path, level: int = logging.INFO, *, as_json: bool = False) -> Iterator[None]:
-    """Write what the node logs at `level` and above to the folder's log, until the block ends.
+def logging_to(
+    data_dir: Path, level: int = logging.INFO, *, as_json: bool = False
+) -> Iterator[None]:
+    """Send log records at `level` and above to `node.log` for the duration of a `with` block.
 
-    `as_json` writes an object a line, for programs that collect logs.
+    With `as_json`, each line is a JSON object, for log collectors.
 
     Raises:
-        OperatorError: The file cannot be written.
+        OperatorError: The log file cannot be opened for writing.
     """
-    path = folder / LOG_FILE
+    path = data_dir / LOG_FILE
     try:
         handler = _LogFile(path)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
     text = "%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s"
-    handler.setFormatter(_JsonLines() if as_json else _Lines(text, "%Y-%m-%dT%H:%M:%S"))
+    handler.setFormatter(_JsonFormatter() if as_json else _TextFormatter(text, "%Y-%m-%dT%H:%M:%S"))
     root = logging.getLogger()
-    before = root.level
+    previous_level = root.level
     root.addHandler(handler)
     root.setLevel(level)
     try:
         yield
     finally:
-        root.setLevel(before)
+        root.setLevel(previous_level)
         root.removeHandler(handler)
         handler.close()

@@ -1,13 +1,15 @@
-"""What a node lets its own player and its peers do: rates, and the limits a player sets alone.
+"""Loss and time limits that a player sets for themselves, enforced by their own node.
 
-None of it is replicated: another node neither knows these limits nor could check them. A rate is a
-token bucket. A personal limit counts over a day of play, which begins with the first bet and is over
-24 hours later: a loss limit bounds what may be lost or be at stake in it, a time limit how long after
-the first bet further ones may be made. A limit is tightened at once and loosened after a night's
-sleep. It is a promise to oneself, kept by one's own node; who edits its files has broken it.
+The limits are not replicated, so other nodes can neither see nor check them. They apply to a day of
+play, which starts with the first bet and lasts 24 hours. The loss limit caps the chips lost or at
+stake in that day. The time limit caps how long after the first bet more bets are accepted.
+Tightening a limit takes effect at once, and loosening it takes effect after 24 hours. A player who
+edits the node's files can bypass the limits.
 """
 
+import logging
 import os
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, TypeVar
@@ -15,51 +17,61 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from node.errors import OperatorError
+from node.game.operations import bets_of
 from node.game.params import CHIPS_MAX
 from node.game.receipts import Receipt, ReceiptCode
+from node.replica.effects import Submission, SubmissionResult
+from node.replica.mempool import AnyOperation
+from node.replica.replica import Replica
+from node.views.players import chips_at_stake
+
+log = logging.getLogger(__name__)
 
 LIMITS_FILE = "limits.json"
 DAY_FILE = "day.json"
 DAY_MS = 24 * 3_600_000
-COOLING_MS = 24 * 3_600_000
-"""Before a limit is loosened: long enough that the wish outlives the run of bad dice."""
+COOLING_OFF_MS = 24 * 3_600_000
+"""Delay before a looser limit takes effect; long enough to outlast a losing streak."""
 MINUTES_MAX = 24 * 60
 FILE_BYTES_MAX = 4_096
-NONE = 0
-"""No limit. A limit of nothing at all is one of 1."""
+UNLIMITED = 0
+"""The value for "no limit". The tightest possible limit is therefore 1."""
 _MINUTE_MS = 60_000
 
 T = TypeVar("T")
 
 
 class Limit(msgspec.Struct, frozen=True):
-    """One limit, and the looser one that follows at a time of the day, if any was asked for."""
+    """One personal limit, with an optional scheduled change to a looser value.
 
-    value: Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)] = NONE
-    later: Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)] = NONE
+    `later` replaces `value` at the wall-clock time `from_ms`; 0 means that no change is scheduled.
+    """
+
+    value: Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)] = UNLIMITED
+    later: Annotated[int, msgspec.Meta(ge=0, le=CHIPS_MAX)] = UNLIMITED
     from_ms: Annotated[int, msgspec.Meta(ge=0)] = 0
 
     def at(self, wall_ms: int) -> int:
-        """Return the limit at a time."""
+        """Return the value of the limit that is in effect at the wall-clock time `wall_ms`."""
         return self.later if self.from_ms and wall_ms >= self.from_ms else self.value
 
-    def changed(self, value: int, wall_ms: int) -> "Limit":
-        """Return what a wish makes of the limit: at once when it is tighter, else later."""
-        now = self.at(wall_ms)
-        if now in {value, NONE} or NONE < value < now:
+    def with_value(self, value: int, wall_ms: int) -> "Limit":
+        """Return the limit set to `value`: at once if tighter, else after the cooling-off time."""
+        current = self.at(wall_ms)
+        if current in {value, UNLIMITED} or UNLIMITED < value < current:
             return Limit(value)
-        return Limit(now, value, wall_ms + COOLING_MS)
+        return Limit(current, value, wall_ms + COOLING_OFF_MS)
 
 
 class LimitSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The limits of the player here: chips in a day of play, minutes from its first bet."""
+    """The local player's limits: chips lost per day of play, and minutes since its first bet."""
 
     loss: Limit = Limit()
     minutes: Limit = Limit()
 
 
 class Day(msgspec.Struct, frozen=True, kw_only=True):
-    """A day of play: when it began, and the account's counters of then."""
+    """The start time of a day of play, and the player's total wins and losses at that time."""
 
     began_ms: int = 0
     won: int = 0
@@ -68,80 +80,118 @@ class Day(msgspec.Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class DayBalance:
-    """What the chain says of the player here: chips ever won and lost, and those at stake."""
+    """The local player's total chips won and lost so far, and the chips currently at stake."""
 
     won: int
     lost: int
     at_stake: int
 
 
-def read_limits(folder: Path) -> LimitSettings:
-    """Return the limits of a folder, none if it has no file; raises `OperatorError`."""
-    return _read(folder / LIMITS_FILE, LimitSettings) or LimitSettings()
+def read_limits(data_dir: Path) -> LimitSettings:
+    """Read the limits in a data directory; no file means no limits. Raises `OperatorError`."""
+    return _read(data_dir / LIMITS_FILE, LimitSettings) or LimitSettings()
 
 
-def write_limits(folder: Path, limits: LimitSettings) -> None:
-    """Make limits those of a folder, whole or not at all; raises `OperatorError`."""
-    _write(folder / LIMITS_FILE, msgspec.json.encode(limits))
+def write_limits(data_dir: Path, limits: LimitSettings) -> None:
+    """Write the limits file of a data directory atomically. Raises `OperatorError`."""
+    _write(data_dir / LIMITS_FILE, msgspec.json.encode(limits))
 
 
 class PersonalLimits:
-    """Refuses own bets beyond the limits of a folder, which may change while its node runs."""
+    """Refuses the local player's bets that exceed their limits, which may change at runtime."""
 
-    def __init__(self, folder: Path) -> None:
-        """Begin with what the folder holds; raises `OperatorError`."""
-        self._folder = folder
-        self._seen = -1
+    def __init__(self, data_dir: Path) -> None:
+        """Load the limits and the current day of play. Raises `OperatorError` on a bad file."""
+        self._data_dir = data_dir
+        self._loaded_mtime_ns = -1
         self._limits = LimitSettings()
-        self._day = _read(folder / DAY_FILE, Day) or Day()
+        self._day = _read(data_dir / DAY_FILE, Day) or Day()
         self.refresh()
 
     def refresh(self) -> None:
-        """Take over limits that were changed.
+        """Reload the limits file if it has been modified.
 
         Raises:
-            OperatorError: They cannot be read; those of before stay, and are not complained of again.
+            OperatorError: The file cannot be read. The previous limits stay in effect, and the
+                error is raised only once per modification.
         """
         try:
-            changed = (self._folder / LIMITS_FILE).stat().st_mtime_ns
+            mtime_ns = (self._data_dir / LIMITS_FILE).stat().st_mtime_ns
         except FileNotFoundError:
-            changed = 0
-        if changed != self._seen:
-            self._seen = changed
-            self._limits = read_limits(self._folder)
+            mtime_ns = 0
+        if mtime_ns != self._loaded_mtime_ns:
+            self._loaded_mtime_ns = mtime_ns
+            self._limits = read_limits(self._data_dir)
+
+    def filter_submissions(
+        self,
+        batch: list[Submission],
+        replica: Replica,
+        wall_ms: int,
+        on_refused: Callable[[Sequence[SubmissionResult]], None],
+    ) -> list[Submission]:
+        """Return the submissions that are within the limits, and pass refusals to `on_refused`.
+
+        Bets that are pending or earlier in the batch count as being at stake.
+        """
+        try:
+            self.refresh()
+        except OperatorError as error:
+            log.warning("cannot reload personal limits, keeping the old ones reason=%s", error)
+        player = replica.player
+        if player is None or not self.are_set(wall_ms):
+            return batch
+        game, pending = replica.final.game, replica.pending
+
+        def cost(operation: AnyOperation) -> int:
+            return sum(game.cost(player, bet) for bet in bets_of(operation))
+
+        at_stake = chips_at_stake(game, player) + sum(map(cost, pending))
+        account, accepted = game.accounts[player], []
+        for submission in batch:
+            chips = cost(submission.operation)
+            balance = DayBalance(account.won, account.lost, at_stake)
+            refusal = self.check_bet(chips, balance, wall_ms) if chips else None
+            if refusal is not None:
+                on_refused([SubmissionResult(submission.ticket, 0, refusal)])
+                continue
+            at_stake += chips
+            accepted.append(submission)
+        return accepted
 
     def are_set(self, wall_ms: int) -> bool:
-        """Say whether there is any limit now."""
+        """Return True if a loss limit or time limit is in effect at `wall_ms`."""
         limits = self._limits
         return bool(limits.loss.at(wall_ms) or limits.minutes.at(wall_ms))
 
-    def refuse(self, chips: int, standing: DayBalance, wall_ms: int) -> Receipt | None:
-        """Return why the player here may not put so many chips more on bets now, vig included, or None.
+    def check_bet(self, chips: int, balance: DayBalance, wall_ms: int) -> Receipt | None:
+        """Return a refusal if betting `chips` more (including vig) breaks a limit, else None.
 
-        A bet that passes begins the day of play, if none runs; that is on the disk before it goes.
+        An accepted bet starts a new day of play if none is running. The start is written to disk
+        before this method returns.
 
         Raises:
-            OperatorError: The disk refuses.
+            OperatorError: The start of the day cannot be written.
         """
         day = self._day
         if not day.began_ms <= wall_ms < day.began_ms + DAY_MS:
-            day = Day(began_ms=wall_ms, won=standing.won, lost=standing.lost)
-        rest = -(-(day.began_ms + DAY_MS - wall_ms) // _MINUTE_MS)
+            day = Day(began_ms=wall_ms, won=balance.won, lost=balance.lost)
+        minutes_left = -(-(day.began_ms + DAY_MS - wall_ms) // _MINUTE_MS)
         minutes = self._limits.minutes.at(wall_ms)
         if minutes and wall_ms - day.began_ms >= minutes * _MINUTE_MS:
-            return Receipt(ReceiptCode.OWN_TIME, (minutes, rest))
+            return Receipt(ReceiptCode.TIME_LIMIT, (minutes, minutes_left))
         loss = self._limits.loss.at(wall_ms)
-        gone = standing.lost - day.lost - (standing.won - day.won) + standing.at_stake
-        if loss and gone + chips > loss:
-            return Receipt(ReceiptCode.OWN_LOSS, (loss, max(gone, 0), chips, rest))
+        exposure = balance.lost - day.lost - (balance.won - day.won) + balance.at_stake
+        if loss and exposure + chips > loss:
+            return Receipt(ReceiptCode.LOSS_LIMIT, (loss, max(exposure, 0), chips, minutes_left))
         if day is not self._day:
-            _write(self._folder / DAY_FILE, msgspec.json.encode(day))
+            _write(self._data_dir / DAY_FILE, msgspec.json.encode(day))
             self._day = day
         return None
 
 
 def limits_text(limits: LimitSettings, wall_ms: int) -> str:
-    """Say in two lines which limits hold, and which follow when."""
+    """Format the loss and time limits, with any scheduled changes, as two lines of text."""
     return "\n".join(
         f"{name:<8}{_limit_text(limit, unit, wall_ms)}"
         for name, limit, unit in (
@@ -152,8 +202,8 @@ def limits_text(limits: LimitSettings, wall_ms: int) -> str:
 
 
 def _limit_text(limit: Limit, unit: str, wall_ms: int) -> str:
-    now = limit.at(wall_ms)
-    text = f"{now:,} {unit} in 24 hours from the first bet" if now else "no limit"
+    current = limit.at(wall_ms)
+    text = f"{current:,} {unit} in 24 hours from the first bet" if current else "no limit"
     if limit.from_ms > wall_ms:
         hours = -(-(limit.from_ms - wall_ms) // 3_600_000)
         later = f"{limit.later:,} {unit}" if limit.later else "no limit"
@@ -161,10 +211,10 @@ def _limit_text(limit: Limit, unit: str, wall_ms: int) -> str:
     return text
 
 
-def _read(path: Path, kind: type[T]) -> T | None:
+def _read(path: Path, record_type: type[T]) -> T | None:
     try:
         with path.open("rb") as stream:
-            return msgspec.json.decode(stream.read(FILE_BYTES_MAX), type=kind)
+            return msgspec.json.decode(stream.read(FILE_BYTES_MAX), type=record_type)
     except FileNotFoundError:
         return None
     except OSError as error:
@@ -174,12 +224,12 @@ def _read(path: Path, kind: type[T]) -> T | None:
 
 
 def _write(path: Path, data: bytes) -> None:
-    beside = path.with_suffix(".new")
+    temporary = path.with_suffix(".new")
     try:
-        with beside.open("wb") as stream:
+        with temporary.open("wb") as stream:
             stream.write(data)
             stream.flush()
             os.fsync(stream.fileno())
-        beside.replace(path)
+        temporary.replace(path)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None

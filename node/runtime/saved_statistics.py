@@ -1,8 +1,9 @@
-"""What a node knows of its past beside the journal: its counts, and the last rolls with their pays.
+"""Persistence of a node's counters and most recent rolls across restarts.
 
-`DIR/statistics.json` is written now and then and at the end; what it misses after a crash comes from
-the journal: the blocks that a start executes again, and the settled rolls. It is worth no vote and
-no chip: a file that is missing or cannot be read costs old counts, never a start.
+`DIR/statistics.json` is written periodically and at shutdown. After a crash, the missing part is
+recovered from the journal: from the blocks that are re-executed at startup, and from the settled
+rolls. The file affects neither votes nor balances. If it is missing or corrupt, old counts are lost
+but the node still starts.
 """
 
 import logging
@@ -20,114 +21,130 @@ from node.errors import OperatorError
 from node.game.receipts import BlockResult, RollResult
 from node.game.rules import GameRules
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.statistics import MEMORY_VERSION, LifetimeCounts, RuntimeCounters, SavedStatistics
+from node.runtime.statistics import FORMAT_VERSION, LifetimeCounts, RuntimeCounters, SavedStatistics
 from node.storage.store import Store
 from node.views.fairness import FairnessMeter
 
 log = logging.getLogger(__name__)
 
-MEMORY_FILE = "statistics.json"
-MEMORY_BYTES_MAX = 16 << 20
-"""256 rolls of full tables, with room."""
-KEEP_SECONDS = 20
-"""How much of its counts a node may lose when it is killed: well under a minute."""
+STATISTICS_FILE = "statistics.json"
+FILE_BYTES_MAX = 16 << 20
+"""Size limit of the statistics file; fits 256 rolls at full tables with room to spare."""
+SAVE_INTERVAL_SECONDS = 20
+"""Interval between saves, which bounds the counts that are lost if the node is killed."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoredStatistics:
-    """What the node knows when it starts."""
+    """The counters and recent rolls with which a node starts."""
 
-    tally: RuntimeCounters
+    counters: RuntimeCounters
     rolls: tuple[RollResult, ...]
 
 
-def recall(
-    folder: Path, store: Store, rules: GameRules, replayed: Sequence[BlockResult]
+def load_statistics(
+    data_dir: Path, store: Store, rules: GameRules, replayed: Sequence[BlockResult]
 ) -> RestoredStatistics:
-    """Return what was counted and settled before this start.
+    """Load the saved statistics and bring them up to date from the journal.
 
-    `replayed` are the results of the blocks that the start executed again. Blocks between the file
-    and the newest snapshot, if a crash left any, are missing from the counts of chips; the dice are
-    counted from the journal and miss nothing.
+    `replayed` holds the results of the blocks re-executed at startup. After a crash, any blocks
+    between the saved file and the latest snapshot are missing from the chip counts. The dice
+    statistics are always complete, because they are read from the journal.
 
     Raises:
-        OperatorError: The journal is damaged where its rolls are read.
+        OperatorError: The rolls stored in the journal are corrupt.
     """
-    memory = _read(folder / MEMORY_FILE, store.chain_id.hex(), store.final_height())
-    tally, rolls, height = RuntimeCounters(), [], 0
-    meter, counted = FairnessMeter.of(rules), 0
-    if memory is not None:
-        tally.counts, height, rolls = memory.counts, memory.height, memory.rolls
-        tally.latencies.restore(memory.latencies)
-        if memory.fairness is not None and meter.restore(memory.fairness):
-            counted = height
+    saved = _read(data_dir / STATISTICS_FILE, store.chain_id.hex(), store.final_height())
+    counters, rolls, height = RuntimeCounters(), [], 0
+    meter, meter_height = FairnessMeter.of(rules), 0
+    if saved is not None:
+        counters.counts, height, rolls = saved.counts, saved.height, saved.rolls
+        counters.latencies.restore(saved.latencies)
+        if saved.fairness is not None and meter.restore(saved.fairness):
+            meter_height = height
     for result in replayed:
         if result.height > height:
-            tally.counts.blocks += 1
-            tally.counts.actions += len(result.actions)
-            tally.count_result(result)
+            counters.counts.blocks += 1
+            counters.counts.actions += len(result.actions)
+            counters.count_result(result)
             rolls.extend(result.rolls)
-    meter.add_all(outcomes_above(store, rules, counted))
-    tally.fairness = meter
-    tally.before = msgspec.convert(msgspec.to_builtins(tally.counts), LifetimeCounts, strict=False)
-    return RestoredStatistics(tally, tuple(rolls))
+    meter.add_all(outcomes_above(store, rules, meter_height))
+    counters.fairness = meter
+    counters.baseline = msgspec.convert(
+        msgspec.to_builtins(counters.counts), LifetimeCounts, strict=False
+    )
+    return RestoredStatistics(counters, tuple(rolls))
 
 
 def outcomes_above(store: Store, rules: GameRules, height: int) -> list[int]:
-    """Return the outcomes of all rolls settled above a height, in order, from their proofs.
+    """Return the outcomes of all rolls settled above `height`, recomputed from their proofs.
 
     Raises:
-        OperatorError: The store is damaged, or holds a roll without a proof.
+        OperatorError: The store is corrupt, or a roll has an invalid proof.
     """
-    found = []
+    outcomes = []
     for roll in store.rolls_above(height):
-        where = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
+        roll_id = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
         try:
-            seed = digest("dice", recompute_seed(roll.proof) + where)
+            seed = digest("dice", recompute_seed(roll.proof) + roll_id)
         except DecodeError as error:
-            raise OperatorError(f"roll {roll.number} has no proof: {error}") from None
-        found.append(rules.outcome(seed)[0])
-    return found
+            raise OperatorError(f"roll {roll.number} has an invalid proof: {error}") from None
+        outcomes.append(rules.outcome(seed)[0])
+    return outcomes
 
 
 def _read(path: Path, chain_id: str, height: int) -> SavedStatistics | None:
-    """Return what the last run left, None if that is nothing that can be used."""
+    """Read the statistics file. Return None if it is missing, corrupt or does not match."""
     try:
         with path.open("rb") as stream:
-            data = stream.read(MEMORY_BYTES_MAX + 1)
-        memory = msgspec.json.decode(data, type=SavedStatistics)
+            data = stream.read(FILE_BYTES_MAX + 1)
+        saved = msgspec.json.decode(data, type=SavedStatistics)
     except FileNotFoundError:
         return None
     except (OSError, msgspec.DecodeError) as error:
-        log.warning("statistics begin anew file=%s reason=%s", path, error)
+        log.warning("statistics reset file=%s reason=%s", path, error)
         return None
-    if (memory.version, memory.chain_id) != (MEMORY_VERSION, chain_id) or memory.height > height:
-        log.warning("statistics begin anew file=%s reason=of another table or version", path)
+    if (saved.version, saved.chain_id) != (FORMAT_VERSION, chain_id) or saved.height > height:
+        log.warning("statistics reset file=%s reason=wrong table, version or height", path)
         return None
-    return memory
+    return saved
 
 
-def remember(folder: Path, memory: bytes) -> None:
-    """Write an encoded `SavedStatistics`, whole or not at all; a disk that refuses is only noted."""
-    path = folder / MEMORY_FILE
-    beside = path.with_suffix(".new")
+def write_statistics(data_dir: Path, encoded: bytes) -> None:
+    """Atomically write an encoded `SavedStatistics`. A write error is logged, not raised."""
+    path = data_dir / STATISTICS_FILE
+    temporary = path.with_suffix(".new")
     try:
-        with beside.open("wb") as stream:
-            stream.write(memory)
+        with temporary.open("wb") as stream:
+            stream.write(encoded)
             stream.flush()
             os.fsync(stream.fileno())
-        beside.replace(path)
+        temporary.replace(path)
     except OSError as error:
         log.warning("statistics not written file=%s reason=%s", path, error.strerror)
 
 
-async def save_statistics_periodically(runtime: ProtocolRuntime, folder: Path) -> None:
-    """Write the runtime's memory every 20 s, and when it ends or this is cancelled."""
+def _snapshot(runtime: ProtocolRuntime) -> SavedStatistics:
+    """Return the statistics to save for the node's next start."""
+    counters, counts = runtime.counters, runtime.counters.counts
+    counts.ran_ms = counters.baseline.ran_ms + runtime.now().mono_ms - counters.started_ms
+    return SavedStatistics(
+        chain_id=runtime.table.chain_id.hex(),
+        height=runtime.replica.final.height,
+        counts=counts,
+        latencies=counters.latencies.to_dict(),
+        fairness=None if counters.fairness is None else counters.fairness.state(),
+        rolls=list(runtime.rolls),
+    )
+
+
+async def save_statistics_periodically(runtime: ProtocolRuntime, data_dir: Path) -> None:
+    """Save the node's statistics every 20 s, and once more on shutdown or cancellation."""
     try:
         while not runtime.ended.is_set():
-            with trio.move_on_after(KEEP_SECONDS):
+            with trio.move_on_after(SAVE_INTERVAL_SECONDS):
                 await runtime.ended.wait()
-            memory = msgspec.json.encode(runtime.memory())
-            await trio.to_thread.run_sync(remember, folder, memory)
+            encoded = msgspec.json.encode(_snapshot(runtime))
+            await trio.to_thread.run_sync(write_statistics, data_dir, encoded)
     finally:
-        remember(folder, msgspec.json.encode(runtime.memory()))
+        write_statistics(data_dir, msgspec.json.encode(_snapshot(runtime)))

@@ -1,34 +1,35 @@
-"""From a folder to a running node: journal, replica, runtime and control socket."""
+"""Start a node from its data directory: journal, replica, runtime and control socket."""
 
 import logging
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from functools import partial
 
 import trio
 
-from consensus.crypto.signing import Signer, SigningKey, key_id, verify
+from consensus.crypto.signing import SigningKey, key_id, verify
 from consensus.protocol.effects import Now
 from consensus.vss.keys import BoxKey
 from node.errors import LeftTableError, OperatorError
-from node.network.address_book import AddressBook, load_book
-from node.network.mesh import ByBluetooth
+from node.network.address_book import AddressBook, load_address_book
+from node.network.mesh import LocalLinkFactory
 from node.network.upnp import maintain_port_mapping
-from node.recording.entries import Kind, describe
+from node.recording.entries import InputKind, describe_error
 from node.recording.recorder import RecordedReplica, RecordingTape
 from node.recording.ring_buffer import RecordingRing
 from node.replica.key_ring import EpochKeys
-from node.replica.membership import founders_of
+from node.replica.membership import genesis_members
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
+from node.runtime.clock import wall_clock_ms
 from node.runtime.control_socket import serve_control
 from node.runtime.log_setup import logging_to
 from node.runtime.personal_limits import PersonalLimits
-from node.runtime.runtime import ProtocolRuntime, wall_clock_ms
-from node.runtime.saved_statistics import recall, save_statistics_periodically
-from node.runtime.status_log import ORDERLY, run_status_log, write_start
-from node.storage.config import Config, DataDir, current_addresses, outward_host
+from node.runtime.runtime import ProtocolRuntime
+from node.runtime.saved_statistics import load_statistics, save_statistics_periodically
+from node.runtime.status_log import CLEAN_SHUTDOWN, log_start, run_status_log
+from node.storage.config import Config, DataDir
 from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
@@ -38,109 +39,118 @@ from transport.base import Address, parse_address
 
 log = logging.getLogger(__name__)
 
-WHEREABOUTS_SECONDS = 1
-"""How often a node looks where it is: a laptop may come into another network, or wake up there."""
 
+def replica_setup(table: Table, keys: Keys, *, slots: int = 0) -> Setup:
+    """Return the replica's setup: the genesis members, table parameters and local keys.
 
-def setup_of(table: Table, keys: Keys, *, slots: int = 0) -> Setup:
-    """Return who is at a table at its start, and the private keys of the one who is here.
-
-    `slots` is how many members there are by now, as far as this node has heard.
+    `slots` is the current number of members according to this node's address book.
     """
     descriptor = table.descriptor
     return Setup(
         chain_id=table.chain_id,
-        members=founders_of(descriptor),
-        voters=descriptor.validators,
+        members=genesis_members(descriptor),
+        validator_slots=descriptor.validators,
         params=params_of(table),
         identity=keys.identity,
         keys=EpochKeys(keys.consensus, BoxKey(keys.dealing_secret)),
         make_signer=SigningKey,
         verify=verify,
-        slots=slots,
+        slot_count=slots,
         stopwatch=Stopwatch(time.perf_counter_ns),
     )
 
 
-def own_port(table: Table, book: AddressBook, keys: Keys) -> int:
-    """Return the port that these keys told the others; raises `OperatorError` for a stranger."""
-    own = keys.identity.public_key
-    if own not in {identity for identity, _ in book.members}:
-        raise OperatorError(f"these keys are of no member of the table {table.descriptor.name!r}")
-    addresses = book.addresses_of(own)
+def announced_port(table: Table, book: AddressBook, keys: Keys) -> int:
+    """Return the port that this node has announced to the other members.
+
+    Raises:
+        OperatorError: The keys belong to no member, or the member has no address.
+    """
+    own_identity = keys.identity.public_key
+    if own_identity not in {identity for identity, _ in book.members}:
+        raise OperatorError(
+            f"these keys do not belong to a member of the table {table.descriptor.name!r}"
+        )
+    addresses = book.addresses_of(own_identity)
     if not addresses:
-        raise OperatorError(f"no address of this node is known at {table.descriptor.name!r}")
+        raise OperatorError(f"this node has no address at the table {table.descriptor.name!r}")
     return parse_address(addresses[0]).port
 
 
-def begin_table(folder: DataDir, table: Table) -> None:
-    """Store a table that was just agreed on, at which nothing was signed yet; `OperatorError`."""
-    # First the mark: a table without one is a folder that has lost it.
-    SigningWatermark(folder.root, table.chain_id).begin()
-    save_table(folder.table, table)
+def store_new_table(data_dir: DataDir, table: Table) -> None:
+    """Store a new table at which this node has not signed anything. Raises `OperatorError`."""
+    # Create the signing watermark first: a table file without one means that the watermark was
+    # lost.
+    SigningWatermark(data_dir.root, table.chain_id).initialize()
+    save_table(data_dir.table, table)
 
 
 async def serve_node(
-    folder: DataDir,
+    data_dir: DataDir,
     table: Table,
     keys: Keys,
     config: Config,
     task_status: "trio.TaskStatus[ProtocolRuntime]" = trio.TASK_STATUS_IGNORED,
     *,
     json_log: bool = False,
-    bluetooth: ByBluetooth | None = None,
+    bluetooth: LocalLinkFactory | None = None,
 ) -> None:
-    """Run the node of a folder until it is stopped; reports it when its control socket answers.
+    """Run the node in a data directory until it is stopped.
 
-    Port 0 is the one that the others were told. They learn where this node is by now; by
-    `bluetooth` they need not.
+    Reports the runtime through `task_status` once the control socket accepts clients. If the
+    configured port is 0, the node listens on the port that it announced earlier. It announces its
+    current addresses to its peers; links over `bluetooth` need no address.
 
     Raises:
-        OperatorError: Another node runs on the folder, or files, address or disk are at fault.
+        OperatorError: Another node is using the directory, a file is invalid, or listening or a
+            disk write failed.
     """
-    book = load_book(folder.book, table)
-    told = own_port(table, book, keys)
-    listen = Address(config.listen.host, config.listen.port or told)
+    book = load_address_book(data_dir.address_book, table)
+    port = announced_port(table, book, keys)
+    listen = Address(config.listen.host, config.listen.port or port)
     kid = key_id(keys.identity.public_key)
-    mark = SigningWatermark(folder.root, table.chain_id)
+    watermark = SigningWatermark(data_dir.root, table.chain_id)
     with (
-        closing(NodeJournal(folder.root, table.chain_id, kid, mark)) as store,
-        closing(RecordingRing(folder.root)) as ring,
-        logging_to(folder.root, as_json=json_log),
+        closing(NodeJournal(data_dir.root, table.chain_id, kid, watermark)) as store,
+        closing(RecordingRing(data_dir.root)) as ring,
+        logging_to(data_dir.root, as_json=json_log),
     ):
         journal = EncryptedJournal(store, keys)
-        tape = RecordingTape(ring.keep)
-        ring.account = tape.account
+        tape = RecordingTape(ring.append)
+        ring.get_report = tape.encode_reports
 
         def resume() -> Replica:
-            setup = setup_of(table, keys, slots=len(book.members))
-            forgotten = mark.forgotten(store.newest_vote())
-            return RecordedReplica(tape, setup, journal.load(), store.block, forgotten)
+            setup = replica_setup(table, keys, slots=len(book.members))
+            signing_floor = watermark.signing_floor(store.newest_vote())
+            return RecordedReplica(tape, setup, journal.load(), store.block, signing_floor)
 
         replica = resume()
-        known = recall(folder.root, store, rules_of(table), replica.take_replayed())
+        restored = load_statistics(data_dir.root, store, rules_of(table), replica.pop_replayed())
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
-            book=book, limits=PersonalLimits(folder.root), resume=resume,
-            is_long=ring.is_long, on_unlinked=partial(tape.notes, Kind.PEER_DOWN),
-            tally=known.tally, rolls=known.rolls,
+            book=book, limits=PersonalLimits(data_dir.root), resume=resume,
+            is_restart_due=ring.is_run_too_long,
+            on_link_down=partial(tape.record_event, InputKind.PEER_DOWN),
+            counters=restored.counters, rolls=restored.rolls,
         )  # fmt: skip
-        runtime.mesh.neighbours = bluetooth and bluetooth(table.chain_id)
-        runtime.follow_members()
+        runtime.mesh.local_links = bluetooth and bluetooth(table.chain_id)
+        runtime.sync_members()
         if table.slot_of(keys.identity.public_key) is None:
-            # Nobody but the member that let it in has heard where it listens.
-            own = book.addresses_of(keys.identity.public_key)
-            book.announce(keys.identity, own, wall_clock_ms())
-        write_start(runtime, folder.root)
-        async with _ending_in(tape, runtime), trio.open_nursery() as nursery:
+            # So far only the inviting member has this newcomer's address.
+            own_addresses = book.addresses_of(keys.identity.public_key)
+            book.announce(keys.identity, own_addresses, wall_clock_ms())
+        log_start(runtime, data_dir.root)
+        async with _recording_shutdown(tape, runtime), trio.open_nursery() as nursery:
             nursery.start_soon(ring.run)
-            nursery.start_soon(_tell_moves, runtime, keys.identity, listen, config.public)
+            nursery.start_soon(runtime.announcer.run, keys.identity, listen, config.public)
             if not config.public:
-                nursery.start_soon(maintain_port_mapping, listen, runtime.announce_external_address)
+                nursery.start_soon(
+                    maintain_port_mapping, listen, runtime.announcer.set_external_address
+                )
             await nursery.start(runtime.run, listen)
-            nursery.start_soon(save_statistics_periodically, runtime, folder.root)
-            nursery.start_soon(run_status_log, runtime, folder.root)
-            await nursery.start(serve_control, runtime, folder.root)
+            nursery.start_soon(save_statistics_periodically, runtime, data_dir.root)
+            nursery.start_soon(run_status_log, runtime, data_dir.root)
+            await nursery.start(serve_control, runtime, data_dir.root)
             task_status.started(runtime)
             await runtime.ended.wait()
             nursery.cancel_scope.cancel()
@@ -151,43 +161,24 @@ def _now() -> Now:
 
 
 @asynccontextmanager
-async def _ending_in(tape: RecordingTape, runtime: ProtocolRuntime) -> AsyncIterator[None]:
-    """Let recording and log know why the node ends."""
-    why = ""
+async def _recording_shutdown(tape: RecordingTape, runtime: ProtocolRuntime) -> AsyncIterator[None]:
+    """On exit, write the reason for stopping to the recording and the log.
+
+    After a clean stop, also flush the replica's deferred records.
+    """
+    failure = ""
     try:
         yield
     except BaseException as error:
-        worst: BaseException = error
-        while isinstance(worst, BaseExceptionGroup):
-            worst = worst.exceptions[0]
-        why = "" if isinstance(worst, trio.Cancelled | LeftTableError) else describe(worst)
+        cause: BaseException = error
+        while isinstance(cause, BaseExceptionGroup):
+            cause = cause.exceptions[0]
+        failure = (
+            "" if isinstance(cause, trio.Cancelled | LeftTableError) else describe_error(cause)
+        )
         raise
     finally:
-        if not why:
-            runtime.rest()
-        tape.notes(Kind.END, _now(), error=why)
-        log.info("stop height=%d reason=%s", runtime.progress[0], why or ORDERLY)
-
-
-async def _tell_moves(
-    runtime: ProtocolRuntime, signer: Signer, listen: Address, public: Sequence[str]
-) -> None:
-    """Tell the others where this node and its door for guests are, if that is news (PROTOCOL 14).
-
-    What was dialled from an address that is gone has to be dialled anew.
-    """
-    last = outward_host(listen.host)
-    while True:
-        here = outward_host(listen.host) or last
-        if here != last:
-            last = here
-            runtime.mesh.redial_all()
-        outside = (runtime.outside,) if runtime.outside is not None else ()
-        places = tuple(map(str, (*current_addresses(listen, public), *outside)))
-        if said := runtime.book.follow(signer, places, wall_clock_ms()):
-            log.info("moved places=%s door=%s", ",".join(places), runtime.book.door)
-            runtime.mesh.send(None, said)
-            runtime.mesh.flush()
-        runtime.moved = trio.Event()
-        with trio.move_on_after(WHEREABOUTS_SECONDS):
-            await runtime.moved.wait()
+        if not failure:
+            runtime.flush()
+        tape.record_event(InputKind.END, _now(), error=failure)
+        log.info("stop height=%d reason=%s", runtime.progress[0], failure or CLEAN_SHUTDOWN)

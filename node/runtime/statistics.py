@@ -1,7 +1,7 @@
-"""What a node has done: counted by its owner, shown as one frozen snapshot.
+"""Runtime statistics: counters updated by the event loop, and an immutable snapshot of them.
 
-Counting costs a few additions on the hot path; everything that needs a division is worked out when
-somebody asks. `node/runtime/saved_statistics.py` carries the counts from one run to the next.
+Counting costs a few additions on the hot path. Rates and averages are computed only when a snapshot
+is requested. `node/runtime/saved_statistics.py` persists the counts across restarts.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,45 +16,45 @@ from node.game.treasury import BANK, LAYOUT
 from node.views.fairness import FairnessMeter, MeterState
 
 _SUB_BUCKET_BITS = 4
-"""16 buckets for each doubling of the time: a quantile is at most 6 % too high."""
+"""Each power of two is split into 16 buckets, so a quantile is at most 6% too high."""
 _BUCKETS = 64 << _SUB_BUCKET_BITS
 FAULT_NAMES_MAX = 64
-"""Distinct names of peers' faults that are counted apart; the rest is `other`."""
-MEMORY_VERSION = 1
-GAMES_LOOKED_AT_MS = 1_000
-"""How often, in agreed time, the games are looked through: there may be a thousand."""
+"""Maximum number of distinct peer faults counted separately. The rest count as `other`."""
+FORMAT_VERSION = 1
+GAME_SCAN_INTERVAL_MS = 1_000
+"""Interval in table time between scans of the open games, of which there may be a thousand."""
 
 
-class Latencies:
-    """A histogram of durations in whole microseconds, of fixed size."""
+class LatencyHistogram:
+    """Fixed-size logarithmic histogram of durations in microseconds."""
 
     __slots__ = ("_counts", "count")
 
     def __init__(self) -> None:
-        """Start empty."""
+        """Create an empty histogram."""
         self._counts = [0] * _BUCKETS
         self.count = 0
 
     def add(self, us: int, times: int = 1) -> None:
-        """Count durations of `us` >= 0 microseconds."""
+        """Add a non-negative duration of `us` microseconds, `times` times."""
         shift = us.bit_length() - _SUB_BUCKET_BITS - 1
         index = us if shift < 0 else (shift << _SUB_BUCKET_BITS) + (us >> shift)
         self._counts[index if index < _BUCKETS else -1] += times
         self.count += times
 
-    def kept(self) -> dict[int, int]:
-        """Return what `restore` takes: the buckets that hold something."""
+    def to_dict(self) -> dict[int, int]:
+        """Return the count of each non-empty bucket by index, in the form that `restore` takes."""
         return {index: count for index, count in enumerate(self._counts) if count}
 
-    def restore(self, kept: Mapping[int, int]) -> None:
-        """Add durations that were counted before."""
-        for index, count in kept.items():
+    def restore(self, buckets: Mapping[int, int]) -> None:
+        """Add bucket counts saved by `to_dict`, ignoring invalid entries."""
+        for index, count in buckets.items():
             if 0 <= index < _BUCKETS and count > 0:
                 self._counts[index] += count
                 self.count += count
 
     def quantile_us(self, per_mille: int) -> int:
-        """Return a bound that `per_mille` of the durations keep, at most 6 % too high; 0 of none."""
+        """Return the `per_mille` quantile in microseconds, at most 6% too high; 0 if empty."""
         rank = -(-self.count * per_mille // 1000)
         for index, count in enumerate(self._counts):
             rank -= count
@@ -66,17 +66,27 @@ class Latencies:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RuntimeStatistics:
-    """A snapshot. Amounts are chips.
+    """Snapshot of a node's statistics. Amounts are in chips.
 
-    What concerns games, operations, latencies and faults counts from the folder's first start;
-    rates, steps, commits and what passed over links count from this start, `uptime_ms` ago.
-    `ran_ms` is the time that the node has run in all. A game is a session, from its opening to its end. `outcomes` counts the rolls by the sum of the
-    dice. `volume` is what rolls took off the layout, `house_profit` what the bank won of it,
-    negative when it paid more. Latencies are from submitting an operation to its final block.
+    Counts of games, operations, latencies and peer faults cover all runs in this data directory.
+    Rates, steps, commits and link traffic cover only the current run. A game is one session from
+    its opening to its end. Latency is the time from submitting an operation until its block is
+    finalized.
+
+    Attributes:
+        uptime_ms: The duration of the current run.
+        total_uptime_ms: The duration of all runs together.
+        outcomes: The number of rolls for each sum of the dice.
+        volume: The chips that rolls have taken off the layout.
+        house_profit: The bank's net winnings; negative if it has paid out more than it won.
+        operations_pending: Operations submitted at this node that have no result yet.
+        refused_locally: Operations that this node refused before sending them to peers.
+        frames_dropped: Outgoing frames dropped because a peer's send queue was full.
+        frames_dropped_no_link: Outgoing frames dropped because the peer had no link.
     """
 
     uptime_ms: int
-    ran_ms: int
+    total_uptime_ms: int
     height: int
     blocks: int
     blocks_per_s: float
@@ -93,8 +103,8 @@ class RuntimeStatistics:
     volume: int
     house_profit: int
     submitted: int
-    waiting: int
-    refused_here: int
+    operations_pending: int
+    refused_locally: int
     latency_p50_us: int
     latency_p90_us: int
     latency_p99_us: int
@@ -110,9 +120,9 @@ class RuntimeStatistics:
     bytes_sent: int
     writes: int
     frames_dropped: int
-    frames_absent: int
-    stages: Mapping[str, int]
-    """Frames by what became of them at the door: each message by name, and `malformed`."""
+    frames_dropped_no_link: int
+    frames_by_type: Mapping[str, int]
+    """Received frames by message type, plus the number of `malformed` frames."""
     link_faults: Mapping[str, int]
     peer_faults: Mapping[str, int]
     subscribers: int
@@ -120,7 +130,7 @@ class RuntimeStatistics:
 
 
 class LifetimeCounts(msgspec.Struct, kw_only=True):
-    """What counts from the folder's first start on."""
+    """Counts over all runs in a data directory. The field names are keys in `statistics.json`."""
 
     ran_ms: int = 0
     blocks: int = 0
@@ -137,33 +147,33 @@ class LifetimeCounts(msgspec.Struct, kw_only=True):
     outcomes: dict[int, int] = {}
     faults: dict[str, int] = {}
     games: dict[int, int] = {}
-    """Agreed time at which each game that runs was first seen, by its serial number."""
+    """The table time at which each open game was first seen, by the game's serial number."""
 
 
 @dataclass(slots=True)
 class RuntimeCounters:
-    """The counters behind the snapshot; the owner of the replica alone writes them.
+    """The mutable counters behind `RuntimeStatistics`, updated by the event loop.
 
-    `before` are the counts with which this run began.
+    `baseline` holds the lifetime counts at the start of the current run.
     """
 
     counts: LifetimeCounts = field(default_factory=LifetimeCounts)
-    latencies: Latencies = field(default_factory=Latencies)
+    latencies: LatencyHistogram = field(default_factory=LatencyHistogram)
     fairness: FairnessMeter | None = None
-    before: LifetimeCounts = field(default_factory=LifetimeCounts)
+    baseline: LifetimeCounts = field(default_factory=LifetimeCounts)
     started_ms: int = 0
     steps: int = 0
     commits: int = 0
     records: int = 0
-    _looked_ms: int = -GAMES_LOOKED_AT_MS
+    _scanned_ms: int = -GAME_SCAN_INTERVAL_MS
 
     def count_block(self, block: Committed) -> None:
-        """Count a final block."""
+        """Count a finalized block and its actions."""
         self.counts.blocks += 1
         self.counts.actions += len(block.body.actions)
 
     def count_result(self, result: BlockResult) -> None:
-        """Count what a final block did to the games."""
+        """Count the operations, rolls and chip movements of an executed block."""
         counts = self.counts
         for _player, _seq, receipts in result.actions:
             counts.operations += len(receipts)
@@ -181,11 +191,11 @@ class RuntimeCounters:
                 elif posting.debit == BANK:
                     counts.house_profit -= posting.amount
 
-    def look_at_games(self, sessions: Sequence[GameSession | None], time_ms: int) -> None:
-        """Notice games that were opened or ended, by their serial numbers, once a second."""
-        if time_ms - self._looked_ms < GAMES_LOOKED_AT_MS:
+    def scan_games(self, sessions: Sequence[GameSession | None], time_ms: int) -> None:
+        """Count games that have opened or ended since the last scan, at most once per second."""
+        if time_ms - self._scanned_ms < GAME_SCAN_INTERVAL_MS:
             return
-        self._looked_ms = time_ms
+        self._scanned_ms = time_ms
         counts, games = self.counts, self.counts.games
         serials = {session.serial for session in sessions if session is not None}
         if serials == games.keys():
@@ -198,7 +208,7 @@ class RuntimeCounters:
             counts.games_ended_ms += time_ms - games.pop(serial)
 
     def count_fault(self, fault: str) -> None:
-        """Count a peer's fault by name; the number of names is bounded."""
+        """Count a peer's fault by its description, or as `other` if there are too many kinds."""
         faults = self.counts.faults
         if fault not in faults and len(faults) >= FAULT_NAMES_MAX:
             fault = "other"
@@ -206,13 +216,13 @@ class RuntimeCounters:
 
 
 class SavedStatistics(msgspec.Struct, kw_only=True):
-    """What a node tells its next run, as of the final block at `height`."""
+    """Contents of `statistics.json`: the statistics as of the finalized block at `height`."""
 
-    version: int = MEMORY_VERSION
+    version: int = FORMAT_VERSION
     chain_id: str
     height: int
     counts: LifetimeCounts
     latencies: dict[int, int]
     fairness: MeterState | None
     rolls: list[RollResult]
-    """The last settled rolls of all games, oldest first."""
+    """The most recent settled rolls of all games, oldest first."""

@@ -1,6 +1,6 @@
-"""What an operator finds in `node.log`: start and end of the node, and why nothing became final between.
+"""Status lines in `node.log`: node start, progress, stalls, clock jumps and low disk space.
 
-At most a line a minute while people play. What the node did in detail is in its recording.
+Normal play produces at most one line per minute. The details are in the node's recording.
 """
 
 import logging
@@ -12,33 +12,35 @@ from pathlib import Path
 
 import trio
 
-from node.recording.entries import Input, Kind
+from node.recording.entries import Input, InputKind
 from node.recording.ring_buffer import newest_entry
-from node.runtime.runtime import ProtocolRuntime, wall_clock_ms
+from node.runtime.clock import wall_clock_ms
+from node.runtime.reporting import diagnose
+from node.runtime.runtime import ProtocolRuntime
 from node.views.diagnosis import Cause
 
 log = logging.getLogger(__name__)
 
-ORDERLY = "it was asked to"
-"""Why a node ended that nothing ailed."""
-LOOK_SECONDS = 2
+CLEAN_SHUTDOWN = "clean shutdown"
+"""The stop reason that is logged for a clean shutdown."""
+POLL_SECONDS = 2
 STALL_MS = 10_000
-"""So long a table may stand still before that is written down."""
-JUMP_MS = 5_000
-"""From here on the clock of the computer was set, or it slept."""
-PLAY_MS = 600_000
-"""How often a line says how far play has got."""
+"""A stall is logged after the table has made no progress for this long."""
+CLOCK_JUMP_MS = 5_000
+"""A wall-clock jump of at least this size means that the clock was set or the computer slept."""
+PROGRESS_INTERVAL_MS = 600_000
+"""Interval between progress lines."""
 FREE_BYTES_MIN = 256 << 20
-_MOVES = frozenset({Cause.PLAYERS, Cause.AGREEING})
-"""Nothing is wrong: the table waits for players, or for an answer that is on its way."""
+_NORMAL_CAUSES = frozenset({Cause.PLAYERS, Cause.CONSENSUS})
+"""Normal reasons for waiting, which are not stalls: players' input, or consensus in progress."""
 
-Line = tuple[int, str, tuple[object, ...]]
-"""Level, format and values of a line."""
+LogLine = tuple[int, str, tuple[object, ...]]
+"""The level, format string and arguments of one log line."""
 
 
 @dataclass(frozen=True, slots=True)
 class StatusSample:
-    """What one look at the node has shown; `reason` says why nothing moves."""
+    """One periodic sample of the node's status. `reason` explains what the table waits for."""
 
     mono_ms: int
     wall_ms: int
@@ -50,92 +52,92 @@ class StatusSample:
 
 
 class StatusLog:
-    """Compares each look with those before it, and says what has begun or ended."""
+    """Compares successive status samples and yields a log line when a condition starts or ends."""
 
     def __init__(self, first: StatusSample) -> None:
-        """Begin with a node that has just started."""
+        """Use `first`, taken when the node starts, as the baseline."""
         self._last = first
-        self._moved_ms = self._told_ms = first.mono_ms
-        self._told_rolls = first.rolls
-        self._stalled = self._is_full = False
+        self._progressed_ms = self._reported_ms = first.mono_ms
+        self._reported_rolls = first.rolls
+        self._stalled = self._is_disk_low = False
 
-    def look(self, seen: StatusSample) -> Iterator[Line]:
-        """Yield the lines that a look is worth."""
-        last, self._last = self._last, seen
-        jump_ms = (seen.wall_ms - last.wall_ms) - (seen.mono_ms - last.mono_ms)
-        if abs(jump_ms) >= JUMP_MS:
+    def update(self, sample: StatusSample) -> Iterator[LogLine]:
+        """Process a new status sample and yield the log lines that it triggers."""
+        last, self._last = self._last, sample
+        jump_ms = (sample.wall_ms - last.wall_ms) - (sample.mono_ms - last.mono_ms)
+        if abs(jump_ms) >= CLOCK_JUMP_MS:
             yield (
                 logging.WARNING,
-                "clock jumped seconds=%+d reason=it was set, or this computer slept",
+                "clock jumped seconds=%+d reason=the clock was set or the computer slept",
                 (jump_ms // 1000,),
             )
-        yield from self._stalls(last, seen)
-        if seen.mono_ms - self._told_ms >= PLAY_MS:
-            if seen.rolls > self._told_rolls:
-                values = seen.height, seen.rolls - self._told_rolls
-                yield logging.INFO, "played height=%d rolls=%d", values
-            self._told_ms, self._told_rolls = seen.mono_ms, seen.rolls
-        is_full = seen.free_bytes < FREE_BYTES_MIN * (2 if self._is_full else 1)
-        if is_full and not self._is_full:
-            yield logging.WARNING, "disk nearly full free_mib=%d", (seen.free_bytes >> 20,)
-        self._is_full = is_full
+        yield from self._stall_lines(last, sample)
+        if sample.mono_ms - self._reported_ms >= PROGRESS_INTERVAL_MS:
+            if sample.rolls > self._reported_rolls:
+                values = sample.height, sample.rolls - self._reported_rolls
+                yield logging.INFO, "progress height=%d rolls=%d", values
+            self._reported_ms, self._reported_rolls = sample.mono_ms, sample.rolls
+        is_disk_low = sample.free_bytes < FREE_BYTES_MIN * (2 if self._is_disk_low else 1)
+        if is_disk_low and not self._is_disk_low:
+            yield logging.WARNING, "disk nearly full free_mib=%d", (sample.free_bytes >> 20,)
+        self._is_disk_low = is_disk_low
 
-    def _stalls(self, last: StatusSample, seen: StatusSample) -> Iterator[Line]:
-        if seen.height != last.height or seen.cause in _MOVES:
+    def _stall_lines(self, last: StatusSample, sample: StatusSample) -> Iterator[LogLine]:
+        if sample.height != last.height or sample.cause in _NORMAL_CAUSES:
             if self._stalled:
-                seconds = (seen.mono_ms - self._moved_ms) // 1000
-                yield logging.INFO, "stall over seconds=%d height=%d", (seconds, seen.height)
-            self._stalled, self._moved_ms = False, seen.mono_ms
-        elif not self._stalled and seen.mono_ms - self._moved_ms >= STALL_MS:
+                seconds = (sample.mono_ms - self._progressed_ms) // 1000
+                yield logging.INFO, "stall ended seconds=%d height=%d", (seconds, sample.height)
+            self._stalled, self._progressed_ms = False, sample.mono_ms
+        elif not self._stalled and sample.mono_ms - self._progressed_ms >= STALL_MS:
             self._stalled = True
-            yield logging.WARNING, "stall height=%d reason=%s", (seen.height, seen.reason)
+            yield logging.WARNING, "stall height=%d reason=%s", (sample.height, sample.reason)
 
 
-async def run_status_log(runtime: ProtocolRuntime, folder: Path) -> None:
-    """Glimpse at a node again and again, until cancelled."""
-    book = StatusLog(_look(runtime, folder))
+async def run_status_log(runtime: ProtocolRuntime, data_dir: Path) -> None:
+    """Sample the node's status every 2 s and log notable changes, until cancelled."""
+    status_log = StatusLog(_take_sample(runtime, data_dir))
     while True:
-        await trio.sleep(LOOK_SECONDS)
-        for level, text, values in book.look(_look(runtime, folder)):
+        await trio.sleep(POLL_SECONDS)
+        for level, text, values in status_log.update(_take_sample(runtime, data_dir)):
             log.log(level, text, *values)
 
 
-def _look(runtime: ProtocolRuntime, folder: Path) -> StatusSample:
-    why, (height, rolls) = runtime.diagnosis(), runtime.progress
+def _take_sample(runtime: ProtocolRuntime, data_dir: Path) -> StatusSample:
+    diagnosis, (height, rolls) = diagnose(runtime), runtime.progress
     try:
-        disk = os.statvfs(folder)
+        disk = os.statvfs(data_dir)
         free = disk.f_bavail * disk.f_frsize
-    except OSError:  # the journal ends a node if need be
+    except OSError:  # If the disk has failed, the journal stops the node.
         free = 0
     return StatusSample(
         round(trio.current_time() * 1000),
         wall_clock_ms(),
         height,
         rolls,
-        why.cause,
-        why.player,
+        diagnosis.cause,
+        diagnosis.player,
         free,
     )
 
 
-def write_start(runtime: ProtocolRuntime, folder: Path) -> None:
-    """Write down which node starts at which table, and how it ended the last time."""
+def log_start(runtime: ProtocolRuntime, data_dir: Path) -> None:
+    """Log the version, table and height at startup, and how the previous run ended."""
     try:
-        newest = newest_entry(folder)
-    except OSError as problem:
-        log.warning("the recording cannot be read reason=%s", problem.strerror)
+        newest = newest_entry(data_dir)
+    except OSError as error_reading:
+        log.warning("cannot read the recording reason=%s", error_reading.strerror)
         newest = None
     match newest:
         case None:
-            before = "this is its first run"
-        case Input(kind=Kind.END, error=error):
-            before = error or ORDERLY
+            last_stop = "none (first run)"
+        case Input(kind=InputKind.END, error=error):
+            last_stop = error or CLEAN_SHUTDOWN
         case _:
-            before = "it was killed, or the power failed"
+            last_stop = "killed or lost power"
     log.info(
-        "start version=%s table=%s height=%d last_end=%s",
+        "start version=%s table=%s height=%d last_stop=%s",
         version("bitcraps"),
         runtime.table.descriptor.name,
         runtime.progress[0],
-        before,
+        last_stop,
     )

@@ -1,6 +1,7 @@
-"""What was submitted at this node and has no answer yet: one owner, from the asking to the answer.
+"""Tracks locally submitted operations until their results arrive.
 
-The replica decides what becomes of an operation; who waits for that, and since when, is known here.
+The replica decides the result of an operation. This module holds the waiting callbacks and the
+submission times.
 """
 
 import time
@@ -11,100 +12,103 @@ from typing import TypeAlias
 import trio
 
 from node.errors import OperatorError
-from node.replica.effects import Answer, Submission
+from node.replica.effects import Submission, SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.runtime.statistics import RuntimeCounters
 
-SUBMITTED_MAX = 65_536
-"""Operations without an answer yet; more than any table settles in the time that a person waits."""
-UNKNOWN_END = "this node was far behind and has fetched the table as it stands: look there for what became of it"
+PENDING_MAX = 65_536
+"""Maximum number of pending operations; more than a table finalizes while a player would wait."""
+RESULT_UNKNOWN = (
+    "this node was far behind and downloaded the current table; check the table to see "
+    "whether your request went through"
+)
 
-Callback: TypeAlias = Callable[[Answer | None], None]
-"""Takes the answer to one operation, or None when there will be none."""
+Callback: TypeAlias = Callable[[SubmissionResult | None], None]
+"""Receives the result of one operation, or None if no result will arrive."""
 
 
 class PendingSubmissions:
-    """Operations between a player and the replica."""
+    """Queues operations for the replica and returns their results to the submitting clients."""
 
-    def __init__(self, wake: Callable[[], None], tally: RuntimeCounters) -> None:
-        """Begin without any; `wake` is called when there is something to `take`."""
+    def __init__(self, wake: Callable[[], None], counters: RuntimeCounters) -> None:
+        """Create an empty queue. `wake` is called when `take` has something to return."""
         self._wake = wake
-        self._tally = tally
-        self._asked: dict[int, tuple[Callback, int]] = {}
-        self.untaken: list[Submission] = []
-        """What there is to `take`."""
-        self._last_ticket = self._since_ns = 0
-        self._end: Callable[[], OperatorError] | None = None
+        self._counters = counters
+        self._pending: dict[int, tuple[Callback, int]] = {}
+        self.queued: list[Submission] = []
+        """Submissions that have not been passed to the replica yet."""
+        self._last_ticket = self._batch_started_ns = 0
+        self._make_error: Callable[[], OperatorError] | None = None
 
     def __len__(self) -> int:
-        return len(self._asked)
+        return len(self._pending)
 
-    async def submit(self, operations: Sequence[AnyOperation]) -> list[Answer]:
-        """Submit operations and wait for the answers, as `ProtocolRuntime.submit` says."""
+    async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
+        """Submit operations and wait for their results. See `ProtocolRuntime.submit`."""
         tickets: list[int] = []
-        answers: dict[int, Answer] = {}
+        answers: dict[int, SubmissionResult] = {}
         done = trio.Event()
 
-        def take(answer: Answer | None) -> None:
+        def on_answer(answer: SubmissionResult | None) -> None:
             if answer is not None:
                 answers[answer.ticket] = answer
             if answer is None or len(answers) == len(operations):
                 done.set()
 
         try:
-            tickets.extend(self.submit_nowait(operation, take) for operation in operations)
+            tickets.extend(self.submit_nowait(operation, on_answer) for operation in operations)
             if tickets:
                 await done.wait()
         finally:
             for ticket in tickets:
-                self._asked.pop(ticket, None)
+                self._pending.pop(ticket, None)
         if len(answers) < len(tickets):
-            raise OperatorError(UNKNOWN_END) if self._end is None else self._end()
+            raise OperatorError(RESULT_UNKNOWN) if self._make_error is None else self._make_error()
         return [answers[ticket] for ticket in tickets]
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
-        """Submit an operation, as `ProtocolRuntime.submit_nowait` says."""
-        if self._end is not None:
-            raise self._end()
-        if len(self._asked) >= SUBMITTED_MAX:
+        """Submit one operation and return its ticket. See `ProtocolRuntime.submit_nowait`."""
+        if self._make_error is not None:
+            raise self._make_error()
+        if len(self._pending) >= PENDING_MAX:
             raise OperatorError(
-                f"{len(self._asked)} operations have no answer yet; the limit is {SUBMITTED_MAX}"
+                f"{len(self._pending)} operations are already pending; the limit is {PENDING_MAX}"
             )
         self._last_ticket += 1
-        self.untaken.append(Submission(self._last_ticket, operation))
-        if len(self.untaken) == 1:  # the others come in the same moment
-            self._since_ns = time.perf_counter_ns()
+        self.queued.append(Submission(self._last_ticket, operation))
+        if len(self.queued) == 1:  # The rest of the batch shares this timestamp and wakeup.
+            self._batch_started_ns = time.perf_counter_ns()
             self._wake()
-        self._asked[self._last_ticket] = (callback, self._since_ns)
+        self._pending[self._last_ticket] = (callback, self._batch_started_ns)
         return self._last_ticket
 
     def take(self) -> list[Submission]:
-        """Return what was submitted since the last call, for the replica."""
-        taken, self.untaken = self.untaken, []
-        return taken
+        """Remove and return the queued submissions, to be passed to the replica."""
+        batch, self.queued = self.queued, []
+        return batch
 
-    def answer(self, answers: Sequence[Answer]) -> None:
-        """Hand answers to those who still wait, and count for how long they did."""
-        now_ns, since = time.perf_counter_ns(), list[int]()
+    def answer(self, answers: Sequence[SubmissionResult]) -> None:
+        """Pass results to the callbacks that are still waiting, and record the latencies."""
+        now_ns, submit_times = time.perf_counter_ns(), list[int]()
         for answer in answers:
-            if asked := self._asked.pop(answer.ticket, None):
-                callback, since_ns = asked
+            if entry := self._pending.pop(answer.ticket, None):
+                callback, submitted_ns = entry
                 callback(answer)
                 if answer.height:
-                    since.append(since_ns)
+                    submit_times.append(submitted_ns)
                 else:
-                    self._tally.counts.refused_here += 1
-        for since_ns, alike in groupby(since):
-            self._tally.latencies.add((now_ns - since_ns) // 1000, len([*alike]))
+                    self._counters.counts.refused_here += 1
+        for submitted_ns, group in groupby(submit_times):
+            self._counters.latencies.add((now_ns - submitted_ns) // 1000, len([*group]))
 
-    def drop(self) -> None:
-        """Let nobody wait for an answer that cannot come."""
-        asked, self._asked = self._asked, {}
-        self.untaken.clear()
-        for callback, _ in asked.values():
+    def fail_all(self) -> None:
+        """Call every pending callback with None, because its result can no longer arrive."""
+        pending, self._pending = self._pending, {}
+        self.queued.clear()
+        for callback, _ in pending.values():
             callback(None)
 
-    def end(self, why: Callable[[], OperatorError]) -> None:
-        """Take no more; the first reason counts."""
-        self._end = self._end or why
-        self.drop()
+    def close(self, make_error: Callable[[], OperatorError]) -> None:
+        """Fail all pending and future submissions. The error of the first call is retained."""
+        self._make_error = self._make_error or make_error
+        self.fail_all()

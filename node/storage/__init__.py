@@ -1,1 +1,1 @@
-"""What a node keeps in its folder: store, keys, settings, the table's terms."""
+"""The files in a node's data directory: journal, keys, configuration and table file."""

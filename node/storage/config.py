@@ -1,6 +1,6 @@
-"""A node's own folder: which file is what, and the settings that are not the table's to agree on.
+"""The layout of a node's data directory, and the node's local configuration.
 
-`bitcraps.toml` is for people to edit; everything else in the folder is written by the node alone.
+Users may edit `bitcraps.toml`. All other files in the directory are written only by the node.
 """
 
 import difflib
@@ -15,64 +15,72 @@ from pathlib import Path
 
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
-from node.replica.names import typed_name, validate_name
+from node.replica.names import normalize_name, validate_name
 from transport.base import Address, parse_address
 
 CONFIG_BYTES_MAX = 64 << 10
 DEFAULT_LISTEN = "0.0.0.0:0"
 PORTS = range(20_000, 32_000)
-"""Where port 0 is taken from: below the range that systems lend to outgoing connections, so that a
-node that was down for a while finds its port free."""
-PORT_TRIES = 64
+"""Ports to choose from when the configured port is 0. They lie below the ephemeral range for
+outgoing connections, so the port is likely to be free when the node restarts.
+"""
+PORT_ATTEMPTS = 64
 
 
 @dataclass(frozen=True, slots=True)
 class DataDir:
-    """The data folder of one node at one table."""
+    """The paths of the files in the data directory of one node at one table."""
 
     root: Path
 
     @property
     def identity(self) -> Path:
-        """The key file, mode 0600."""
+        """The path of the key file, which has mode 0600."""
         return self.root / "identity.key"
 
     @property
     def config(self) -> Path:
-        """The settings."""
+        """The path of the configuration file."""
         return self.root / "bitcraps.toml"
 
     @property
     def table(self) -> Path:
-        """The table that all its members agreed to; absent before a lobby has ended."""
+        """The path of the table file, which exists once the lobby has created the table."""
         return self.root / "table.bin"
 
     @property
     def lobby(self) -> Path:
-        """What a table that has not begun waits for, as one sentence; absent at all other times."""
+        """The path of the status file that describes what the lobby is waiting for.
+
+        The file exists only while the lobby is open.
+        """
         return self.root / "lobby.txt"
 
     @property
     def moved(self) -> Path:
-        """Where the seat has gone that was here: a node must not run with its keys any more."""
+        """The path of the marker file that records where this directory's seat was exported to.
+
+        While it exists, no node may run with the keys in this directory.
+        """
         return self.root / "moved.txt"
 
     @property
-    def door(self) -> Path:
-        """The port at which guests come in; absent before they could."""
+    def guest_port(self) -> Path:
+        """The path of the file with the guest server's port, created when that first starts."""
         return self.root / "guests.txt"
 
     @property
-    def book(self) -> Path:
-        """Where the members listen; absent while what the table file says still holds."""
+    def address_book(self) -> Path:
+        """The path of the address book, which updates the addresses in the table file."""
         return self.root / "peers.bin"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """What the operator of a node decides alone.
+    """The local settings of a node, which the other members do not need to agree on.
 
-    `listen` may name all interfaces and port 0; `public` are the hosts to tell others in that case.
+    `listen` may be a wildcard address and may have port 0. `public` lists the hosts that the node
+    announces to its peers in place of the listening host.
     """
 
     nickname: str
@@ -80,18 +88,20 @@ class Config:
     public: tuple[str, ...] = ()
 
 
-def read_config(folder: DataDir) -> Config:
-    """Return the settings of a folder that `init` has made.
+def read_config(data_dir: DataDir) -> Config:
+    """Read the configuration from a data directory that `init` created.
 
     Raises:
-        OperatorError: The file is missing, no TOML, or a setting is unknown or out of its limits.
+        OperatorError: The file is missing or not valid TOML, or a setting is unknown or invalid.
     """
-    path = folder.config
+    path = data_dir.config
     try:
         with path.open("rb") as stream:
             data = stream.read(CONFIG_BYTES_MAX + 1)
     except FileNotFoundError:
-        raise OperatorError(f"{path} does not exist: make this folder with `init`") from None
+        raise OperatorError(
+            f"{path} does not exist: create this data directory with `init`"
+        ) from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
     if len(data) > CONFIG_BYTES_MAX:
@@ -99,7 +109,7 @@ def read_config(folder: DataDir) -> Config:
     try:
         settings = tomllib.loads(data.decode())
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise OperatorError(f"{path} is not TOML: {error}") from None
+        raise OperatorError(f"{path} is not valid TOML: {error}") from None
     try:
         return parse_config(settings)
     except OperatorError as error:
@@ -107,32 +117,40 @@ def read_config(folder: DataDir) -> Config:
 
 
 def parse_config(settings: dict[str, object]) -> Config:
-    """Check every setting; raises `OperatorError` naming the one that is wrong and its limit."""
-    known = ("nickname", "listen", "public")
+    """Validate parsed TOML settings and return them as a `Config`.
+
+    Raises:
+        OperatorError: A setting is missing, unknown or invalid. The message names the setting.
+    """
+    valid_keys = ("nickname", "listen", "public")
     for key in settings:
-        if key not in known:
-            near = difflib.get_close_matches(key, known, 1)
-            hint = f"did you mean {near[0]!r}?" if near else f"known are {', '.join(known)}"
-            raise OperatorError(f"{key!r} is no setting; {hint}")
+        if key not in valid_keys:
+            matches = difflib.get_close_matches(key, valid_keys, 1)
+            hint = (
+                f"did you mean {matches[0]!r}?"
+                if matches
+                else f"the settings are {', '.join(valid_keys)}"
+            )
+            raise OperatorError(f"unknown setting {key!r}; {hint}")
     if "nickname" not in settings:
-        raise OperatorError('no nickname: write one, such as `nickname = "anna"`')
+        raise OperatorError('nickname is missing: add a line such as `nickname = "anna"`')
     nickname = settings["nickname"]
     if not isinstance(nickname, str):
-        raise OperatorError(f"nickname = {nickname!r} is not a text")
-    nickname = typed_name(nickname)
-    if problem := validate_name("nickname", nickname):
-        raise OperatorError(problem)
+        raise OperatorError(f"nickname = {nickname!r} must be a string")
+    nickname = normalize_name(nickname)
+    if error_message := validate_name("nickname", nickname):
+        raise OperatorError(error_message)
     listen = settings.get("listen", DEFAULT_LISTEN)
     if not isinstance(listen, str):
-        raise OperatorError(f"listen = {listen!r} is not a text like {DEFAULT_LISTEN!r}")
+        raise OperatorError(f"listen = {listen!r} must be a string such as {DEFAULT_LISTEN!r}")
     public = settings.get("public", [])
     if not isinstance(public, list) or not all(isinstance(host, str) for host in public):
-        raise OperatorError(f"public = {public!r} is not a list of host names or IP addresses")
+        raise OperatorError(f"public = {public!r} must be a list of host names or IP addresses")
     return Config(nickname=nickname, listen=parse_listen(listen), public=parse_public(public))
 
 
 def parse_listen(text: str) -> Address:
-    """Return the address to listen on; raises `OperatorError`."""
+    """Parse the `listen` setting into an address. Raises `OperatorError` if it is invalid."""
     try:
         return parse_address(text)
     except ValueError as error:
@@ -140,84 +158,98 @@ def parse_listen(text: str) -> Address:
 
 
 def parse_public(hosts: Sequence[str]) -> tuple[str, ...]:
-    """Return the hosts under which others reach this node; raises `OperatorError`."""
+    """Validate the public hosts at which peers can reach this node. Raises `OperatorError`."""
     if len(hosts) > ADDRESSES_MAX:
         raise OperatorError(f"{len(hosts)} public hosts; the limit is {ADDRESSES_MAX}")
     for host in hosts:
         try:
             parse_address(str(Address(host, 0)))
         except ValueError:
-            raise OperatorError(f"public host {host[:80]!r} is no name or IP address") from None
+            raise OperatorError(
+                f"public host {host[:80]!r} is not a host name or IP address"
+            ) from None
         if _is_wildcard(host):
-            raise OperatorError(f"public host {host!r} means all interfaces; others cannot dial it")
+            raise OperatorError(
+                f"public host {host!r} is a wildcard address, which peers cannot connect to"
+            )
     return tuple(hosts)
 
 
-def write_config(folder: DataDir, nickname: str, listen: str = DEFAULT_LISTEN) -> None:
-    """Write the settings that a new folder begins with; raises `OperatorError`."""
+def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN) -> None:
+    """Write the initial configuration file of a data directory. Raises `OperatorError`."""
     text = (
-        "# The settings of this node. What a table agreed on stands in the table, not here.\n"
+        "# Settings for this node only. Table rules are set when the table is created.\n"
         f"nickname = {_quoted(nickname)}\n"
-        "# Where to listen; 0.0.0.0 is every interface, port 0 takes a free port once and keeps it.\n"
+        "# The address to listen on. 0.0.0.0 means all network interfaces.\n"
+        "# With port 0, the node picks a free port once and keeps using it.\n"
         f"listen = {_quoted(listen)}\n"
-        "# The hosts under which others reach this node, when it listens on every interface.\n"
+        "# Host names or IP addresses at which other players can reach this node.\n"
         '# public = ["203.0.113.7"]\n'
     )
-    beside = folder.config.with_suffix(".new")
+    temp_path = data_dir.config.with_suffix(".new")
     try:
-        folder.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        beside.write_text(text, encoding="utf-8")
-        beside.replace(folder.config)
+        data_dir.root.mkdir(mode=0o700, parents=True, exist_ok=True)
+        temp_path.write_text(text, encoding="utf-8")
+        temp_path.replace(data_dir.config)
     except OSError as error:
         with suppress(OSError):
-            beside.unlink(missing_ok=True)
-        raise OperatorError(f"cannot write {folder.config}: {error.strerror}") from None
+            temp_path.unlink(missing_ok=True)
+        raise OperatorError(f"cannot write {data_dir.config}: {error.strerror}") from None
 
 
 def _quoted(text: str) -> str:
-    """Return a TOML basic string; nicknames and addresses hold no control characters."""
+    """Quote `text` as a TOML basic string. It must not contain control characters."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def reachable(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
-    """Return the addresses to tell others: `public`, else the listening one, else a guess."""
+def announced_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
+    """Return the addresses that this node announces to its peers.
+
+    These are the `public` hosts if there are any, and otherwise the listening address. A wildcard
+    is replaced by this machine's outbound address, or by loopback if it is offline.
+    """
     if public:
         return tuple(Address(host, listen.port) for host in public)
     if _is_wildcard(listen.host):
-        own = "::1" if _family(listen.host) == socket.AF_INET6 else "127.0.0.1"
-        return (Address(outward_host(listen.host) or own, listen.port),)
+        loopback = "::1" if _family(listen.host) == socket.AF_INET6 else "127.0.0.1"
+        return (Address(outbound_host(listen.host) or loopback, listen.port),)
     return (listen,)
 
 
 def current_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
-    """Return what `reachable` does by now, nothing if it would have to guess and is in no network."""
-    is_known = public or not _is_wildcard(listen.host) or outward_host(listen.host)
-    return reachable(listen, public) if is_known else ()
+    """Return the addresses to announce now, or none if they depend on a network that is down.
+
+    Unlike `announced_addresses`, this never substitutes loopback for a wildcard.
+    """
+    is_known = public or not _is_wildcard(listen.host) or outbound_host(listen.host)
+    return announced_addresses(listen, public) if is_known else ()
 
 
 @contextmanager
-def held_port(listen: Address) -> Iterator[Address]:
-    """Yield `listen` with a concrete port and keep that port for this process meanwhile.
+def reserve_port(listen: Address) -> Iterator[Address]:
+    """Yield `listen` with a concrete port, choosing and reserving a free one if it is 0.
 
-    Port 0 becomes a free one of `PORTS`; a port that was asked for is not checked.
+    The port is chosen from `PORTS` and stays reserved until the context exits. An explicit port is
+    neither checked nor reserved.
 
     Raises:
-        OperatorError: The host is not one of this machine, or no port is free.
+        OperatorError: The host is not an address of this machine, or no port is free.
     """
     if listen.port:
         yield listen
         return
-    chance = random.SystemRandom()
+    rng = random.SystemRandom()
     reason = "no port is free"
-    for _ in range(PORT_TRIES):
-        # Bound without SO_REUSEADDR and never listening: nobody else gets it, dialers are refused.
-        with socket.socket(_family(listen.host)) as holder:
+    for _ in range(PORT_ATTEMPTS):
+        # Binding without SO_REUSEADDR reserves the port. The socket does not listen, so incoming
+        # connections are refused.
+        with socket.socket(_family(listen.host)) as reservation:
             try:
-                holder.bind((listen.host, chance.choice(PORTS)))
+                reservation.bind((listen.host, rng.choice(PORTS)))
             except OSError as error:
                 reason = error.strerror or str(error)
                 continue
-            yield Address(listen.host, int(holder.getsockname()[1]))
+            yield Address(listen.host, int(reservation.getsockname()[1]))
             return
     raise OperatorError(f"cannot listen on {listen}: {reason}")
 
@@ -233,16 +265,16 @@ def _is_wildcard(host: str) -> bool:
         return False
 
 
-def outward_host(wildcard: str) -> str:
-    """Return the address that this machine uses towards others by now, "" if no way leads there.
+def outbound_host(wildcard: str) -> str:
+    """Return this machine's local IP address for outgoing traffic, or "" if there is no route.
 
-    Nothing is sent.
+    `wildcard` selects IPv4 or IPv6. No packet is sent.
     """
     family = _family(wildcard)
-    documentation = "2001:db8::1" if family == socket.AF_INET6 else "192.0.2.1"  # RFC 3849, 5737
+    example_host = "2001:db8::1" if family == socket.AF_INET6 else "192.0.2.1"  # RFC 3849, 5737
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
-            probe.connect((documentation, 9))
+            probe.connect((example_host, 9))
             return str(probe.getsockname()[0])
         except OSError:
             return ""

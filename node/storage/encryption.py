@@ -1,7 +1,8 @@
-"""What of a node's store nobody else may read, encrypted on its way in (PROTOCOL 9.2).
+"""Encryption at rest for the secrets in a node's journal (PROTOCOL 9.2).
 
-Later voting keys and opened shares lie in the store for as long as their epoch needs them. Their key
-is derived from the master secret, so whoever copies the folder needs the passphrase for them too.
+The journal keeps the keys of later epochs and the decrypted shares for as long as their epoch needs
+them. The encryption key is derived from the master secret, so the key file's passphrase also
+protects these secrets in a copy of the data directory.
 """
 
 from collections.abc import Callable, Sequence
@@ -20,61 +21,73 @@ from node.storage.keystore import Keys
 
 SecretRecord: TypeAlias = EpochKeysLogged | SharesLogged
 Secret = TypeVar("Secret", bound=SecretRecord)
-_SECRETS: dict[type, tuple[str, ...]] = {
+_SECRET_FIELDS: dict[type, tuple[str, ...]] = {
     EpochKeysLogged: ("vote_seed", "box_secret"),
     SharesLogged: ("shares",),
 }
 
 
-def readable(found: Recovered) -> Recovered:
-    """Return what of a store can be read without its owner's keys."""
-    return replace(found, epoch_keys=(), shares=())
+def without_secrets(recovered: Recovered) -> Recovered:
+    """Return the journal contents without the records that need the node's keys to decrypt."""
+    return replace(recovered, epoch_keys=(), shares=())
 
 
 class EncryptedJournal:
-    """The journal of a folder's node: its store, with the secrets in it encrypted.
+    """Wraps a node's journal to encrypt private keys and shares before they are stored.
 
-    AES-SIV (RFC 5297) makes the same of the same: the store compares what is logged twice, and there
-    is no nonce that a restored copy could use again.
+    AES-SIV (RFC 5297) is deterministic. The store can therefore compare a record that is written
+    twice, and there is no nonce that a restored backup could reuse.
     """
 
     def __init__(self, store: NodeJournal, keys: Keys) -> None:
-        """Write through `store`; what an earlier version left there in the clear is encrypted first.
+        """Wrap `store`, and encrypt any secrets that an earlier version left in plaintext.
 
         Raises:
-            OperatorError: The disk refuses.
+            OperatorError: The store cannot be rewritten.
         """
         self._store = store
         self._cipher = AESSIV(keys.storage_secret)
-        kept: list[SecretRecord] = [*store.every(EpochKeysLogged), *store.every(SharesLogged)]
-        if any(map(self._is_clear, kept)):
-            store.rewrite([self._encrypt(one) if self._is_clear(one) else one for one in kept])
+        records: list[SecretRecord] = [
+            *store.all_records(EpochKeysLogged),
+            *store.all_records(SharesLogged),
+        ]
+        if any(map(self._is_plaintext, records)):
+            store.rewrite(
+                [
+                    self._encrypt(record) if self._is_plaintext(record) else record
+                    for record in records
+                ]
+            )
 
     def append(self, records: Sequence[LogRecord]) -> None:
-        """Make the records durable, all or none, like `NodeJournal.append`."""
+        """Encrypt the secrets in `records`, and write all records atomically and durably."""
         self._store.append(
-            [self._encrypt(one) if isinstance(one, SecretRecord) else one for one in records]
+            [
+                self._encrypt(record) if isinstance(record, SecretRecord) else record
+                for record in records
+            ]
         )
 
-    def settle(self) -> None:
-        """Bring all that is durable to where it is read, like `NodeJournal.settle`."""
-        self._store.settle()
+    def checkpoint(self) -> None:
+        """Move all write-ahead log entries into the database, like `NodeJournal.checkpoint`."""
+        self._store.checkpoint()
 
     def load(self) -> Recovered:
-        """Return what a replica resumes from, like `NodeJournal.load`."""
-        found = self._store.load()
+        """Return the journal contents that a replica needs to restart, with secrets decrypted."""
+        recovered = self._store.load()
         try:
             return replace(
-                found,
-                epoch_keys=tuple(map(self._decrypt, found.epoch_keys)),
-                shares=tuple(map(self._decrypt, found.shares)),
+                recovered,
+                epoch_keys=tuple(map(self._decrypt, recovered.epoch_keys)),
+                shares=tuple(map(self._decrypt, recovered.shares)),
             )
         except InvalidTag:
             raise OperatorError(
-                f"the secrets in {self._store.path} do not open with the keys of this folder"
+                f"cannot decrypt the secrets in {self._store.path} with the keys in this "
+                "data directory"
             ) from None
 
-    def _is_clear(self, record: SecretRecord) -> bool:
+    def _is_plaintext(self, record: SecretRecord) -> bool:
         try:
             self._decrypt(record)
         except InvalidTag:
@@ -82,17 +95,24 @@ class EncryptedJournal:
         return False
 
     def _encrypt(self, record: Secret) -> Secret:
-        return _with_secrets(record, self._cipher.encrypt)
+        return _transform_secrets(record, self._cipher.encrypt)
 
     def _decrypt(self, record: Secret) -> Secret:
-        return _with_secrets(record, self._cipher.decrypt)
+        return _transform_secrets(record, self._cipher.decrypt)
 
 
-def _with_secrets(record: Secret, change: Callable[[bytes, list[bytes]], bytes]) -> Secret:
-    """Return the record with changed secrets; each is bound to its column and to all that is public."""
-    names = _SECRETS[type(record)]
+def _transform_secrets(record: Secret, transform: Callable[[bytes, list[bytes]], bytes]) -> Secret:
+    """Return a copy of `record` with `transform` applied to each of its secret fields.
+
+    The field name and all public fields are passed as associated data, which binds each ciphertext
+    to its row and column.
+    """
+    names = _SECRET_FIELDS[type(record)]
     public = [getattr(record, name) for name in record.__struct_fields__ if name not in names]
     return msgspec.structs.replace(
         record,
-        **{name: change(getattr(record, name), [name.encode(), encode(public)]) for name in names},
+        **{
+            name: transform(getattr(record, name), [name.encode(), encode(public)])
+            for name in names
+        },
     )

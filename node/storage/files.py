@@ -1,6 +1,6 @@
-"""A node's folder: held by one process, with small files that are whole or absent.
+"""Atomic file writes, the data directory lock, and status files.
 
-Those are written beside, synced and renamed, with a checksum.
+Small files are written with a checksum to a temporary file, which is synced and then renamed.
 """
 
 import fcntl
@@ -15,54 +15,62 @@ from consensus.encoding import DIGEST_BYTES, digest
 from node.errors import OperatorError
 
 LOCK_FILE = "store.lock"
-GLANCES, GLANCE_SECONDS = 100, 0.002
-"""Whoever asks if a node runs has the lock for a moment as well, and must not keep one from starting."""
+LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
+"""Retries for taking the lock. A process that checks whether a node is running holds the lock
+briefly, and that must not prevent a node from starting.
+"""
 
 
 def write_atomic(path: Path, tag: str, data: bytes, *, replace: bool) -> None:
-    """Write `data` and its checksum to `path`, mode 0600, so that a crash leaves all or nothing.
+    """Atomically write `data` and its checksum to `path` with mode 0600.
+
+    Args:
+        path: The destination. Missing parent directories are created.
+        tag: The hash tag for the checksum, which identifies the type of file.
+        data: The contents.
+        replace: Whether an existing file may be overwritten.
 
     Raises:
-        OperatorError: The file exists and `replace` is false, or the disk refuses.
+        OperatorError: The file exists and `replace` is false, or the write fails.
     """
-    beside = path.with_name(f".{path.name}.{os.getpid()}")
+    temp_path = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        beside.unlink(missing_ok=True)
-        file = os.open(beside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(file, "wb") as stream:
+        temp_path.unlink(missing_ok=True)
+        fd = os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        with os.fdopen(fd, "wb") as stream:
             stream.write(data + digest(tag, data))
             stream.flush()
             os.fsync(stream.fileno())
         if replace:
-            beside.replace(path)
+            temp_path.replace(path)
         else:
-            path.hardlink_to(beside)  # unlike a rename, fails when somebody else was first
-            beside.unlink()
-        sync_folder(path.parent)
+            path.hardlink_to(temp_path)  # unlike a rename, this fails if the file exists
+            temp_path.unlink()
+        sync_directory(path.parent)
     except FileExistsError:
-        beside.unlink(missing_ok=True)
-        raise OperatorError(f"{path} exists already and is not overwritten") from None
+        temp_path.unlink(missing_ok=True)
+        raise OperatorError(f"{path} already exists and will not be overwritten") from None
     except OSError as error:
         with suppress(OSError):
-            beside.unlink(missing_ok=True)
+            temp_path.unlink(missing_ok=True)
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
 
-def sync_folder(folder: Path) -> None:
-    """Make durable which files a folder has; raises `OSError`."""
-    opened = os.open(folder, os.O_RDONLY)
+def sync_directory(directory: Path) -> None:
+    """Sync a directory so that created and renamed files survive a crash. Raises `OSError`."""
+    fd = os.open(directory, os.O_RDONLY)
     try:
-        os.fsync(opened)
+        os.fsync(fd)
     finally:
-        os.close(opened)
+        os.close(fd)
 
 
 def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
-    """Return what `write_atomic` wrote.
+    """Read a file written by `write_atomic`, verify its checksum and return its contents.
 
     Raises:
-        OperatorError: The file is missing, unreadable, longer than `bytes_max`, or damaged.
+        OperatorError: The file is missing, unreadable, longer than `bytes_max`, or corrupted.
     """
     try:
         with path.open("rb") as stream:
@@ -70,42 +78,44 @@ def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
     if len(content) > bytes_max + DIGEST_BYTES:
-        raise OperatorError(f"{path} is longer than {bytes_max} bytes: not a file of BitCraps")
+        raise OperatorError(
+            f"{path} is longer than {bytes_max} bytes, so it is not a BitCraps file"
+        )
     data, checksum = content[:-DIGEST_BYTES], content[-DIGEST_BYTES:]
     if digest(tag, data) != checksum:
-        raise OperatorError(f"{path} is damaged: its checksum does not fit its content")
+        raise OperatorError(f"{path} is damaged: checksum mismatch")
     return data
 
 
-def lock_data_dir(folder: Path) -> IO[str]:
-    """Keep other nodes, and whoever makes a table here, off a folder until the file is closed.
+def lock_data_dir(data_dir: Path) -> IO[str]:
+    """Lock a data directory against other nodes and lobbies, and return the lock file.
 
-    That is by the process's end at the latest.
+    The lock is released when the file is closed or the process exits.
 
     Raises:
-        OperatorError: Another process holds the folder, or it cannot be written.
+        OperatorError: Another process holds the lock, or the lock file cannot be written.
     """
-    path = folder / LOCK_FILE
+    path = data_dir / LOCK_FILE
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         lock = path.open("a+", encoding="ascii")
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
     try:
-        _lock_alone(lock)
+        _lock_exclusive(lock)
     except BlockingIOError:
         lock.seek(0)
         process = lock.read(20).strip() or "unknown"
         lock.close()
         raise OperatorError(
-            f"another node runs on this folder: {folder} (process {process})"
+            f"another node is already running in {data_dir} (process {process})"
         ) from None
-    except OSError as error:  # some network drives lock nothing
+    except OSError as error:  # some network file systems do not support locks
         lock.close()
         raise OperatorError(f"cannot lock {path}: {error.strerror}") from None
     if not os.fstat(lock.fileno()).st_nlink:
-        lock.close()  # who held it has removed it: it keeps nobody off any more
-        return lock_data_dir(folder)
+        lock.close()  # the previous holder deleted the file, so this lock excludes no one
+        return lock_data_dir(data_dir)
     try:
         os.ftruncate(lock.fileno(), 0)
         os.write(lock.fileno(), f"{os.getpid()}\n".encode())
@@ -115,43 +125,45 @@ def lock_data_dir(folder: Path) -> IO[str]:
     return lock
 
 
-def _lock_alone(lock: IO[str]) -> None:
-    """Lock a file for this process; raises `BlockingIOError` if another one keeps it."""
-    # So often, and not until a time: a simulated node, which locks its folder too, has no clock.
-    for _ in range(GLANCES):
+def _lock_exclusive(lock: IO[str]) -> None:
+    """Take an exclusive lock. Raises `BlockingIOError` if another process keeps holding it."""
+    # Count attempts instead of using a deadline: simulated nodes also lock, and have no clock.
+    for _ in range(LOCK_RETRIES):
         with suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             return
-        time.sleep(GLANCE_SECONDS)
+        time.sleep(LOCK_RETRY_SECONDS)
     fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def is_held(folder: Path) -> bool:
-    """Say whether a process holds the folder now."""
+def is_locked(data_dir: Path) -> bool:
+    """Return True if a process currently holds the lock on the data directory."""
     try:
-        with (folder / LOCK_FILE).open(encoding="ascii") as lock:
+        with (data_dir / LOCK_FILE).open(encoding="ascii") as lock:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True
     except OSError:
-        pass  # no file, or a drive that locks nothing
+        pass  # there is no lock file, or the file system does not support locks
     return False
 
 
 @contextmanager
-def posting(path: Path) -> Iterator[Callable[[str], None]]:
-    """Yield how to post a text in a file, for other processes to read while this one is at it.
+def status_file(path: Path) -> Iterator[Callable[[str], None]]:
+    """Create a status file for other processes to read, and yield a function that updates it.
+
+    The file is locked while the context is active, and deleted afterwards.
 
     Raises:
-        OperatorError: The file cannot be written.
+        OperatorError: The file cannot be created.
     """
     try:
         stream = path.open("w", encoding="utf-8")
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
-    def post(text: str) -> None:
-        with suppress(OSError):  # a full disk: then there is nothing to read
+    def write_status(text: str) -> None:
+        with suppress(OSError):  # on a full disk, readers just see no status
             stream.seek(0)
             stream.truncate()
             stream.write(text)
@@ -160,13 +172,13 @@ def posting(path: Path) -> Iterator[Callable[[str], None]]:
     with stream:
         fcntl.flock(stream, fcntl.LOCK_EX)
         try:
-            yield post
+            yield write_status
         finally:
             path.unlink(missing_ok=True)
 
 
-def read_posted(path: Path) -> str:
-    """Return the text that a process posts there now; empty if there is none, or it was killed."""
+def read_status_file(path: Path) -> str:
+    """Return the text of a status file, or "" if it is missing or its writer has exited."""
     try:
         with path.open(encoding="utf-8") as stream:
             try:

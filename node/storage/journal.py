@@ -1,11 +1,12 @@
-"""The journal of a node that runs: its store, with the newest steps in a log in front of it (PROTOCOL 9.2).
+"""The journal of a running node: a write-ahead log in front of the SQLite store (PROTOCOL 9.2).
 
-A commit of SQLite writes to some ten places, and all that a vote waits for is one of them. So a step is durable in the log,
-and the store gets many steps in one commit a moment later. Whoever reads finds all of them in the store.
+A SQLite commit writes to about ten locations on disk, whereas a log append writes to one. A vote
+therefore waits only for the log. A later checkpoint moves many log entries into the store in one
+commit. Every read checkpoints first, so it sees all records.
 """
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# `typing.override` needs Python 3.12.
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -26,12 +27,12 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body
 from node.errors import OperatorError
-from node.storage.files import is_held
+from node.storage.files import is_locked
 from node.storage.store import VIEWS_KEPT, NodeStore, Store
-from node.storage.wal import STEPS_FILE, WriteAheadLog, has_steps, steps_behind
+from node.storage.wal import WAL_FILE, WriteAheadLog, has_wal, read_entries
 from node.storage.watermark import SigningWatermark, newest_vote
 
-_PLAIN: tuple[type[LogRecord], ...] = (
+_WAL_RECORD_TYPES: tuple[type[LogRecord], ...] = (
     VoteLogged,
     BlockLogged,
     CertificateLogged,
@@ -39,144 +40,173 @@ _PLAIN: tuple[type[LogRecord], ...] = (
     ActionLogged,
     RollLogged,
 )
-"""What the log takes, by number: all that a block needs. The rest is rare, large or secret, and goes to the store."""
-_NUMBERS = {kind: number for number, kind in enumerate(_PLAIN)}
-_KINDS = frozenset(_PLAIN)
-_STEP = msgpack.Decoder(list[tuple[int, Raw]])
-VOTES_REMEMBERED = 1_024
-"""So many own votes are held against a new one at least: more than the views in which a node may vote."""
+"""The record types that go through the write-ahead log, which are all that an ordinary block needs.
+The index is the stored type code. Other records are rare, large or secret, and are written directly
+to the store.
+"""
+_TYPE_CODES = {kind: code for code, kind in enumerate(_WAL_RECORD_TYPES)}
+_WAL_TYPE_SET = frozenset(_WAL_RECORD_TYPES)
+_ENTRY_DECODER = msgpack.Decoder(list[tuple[int, Raw]])
+RECENT_VOTES_KEPT = 1_024
+"""Minimum number of this node's recent votes that each new vote is checked against for conflicts.
+It exceeds the number of views in which a node can vote at one time.
+"""
 
 
 class NodeJournal(NodeStore):
-    """See the module's text. All of it belongs to one thread."""
+    """A `NodeStore` that makes frequent records durable through a write-ahead log.
+
+    It must be used from a single thread.
+    """
 
     def __init__(
-        self, folder: Path, chain_id: bytes, owner: bytes, mark: SigningWatermark | None = None
+        self,
+        data_dir: Path,
+        chain_id: bytes,
+        owner: bytes,
+        watermark: SigningWatermark | None = None,
     ) -> None:
-        """Open the folder's journal like a `NodeStore`, with the steps that a killed node left in the log.
+        """Open the journal like a `NodeStore`, and recover any entries left in the log.
 
         Raises:
-            OperatorError: As a `NodeStore` does, or the log is damaged.
+            OperatorError: The store cannot be opened, or the log is corrupted or cannot be written.
         """
-        self._behind: list[LogRecord] = []  # durable in the log alone
-        super().__init__(folder, chain_id, owner, mark)
+        self._unapplied: list[LogRecord] = []  # in the log but not yet in the store
+        super().__init__(data_dir, chain_id, owner, watermark)
         try:
-            self._behind = [
+            self._unapplied = [
                 record
-                for step in steps_behind(folder, self._seal.position)
-                for record in _read(step)
+                for entry in read_entries(data_dir, self._manifest.position)
+                for record in _decode_entry(entry)
             ]
-            self.settle()
-            if mark is not None and self.is_stepped and not has_steps(folder):
-                mark.doubt()
-            self._votes = {_place(vote): vote.digest for vote in self.every(VoteLogged)}
-            self._log = WriteAheadLog(folder)
+            self.checkpoint()
+            if watermark is not None and self.uses_wal and not has_wal(data_dir):
+                watermark.mark_as_copy()
+            self._votes = {_vote_key(vote): vote.digest for vote in self.all_records(VoteLogged)}
+            self._wal = WriteAheadLog(data_dir)
             self.enable_wal()
         except OSError as error:
             super().close()
-            raise OperatorError(f"cannot write {folder / STEPS_FILE}: {error.strerror}") from None
+            raise OperatorError(f"cannot write {data_dir / WAL_FILE}: {error.strerror}") from None
         except OperatorError:
             super().close()
             raise
 
     def append(self, records: Sequence[LogRecord]) -> None:
-        """Make the records durable, all or none, like `NodeStore.append`."""
-        if self._broken:
-            raise OperatorError(self._broken)
+        """Write the records atomically and durably, through the log if possible.
+
+        Raises:
+            OperatorError: The disk is full or has failed. The node must stop.
+        """
+        if self._failure:
+            raise OperatorError(self._failure)
         for record in records:
             if isinstance(record, VoteLogged):
-                known = self._votes.setdefault(_place(record), record.digest)
-                assert known == record.digest, f"another vote was cast than {record}"
-        if len(self._votes) > 2 * VOTES_REMEMBERED:
-            self._votes = dict([*self._votes.items()][-VOTES_REMEMBERED:])
-        self._behind += records
-        if not (_are_plain(records) and self._log_step(records)):
-            self.settle()
+                digest = self._votes.setdefault(_vote_key(record), record.digest)
+                assert digest == record.digest, f"{record} conflicts with an earlier vote"
+        if len(self._votes) > 2 * RECENT_VOTES_KEPT:
+            self._votes = dict([*self._votes.items()][-RECENT_VOTES_KEPT:])
+        self._unapplied += records
+        if not (_can_use_wal(records) and self._append_to_wal(records)):
+            self.checkpoint()
 
-    def _log_step(self, records: Sequence[LogRecord]) -> bool:
-        """Make a step durable in the log; say whether there was room for it."""
-        step = msgpack.encode([(_NUMBERS[type(record)], record) for record in records])
+    def _append_to_wal(self, records: Sequence[LogRecord]) -> bool:
+        """Append the records to the log as one entry. Return False if the log is full."""
+        entry = msgpack.encode([(_TYPE_CODES[type(record)], record) for record in records])
         try:
-            if not self._log.append(self._seal.position, step):
+            if not self._wal.append(self._manifest.position, entry):
                 return False
         except OSError as error:
-            path = self.path.with_name(STEPS_FILE)
-            self._broken = (
-                f"the disk is full: {path} cannot take the next step, so the node stops"
+            path = self.path.with_name(WAL_FILE)
+            self._failure = (
+                f"the disk is full: cannot write {path}, so the node is stopping"
                 if error.errno == ENOSPC
-                else f"the disk failed at {path} ({error.strerror}), so the node stops"
+                else f"disk error on {path} ({error.strerror}), so the node is stopping"
             )
-            raise OperatorError(self._broken) from error
-        self.cover(records)
+            raise OperatorError(self._failure) from error
+        self.raise_watermark(records)
         return True
 
-    def settle(self) -> None:
-        """Bring all that is durable into the store, where it is read; raises `OperatorError`."""
-        behind, self._behind = _lasting(self._behind), []
-        if behind:
-            self._seal.position += 1  # so what is in the log is old even if all of it was here
-            super().append(behind)
+    def checkpoint(self) -> None:
+        """Move all write-ahead log entries into the SQLite store. Raises `OperatorError`."""
+        records, self._unapplied = _drop_obsolete(self._unapplied), []
+        if records:
+            # makes the log entries stale even if the store already had every record
+            self._manifest.position += 1
+            super().append(records)
 
     def close(self) -> None:
-        """Let go of the folder; what the store does not take any more is in the log."""
+        """Checkpoint and close the journal. If the checkpoint fails, the log keeps the records."""
         with suppress(OperatorError):
-            self.settle()
-        self._log.close()
+            self.checkpoint()
+        self._wal.close()
         super().close()
 
 
-def _are_plain(records: Sequence[LogRecord]) -> bool:
-    return _KINDS.issuperset(map(type, records))
+def _can_use_wal(records: Sequence[LogRecord]) -> bool:
+    return _WAL_TYPE_SET.issuperset(map(type, records))
 
 
-def _place(vote: VoteLogged) -> tuple[int, int, int]:
+def _vote_key(vote: VoteLogged) -> tuple[int, int, int]:
     return vote.epoch, vote.view, vote.kind
 
 
-def _lasting(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
-    """Leave out votes, certificates and own actions that a final block among the records has long passed.
+def _drop_obsolete(records: Sequence[LogRecord]) -> Sequence[LogRecord]:
+    """Drop the votes, certificates and own actions that a final block in `records` makes obsolete.
 
-    The newest vote stays, as in the store. Views begin anew with an epoch, but then there are records of other kinds.
+    The newest vote is always kept, as in the store. View numbers restart in each epoch, but an
+    epoch change includes other record types, and then nothing is dropped.
     """
-    if not _are_plain(records):
+    if not _can_use_wal(records):
         return records
-    final = max((one.view for one in records if isinstance(one, FinalLogged)), default=0)
-    kept = min(final - VIEWS_KEPT, newest_vote(records)[1] - 1)
-    played = _last_played(records)
+    final_view = max(
+        (record.view for record in records if isinstance(record, FinalLogged)), default=0
+    )
+    cutoff_view = min(final_view - VIEWS_KEPT, newest_vote(records)[1] - 1)
+    final_seq = _last_final_seq(records)
     return [
-        one
-        for one in records
-        if not isinstance(one, VoteLogged | CertificateLogged) or one.view > kept
-        if not isinstance(one, ActionLogged) or one.seq >= played
+        record
+        for record in records
+        if not isinstance(record, VoteLogged | CertificateLogged) or record.view > cutoff_view
+        if not isinstance(record, ActionLogged) or record.seq >= final_seq
     ]
 
 
-def _last_played(records: Sequence[LogRecord]) -> int:
-    """Return the number of the last own action among the records that a final block there holds, or 0."""
-    own = {one.envelope: one.seq for one in records if isinstance(one, ActionLogged)}
-    finals = {one.hash for one in records if isinstance(one, FinalLogged)}
-    for one in reversed(records) if own else ():
-        if isinstance(one, BlockLogged) and one.hash in finals:
-            held = own.keys() & decode_as(one.body, Body).actions
-            if held:
-                return max(own[envelope] for envelope in held)
+def _last_final_seq(records: Sequence[LogRecord]) -> int:
+    """Return the highest sequence number of an own action that `records` finalize, or 0."""
+    seqs = {record.envelope: record.seq for record in records if isinstance(record, ActionLogged)}
+    finals = {record.hash for record in records if isinstance(record, FinalLogged)}
+    for record in reversed(records) if seqs else ():
+        if isinstance(record, BlockLogged) and record.hash in finals:
+            included = seqs.keys() & decode_as(record.body, Body).actions
+            if included:
+                return max(seqs[envelope] for envelope in included)
     return 0
 
 
-def _read(step: bytes) -> list[LogRecord]:
-    return [msgpack.decode(record, type=_PLAIN[number]) for number, record in _STEP.decode(step)]
+def _decode_entry(entry: bytes) -> list[LogRecord]:
+    return [
+        msgpack.decode(record, type=_WAL_RECORD_TYPES[code])
+        for code, record in _ENTRY_DECODER.decode(entry)
+    ]
 
 
-def open_to_read(folder: Path) -> Store:
-    """Open the store of a folder, with the last steps of a node that was killed; raises `OperatorError`.
+def open_for_reading(data_dir: Path) -> Store:
+    """Open a data directory's store for reading, after recovering a crashed node's log.
 
-    A node that runs brings its own there in a moment.
+    If a node is running there, it moves its own log entries into the store shortly.
+
+    Raises:
+        OperatorError: The store is missing, or the store or the log is corrupted.
     """
-    store = Store(folder)
+    store = Store(data_dir)
     try:
-        if not is_held(folder) and next(steps_behind(folder, store.position), None) is not None:
-            with suppress(OperatorError):  # a node starts there, or nothing can be written
-                NodeJournal(folder, store.chain_id, store.owner).close()
+        if (
+            not is_locked(data_dir)
+            and next(read_entries(data_dir, store.position), None) is not None
+        ):
+            with suppress(OperatorError):  # a node is just starting, or the directory is read-only
+                NodeJournal(data_dir, store.chain_id, store.owner).close()
     except OperatorError:
         store.close()
         raise

@@ -1,7 +1,7 @@
-"""A node's keys: one 32-byte secret on disk, every key derived from it (PROTOCOL 3).
+"""The key file: one 32-byte master secret from which a node derives its keys (PROTOCOL 3).
 
-The consensus key, the dealing key and the link key are separate from the identity, so that a signature
-or a key agreement of one protocol can never be replayed into another.
+The consensus, dealing and link keys are separate from the identity key, so that a signature or key
+agreement from one protocol cannot be replayed in another.
 """
 
 import os
@@ -37,7 +37,7 @@ PASSPHRASE_CHARS_MAX = 1024
 _FILE_TAG = "identity-file"
 _PLAIN, _SCRYPT = 0, 1
 _SCRYPT_COST = 2**15
-"""With r = 8 it takes 32 MiB and about 0.1 s for one guess (RFC 7914 section 2)."""
+"""With r = 8, each passphrase guess takes 32 MiB and about 0.1 s (RFC 7914 section 2)."""
 
 
 class _KeyFile(Record, frozen=True):
@@ -50,24 +50,24 @@ class _KeyFile(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """Every private key of a node, derived from its master secret of 32 bytes (RFC 5869)."""
+    """The private keys that a node derives from its 32-byte master secret with HKDF (RFC 5869)."""
 
     master: bytes = field(repr=False)
     identity: SigningKey = field(init=False, repr=False)
-    """Signs actions, Join, Accept and link handshakes."""
+    """Signs actions, join requests, acceptances and link handshakes."""
     consensus: SigningKey = field(init=False, repr=False)
-    """Signs votes, Ack, Deal and Reveal."""
+    """Signs votes, acks, deal headers and reveals."""
     dealing_secret: bytes = field(init=False, repr=False)
     dealing_public: bytes = field(init=False)
-    """X25519: opens what dealers seal for this node."""
+    """The X25519 public key to which dealers encrypt this node's shares."""
     link_secret: bytes = field(init=False, repr=False)
-    """The Noise static key; bound to the identity by a signature in each handshake."""
+    """The Noise static key. A signature in each handshake binds it to the identity key."""
     storage_secret: bytes = field(init=False, repr=False)
-    """AES-SIV, 64 bytes: encrypts the secrets in the node's store."""
+    """The 64-byte AES-SIV key that encrypts the secrets in the journal."""
 
     def __post_init__(self) -> None:
-        """Derive the keys; a wrong size of the secret is a fault of the caller."""
-        assert len(self.master) == SECRET_BYTES, f"a master secret of {len(self.master)} bytes"
+        """Derive all keys from `master`, which must be exactly 32 bytes long."""
+        assert len(self.master) == SECRET_BYTES, f"the master secret has {len(self.master)} bytes"
         dealing = self._derive(b"dealing")
         object.__setattr__(self, "identity", SigningKey(self._derive(b"identity")))
         object.__setattr__(self, "consensus", SigningKey(self._derive(b"consensus")))
@@ -84,12 +84,12 @@ class Keys:
         return HKDF(SHA256(), size, PROTOCOL_NAME, purpose).derive(self.master)
 
     def sign_link(self, handshake_hash: bytes) -> bytes:
-        """Sign a handshake hash: says that this identity speaks on that link (PROTOCOL 14)."""
+        """Sign a handshake hash to prove that this identity owns the link (PROTOCOL 14)."""
         return self.identity.sign(_link_message(handshake_hash))
 
 
-def check_link(key: bytes, handshake_hash: bytes, signature: bytes) -> bool:
-    """Say whether the identity `key`, an acceptable one, signed this handshake."""
+def verify_link_signature(key: bytes, handshake_hash: bytes, signature: bytes) -> bool:
+    """Return True if `key` is a valid identity key and has signed this handshake hash."""
     return is_acceptable_key(key) and verify(
         PublicKey(key), _link_message(handshake_hash), signature
     )
@@ -100,47 +100,49 @@ def _link_message(handshake_hash: bytes) -> bytes:
 
 
 def create_keys(path: Path, passphrase: str = "") -> Keys:
-    """Make new keys and write them to `path` (mode 0600), sealed unless `passphrase` is empty.
+    """Generate a new master secret, write it to `path` with mode 0600 and return its keys.
+
+    The secret is encrypted unless `passphrase` is empty.
 
     Raises:
-        OperatorError: The file exists, cannot be written, or the passphrase is too long.
+        OperatorError: The file exists or cannot be written, or the passphrase is too long.
     """
     _check_passphrase(passphrase)
     master = os.urandom(SECRET_BYTES)
     if passphrase:
         salt, nonce = os.urandom(16), os.urandom(12)
-        box = _sealing_key(passphrase, salt).encrypt(nonce, master, PROTOCOL_NAME)
-        record = _KeyFile(1, _SCRYPT, salt, nonce, box)
+        ciphertext = _passphrase_cipher(passphrase, salt).encrypt(nonce, master, PROTOCOL_NAME)
+        record = _KeyFile(1, _SCRYPT, salt, nonce, ciphertext)
     else:
         record = _KeyFile(1, _PLAIN, b"", b"", master)
     write_atomic(path, _FILE_TAG, encode(record), replace=False)
     return Keys(master)
 
 
-def is_sealed(path: Path) -> bool:
-    """Say whether the key file needs a passphrase; raises `OperatorError` like `load_keys`."""
+def is_encrypted(path: Path) -> bool:
+    """Return True if the key file needs a passphrase. Raises `OperatorError` if unreadable."""
     return _read_key_file(path).scheme == _SCRYPT
 
 
 def load_keys(path: Path, passphrase: str = "") -> Keys:
-    """Read the keys from `path`; a passphrase that an unsealed file does not need is ignored.
+    """Read the key file at `path`. The passphrase is ignored if the file is not encrypted.
 
     Raises:
-        OperatorError: The file is missing, readable by others, damaged, or sealed with another
-            passphrase.
+        OperatorError: The file is missing, corrupted or accessible to other users, or the
+            passphrase is missing or wrong.
     """
     record = _read_key_file(path)
     if record.scheme == _PLAIN:
         return Keys(record.secret)
     if not passphrase:
-        raise OperatorError(f"{path} is sealed with a passphrase and none was given")
+        raise OperatorError(f"{path} is encrypted and needs a passphrase")
     _check_passphrase(passphrase)
     try:
-        master = _sealing_key(passphrase, record.salt).decrypt(
+        master = _passphrase_cipher(passphrase, record.salt).decrypt(
             record.nonce, record.secret, PROTOCOL_NAME
         )
     except InvalidTag:
-        raise OperatorError(f"the passphrase does not open {path}") from None
+        raise OperatorError(f"wrong passphrase for {path}") from None
     return Keys(master)
 
 
@@ -148,13 +150,13 @@ def _read_key_file(path: Path) -> _KeyFile:
     try:
         mode = path.stat().st_mode
     except FileNotFoundError:
-        raise OperatorError(f"{path} does not exist: make an identity with `init`") from None
+        raise OperatorError(f"{path} does not exist: create an identity with `init`") from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
         raise OperatorError(
-            f"{path} has mode {stat.S_IMODE(mode):04o}, so others on this machine can use it: "
-            f"set 0600 with `chmod 600 {path}`"
+            f"{path} has mode {stat.S_IMODE(mode):04o}, so other users can access it: run "
+            f"`chmod 600 {path}`"
         )
     data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX)
     try:
@@ -163,11 +165,11 @@ def _read_key_file(path: Path) -> _KeyFile:
         raise OperatorError(f"{path} is not an identity key file: {error}") from None
     sizes = (len(record.salt), len(record.nonce), len(record.secret))
     if sizes != ((16, 12, 48) if record.scheme == _SCRYPT else (0, 0, 32)):
-        raise OperatorError(f"{path} is not an identity key file: fields of {sizes} bytes")
+        raise OperatorError(f"{path} is not an identity key file: unexpected field sizes {sizes}")
     return record
 
 
-def _sealing_key(passphrase: str, salt: bytes) -> ChaCha20Poly1305:
+def _passphrase_cipher(passphrase: str, salt: bytes) -> ChaCha20Poly1305:
     return ChaCha20Poly1305(
         Scrypt(salt, length=32, n=_SCRYPT_COST, r=8, p=1).derive(passphrase.encode())
     )
@@ -176,10 +178,12 @@ def _sealing_key(passphrase: str, salt: bytes) -> ChaCha20Poly1305:
 def _check_passphrase(passphrase: str) -> None:
     if len(passphrase) > PASSPHRASE_CHARS_MAX:
         raise OperatorError(
-            f"a passphrase of {len(passphrase)} characters; the limit is {PASSPHRASE_CHARS_MAX}"
+            f"the passphrase has {len(passphrase)} characters; the limit is {PASSPHRASE_CHARS_MAX}"
         )
 
 
 def credentials_of(keys: Keys) -> Credentials:
-    """Return what a node shows on its links."""
-    return Credentials(keys.link_secret, keys.identity.public_key, keys.sign_link, check_link)
+    """Return the credentials with which a node authenticates its links."""
+    return Credentials(
+        keys.link_secret, keys.identity.public_key, keys.sign_link, verify_link_signature
+    )

@@ -1,8 +1,8 @@
-"""What everybody had at a table of rules version 1, which this program no longer plays (PROTOCOL 15).
+"""Read the final chip balances from a data directory with rules version 1 (PROTOCOL 15).
 
-The blocks of such a table cannot be executed by today's rules. So the chips come from what its node
-had written down: the newest snapshot, and what each later roll paid and took. Only rolls move chips
-from one owner to another there, for its players own no pool together.
+The current rules cannot execute the blocks of such a table. The balances are therefore computed
+from the newest snapshot and the saved results of later rolls. That is sufficient because version 1
+has no pooled bank, so only rolls transfer chips.
 """
 
 import sqlite3
@@ -24,9 +24,9 @@ T = TypeVar("T")
 
 
 class LastChips(msgspec.Struct, frozen=True):
-    """What each player owned, bets included, at the final block `height`.
+    """Each player's chips, including open bets, at the final block `height` of an old table.
 
-    `rolls_unknown` is how many rolls were settled whose pays the node had no time to write down.
+    `rolls_unknown` counts the settled rolls whose payouts the node did not save before it stopped.
     """
 
     table: str
@@ -36,10 +36,10 @@ class LastChips(msgspec.Struct, frozen=True):
     chips: dict[str, int]
 
 
-# The old records, as far as they are read here.
+# Version 1 records, reduced to the leading fields that this module reads.
 
 
-class _Named(msgspec.Struct, array_like=True):
+class _Member(msgspec.Struct, array_like=True):
     key: bytes
     name: str
 
@@ -71,7 +71,7 @@ class _Game(msgspec.Struct, array_like=True):
 
 
 class _Snapshot(msgspec.Struct, array_like=True):
-    place: list[int | bytes]
+    position: list[int | bytes]
     closed: list[object]
     game: _Game
     members: list[bytes]
@@ -87,7 +87,7 @@ class _Seat(msgspec.Struct, array_like=True):
     riding: int
     ready: int
     bets: list[tuple[int, int, int, int, int, int]]
-    """Kind, number, stake, id, working, vig."""
+    """Each bet's kind, number, stake, id, working setting and vig."""
 
 
 class _BetResult(msgspec.Struct, array_like=True):
@@ -108,68 +108,83 @@ class _RollResult(msgspec.Struct, array_like=True):
     dice: list[int]
     board_before: list[int]
     board: list[int]
-    thrower: list[int]
-    next_thrower: list[int]
+    shooter: list[int]
+    next_shooter: list[int]
     hand_ended: int
     bets: list[_BetResult]
 
 
-class _Memory(msgspec.Struct):
+class _SavedStatistics(msgspec.Struct):
     rolls: list[_RollResult]
 
 
-def read_last_chips(folder: Path) -> LastChips | None:
-    """Return what the players of a folder's table owned, None if it is not of version 1.
+def read_last_chips(data_dir: Path) -> LastChips | None:
+    """Return the players' balances at a version 1 table, or None for any other version.
 
     Raises:
-        OperatorError: A file is missing or damaged.
+        OperatorError: A file is missing or corrupted.
     """
-    data = read_checksummed(folder / "table.bin", TABLE_TAG, TABLE_BYTES_MAX)
+    data = read_checksummed(data_dir / "table.bin", TABLE_TAG, TABLE_BYTES_MAX)
     try:
         if rules_version(data) != VERSION:
             return None
-        descriptor = _as(data, _TableFile).descriptor
-        uri = f"{(folder / 'store.db').absolute().as_uri()}?mode=ro"
+        descriptor = _decode_prefix(data, _TableFile).descriptor
+        uri = f"{(data_dir / 'store.db').absolute().as_uri()}?mode=ro"
         with closing(sqlite3.connect(uri, uri=True)) as store:
-            return _count(descriptor, store, folder / "statistics.json")
+            return _compute_balances(descriptor, store, data_dir / "statistics.json")
     except (OSError, DecodeError, msgspec.MsgspecError, sqlite3.Error) as error:
-        raise OperatorError(f"the chips of {folder} cannot be read: {error}") from None
+        raise OperatorError(f"cannot read the chip balances in {data_dir}: {error}") from None
 
 
-def _count(descriptor: _Descriptor, store: sqlite3.Connection, memory: Path) -> LastChips:
+def _compute_balances(
+    descriptor: _Descriptor, store: sqlite3.Connection, statistics_path: Path
+) -> LastChips:
     names = [member[3] for member in descriptor.members]
-    owned = Counter(dict.fromkeys(range(len(names)), _as(descriptor.params, _Params).buy_in))
-    newest = "SELECT height, state FROM snapshots ORDER BY height DESC LIMIT 1"
-    base, state = store.execute(newest).fetchone() or (0, b"")
+    balances = Counter(
+        dict.fromkeys(range(len(names)), _decode_prefix(descriptor.params, _Params).buy_in)
+    )
+    query = "SELECT height, state FROM snapshots ORDER BY height DESC LIMIT 1"
+    base, state = store.execute(query).fetchone() or (0, b"")
     if state:
-        snapshot = _as(state, _Snapshot)
-        names = [_as(leaf, _Named).name for leaf in snapshot.members[: len(snapshot.game.accounts)]]
-        owned = Counter(
-            {at: _as(leaf, _Account).chips for at, leaf in enumerate(snapshot.game.accounts)}
+        snapshot = _decode_prefix(state, _Snapshot)
+        names = [
+            _decode_prefix(leaf, _Member).name
+            for leaf in snapshot.members[: len(snapshot.game.accounts)]
+        ]
+        balances = Counter(
+            {
+                slot: _decode_prefix(leaf, _Account).chips
+                for slot, leaf in enumerate(snapshot.game.accounts)
+            }
         )
         for seat in (
-            _as(leaf, _Seat) for _, seats in snapshot.game.sessions for leaf in seats if leaf
+            _decode_prefix(leaf, _Seat)
+            for _, seats in snapshot.game.sessions
+            for leaf in seats
+            if leaf
         ):
-            owned[seat.player] += sum(bet[2] + bet[5] for bet in seat.bets)
+            balances[seat.player] += sum(bet[2] + bet[5] for bet in seat.bets)
     settled = store.execute(
         "SELECT session, number FROM rolls WHERE height > ?", (base,)
     ).fetchall()
-    written = (
-        msgspec.json.decode(memory.read_bytes(), type=_Memory).rolls if memory.exists() else []
+    saved_rolls = (
+        msgspec.json.decode(statistics_path.read_bytes(), type=_SavedStatistics).rolls
+        if statistics_path.exists()
+        else []
     )
-    known = {(roll.serial, roll.number): roll for roll in written}
-    for roll in filter(None, map(known.get, settled)):
+    rolls_by_id = {(roll.serial, roll.number): roll for roll in saved_rolls}
+    for roll in filter(None, map(rolls_by_id.get, settled)):
         for bet in roll.bets:
-            owned[bet.player] += bet.profit - bet.lost - bet.vig - bet.rake
+            balances[bet.player] += bet.profit - bet.lost - bet.vig - bet.rake
     (height,) = store.execute("SELECT max(height) FROM finals").fetchone()
     return LastChips(
         descriptor.name,
         VERSION,
         height or 0,
-        len(set(settled) - known.keys()),
-        {name: owned[at] for at, name in enumerate(names)},
+        len(set(settled) - rolls_by_id.keys()),
+        {name: balances[slot] for slot, name in enumerate(names)},
     )
 
 
-def _as(data: bytes, kind: type[T]) -> T:
-    return msgspec.convert(decode(data), kind)
+def _decode_prefix(data: bytes, record_type: type[T]) -> T:
+    return msgspec.convert(decode(data), record_type)

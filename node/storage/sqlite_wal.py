@@ -1,6 +1,7 @@
-"""SQLite's write-ahead log, read as bytes: whether damage has cut off commits that were whole.
+"""Detect corruption in SQLite's write-ahead log that would silently discard commits.
 
-The format is that of SQLite's file format description, section 4. Nothing else here knows it.
+This is the only module that parses that log. The format is defined in section 4 of the SQLite file
+format documentation.
 """
 
 import struct
@@ -8,14 +9,20 @@ from pathlib import Path
 
 from node.errors import OperatorError
 
-_LOG_HEAD = struct.Struct(">4I8s2I")
-"""Write-ahead log: magic, version, page size, checkpoint, salt, checksum."""
-_FRAME_HEAD = struct.Struct(">2I8s2I")
-"""Page number, pages after this commit or 0, salt, checksum."""
+_LOG_HEADER = struct.Struct(">4I8s2I")
+"""Log header: magic number, version, page size, checkpoint number, salt and checksum."""
+_FRAME_HEADER = struct.Struct(">2I8s2I")
+"""Frame header: page number, database size if the frame ends a commit or else 0, salt and
+checksum.
+"""
 
 
 def read_log(path: Path) -> bytes:
-    """Return the log of the database at `path`, empty without one; `OperatorError` if it fails."""
+    """Return the contents of a database's write-ahead log, or b"" if it has none.
+
+    Raises:
+        OperatorError: The log cannot be read.
+    """
     try:
         return path.with_name(f"{path.name}-wal").read_bytes()
     except FileNotFoundError:
@@ -25,36 +32,41 @@ def read_log(path: Path) -> bytes:
 
 
 def has_lost_commits(log: bytes) -> bool:
-    """Say whether the write-ahead log has a damaged frame with whole commits behind it.
+    """Return True if SQLite's write-ahead log has a corrupted frame before complete commits.
 
-    SQLite reads a log up to its first bad frame and takes the rest for the torn end of a write that
-    nobody was told of. But a commit is synced before the next begins: a commit behind the one with
-    the bad frame proves that this one had been whole, and acknowledged (SQLite file format 4).
-    Where the bad frame is the one that ended its commit, only the second commit behind it does.
+    SQLite reads a log up to the first bad frame and discards the rest as an unacknowledged torn
+    write. However, each commit is synced before the next one starts. A later commit therefore
+    proves that the commit with the bad frame had been completed and acknowledged (SQLite file
+    format, section 4). If the bad frame is the last one of its commit, two later commits may be
+    needed to prove this.
     """
-    if len(log) < _LOG_HEAD.size:
+    if len(log) < _LOG_HEADER.size:
         return False
-    magic, _, page_bytes, _, salt, *head_sum = _LOG_HEAD.unpack_from(log)
-    order = ">" if magic & 1 else "<"
-    if tuple(head_sum) != _log_sum(order, log[:24], (0, 0)):
-        return len(log) > _LOG_HEAD.size
-    before, bad, commits = tuple(head_sum), False, 0
-    for at in range(_LOG_HEAD.size, len(log), _FRAME_HEAD.size + page_bytes):
-        frame = log[at : at + _FRAME_HEAD.size + page_bytes]
-        if len(frame) < _FRAME_HEAD.size + page_bytes:
+    magic, _, page_bytes, _, salt, *header_checksum = _LOG_HEADER.unpack_from(log)
+    byte_order = ">" if magic & 1 else "<"
+    if tuple(header_checksum) != _checksum(byte_order, log[:24], (0, 0)):
+        return len(log) > _LOG_HEADER.size
+    previous, is_corrupted, commits = tuple(header_checksum), False, 0
+    for offset in range(_LOG_HEADER.size, len(log), _FRAME_HEADER.size + page_bytes):
+        frame = log[offset : offset + _FRAME_HEADER.size + page_bytes]
+        if len(frame) < _FRAME_HEADER.size + page_bytes:
             break
-        _, commit, frame_salt, *stored = _FRAME_HEAD.unpack_from(frame)
-        content = frame[:8] + frame[_FRAME_HEAD.size :]
-        bad = bad or frame_salt != salt or _log_sum(order, content, before) != tuple(stored)
-        commits += bad and frame_salt == salt and commit != 0
-        before = tuple(stored)
+        _, commit, frame_salt, *stored = _FRAME_HEADER.unpack_from(frame)
+        content = frame[:8] + frame[_FRAME_HEADER.size :]
+        is_corrupted = (
+            is_corrupted
+            or frame_salt != salt
+            or _checksum(byte_order, content, previous) != tuple(stored)
+        )
+        commits += is_corrupted and frame_salt == salt and commit != 0
+        previous = tuple(stored)
     return commits >= 2
 
 
-def _log_sum(order: str, data: bytes, before: tuple[int, ...]) -> tuple[int, int]:
-    """Return SQLite's running checksum over 32-bit words, continued from `before`."""
-    first, second = before
-    words = iter(struct.unpack(f"{order}{len(data) // 4}I", data))
+def _checksum(byte_order: str, data: bytes, previous: tuple[int, ...]) -> tuple[int, int]:
+    """Return SQLite's running checksum of `data`, continuing from the checksum `previous`."""
+    first, second = previous
+    words = iter(struct.unpack(f"{byte_order}{len(data) // 4}I", data))
     for word in words:
         first = (first + word + second) & 0xFFFFFFFF
         second = (second + next(words) + first) & 0xFFFFFFFF

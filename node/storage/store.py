@@ -1,9 +1,9 @@
-"""A node's memory across crashes: one SQLite file that a step's records enter whole or not at all.
+"""The SQLite database in which a node stores blocks, votes and keys (PROTOCOL 9).
 
-`NodeStore` is the one writer of a folder; `Store` reads, also beside a live writer. SQLite keeps
-commits whole but notices few damaged bytes, and here a lost row may be a forgotten vote. So each row
-carries a hash bound to its table, position and content, and every commit updates a sum over the
-rows: whatever is read is checked, and rows that vanished are missed at the next start (PROTOCOL 9).
+`NodeStore` is the only writer in a data directory. `Store` reads, even while a node is running.
+SQLite makes commits atomic but detects little corruption, and a lost row could be a lost vote. Each
+row therefore carries a hash of its table, position and content, which is verified on every read.
+Each commit also updates a checksum over the rows, which reveals missing rows at the next start.
 """
 
 import os
@@ -41,25 +41,31 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body, Header
 from node.errors import OperatorError
-from node.storage.files import lock_data_dir, sync_folder
+from node.storage.files import lock_data_dir, sync_directory
 from node.storage.sqlite_connection import connect, describe_sqlite_error, open_writer
 from node.storage.sqlite_wal import has_lost_commits, read_log
 from node.storage.watermark import SigningWatermark, newest_vote
 
 STORE_FILE = "store.db"
 SCHEMA_VERSION = 6
-STEPPED_VERSION = 7
-"""The same with a log of steps in front (`journal.py`): an older program would not look there."""
+WAL_SCHEMA_VERSION = 7
+"""The same schema with a write-ahead log in front (`journal.py`). The separate version number locks
+out older programs, which would ignore the log.
+"""
 APPLICATION_ID = 0x42437270
-"""ASCII "BCrp" in the file's header, so that `file` and we tell it from other databases."""
+"""ASCII "BCrp" in the database header, which identifies the file to BitCraps and to `file`."""
 VIEWS_KEPT = 16
-"""Votes and certificates this far below the final view stay, for whoever looks into a dispute."""
+"""Votes and certificates are kept for this many views below the final view, to investigate
+disputes.
+"""
 FINALS_PER_PRUNING = 64
-"""Deleting costs as much as inserting; once in a while it is one range of whole pages."""
+"""Old votes are deleted once per this many final blocks. Deleting row by row costs as much as
+inserting, whereas a batch frees whole pages.
+"""
 SNAPSHOTS_KEPT = 2
 ROW_HASH_BYTES = 16
-_SUM = 2 ** (8 * ROW_HASH_BYTES)
-_LOW = 2**64 - 1
+_SUM_MODULUS = 2 ** (8 * ROW_HASH_BYTES)
+_LOW_64_BITS = 2**64 - 1
 
 _SCHEMA = (
     "CREATE TABLE meta (name TEXT PRIMARY KEY, value BLOB, row_hash BLOB) WITHOUT ROWID",
@@ -70,7 +76,7 @@ _SCHEMA = (
     "CREATE TABLE certificates (epoch INTEGER, view INTEGER, kind INTEGER, digest BLOB,"
     " certificate BLOB, position INTEGER, row_hash BLOB, PRIMARY KEY (epoch, view, kind))"
     " WITHOUT ROWID",
-    # The body comes last: reading the other columns then touches none of its pages.
+    # The body is the last column, so that reading the other columns does not load its pages.
     "CREATE TABLE blocks (height INTEGER, hash BLOB, view INTEGER, position INTEGER, row_hash BLOB,"
     " header BLOB, body BLOB, PRIMARY KEY (height, hash)) WITHOUT ROWID",
     "CREATE UNIQUE INDEX blocks_by_hash ON blocks (hash)",
@@ -82,8 +88,9 @@ _SCHEMA = (
     " PRIMARY KEY (seq)) WITHOUT ROWID",
     "CREATE TABLE deal_certificates (epoch INTEGER, batch INTEGER, item BLOB, position INTEGER,"
     " row_hash BLOB, PRIMARY KEY (epoch, batch)) WITHOUT ROWID",
-    "CREATE TABLE shares (epoch INTEGER, dealer INTEGER, batch INTEGER, deal BLOB, position INTEGER,"
-    " row_hash BLOB, shares BLOB, PRIMARY KEY (epoch, dealer, batch, deal)) WITHOUT ROWID",
+    "CREATE TABLE shares (epoch INTEGER, dealer INTEGER, batch INTEGER, deal BLOB,"
+    " position INTEGER, row_hash BLOB, shares BLOB, PRIMARY KEY (epoch, dealer, batch, deal))"
+    " WITHOUT ROWID",
     "CREATE TABLE epoch_keys (epoch INTEGER, vote_seed BLOB, box_secret BLOB, position INTEGER,"
     " row_hash BLOB, PRIMARY KEY (epoch)) WITHOUT ROWID",
     "CREATE TABLE seals (epoch INTEGER, height INTEGER, hash BLOB, certificate BLOB,"
@@ -102,7 +109,7 @@ Logged_co = TypeVar("Logged_co", bound=LogRecord, covariant=True)
 
 
 class FinalBlock(NamedTuple):
-    """A final block; the certificate is empty when a descendant's proves it."""
+    """A stored final block. `certificate` is empty if it was finalized through a descendant."""
 
     hash: bytes
     header: bytes
@@ -112,16 +119,16 @@ class FinalBlock(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _Table(Generic[Logged_co]):
-    """Where one kind of record lives.
+    """Maps one record type to its SQLite table.
 
-    `key` names the row. `stays` are the columns in which a second record of one key must agree with
-    the first: a node that contradicts itself there would sign two truths.
+    `key` is the primary key. A second record with the same key must match the first in the
+    `immutable` columns, because a difference means that the node has contradicted itself.
     """
 
     name: str
     record: type[Logged_co]
     key: tuple[str, ...]
-    stays: tuple[str, ...] = ()
+    immutable: tuple[str, ...] = ()
     columns: tuple[str, ...] = field(init=False)
     kinds: tuple[type, ...] = field(init=False)
     values: Callable[[object], Values] = field(init=False)
@@ -129,12 +136,12 @@ class _Table(Generic[Logged_co]):
     select: str = field(init=False)
 
     def __post_init__(self) -> None:
-        """Take the columns from the record's fields."""
+        """Derive the columns and SQL statements from the fields of the record type."""
         columns = self.record.__struct_fields__
         names = ", ".join((*columns, "position", "row_hash"))
-        marks = ", ".join("?" * (len(columns) + 2))
+        placeholders = ", ".join("?" * (len(columns) + 2))
         conflict = "ON CONFLICT DO NOTHING"
-        insert = f"INSERT INTO {self.name} ({names}) VALUES ({marks}) {conflict}"  # noqa: S608
+        insert = f"INSERT INTO {self.name} ({names}) VALUES ({placeholders}) {conflict}"  # noqa: S608
         kinds = self.record.__annotations__
         object.__setattr__(self, "columns", columns)
         object.__setattr__(self, "kinds", tuple(kinds[column] for column in columns))
@@ -142,14 +149,14 @@ class _Table(Generic[Logged_co]):
         object.__setattr__(self, "insert", insert)
         object.__setattr__(self, "select", f"SELECT {names} FROM {self.name}")  # noqa: S608
 
-    def agrees(self, db: sqlite3.Connection, record: LogRecord) -> bool:
-        """Say whether the stored row of the record's key is the same where it must be."""
-        if not self.stays:
+    def matches_stored(self, db: sqlite3.Connection, record: LogRecord) -> bool:
+        """Return True if the stored row with this record's key has the same immutable columns."""
+        if not self.immutable:
             return True
         where = " AND ".join(f"{column} = ?" for column in self.key)
-        query = f"SELECT {', '.join(self.stays)} FROM {self.name} WHERE {where}"  # noqa: S608
+        query = f"SELECT {', '.join(self.immutable)} FROM {self.name} WHERE {where}"  # noqa: S608
         row = db.execute(query, [getattr(record, column) for column in self.key]).fetchone()
-        return bool(row == tuple(getattr(record, column) for column in self.stays))
+        return bool(row == tuple(getattr(record, column) for column in self.immutable))
 
 
 _VOTES = _Table("vote_log", VoteLogged, ("epoch", "view", "kind"), ("digest",))
@@ -181,238 +188,256 @@ _WORKING: tuple[_Table[LogRecord], ...] = (
     _FETCHED,
     _EVIDENCE,
 )
-"""Read whole at every start; pruned, but for one row for each epoch sealed."""
-_OF_EPOCH: tuple[_Table[LogRecord], ...] = (_DEAL_CERTIFICATES, _SHARES)
-"""Secrets that end with their epoch."""
+"""Tables that are read completely at startup. They are pruned, except for one seal per epoch."""
+_EPOCH_SECRETS: tuple[_Table[LogRecord], ...] = (_DEAL_CERTIFICATES, _SHARES)
+"""Tables of secrets that are erased after their epoch ends."""
 _HISTORY: tuple[_Table[LogRecord], ...] = (_BLOCKS, _FINALS, _ROLLS)
-"""Kept for ever; a start reads them from the newest snapshot's height on."""
+"""Tables that are never pruned. Startup reads them from the height of the newest snapshot."""
 _TABLES: dict[type, _Table[LogRecord]] = {table.record: table for table in (*_WORKING, *_HISTORY)}
-_SEAL = struct.Struct(f">4Q{3 * (len(_WORKING) + 2 * len(_HISTORY))}Q")
-"""Four numbers of the seal, and three for each sum of rows: how many, high half, low half."""
+_MANIFEST = struct.Struct(f">4Q{3 * (len(_WORKING) + 2 * len(_HISTORY))}Q")
+"""Encoded `_Manifest`: its four integers, then the row count and the high and low halves of each
+checksum.
+"""
 
 
 @dataclass(slots=True)
-class _Sum:
-    """How many rows there are and the sum of their hashes: the same in any order."""
+class _Checksum:
+    """An order-independent checksum of a set of rows: their count and the sum of their hashes."""
 
     rows: int = 0
     total: int = 0
 
     def add(self, row_hash: bytes) -> None:
         self.rows += 1
-        self.total = (self.total + int.from_bytes(row_hash, "big")) % _SUM
+        self.total = (self.total + int.from_bytes(row_hash, "big")) % _SUM_MODULUS
 
-    def plus(self, other: "_Sum") -> "_Sum":
-        return _Sum(self.rows + other.rows, (self.total + other.total) % _SUM)
+    def plus(self, other: "_Checksum") -> "_Checksum":
+        return _Checksum(self.rows + other.rows, (self.total + other.total) % _SUM_MODULUS)
 
     def remove(self, row_hash: bytes) -> None:
         self.rows -= 1
-        self.total = (self.total - int.from_bytes(row_hash, "big")) % _SUM
+        self.total = (self.total - int.from_bytes(row_hash, "big")) % _SUM_MODULUS
 
 
 @dataclass(slots=True)
-class _Seal:
-    """What one row of `meta` says of all others, renewed by every commit.
+class _Manifest:
+    """Counters and checksums that describe all rows in the store, rewritten by every commit.
 
-    `base` is the height of the newest snapshot. Finals lie without a gap from `first` to `newest`.
-    `recent` sums, table by table, what a start reads: the working tables, and the history from
-    `base` on. `old` sums the history below.
+    The manifest is stored in the `meta` table under the name "seal".
+
+    Attributes:
+        position: The position that the next row will get.
+        base: The height of the newest snapshot.
+        first: The lowest height of the gapless run of final blocks that ends at `newest`.
+        newest: The height of the newest final block.
+        recent: The checksum, per table, of the rows that are read at startup. These are the working
+            tables and the history from `base` on.
+        old: The checksum, per history table, of the rows below `base`.
     """
 
     position: int = 0
     base: int = 0
     first: int = 1
     newest: int = 0
-    recent: dict[str, _Sum] = field(default_factory=lambda: _no_rows((*_WORKING, *_HISTORY)))
-    old: dict[str, _Sum] = field(default_factory=lambda: _no_rows(_HISTORY))
+    recent: dict[str, _Checksum] = field(
+        default_factory=lambda: _empty_checksums((*_WORKING, *_HISTORY))
+    )
+    old: dict[str, _Checksum] = field(default_factory=lambda: _empty_checksums(_HISTORY))
 
     def add(self, table: _Table[LogRecord], height: int, row_hash: bytes) -> None:
-        """Count a row in; `height` is above any base for the working tables."""
+        """Add a row to the checksums. For a working table, `height` must be at least `base`."""
         self.position += 1
         (self.recent if height >= self.base else self.old)[table.name].add(row_hash)
 
     def pack(self) -> bytes:
         sums = [*self.recent.values(), *self.old.values()]
         numbers = [
-            number for each in sums for number in (each.rows, each.total >> 64, each.total & _LOW)
+            number
+            for checksum in sums
+            for number in (checksum.rows, checksum.total >> 64, checksum.total & _LOW_64_BITS)
         ]
-        return _SEAL.pack(self.position, self.base, self.first, self.newest, *numbers)
+        return _MANIFEST.pack(self.position, self.base, self.first, self.newest, *numbers)
 
     @classmethod
-    def unpack(cls, data: bytes) -> "_Seal":
-        position, base, first, newest, *numbers = _SEAL.unpack(data)
-        seal = cls(position, base, first, newest)
+    def unpack(cls, data: bytes) -> "_Manifest":
+        position, base, first, newest, *numbers = _MANIFEST.unpack(data)
+        manifest = cls(position, base, first, newest)
         parts = iter(numbers)
-        for each in (*seal.recent.values(), *seal.old.values()):
-            each.rows, each.total = next(parts), next(parts) << 64 | next(parts)
-        return seal
+        for checksum in (*manifest.recent.values(), *manifest.old.values()):
+            checksum.rows, checksum.total = next(parts), next(parts) << 64 | next(parts)
+        return manifest
 
 
-def _no_rows(tables: Sequence[_Table[LogRecord]]) -> dict[str, _Sum]:
-    return {table.name: _Sum() for table in tables}
+def _empty_checksums(tables: Sequence[_Table[LogRecord]]) -> dict[str, _Checksum]:
+    return {table.name: _Checksum() for table in tables}
 
 
 class Store:
-    """Everything that was made durable, to read; each row is checked on its way out.
+    """Read-only access to a node's database, which verifies each row against its hash.
 
-    Opening changes nothing and works beside the node that writes. Every method raises
-    `OperatorError` when the file is damaged where it reads.
+    Opening the store changes nothing and is safe while the node is running. Every method raises
+    `OperatorError` if the data that it reads is corrupted.
     """
 
-    def __init__(self, folder: Path) -> None:
-        """Open the store of a node's folder.
+    def __init__(self, data_dir: Path) -> None:
+        """Open the store in a node's data directory.
 
         Raises:
-            OperatorError: There is none, it is of another version of BitCraps, or damaged.
+            OperatorError: The store is missing, corrupted or from another version of BitCraps.
         """
-        self.path = folder / STORE_FILE
+        self.path = data_dir / STORE_FILE
         if not self.path.exists():
-            raise OperatorError(f"{folder} has no {STORE_FILE}: no node has played there yet")
+            raise OperatorError(f"{data_dir} has no {STORE_FILE}: no node has run there yet")
         uri = f"{self.path.absolute().as_uri()}?mode=ro"
         log = self.path.with_name(f"{STORE_FILE}-wal")
-        if not (log.exists() or os.access(folder, os.W_OK, effective_ids=True)):
-            uri += "&immutable=1"  # SQLite would make an empty log first, and nobody writes here
-        with self._reading(), ExitStack() as held:
-            self._db = held.enter_context(closing(connect(uri)))
+        if not (log.exists() or os.access(data_dir, os.W_OK, effective_ids=True)):
+            # otherwise SQLite tries to create a log in this read-only directory
+            uri += "&immutable=1"
+        with self._reading(), ExitStack() as resources:
+            self._db = resources.enter_context(closing(connect(uri)))
             self._check_schema()
             self.chain_id = self._meta("chain_id")
             self.owner = self._meta("owner")
-            self._held = held.pop_all()
+            self._resources = resources.pop_all()
 
     def close(self) -> None:
-        """Let go of the file, and of the folder when it was a journal's; nothing is lost."""
-        self._held.close()
+        """Close the database, and release the data directory lock if this store holds it."""
+        self._resources.close()
 
-    def settle(self) -> None:
-        """Bring here what is durable somewhere else: for a store alone there is no such place."""
+    def checkpoint(self) -> None:
+        """Move pending write-ahead log entries into the database. A plain store has none."""
 
     @property
     def position(self) -> int:
-        """How many records were ever written here."""
+        """The store's write position, which increases with every record that is written."""
         with self._reading():
-            return self._sealed().position
+            return self._read_manifest().position
 
     def load(self) -> Recovered:
-        """Return what a replica resumes from.
+        """Return the records that a replica needs to restart.
 
-        Blocks, finals and rolls are from the newest snapshot's height on, votes and certificates
-        above the final view, own actions those that no final block holds.
+        These include blocks, finality records and rolls from the newest snapshot's height on, votes
+        and certificates above the final view, and this node's actions that are not yet final.
         """
-        with self._reading(), self._one_moment():
-            rows = self._recent(self._sealed())
+        with self._reading(), self._read_transaction():
+            rows = self._read_recent(self._read_manifest())
         rows.sort(key=lambda row: row[0])
         return self._resumable(Recovered.of(record for _, record in rows))
 
     def block(self, block_hash: bytes) -> tuple[bytes, bytes, bytes] | None:
-        """Return header, body and own finalization of the block with this hash, or None.
+        """Return the header, body and finalization of the block with this hash, or None.
 
-        The last is empty where there is none.
+        The finalization is empty if the block has none of its own.
         """
         with self._reading():
-            found = self._first(_BLOCKS, "WHERE hash = ?", (block_hash,))
-            if found is None:
+            block = self._first(_BLOCKS, "WHERE hash = ?", (block_hash,))
+            if block is None:
                 return None
             where = "WHERE height = ? AND hash = ?"
-            final = self._first(_FINALS, where, (found.height, block_hash))
-            return found.header, found.body, final.certificate if final is not None else b""
+            final = self._first(_FINALS, where, (block.height, block_hash))
+            return block.header, block.body, final.certificate if final is not None else b""
 
     def final(self, height: int) -> FinalBlock | None:
-        """Return the final block at a height, or None where this node holds none."""
-        with self._reading(), self._one_moment():
-            found = self._first(_FINALS, "WHERE height = ?", (height,))
-            if found is not None:
-                block = self._first(_BLOCKS, "WHERE hash = ?", (found.hash,))
+        """Return the final block at `height`, or None if this node does not have it."""
+        with self._reading(), self._read_transaction():
+            record = self._first(_FINALS, "WHERE height = ?", (height,))
+            if record is not None:
+                block = self._first(_BLOCKS, "WHERE hash = ?", (record.hash,))
                 if block is not None:
-                    return FinalBlock(found.hash, block.header, block.body, found.certificate)
-            seal = self._sealed()
-            if found is not None or seal.first <= height <= seal.newest:
-                self._damaged(f"the final block at height {height} is missing")
+                    return FinalBlock(record.hash, block.header, block.body, record.certificate)
+            manifest = self._read_manifest()
+            if record is not None or manifest.first <= height <= manifest.newest:
+                self._raise_damaged(f"the final block at height {height} is missing")
             return None
 
     def final_height(self) -> int:
-        """Return the height of the newest final block; 0 before the first."""
+        """Return the height of the newest final block, or 0 if there is none."""
         with self._reading():
-            return self._sealed().newest
+            return self._read_manifest().newest
 
     def snapshot(self) -> SnapshotLogged | None:
-        """Return the newest snapshot, or None before the first."""
+        """Return the newest state snapshot, or None if there is none."""
         with self._reading():
             return self._first(_SNAPSHOTS, "ORDER BY height DESC LIMIT 1", ())
 
     def newest_vote(self) -> tuple[int, int]:
-        """Return epoch and view of the highest vote or floor kept here, (0, 0) without one."""
-        newest = "ORDER BY epoch DESC, view DESC LIMIT 1"
-        with self._reading(), self._one_moment():
-            found = (self._first(_VOTES, newest, ()), self._first(_FLOORS, newest, ()))
-        return newest_vote([one for one in found if one is not None])
+        """Return the epoch and view of the highest stored vote or signing floor, or (0, 0)."""
+        order = "ORDER BY epoch DESC, view DESC LIMIT 1"
+        with self._reading(), self._read_transaction():
+            records = (self._first(_VOTES, order, ()), self._first(_FLOORS, order, ()))
+        return newest_vote([record for record in records if record is not None])
 
     def roll(self, session: int, number: int) -> RollLogged | None:
-        """Return a settled roll by its session's serial number and its own, or None."""
+        """Return roll `number` of the session with serial number `session`, or None."""
         with self._reading():
             return self._first(_ROLLS, "WHERE session = ? AND number = ?", (session, number))
 
     def newest_roll(self) -> RollLogged | None:
-        """Return the last roll that was settled, None before the first; of several, the newest game's."""
+        """Return the most recently settled roll, or None if there is none.
+
+        If one block settled several rolls, return that of the newest session.
+        """
         with self._reading():
             return self._first(
                 _ROLLS, "ORDER BY height DESC, session DESC, number DESC LIMIT 1", ()
             )
 
     def rolls(self) -> Iterator[RollLogged]:
-        """Yield every roll that is settled now, by session and number.
+        """Yield all settled rolls, ordered by session and roll number.
 
         Raises:
-            OperatorError: At the latest after the last one, when any is missing.
+            OperatorError: A roll is corrupted or missing. A missing roll is detected only after the
+                last one has been yielded.
         """
-        # A connection of its own keeps to one moment while the caller does other things.
-        with closing(Store(self.path.parent)) as own:
-            yield from own._every_roll()  # noqa: SLF001  (it is one of us)
+        # A separate connection keeps a consistent view while the caller makes other queries.
+        with closing(Store(self.path.parent)) as reader:
+            yield from reader._verified_rolls()  # noqa: SLF001  # (same class)
 
     def rolls_above(self, height: int) -> Iterator[RollLogged]:
-        """Yield the rolls settled above a height, in the order of their blocks."""
-        with self._reading(), self._one_moment():
+        """Yield the rolls that were settled above `height`, in block order."""
+        with self._reading(), self._read_transaction():
             where = "WHERE height > ? ORDER BY height, session, number"
             for _, row in self._rows(_ROLLS, where, (height,)):
                 yield row
 
-    def _every_roll(self) -> Iterator[RollLogged]:
-        with self._reading(), self._one_moment():
-            seal, found = self._sealed(), _Sum()
-            for _, row in self._rows(_ROLLS, "ORDER BY session, number", (), found):
+    def _verified_rolls(self) -> Iterator[RollLogged]:
+        with self._reading(), self._read_transaction():
+            manifest, checksum = self._read_manifest(), _Checksum()
+            for _, row in self._rows(_ROLLS, "ORDER BY session, number", (), checksum):
                 yield row
-            rows = seal.recent[_ROLLS.name].plus(seal.old[_ROLLS.name])
-            self._expect(_ROLLS, rows, found)
+            rows = manifest.recent[_ROLLS.name].plus(manifest.old[_ROLLS.name])
+            self._verify_checksum(_ROLLS, rows, checksum)
 
-    def every(self, kind: type[Logged_co]) -> list[Logged_co]:
-        """Return all records of one kind that are kept, in the order in which they were appended."""
+    def all_records(self, kind: type[Logged_co]) -> list[Logged_co]:
+        """Return all stored records of one type, in the order in which they were written."""
         with self._reading():
             rows = self._rows(_TABLES[kind], "ORDER BY position", ())
             return [record for _, record in rows if isinstance(record, kind)]
 
     def check(self) -> None:
-        """Read everything; raises `OperatorError` at the first thing that does not fit."""
-        with self._reading(), self._one_moment():
-            for (complaint,) in self._db.execute("PRAGMA integrity_check(1)"):
-                if complaint != "ok":
-                    self._damaged(" ".join(complaint.split()))
-            seal = self._sealed()
-            self._recent(seal)
+        """Verify the whole database. Raises `OperatorError` at the first inconsistency."""
+        with self._reading(), self._read_transaction():
+            for (result,) in self._db.execute("PRAGMA integrity_check(1)"):
+                if result != "ok":
+                    self._raise_damaged(" ".join(result.split()))
+            manifest = self._read_manifest()
+            self._read_recent(manifest)
             for table in _HISTORY:
-                found = _Sum()
-                for _ in self._rows(table, "WHERE height < ?", (seal.base,), found):
+                checksum = _Checksum()
+                for _ in self._rows(table, "WHERE height < ?", (manifest.base,), checksum):
                     pass
-                self._expect(table, seal.old[table.name], found)
+                self._verify_checksum(table, manifest.old[table.name], checksum)
 
-    def _recent(self, seal: _Seal) -> list[tuple[int, LogRecord]]:
+    def _read_recent(self, manifest: _Manifest) -> list[tuple[int, LogRecord]]:
         rows: list[tuple[int, LogRecord]] = []
         for tables, where, values in (
             (_WORKING, "", ()),
-            (_HISTORY, "WHERE height >= ?", (seal.base,)),
+            (_HISTORY, "WHERE height >= ?", (manifest.base,)),
         ):
             for table in tables:
-                found = _Sum()
-                rows += self._rows(table, where, values, found)
-                self._expect(table, seal.recent[table.name], found)
+                checksum = _Checksum()
+                rows += self._rows(table, where, values, checksum)
+                self._verify_checksum(table, manifest.recent[table.name], checksum)
         return rows
 
     def _first(self, table: _Table[Logged_co], where: str, values: Values) -> Logged_co | None:
@@ -420,70 +445,88 @@ class Store:
         return row[1] if row is not None else None
 
     def _rows(
-        self, table: _Table[Logged_co], where: str, values: Values, found: _Sum | None = None
+        self,
+        table: _Table[Logged_co],
+        where: str,
+        values: Values,
+        checksum: _Checksum | None = None,
     ) -> Iterator[tuple[int, Logged_co]]:
-        """Yield position and record of each row that fits its hash; add the hashes to `found`."""
+        """Yield the position and record of each matching row, after verifying its hash.
+
+        If `checksum` is given, each row's hash is added to it.
+        """
         for *content, position, row_hash in self._db.execute(f"{table.select} {where}", values):
             if row_hash != _hash(table.name, position, content):
-                self._damaged(f"a row of {table.name} does not fit its hash")
+                self._raise_damaged(f"a row of {table.name} does not match its hash")
             if tuple(map(type, content)) != table.kinds or type(position) is not int:
-                self._damaged(f"a row of {table.name} has a value of another kind")
-            if found is not None:
-                found.add(row_hash)
+                self._raise_damaged(f"a row of {table.name} has a value of the wrong type")
+            if checksum is not None:
+                checksum.add(row_hash)
             yield position, table.record(**dict(zip(table.columns, content, strict=True)))
 
-    def _resumable(self, found: Recovered) -> Recovered:
-        """Return it without the votes and certificates that a final block has passed."""
-        final = max(found.finals, key=lambda one: one.height, default=None)
+    def _resumable(self, recovered: Recovered) -> Recovered:
+        """Return `recovered` without the votes and certificates at or below the final view."""
+        final = max(recovered.finals, key=lambda record: record.height, default=None)
         if final is None:
-            return found
+            return recovered
         try:
-            [header] = [block.header for block in found.blocks if block.hash == final.hash]
-            passed = _epoch_and_view(header)
-        except ValueError:  # none, or one that does not parse
-            self._damaged(f"the final block at height {final.height} cannot be read")
+            [header] = [block.header for block in recovered.blocks if block.hash == final.hash]
+            final_position = _epoch_and_view(header)
+        except ValueError:  # the block is missing or its header is malformed
+            self._raise_damaged(f"the final block at height {final.height} cannot be read")
         return replace(
-            found,
-            votes=tuple(one for one in found.votes if (one.epoch, one.view) > passed),
-            certificates=tuple(one for one in found.certificates if (one.epoch, one.view) > passed),
+            recovered,
+            votes=tuple(
+                record for record in recovered.votes if (record.epoch, record.view) > final_position
+            ),
+            certificates=tuple(
+                record
+                for record in recovered.certificates
+                if (record.epoch, record.view) > final_position
+            ),
         )
 
     def _check_schema(self) -> None:
         (version,) = self._db.execute("PRAGMA user_version").fetchone()
         (application,) = self._db.execute("PRAGMA application_id").fetchone()
         if application != APPLICATION_ID:
-            raise OperatorError(f"{self.path} is not a store of BitCraps, or its head is damaged")
-        if version not in {SCHEMA_VERSION, STEPPED_VERSION}:
-            kind = "a newer" if version > STEPPED_VERSION else "another"
+            raise OperatorError(f"{self.path} is not a BitCraps store, or its header is damaged")
+        if version not in {SCHEMA_VERSION, WAL_SCHEMA_VERSION}:
+            kind = "a newer" if version > WAL_SCHEMA_VERSION else "another"
             raise OperatorError(
-                f"{self.path} was written by {kind} version of BitCraps: its schema is {version}, "
-                f"this one reads {STEPPED_VERSION}"
+                f"{self.path} was written by {kind} version of BitCraps: it has schema "
+                f"version {version}, but this program uses {WAL_SCHEMA_VERSION}"
             )
-        self.is_stepped = version == STEPPED_VERSION
-        found = [sql for (sql,) in self._db.execute("SELECT sql FROM sqlite_schema ORDER BY sql")]
-        if found != sorted(_SCHEMA):
-            self._damaged("its schema is not the one of its version")
+        self.uses_wal = version == WAL_SCHEMA_VERSION
+        schema = [sql for (sql,) in self._db.execute("SELECT sql FROM sqlite_schema ORDER BY sql")]
+        if schema != sorted(_SCHEMA):
+            self._raise_damaged("its schema does not match its schema version")
 
     def _meta(self, name: str) -> bytes:
         query = "SELECT value, row_hash FROM meta WHERE name = ?"
         row = self._db.execute(query, (name,)).fetchone()
         if row is None or row[1] != _hash("meta", name, row[:1]) or type(row[0]) is not bytes:
-            self._damaged(f"the row {name} of meta is missing or does not fit its hash")
+            self._raise_damaged(f"the meta row {name} is missing or does not match its hash")
         return bytes(row[0])
 
-    def _sealed(self) -> _Seal:
+    def _read_manifest(self) -> _Manifest:
         data = self._meta("seal")
-        if len(data) != _SEAL.size:
-            self._damaged(f"its seal has {len(data)} bytes, not {_SEAL.size}")
-        return _Seal.unpack(data)
+        if len(data) != _MANIFEST.size:
+            self._raise_damaged(f"its manifest has {len(data)} bytes, expected {_MANIFEST.size}")
+        return _Manifest.unpack(data)
 
-    def _expect(self, table: _Table[LogRecord], sealed: _Sum, found: _Sum) -> None:
-        if found != sealed:
-            self._damaged(f"{table.name} has other rows ({found.rows}) than it had ({sealed.rows})")
+    def _verify_checksum(
+        self, table: _Table[LogRecord], expected: _Checksum, actual: _Checksum
+    ) -> None:
+        if actual != expected:
+            self._raise_damaged(
+                f"the rows of {table.name} do not match their checksum ({actual.rows} found, "
+                f"{expected.rows} expected)"
+            )
 
     @contextmanager
-    def _one_moment(self) -> Iterator[None]:
-        """Let all reads within see the same commit."""
+    def _read_transaction(self) -> Iterator[None]:
+        """Run the enclosed reads in one transaction, so that they all see the same commit."""
         self._db.execute("BEGIN")
         try:
             yield
@@ -492,129 +535,144 @@ class Store:
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
-        """Name what goes wrong; all that is durable is here by then."""
-        self.settle()
+        """Checkpoint pending records, then convert SQLite errors in the body to `OperatorError`."""
+        self.checkpoint()
         try:
             yield
         except sqlite3.DatabaseError as error:
             raise OperatorError(describe_sqlite_error(self.path, error)) from error
-        except UnicodeDecodeError:  # SQLite quotes a damaged name in its complaint
-            self._damaged("its schema is not text")
+        except UnicodeDecodeError:  # SQLite's error message quotes the corrupted name
+            self._raise_damaged("its schema is not valid text")
 
-    def _damaged(self, how: str) -> NoReturn:
+    def _raise_damaged(self, detail: str) -> NoReturn:
         raise OperatorError(
-            f"{self.path} is damaged: {how}. Keep a copy and stop using it on this disk"
+            f"{self.path} is damaged: {detail}. Keep a copy and stop using it on this disk"
         )
 
 
 class NodeStore(Store):
-    """The store of the one node that runs on a folder.
+    """The writable store of the node that holds the lock on a data directory.
 
-    `append` may run in a worker thread, one at a time, while the owner reads: reading and writing
-    use connections of their own.
+    Reads and writes use separate connections. `append` can therefore run in a worker thread, one
+    call at a time, while the event loop reads.
     """
 
     def __init__(
-        self, folder: Path, chain_id: bytes, owner: bytes, mark: SigningWatermark | None = None
+        self,
+        data_dir: Path,
+        chain_id: bytes,
+        owner: bytes,
+        watermark: SigningWatermark | None = None,
     ) -> None:
-        """Open the folder's store for a table and an identity, by its key id, or make it.
+        """Lock the data directory and open its store, creating the store if necessary.
 
-        `mark` is kept no lower than any vote that is appended.
+        Args:
+            data_dir: The data directory.
+            chain_id: The id of the table.
+            owner: The key id of this node's identity key.
+            watermark: The signing watermark, which is raised to cover every appended vote.
 
         Raises:
-            OperatorError: Another node runs on the folder, or the store is of another table,
-                identity or version, damaged, or cannot be written.
+            OperatorError: Another node is running in the directory, or the store is corrupted,
+                cannot be written, or belongs to another table, identity or version.
         """
-        path = folder / STORE_FILE
-        self._broken = ""
-        self._mark = mark
+        path = data_dir / STORE_FILE
+        self._failure = ""
+        self._watermark = watermark
         self._actions: dict[bytes, int] = {}
-        self._open_blocks: dict[bytes, BlockLogged] = {}
-        with ExitStack() as held:
-            held.enter_context(lock_data_dir(folder))
+        self._pending_blocks: dict[bytes, BlockLogged] = {}
+        with ExitStack() as resources:
+            resources.enter_context(lock_data_dir(data_dir))
             if not path.exists():
                 _create(path, chain_id, owner)
             elif has_lost_commits(read_log(path)):
-                raise OperatorError(f"{path}-wal is damaged: whole commits lie behind a bad frame")
-            super().__init__(folder)
-            held.push(self._held)
+                raise OperatorError(
+                    f"{path}-wal is damaged: complete commits follow a corrupted frame"
+                )
+            super().__init__(data_dir)
+            resources.push(self._resources)
             if (self.chain_id, self.owner) != (chain_id, owner):
                 raise OperatorError(
                     f"{path} belongs to key {self.owner.hex()} of table {self.chain_id.hex()}, "
                     f"not to key {owner.hex()} of table {chain_id.hex()}"
                 )
             with self._reading():
-                self._writer = held.enter_context(closing(open_writer(path)))
-                # The writer leaves last: only it can move the log into the file.
-                held.callback(self._db.close)
-                self._seal = self._sealed()
-            self._remember(self.load())
-            self._held = held.pop_all()
+                self._writer = resources.enter_context(closing(open_writer(path)))
+                # Close the writer last, because only it can checkpoint SQLite's log.
+                resources.callback(self._db.close)
+                self._manifest = self._read_manifest()
+            self._cache_pending(self.load())
+            self._resources = resources.pop_all()
 
     def append(self, records: Sequence[LogRecord]) -> None:
-        """Make the records durable, all or none; they are when this returns.
+        """Write the records in one transaction, and return once they are durable.
 
-        A record that is there already is left alone.
+        Records that are already stored are skipped.
 
         Raises:
-            OperatorError: The disk is full or failed. What is on it is unknown from now on, so
-                every later call fails too: the node must stop.
+            OperatorError: The disk is full or has failed. Its contents are then unknown, so every
+                later call also fails and the node must stop.
         """
-        if self._broken:
-            raise OperatorError(self._broken)
-        self._broken = f"an earlier step could not be made durable in {self.path}"
+        if self._failure:
+            raise OperatorError(self._failure)
+        self._failure = f"an earlier write to {self.path} failed"
         try:
             self._write(records)
         except sqlite3.Error as error:
-            self._broken = describe_sqlite_error(self.path, error)
-            raise OperatorError(self._broken) from error
-        self.cover(records)
-        self._broken = ""
+            self._failure = describe_sqlite_error(self.path, error)
+            raise OperatorError(self._failure) from error
+        self.raise_watermark(records)
+        self._failure = ""
 
-    def cover(self, records: Sequence[LogRecord]) -> None:
-        """Let the mark be no lower than a vote that is durable: it always has its vote in the journal."""
-        if self._mark is not None and (place := newest_vote(records)) > (0, 0):
-            self._mark.cover(*place)
+    def raise_watermark(self, records: Sequence[LogRecord]) -> None:
+        """Raise the signing watermark to cover the votes in `records`.
+
+        Call this only after the records are durable, so that the journal always contains the vote
+        for which the watermark was raised.
+        """
+        if self._watermark is not None and (position := newest_vote(records)) > (0, 0):
+            self._watermark.raise_to(*position)
 
     def enable_wal(self) -> None:
-        """Note that there is a log of steps from now on; raises `OperatorError`."""
-        if not self.is_stepped:
-            with self._reading():  # a disk may be full here already
-                self._writer.execute(f"PRAGMA user_version = {STEPPED_VERSION}")
-            self.is_stepped = True
+        """Record in the schema version that a write-ahead log is in use. Raises `OperatorError`."""
+        if not self.uses_wal:
+            with self._reading():  # even this write can fail on a full disk
+                self._writer.execute(f"PRAGMA user_version = {WAL_SCHEMA_VERSION}")
+            self.uses_wal = True
 
     def rewrite(self, records: Sequence[LogRecord]) -> None:
-        """Let these be all that is kept of their kinds, with no trace of what was there before.
+        """Replace all stored records of the given records' types, leaving no trace of the old ones.
 
-        Only for working tables. A crash leaves either all as it was or all done.
+        The replacement is atomic. It supports only the working tables.
 
         Raises:
-            OperatorError: The disk is full or failed.
+            OperatorError: The disk is full or has failed.
         """
-        db, seal = self._writer, self._seal
+        db, manifest = self._writer, self._manifest
         with self._reading():
             db.execute("PRAGMA secure_delete = ON")
-            db.execute("VACUUM")  # rows that SQLite moved may have left copies in any page
+            db.execute("VACUUM")  # SQLite may have left copies of moved rows in any page
             db.execute("BEGIN IMMEDIATE")
             for name in {_TABLES[type(record)].name: None for record in records}:
-                db.execute(f"DELETE FROM {name}")  # noqa: S608  (without WHERE it clears whole pages)
-                seal.recent[name] = _Sum()
+                # (without WHERE, whole pages are cleared)
+                db.execute(f"DELETE FROM {name}")  # noqa: S608
+                manifest.recent[name] = _Checksum()
             for record in records:
                 self._insert(record)
-            _put_meta(db, "seal", seal.pack())
+            _put_meta(db, "seal", manifest.pack())
             db.execute("COMMIT")
             db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
             db.execute("PRAGMA secure_delete = OFF")
 
     def _write(self, records: Sequence[LogRecord]) -> None:
-        db, seal = self._writer, self._seal
+        db, manifest = self._writer, self._manifest
         db.execute("BEGIN IMMEDIATE")
         erased = False
         for record in records:
             if isinstance(record, EpochKeysErased):
                 erased = True
-                db.execute("PRAGMA secure_delete = ON")  # overwrites what it deletes
-                for table in _OF_EPOCH:
+                db.execute("PRAGMA secure_delete = ON")  # overwrite the deleted secrets
+                for table in _EPOCH_SECRETS:
                     self._delete(table, "epoch < ?", (record.epoch,))
                 self._delete(_EPOCH_KEYS, "epoch < ?", (record.keys,))
                 db.execute("PRAGMA secure_delete = OFF")
@@ -625,115 +683,123 @@ class NodeStore(Store):
             if isinstance(record, EvidenceErased):
                 self._delete(_EVIDENCE, "slot = ?", (record.slot,))
                 continue
-            if isinstance(record, FloorLogged):  # a later floor takes the place of a lower one
+            if isinstance(record, FloorLogged):  # a higher floor replaces a lower one
                 self._delete(_FLOORS, "epoch = ? AND view < ?", (record.epoch, record.view))
             if not self._insert(record):
                 continue
             match record:
                 case BlockLogged():
-                    self._open_blocks[record.hash] = record
+                    self._pending_blocks[record.hash] = record
                 case FinalLogged():
-                    self._end(record)
+                    self._on_final(record)
                 case SnapshotLogged():
-                    self._rebase(record.height)
+                    self._on_snapshot(record.height)
                 case ActionLogged():
                     self._actions[record.envelope] = record.seq
                 case _:
                     pass
-        _put_meta(db, "seal", seal.pack())
+        _put_meta(db, "seal", manifest.pack())
         db.execute("COMMIT")
-        if erased:  # and the log does not keep it either
+        if erased:  # remove the secrets from SQLite's log as well
             db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
 
     def _insert(self, record: LogRecord) -> bool:
-        """Add a record's row; say whether it was not there yet."""
-        db, seal, table = self._writer, self._seal, _TABLES[type(record)]
+        """Insert a row for `record`. Return False if a row with its key already exists."""
+        db, manifest, table = self._writer, self._manifest, _TABLES[type(record)]
         values = table.values(record)
-        row_hash = _hash(table.name, seal.position, values)
-        if db.execute(table.insert, (*values, seal.position, row_hash)).rowcount == 0:
-            agrees = table.agrees(db, record)
-            assert agrees, f"{table.name} holds another record than {record}"
+        row_hash = _hash(table.name, manifest.position, values)
+        if db.execute(table.insert, (*values, manifest.position, row_hash)).rowcount == 0:
+            matches_stored = table.matches_stored(db, record)
+            assert matches_stored, f"{record} conflicts with a stored row of {table.name}"
             return False
         match record:
             case BlockLogged() | FinalLogged() | RollLogged():
-                seal.add(table, record.height, row_hash)
+                manifest.add(table, record.height, row_hash)
             case _:
-                seal.add(table, seal.base, row_hash)
+                manifest.add(table, manifest.base, row_hash)
         return True
 
-    def _end(self, final: FinalLogged) -> None:
-        """Forget what a final block ends: own actions in it, now and then old votes."""
-        seal = self._seal
-        seal.first = seal.first if final.height == seal.newest + 1 else final.height
-        seal.newest = final.height
-        block = self._open_blocks.get(final.hash)
-        assert block is not None, f"a block is final at {final.height} that was never logged"
+    def _on_final(self, final: FinalLogged) -> None:
+        """Record a final block, delete the own actions in it, and periodically prune old votes."""
+        manifest = self._manifest
+        manifest.first = manifest.first if final.height == manifest.newest + 1 else final.height
+        manifest.newest = final.height
+        block = self._pending_blocks.get(final.hash)
+        assert block is not None, f"the final block at height {final.height} was never stored"
         if self._actions:
             actions = decode_as(block.body, Body).actions
             newest = max((self._actions.get(action, 0) for action in actions), default=0)
             if newest:
                 self._delete(_ACTIONS, "seq <= ?", (newest,))
                 self._actions = {e: seq for e, seq in self._actions.items() if seq > newest}
-        self._open_blocks = {
-            known: other
-            for known, other in self._open_blocks.items()
-            if other.height > final.height
+        self._pending_blocks = {
+            block_hash: candidate
+            for block_hash, candidate in self._pending_blocks.items()
+            if candidate.height > final.height
         }
         if final.height % FINALS_PER_PRUNING == 0:
             epoch, view = _epoch_and_view(block.header)
-            old, place = "(epoch, view) < (?, ?)", (epoch, view - VIEWS_KEPT)
-            self._delete(_CERTIFICATES, old, place)
-            # The newest vote stays, however old: without it a start takes it for forgotten.
-            last = "(SELECT epoch, view FROM vote_log ORDER BY epoch DESC, view DESC LIMIT 1)"
-            self._delete(_VOTES, f"{old} AND (epoch, view) < {last}", place)
+            is_old, cutoff = "(epoch, view) < (?, ?)", (epoch, view - VIEWS_KEPT)
+            self._delete(_CERTIFICATES, is_old, cutoff)
+            # Always keep the newest vote. Without it, the next start would assume lost votes.
+            newest_vote_query = (
+                "(SELECT epoch, view FROM vote_log ORDER BY epoch DESC, view DESC LIMIT 1)"
+            )
+            self._delete(_VOTES, f"{is_old} AND (epoch, view) < {newest_vote_query}", cutoff)
 
-    def _rebase(self, height: int) -> None:
-        """Let starts begin at a new snapshot: what lies below is old."""
-        seal = self._seal
-        assert height > seal.base, f"a snapshot at {height}, below the last at {seal.base}"
+    def _on_snapshot(self, height: int) -> None:
+        """Make the snapshot at `height` the starting point for restarts, and prune old ones."""
+        manifest = self._manifest
+        assert height > manifest.base, (
+            f"snapshot height {height} is not above the previous one, {manifest.base}"
+        )
         for table in _HISTORY:
             query = f"SELECT row_hash FROM {table.name} WHERE height >= ? AND height < ?"  # noqa: S608
-            for (row_hash,) in self._writer.execute(query, (seal.base, height)):
-                seal.recent[table.name].remove(row_hash)
-                seal.old[table.name].add(row_hash)
-        seal.base = height
-        newest = "SELECT height FROM snapshots ORDER BY height DESC LIMIT ?"
-        self._delete(_SNAPSHOTS, f"height NOT IN ({newest})", (SNAPSHOTS_KEPT,))
+            for (row_hash,) in self._writer.execute(query, (manifest.base, height)):
+                manifest.recent[table.name].remove(row_hash)
+                manifest.old[table.name].add(row_hash)
+        manifest.base = height
+        newest_query = "SELECT height FROM snapshots ORDER BY height DESC LIMIT ?"
+        self._delete(_SNAPSHOTS, f"height NOT IN ({newest_query})", (SNAPSHOTS_KEPT,))
 
     def _delete(self, table: _Table[LogRecord], where: str, values: Values) -> None:
         query = f"DELETE FROM {table.name} WHERE {where} RETURNING row_hash"  # noqa: S608
         for (row_hash,) in self._writer.execute(query, values):
-            self._seal.recent[table.name].remove(row_hash)
+            self._manifest.recent[table.name].remove(row_hash)
 
-    def _remember(self, found: Recovered) -> None:
-        """Take from what a start reads what `append` refers to."""
-        newest = max((final.height for final in found.finals), default=0)
-        self._open_blocks = {one.hash: one for one in found.blocks if one.height > newest}
-        self._actions = {one.envelope: one.seq for one in found.actions}
+    def _cache_pending(self, recovered: Recovered) -> None:
+        """Cache the non-final blocks and own actions that `append` needs to look up."""
+        newest = max((final.height for final in recovered.finals), default=0)
+        self._pending_blocks = {
+            record.hash: record for record in recovered.blocks if record.height > newest
+        }
+        self._actions = {record.envelope: record.seq for record in recovered.actions}
 
 
 def _create(path: Path, chain_id: bytes, owner: bytes) -> None:
-    """Make an empty store, whole or not at all: built beside, then renamed."""
-    beside = path.with_name(f"{STORE_FILE}.new")
+    """Create an empty store atomically, by building a temporary file and renaming it."""
+    temp_path = path.with_name(f"{STORE_FILE}.new")
     try:
-        for end in ("", "-journal", "-wal", "-shm"):
-            beside.with_name(f"{beside.name}{end}").unlink(missing_ok=True)
-        beside.touch(mode=0o600)  # it holds dealings, and SQLite's other files take its mode
-        with closing(connect(beside.absolute().as_uri())) as db:
+        for suffix in ("", "-journal", "-wal", "-shm"):
+            temp_path.with_name(f"{temp_path.name}{suffix}").unlink(missing_ok=True)
+        # it will hold secrets, and SQLite's other files inherit this mode
+        temp_path.touch(mode=0o600)
+        with closing(connect(temp_path.absolute().as_uri())) as db:
             db.execute("BEGIN")
             for statement in _SCHEMA:
                 db.execute(statement)
             _put_meta(db, "chain_id", chain_id)
             _put_meta(db, "owner", owner)
-            _put_meta(db, "seal", _Seal().pack())
+            _put_meta(db, "seal", _Manifest().pack())
             db.execute(f"PRAGMA application_id = {APPLICATION_ID}")
             db.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
             db.execute("COMMIT")
-            # Here, for a kill meanwhile leaves a journal, and with one `Store` cannot open the file.
-            # A disk that fails is reported behind the answer.
+            # Switch modes before the rename: a crash during the switch leaves a rollback journal,
+            # with which `Store` cannot open the file. Fetch the result, because SQLite reports a
+            # disk error only after it.
             db.execute("PRAGMA journal_mode = WAL").fetchall()
-        beside.rename(path)
-        sync_folder(path.parent)
+        temp_path.rename(path)
+        sync_directory(path.parent)
     except sqlite3.Error as error:
         raise OperatorError(describe_sqlite_error(path, error)) from error
     except OSError as error:
@@ -750,5 +816,5 @@ def _hash(table: str, position: object, values: Sequence[object]) -> bytes:
 
 
 def _epoch_and_view(header: bytes) -> tuple[int, int]:
-    found = decode_as(header, Header)
-    return found.epoch, found.view
+    decoded = decode_as(header, Header)
+    return decoded.epoch, decoded.view

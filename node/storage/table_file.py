@@ -1,4 +1,4 @@
-"""A table as the folder of a member keeps it: terms, everybody's consent, addresses (PROTOCOL 15)."""
+"""The table file: the descriptor with its members' acceptances and addresses (PROTOCOL 15)."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -44,7 +44,7 @@ TABLE_TAG = "table-file"
 
 
 class Accept(Record, frozen=True):
-    """What every seat signs: the terms, by their hash."""
+    """The payload that each genesis member signs to accept the descriptor with this hash."""
 
     chain_id: Bytes32
 
@@ -60,43 +60,43 @@ class _TableFile(Record, frozen=True):
 
 
 def member_of(keys: Keys, nickname: str) -> MemberKeys:
-    """Return the public half of `keys` under a nickname.
+    """Return the public keys of `keys` together with a nickname.
 
     Raises:
-        OperatorError: The nickname breaks a rule.
+        OperatorError: The nickname is invalid.
     """
-    if problem := validate_name("nickname", nickname):
-        raise OperatorError(problem)
+    if error_message := validate_name("nickname", nickname):
+        raise OperatorError(error_message)
     return MemberKeys(
         keys.identity.public_key, keys.consensus.public_key, keys.dealing_public, nickname
     )
 
 
 def sign_join(keys: Keys, lobby_id: bytes, join: Join) -> bytes:
-    """Return the Join envelope; it holds for this lobby only."""
+    """Sign a join request. The signature is valid only for the given lobby."""
     return sign_envelope(keys.identity, Domain.JOIN, lobby_id, encode(join))
 
 
-def open_join(lobby_id: bytes, envelope: bytes) -> Join:
-    """Return the Join of a well-formed, well-signed envelope; raises `DecodeError`."""
+def verify_join(lobby_id: bytes, envelope: bytes) -> Join:
+    """Verify and decode a signed join request. Raises `DecodeError` if it is invalid."""
     parsed = parse_envelope(envelope)
     join = decode_as(parsed.payload, Join)
     key = PublicKey(join.member.identity)
     if not is_acceptable_key(key) or not verify_envelope(
         verify, key, Domain.JOIN, lobby_id, parsed
     ):
-        raise DecodeError("the signature of the Join does not verify")
+        raise DecodeError("the join request has an invalid signature")
     return join
 
 
 def sign_accept(keys: Keys, descriptor: Descriptor) -> bytes:
-    """Return this node's consent to every term of the descriptor."""
+    """Return this node's signed acceptance of a table descriptor."""
     chain_id = chain_id_of(descriptor)
     return sign_envelope(keys.identity, Domain.ACCEPT, chain_id, encode(Accept(chain_id)))
 
 
 def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) -> bool:
-    """Say whether `envelope` is the consent of `member` to this descriptor."""
+    """Return True if `envelope` is a valid acceptance of `descriptor`, signed by `member`."""
     chain_id = chain_id_of(descriptor)
     try:
         parsed = parse_envelope(envelope)
@@ -109,9 +109,9 @@ def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) 
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A descriptor that every member has accepted, with what is known of their addresses.
+    """A table descriptor with the genesis members' signed acceptances and known addresses.
 
-    `accepts` and `addresses` are in member order, which is validator and player order too.
+    `accepts` and `addresses` are in the same order as the descriptor's members.
     """
 
     descriptor: Descriptor
@@ -120,29 +120,29 @@ class Table:
     chain_id: Digest = field(init=False)
 
     def __post_init__(self) -> None:
-        """Name the chain."""
+        """Compute the chain id from the descriptor."""
         object.__setattr__(self, "chain_id", chain_id_of(self.descriptor))
 
-    def problem(self) -> str | None:
-        """Return why this is not a table that all its members agreed to, or None."""
+    def validate(self) -> str | None:
+        """Check the descriptor, acceptances and addresses. Return an error message, or None."""
         members = self.descriptor.members
-        if problem := validate_descriptor(self.descriptor):
-            return problem
+        if error_message := validate_descriptor(self.descriptor):
+            return error_message
         if len(self.accepts) != len(members) or len(self.addresses) != len(members):
-            return f"{len(self.accepts)} consents for {len(members)} members"
+            return f"{len(self.accepts)} acceptances for {len(members)} members"
         for member, envelope in zip(members, self.accepts, strict=True):
             if not is_accepted_by(member, self.descriptor, envelope):
-                return f"the consent of {member.nickname} does not verify"
+                return f"the acceptance of {member.nickname} has an invalid signature"
         return validate_addresses([text for texts in self.addresses for text in texts])
 
     def validators(self) -> Validators:
-        """Return the voters of epoch 0; their leader order is seeded by the chain id."""
+        """Return the validator set of epoch 0, whose leader order is seeded by the chain id."""
         members = self.descriptor.members
-        keys = tuple(PublicKey(members[at].consensus_key) for at in self.descriptor.validators)
+        keys = tuple(PublicKey(members[slot].consensus_key) for slot in self.descriptor.validators)
         return Validators(keys, self.chain_id)
 
     def slot_of(self, identity: bytes) -> PeerId | None:
-        """Return the slot of the founder with this identity key, or None for a stranger."""
+        """Return the slot of the genesis member with this identity key, or None."""
         for slot, member in enumerate(self.descriptor.members):
             if member.identity == identity:
                 return PeerId(slot)
@@ -150,7 +150,7 @@ class Table:
 
 
 def validate_addresses(addresses: Sequence[str]) -> str | None:
-    """Return why one of these is not an address to dial, or None."""
+    """Return an error message for the first address that cannot be parsed, or None."""
     for text in addresses:
         try:
             parse_address(text)
@@ -160,33 +160,33 @@ def validate_addresses(addresses: Sequence[str]) -> str | None:
 
 
 def save_table(path: Path, table: Table) -> None:
-    """Write the table to `path`, whole or not at all; raises `OperatorError`."""
+    """Write the table file atomically. Raises `OperatorError` if the write fails."""
     record = _TableFile(1, table.descriptor, table.accepts, table.addresses)
     write_atomic(path, TABLE_TAG, encode(record), replace=True)
 
 
 def load_table(path: Path) -> Table:
-    """Read the table from `path` and check everybody's consent.
+    """Read a table file and verify every genesis member's acceptance.
 
     Raises:
-        OperatorError: The file is missing, damaged, for other rules than this program's, or not of a
-            table all members agreed to.
+        OperatorError: The file is missing or corrupted, has another rules version, or has an
+            invalid descriptor or acceptance.
     """
     data = read_checksummed(path, TABLE_TAG, TABLE_BYTES_MAX)
     try:
         if (version := rules_version(data)) != RULES_VERSION:
-            raise OperatorError(_other_rules(path.parent, version))
+            raise OperatorError(_version_mismatch_message(path.parent, version))
         record = decode_as(data, _TableFile)
     except DecodeError as error:
         raise OperatorError(f"{path} is not a table file: {error}") from None
     table = Table(record.descriptor, record.accepts, record.addresses)
-    if problem := table.problem():
-        raise OperatorError(f"{path} is not a table to play at: {problem}")
+    if error_message := table.validate():
+        raise OperatorError(f"{path} contains an invalid table: {error_message}")
     return table
 
 
 def rules_version(data: bytes) -> int:
-    """Return the version in the descriptor of a table file of any version; raises `DecodeError`."""
+    """Return the rules version from a table file of any version. Raises `DecodeError`."""
     match decode(data):
         case [_, [int(version), *_], *_]:
             return version
@@ -194,33 +194,34 @@ def rules_version(data: bytes) -> int:
             raise DecodeError("it has no descriptor")
 
 
-def _other_rules(folder: Path, version: int) -> str:
-    todo = (
+def _version_mismatch_message(data_dir: Path, version: int) -> str:
+    advice = (
         "update BitCraps"
         if version > RULES_VERSION
         else (
-            f"`bitcraps status --data {folder}` shows everybody's chips, to begin a new table with"
+            f"run `bitcraps status --data {data_dir}` to see everyone's chips, then start a "
+            "new table"
         )
     )
     return (
-        f"the table in {folder} is for rules version {version} and this BitCraps plays by "
-        f"{RULES_VERSION}, so it cannot go on here: {todo}"
+        f"the table in {data_dir} uses rules version {version}, but this version of "
+        f"BitCraps uses {RULES_VERSION}: {advice}"
     )
 
 
 def params_of(table: Table) -> GameParams:
-    """Return the game's terms; raises `OperatorError` if this version knows no such terms."""
+    """Decode a table's parameters. Raises `OperatorError` if this version cannot read them."""
     try:
         return decode_params(table.descriptor.params)
     except DecodeError as error:
         raise OperatorError(
-            f"the terms of {table.descriptor.name!r} cannot be read: {error}"
+            f"cannot read the table parameters of {table.descriptor.name!r}: {error}"
         ) from None
 
 
 def rules_of(table: Table) -> GameRules:
-    """Return the rules of the game that a table plays; raises `OperatorError`."""
+    """Return the game rules of a table. Raises `OperatorError` if its house rules are invalid."""
     rules = rules_of_table(params_of(table).rules)
     if isinstance(rules, str):
-        raise OperatorError(f"the house rules of {table.descriptor.name!r}: {rules}")
+        raise OperatorError(f"invalid house rules for table {table.descriptor.name!r}: {rules}")
     return rules

@@ -1,8 +1,9 @@
-"""The newest steps of a node, each made durable by one write and one sync (PROTOCOL 9.2).
+"""Write-ahead log in front of the SQLite store (PROTOCOL 9.2).
 
-The file has its size from the start and is written over again and again. Each step begins a sector of its own, so a write
-that a power cut tears harms no step before it, and names what it was written behind, so nobody takes it for a newer one.
-Peers have a say in what stands in a step: so its hash begins with a secret of the file, and no part of it passes for another.
+An append costs one write and one sync. The file is preallocated and reused. Entries are
+sector-aligned, so a torn write cannot damage an earlier entry. Each entry records the store
+position on which it builds, so stale entries can be recognized. Checksums are keyed with a per-file
+secret, so bytes supplied by a peer cannot be mistaken for an entry during recovery.
 """
 
 import os
@@ -13,135 +14,156 @@ from pathlib import Path
 from struct import Struct
 
 from node.errors import OperatorError
-from node.storage.files import sync_folder
+from node.storage.files import sync_directory
 
 if sys.platform == "darwin":
     from fcntl import F_FULLFSYNC, fcntl
 
-STEPS_FILE = "steps.bin"
-STEPS_BYTES = 1 << 20
+WAL_FILE = "steps.bin"
+WAL_BYTES = 1 << 20
 SECTOR_BYTES = 512
-"""What a disk writes whole or not at all."""
-_CHECK_BYTES = 16
-_KEEP = "Keep a copy and stop using it on this disk"
-_FILE_HEAD = Struct(f">8s{_CHECK_BYTES}s{_CHECK_BYTES}s")
-"""Name, secret, and a hash over the secret; alone in the first sector."""
-_FILE_NAME = b"BCstep1\0"
-_HEAD = Struct(f">QII{_CHECK_BYTES}s")
-"""What a step was written behind, its number there, its length, and a hash over these and the step."""
+"""The unit that a disk writes atomically."""
+_CHECKSUM_BYTES = 16
+_ADVICE = "Keep a copy and stop using it on this disk"
+_FILE_HEADER = Struct(f">8s{_CHECKSUM_BYTES}s{_CHECKSUM_BYTES}s")
+"""File header: magic bytes, secret and checksum of the secret. It has the first sector to
+itself.
+"""
+_MAGIC = b"BCstep1\0"
+_ENTRY_HEADER = Struct(f">QII{_CHECKSUM_BYTES}s")
+"""Entry header: store position, sequence number at that position, payload length, and a checksum of
+the position, the number and the payload.
+"""
 
 
 class WriteAheadLog:
-    """The file of a folder that this process holds."""
+    """Appends entries to the write-ahead log of a data directory that this process has locked."""
 
-    def __init__(self, folder: Path) -> None:
-        """Open it, or make it if there is none that can be read; raises `OSError`."""
-        self._file = os.open(folder / STEPS_FILE, os.O_RDWR | os.O_CREAT, 0o600)
-        secret = _secret_in(os.pread(self._file, SECTOR_BYTES, 0))
-        if secret is None or os.fstat(self._file).st_size < STEPS_BYTES:
-            secret = os.urandom(_CHECK_BYTES)
-            head = _FILE_HEAD.pack(_FILE_NAME, secret, _check_of_file(secret))
-            os.pwrite(self._file, bytes(STEPS_BYTES), 0)
-            os.pwrite(self._file, head, 0)
-            os.fsync(self._file)
-            sync_folder(folder)
+    def __init__(self, data_dir: Path) -> None:
+        """Open the log, and initialize it if it is missing or invalid. Raises `OSError`."""
+        self._fd = os.open(data_dir / WAL_FILE, os.O_RDWR | os.O_CREAT, 0o600)
+        secret = _parse_secret(os.pread(self._fd, SECTOR_BYTES, 0))
+        if secret is None or os.fstat(self._fd).st_size < WAL_BYTES:
+            secret = os.urandom(_CHECKSUM_BYTES)
+            header = _FILE_HEADER.pack(_MAGIC, secret, _file_checksum(secret))
+            os.pwrite(self._fd, bytes(WAL_BYTES), 0)
+            os.pwrite(self._fd, header, 0)
+            os.fsync(self._fd)
+            sync_directory(data_dir)
         self._secret = secret
-        self._behind, self._number, self._at = -1, 0, SECTOR_BYTES
+        self._position, self._number, self._offset = -1, 0, SECTOR_BYTES
 
-    def append(self, behind: int, step: bytes) -> bool:
-        """Make a step durable; say whether there was room for it. Raises `OSError`.
+    def append(self, position: int, entry: bytes) -> bool:
+        """Write and sync one entry. Return False if the log has no room for it.
 
-        `behind` grows whenever the steps before are not needed any more.
+        Args:
+            position: The store's write position. A new value means that all earlier entries have
+                been checkpointed, so writing restarts at the beginning of the file.
+            entry: The payload.
+
+        Raises:
+            OSError: The write or the sync failed.
         """
-        if behind != self._behind:
-            self._behind, self._number, self._at = behind, 0, SECTOR_BYTES
-        check = _check(self._secret, step, behind, self._number)
-        data = _HEAD.pack(behind, self._number, len(step), check) + step
-        size = _sectors(len(step))
-        if self._at + size > STEPS_BYTES:
+        if position != self._position:
+            self._position, self._number, self._offset = position, 0, SECTOR_BYTES
+        checksum = _entry_checksum(self._secret, entry, position, self._number)
+        data = _ENTRY_HEADER.pack(position, self._number, len(entry), checksum) + entry
+        size = _aligned_size(len(entry))
+        if self._offset + size > WAL_BYTES:
             return False
-        os.pwrite(self._file, data.ljust(size, b"\0"), self._at)
-        sync(self._file)
+        os.pwrite(self._fd, data.ljust(size, b"\0"), self._offset)
+        sync(self._fd)
         self._number += 1
-        self._at += size
+        self._offset += size
         return True
 
     def close(self) -> None:
-        """Let go of the file."""
-        os.close(self._file)
+        """Close the log file."""
+        os.close(self._fd)
 
 
-def has_steps(folder: Path) -> bool:
-    """Say whether there is a file that can be read: one that is gone may have held votes."""
+def has_wal(data_dir: Path) -> bool:
+    """Return True if the directory has a readable log. A lost log may have contained votes."""
     try:
-        with (folder / STEPS_FILE).open("rb") as file:
-            return _secret_in(file.read(SECTOR_BYTES)) is not None
+        with (data_dir / WAL_FILE).open("rb") as file:
+            return _parse_secret(file.read(SECTOR_BYTES)) is not None
     except OSError:
         return False
 
 
-def steps_behind(folder: Path, behind: int) -> Iterator[bytes]:
-    """Yield the steps that were written behind something, oldest first.
+def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
+    """Yield the log entries that were written at store position `position`, oldest first.
 
     Raises:
-        OperatorError: One is damaged and whole ones lie behind it, or the file cannot be read.
+        OperatorError: The file cannot be read, or valid entries follow a corrupted one.
     """
-    path = folder / STEPS_FILE
+    path = data_dir / WAL_FILE
     try:
         content = path.read_bytes()
     except FileNotFoundError:
         return
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
-    if (secret := _secret_in(content)) is None:
-        if any(content[: _FILE_HEAD.size]):
-            raise OperatorError(f"{path} is damaged: its head cannot be read. {_KEEP}")
+    if (secret := _parse_secret(content)) is None:
+        if any(content[: _FILE_HEADER.size]):
+            raise OperatorError(f"{path} is damaged: its header is invalid. {_ADVICE}")
         return
-    at, number = SECTOR_BYTES, 0
-    while (found := _step_at(content, at, secret, behind)) is not None and found[0] == number:
-        yield found[1]
-        at += _sectors(len(found[1]))
+    offset, number = SECTOR_BYTES, 0
+    while (parsed := _parse_entry(content, offset, secret, position)) is not None and parsed[
+        0
+    ] == number:
+        yield parsed[1]
+        offset += _aligned_size(len(parsed[1]))
         number += 1
-    # A step is synced before the next is written, so what a power cut tore has none behind it.
-    for later in range(at, len(content), SECTOR_BYTES):
-        if (found := _step_at(content, later, secret, behind)) is not None and found[0] > number:
-            raise OperatorError(f"{path} is damaged: whole steps lie behind a bad one. {_KEEP}")
+    # Each entry is synced before the next is written, so no valid entry can follow a torn write.
+    for later_offset in range(offset, len(content), SECTOR_BYTES):
+        if (parsed := _parse_entry(content, later_offset, secret, position)) is not None and parsed[
+            0
+        ] > number:
+            raise OperatorError(
+                f"{path} is damaged: valid entries follow a corrupted one. {_ADVICE}"
+            )
 
 
-def sync(file: int) -> None:
-    """Wait until what was written to an open file is on the disk; raises `OSError`."""
-    if sys.platform == "darwin":  # where the usual call does not reach it
-        fcntl(file, F_FULLFSYNC)
+def sync(fd: int) -> None:
+    """Flush the data of an open file to the disk. Raises `OSError`."""
+    if sys.platform == "darwin":  # on macOS, fsync does not flush the drive's cache
+        fcntl(fd, F_FULLFSYNC)
     else:
-        os.fdatasync(file)
+        os.fdatasync(fd)
 
 
-def _secret_in(content: bytes) -> bytes | None:
-    if len(content) < _FILE_HEAD.size:
+def _parse_secret(content: bytes) -> bytes | None:
+    if len(content) < _FILE_HEADER.size:
         return None
-    name, secret, check = _FILE_HEAD.unpack_from(content)
-    return secret if name == _FILE_NAME and check == _check_of_file(secret) else None
+    magic, secret, checksum = _FILE_HEADER.unpack_from(content)
+    return secret if magic == _MAGIC and checksum == _file_checksum(secret) else None
 
 
-def _sectors(size: int) -> int:
-    """Return the bytes that a step of this size takes."""
-    return -(-(_HEAD.size + size) // SECTOR_BYTES) * SECTOR_BYTES
+def _aligned_size(size: int) -> int:
+    """Return the sector-aligned size of an entry whose payload has `size` bytes."""
+    return -(-(_ENTRY_HEADER.size + size) // SECTOR_BYTES) * SECTOR_BYTES
 
 
-def _check_of_file(secret: bytes) -> bytes:
-    return sha256(secret + b"() ").digest()[:_CHECK_BYTES]
+def _file_checksum(secret: bytes) -> bytes:
+    return sha256(secret + b"() ").digest()[:_CHECKSUM_BYTES]
 
 
-def _check(secret: bytes, step: bytes, behind: int, number: int) -> bytes:
-    return sha256(b"%b(%d, %d) %b" % (secret, behind, number, step)).digest()[:_CHECK_BYTES]
+def _entry_checksum(secret: bytes, entry: bytes, position: int, number: int) -> bytes:
+    return sha256(b"%b(%d, %d) %b" % (secret, position, number, entry)).digest()[:_CHECKSUM_BYTES]
 
 
-def _step_at(content: bytes, at: int, secret: bytes, behind: int) -> tuple[int, bytes] | None:
-    """Return number and content of the step behind something at a place, None if there is none."""
-    if len(content) < at + _HEAD.size:
+def _parse_entry(
+    content: bytes, offset: int, secret: bytes, position: int
+) -> tuple[int, bytes] | None:
+    """Return the sequence number and payload of the entry at `offset`.
+
+    Return None unless a valid entry for store position `position` starts there.
+    """
+    if len(content) < offset + _ENTRY_HEADER.size:
         return None
-    after, number, size, check = _HEAD.unpack_from(content, at)
-    if after != behind:
+    entry_position, number, size, checksum = _ENTRY_HEADER.unpack_from(content, offset)
+    if entry_position != position:
         return None
-    step = content[at + _HEAD.size : at + _HEAD.size + size]
-    return (number, step) if check == _check(secret, step, behind, number) else None
+    entry = content[offset + _ENTRY_HEADER.size : offset + _ENTRY_HEADER.size + size]
+    return (number, entry) if checksum == _entry_checksum(secret, entry, position, number) else None

@@ -1,1 +1,1 @@
-"""What people are shown of a table: read from the state, never written back."""
+"""Read-only views of a table for display, derived from the replicated state."""

@@ -1,7 +1,7 @@
-"""Why nothing moves, in one sentence for a player and one for a developer (PROTOCOL 10).
+"""Explain what a table is waiting for, in messages for players and developers (PROTOCOL 10).
 
-It looks at one node: what that node could act on, not what is true elsewhere. The first cause that
-applies is named, in the order in which one keeps the next from happening.
+The diagnosis uses only one node's state, so it may differ from what other nodes see. Causes are
+checked in dependency order, where each one blocks the next, and the first that applies is reported.
 """
 
 import enum
@@ -16,66 +16,83 @@ from consensus.protocol.validators import ValidatorIndex, faults_tolerated
 from consensus.simplex.progress import EngineProgress, ViewProgress
 from node.game.session import Phase
 from node.game.state import GameState
-from node.replica.membership import OFFENCES, caught_text, offence_text
+from node.replica.membership import OFFENCES, conviction_text, offence_text
 from node.replica.status import ReplicaStatus
 
-CLOCK_OFF_MS_MIN = 60_000
-"""From here on a clock is wrong in the eyes of a person; the table corrects any (PROTOCOL 8)."""
+CLOCK_SKEW_MS_MIN = 60_000
+"""Smallest clock skew that is reported to the user. Consensus tolerates any skew (PROTOCOL 8)."""
 
 
 class Cause(enum.Enum):
-    """What the table waits for."""
+    """The reason why a table is not producing a block right now, as seen by one node."""
 
-    DOWN = "down"
-    STOPPED = "stopped"
-    MUTED = "muted"
-    DOUBT = "doubt"
+    NOT_RUNNING = "not_running"
+    HALTED = "halted"
+    VOTING_DISABLED = "voting_disabled"
+    NO_SIGNING_FLOOR = "no_signing_floor"
     BEHIND = "behind"
     VOTES = "votes"
     SHARES = "shares"
     DEALINGS = "dealings"
-    AGREEING = "agreeing"
+    CONSENSUS = "consensus"
     PLAYERS = "players"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnosis:
-    """The cause, and both sentences; `slots` are the members that the table waits for.
+    """Explanation of what a table is waiting for.
 
-    `caught` are members that are proven to have cheated and have their vote still.
+    Attributes:
+        cause: The category of the delay.
+        slots: The members that the table is waiting for.
+        player: The message for a player.
+        developer: The message for a developer, with views, heights and votes.
+        offenders: The members that are proven Byzantine but are still validators.
     """
 
     cause: Cause
     slots: tuple[int, ...]
     player: str
     developer: str
-    caught: tuple[int, ...] = ()
+    offenders: tuple[int, ...] = ()
 
 
-def vote_text(muted: str, floor: int | None, voters: int) -> str:
-    """Say why this node casts no vote though it has one, and what to do; empty if it may (9.2)."""
+def vote_text(muted: str, floor: int | None, validators: int) -> str:
+    """Return why this validator is not voting and what to do, or "" if it may vote (PROTOCOL 9.2).
+
+    Args:
+        muted: The reason why voting was disabled, or "".
+        floor: The signing floor, or None while the node has not yet determined it.
+        validators: The size of the validator set.
+    """
     if muted:
         return (
-            "this node votes no more, so that nobody is cheated: another device plays with its key, "
-            "or its folder is an old copy; stop one of them and use the folder that was used last"
+            "this node has stopped voting to avoid signing twice: another device is "
+            "using its key, or its data directory is an old copy; stop one of them and "
+            "keep the directory that was used last"
         )
     if floor is not None:
         return ""
-    if faults_tolerated(voters) == 0:
+    if faults_tolerated(validators) == 0:
         return (
-            "this node has lost what it signed, and a table of fewer than four needs every voter: "
-            "bring the last folder back, or make a new table"
+            "this node has lost the record of its votes, and a table with fewer than "
+            "four voting players needs all of them: restore the latest data directory, "
+            "or open a new table"
         )
     return (
-        "this node has lost what it signed, or its folder is a copy, so it asks the others where "
-        "they are before it votes again: wait until they are connected, or stop it if another "
-        "device plays with its key"
+        "this node has lost the record of its votes, or its data directory is a copy, so "
+        "it is checking with the other players before it votes again: wait for them to "
+        "connect, or stop it if another device is using its key"
     )
 
 
 def clock_text(lead_ms: int) -> str:
-    """Say that the clock here is ahead of most others, or behind them, and what to do; empty if not."""
-    if abs(lead_ms) < CLOCK_OFF_MS_MIN:
+    """Return a warning if this computer's clock is a minute or more off its peers', else "".
+
+    `lead_ms` is how far the local clock is ahead of most peers; it is negative if the clock is
+    behind.
+    """
+    if abs(lead_ms) < CLOCK_SKEW_MS_MIN:
         return ""
     minutes = (abs(lead_ms) + 30_000) // 60_000
     units = ((24 * 60, "day"), (60, "hour"), (1, "minute"))
@@ -83,334 +100,369 @@ def clock_text(lead_ms: int) -> str:
     count = (minutes + size // 2) // size
     side = "ahead of" if lead_ms > 0 else "behind"
     return (
-        f"the clock of this computer is {count} {unit}{'' if count == 1 else 's'} {side} those of most "
-        "others at the table, which goes on all the same: set date and time right if they are wrong here"
+        f"this computer's clock is {count} {unit}{'' if count == 1 else 's'} {side} most "
+        "other players' clocks; the game is not affected, but check your date and time "
+        "settings"
     )
 
 
-def explain(seen: ReplicaStatus) -> Diagnosis:
-    """Return the first cause that applies, and who was caught cheating, whatever the cause."""
-    return _with_cheats(
-        seen,
-        _stopped(seen)
-        or _muted(seen)
-        or _doubt(seen)
-        or _behind(seen)
-        or _votes(seen)
-        or _shares(seen)
-        or _absent(seen)
-        or _dealings(seen)
-        or _agreeing(seen)
-        or _players(seen),
+def explain(status: ReplicaStatus) -> Diagnosis:
+    """Diagnose what a running node is waiting for, and name any proven Byzantine validators."""
+    return _with_offenders(
+        status,
+        _halted(status)
+        or _voting_disabled(status)
+        or _no_signing_floor(status)
+        or _behind(status)
+        or _missing_votes(status)
+        or _missing_shares(status)
+        or _no_quorum_connected(status)
+        or _missing_dealings(status)
+        or _consensus_in_progress(status)
+        or _waiting_for_player(status),
     )
 
 
-def facts_of(why: Diagnosis) -> dict[str, object]:
-    """Return the answer as plain values."""
+def diagnosis_to_dict(diagnosis: Diagnosis) -> dict[str, object]:
+    """Return a diagnosis as a JSON-serializable dict."""
     return {
-        "cause": why.cause.value,
-        "slots": list(why.slots),
-        "player": why.player,
-        "developer": why.developer,
-        "caught": list(why.caught),
+        "cause": diagnosis.cause.value,
+        "slots": list(diagnosis.slots),
+        "player": diagnosis.player,
+        "developer": diagnosis.developer,
+        "offenders": list(diagnosis.offenders),
     }
 
 
-def explain_down(seen: ReplicaStatus, own: Sequence[VoteLogged]) -> Diagnosis:
-    """Return what can be said of a node that does not run, from its journal.
+def explain_offline(status: ReplicaStatus, own_votes: Sequence[VoteLogged]) -> Diagnosis:
+    """Diagnose a node that is not running, from the state in its journal.
 
-    `own` are its votes above the final block; they are no part of `seen`, which knows no signer.
+    `own_votes` are its stored votes above the finalized block. They are passed separately because
+    `status` was built without the node's signing key.
     """
-    standing, final = seen.standing, seen.final
-    votes = ", ".join(f"{VoteKind(vote.kind).name.lower()} in view {vote.view}" for vote in own)
-    dice = f"; {len(final.closed)} rolls wait for shares" if final.closed else ""
-    why = Diagnosis(
-        cause=Cause.DOWN,
+    progress, final = status.progress, status.final
+    votes = ", ".join(
+        f"{VoteKind(vote.kind).name.lower()} in view {vote.view}" for vote in own_votes
+    )
+    dice = f"; {len(final.closed)} rolls are waiting for shares" if final.closed else ""
+    diagnosis = Diagnosis(
+        cause=Cause.NOT_RUNNING,
         slots=(),
         player=(
-            f"this node does not run; it stopped behind block {final.height}: start it with "
-            "`bitcraps run` or `play`"
+            f"this node is not running; it stopped after block {final.height}: start it "
+            "with `bitcraps run` or `play`"
         ),
         developer=(
             f"not running; final height {final.height} in epoch {final.membership.epoch}, view "
-            f"{standing.view}, open views {[view.view for view in standing.open]}, own votes above "
+            f"{progress.view}, open views {[view.view for view in progress.open]}, own votes above "
             f"the final block: {votes or 'none'}{dice}"
         ),
     )
-    return _with_cheats(seen, why)
+    return _with_offenders(status, diagnosis)
 
 
-def _with_cheats(seen: ReplicaStatus, why: Diagnosis) -> Diagnosis:
-    """Add to both sentences who is proven to have cheated, until the voters change.
+def _with_offenders(status: ReplicaStatus, diagnosis: Diagnosis) -> Diagnosis:
+    """Append the validators that are proven Byzantine to both messages of a diagnosis.
 
-    Such a voter is counted for quorums still and leads no more, so views are skipped meanwhile.
+    Until the next epoch such a validator still counts toward quorums, but it no longer leads, so
+    its views are skipped.
     """
-    player, developer, caught = [why.player], [why.developer], []
-    members = seen.final.membership.members
-    for slot in sorted({*seen.accused, *seen.voters}):
-        name, kind = members[slot].nickname, members[slot].cheated
+    player, developer, offenders = [diagnosis.player], [diagnosis.developer], []
+    members = status.final.membership.members
+    for slot in sorted({*status.accused, *status.validator_slots}):
+        name, kind = members[slot].nickname, members[slot].offence
         if kind:
-            player.append(caught_text(name, offence_text(members[slot]), votes=True))
+            player.append(conviction_text(name, offence_text(members[slot]), votes=True))
             developer.append(
-                f"{name} is convicted of {OffenceKind(kind).name}, leads no more, and goes at the "
-                "next seal"
+                f"{name} is convicted of {OffenceKind(kind).name}, no longer leads, and "
+                "is removed at the next seal"
             )
-        elif slot in seen.accused:
-            offence = seen.accused[slot]
+        elif slot in status.accused:
+            offence = status.accused[slot]
             player.append(
-                f"{name} is proven to have cheated, as one of the next blocks will say: {name} "
+                f"{name} was caught cheating, which an upcoming block will record: {name} "
                 f"{OFFENCES[offence]}"
             )
-            developer.append(f"a proof of {offence.name} against {name} waits for a block")
+            developer.append(f"evidence of {offence.name} against {name} is waiting for a block")
         else:
             continue
-        caught.append(slot)
+        offenders.append(slot)
     return replace(
-        why, player="; ".join(player), developer="; ".join(developer), caught=tuple(caught)
+        diagnosis,
+        player="; ".join(player),
+        developer="; ".join(developer),
+        offenders=tuple(offenders),
     )
 
 
-def _stopped(seen: ReplicaStatus) -> Diagnosis | None:
-    if not seen.halted:
+def _halted(status: ReplicaStatus) -> Diagnosis | None:
+    if not status.halted:
         return None
     return Diagnosis(
-        cause=Cause.STOPPED,
+        cause=Cause.HALTED,
         slots=(),
-        player=f"this node has stopped for good: {seen.halted}",
-        developer=f"halted at height {seen.final.height}: {seen.halted}",
+        player=f"this node has halted: {status.halted}",
+        developer=f"halted at height {status.final.height}: {status.halted}",
     )
 
 
-def _muted(seen: ReplicaStatus) -> Diagnosis | None:
-    if not seen.muted:
+def _voting_disabled(status: ReplicaStatus) -> Diagnosis | None:
+    if not status.disabled_reason:
         return None
     return Diagnosis(
-        cause=Cause.MUTED,
+        cause=Cause.VOTING_DISABLED,
         slots=(),
-        player=vote_text(seen.muted, seen.floor, len(seen.voters)),
-        developer=f"no votes from here: {seen.muted}",
+        player=vote_text(status.disabled_reason, status.floor, len(status.validator_slots)),
+        developer=f"voting disabled: {status.disabled_reason}",
     )
 
 
-def _doubt(seen: ReplicaStatus) -> Diagnosis | None:
-    """The journal was lost or is a copy, and it is not known yet from where voting is safe."""
-    if seen.floor is not None:
+def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
+    """Diagnose a node whose journal was lost or copied and that has no signing floor yet."""
+    if status.floor is not None:
         return None
-    n = len(seen.voters)
+    n = len(status.validator_slots)
     return Diagnosis(
-        cause=Cause.DOUBT,
+        cause=Cause.NO_SIGNING_FLOOR,
         slots=(),
-        player=vote_text(seen.muted, seen.floor, n),
+        player=vote_text(status.disabled_reason, status.floor, n),
         developer=(
-            f"no floor for votes: Status of {2 * faults_tolerated(n) + 1} others in views up to "
-            f"{seen.standing.view}, which is proven here, is needed"
+            f"no signing floor: need Status from {2 * faults_tolerated(n) + 1} peers in "
+            f"views up to {status.progress.view}, the highest view proven locally"
         ),
     )
 
 
-def _behind(seen: ReplicaStatus) -> Diagnosis | None:
-    if seen.fetched is not None and seen.fetched[0]:
-        height, leaves = seen.fetched
+def _behind(status: ReplicaStatus) -> Diagnosis | None:
+    if status.state_sync is not None and status.state_sync[0]:
+        height, leaves = status.state_sync
         return Diagnosis(
             cause=Cause.BEHIND,
             slots=(),
             player=(
-                f"this node was away for {height - seen.final.height} blocks and is fetching the "
-                "table as it stands: wait a moment"
+                f"this node is {height - status.final.height} blocks behind and is "
+                "downloading the current state: please wait"
             ),
             developer=(
-                f"syncing from height {seen.final.height} to the state at {height}: {leaves} leaves "
-                "are here and proven"
+                f"syncing from height {status.final.height} to the state at {height}: "
+                f"{leaves} leaves received and verified"
             ),
         )
-    wanted = seen.standing.fetching
-    if not wanted:
+    missing_block = status.progress.fetching
+    if not missing_block:
         return None
     return Diagnosis(
         cause=Cause.BEHIND,
         slots=(),
-        player="this node is behind the others and is fetching blocks from them: wait a moment",
+        player="this node is behind the others and is downloading blocks: please wait",
         developer=(
-            f"block {wanted.hex()[:16]} is certified and not here; final height "
-            f"{seen.final.height}, view {seen.standing.view}"
+            f"block {missing_block.hex()[:16]} is certified but missing locally; final height "
+            f"{status.final.height}, view {status.progress.view}"
         ),
     )
 
 
-def _votes(seen: ReplicaStatus) -> Diagnosis | None:
-    """Too few are heard for any certificate: in the current view, or on an open tip.
+def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
+    """Diagnose too few votes for a certificate, in the current view or on an unfinalized tip.
 
-    If too few are linked, what those had said before counts for nothing: more is needed of them.
+    If fewer than a quorum are connected, the disconnected validators count as missing even if they
+    have voted, because further votes are needed from them.
     """
-    standing, n = seen.standing, len(seen.voters)
-    if not standing.awake:
+    progress, n = status.progress, len(status.validator_slots)
+    if not progress.active:
         return None
-    view = _stuck_view(standing, n)
-    silent = tuple(index for index in view.silent(n) if index != standing.voter)
-    away = [index for index, slot in enumerate(seen.voters) if seen.up and not seen.up(slot)]
-    if n - len(away) < standing.q:
-        silent = tuple(map(ValidatorIndex, sorted({*silent, *away})))
-    if n - len(silent) >= standing.q:
+    view = _stuck_view(progress, n)
+    silent = tuple(index for index in view.missing_validators(n) if index != progress.own_index)
+    offline = [
+        index
+        for index, slot in enumerate(status.validator_slots)
+        if status.is_connected and not status.is_connected(slot)
+    ]
+    if n - len(offline) < progress.q:
+        silent = tuple(map(ValidatorIndex, sorted({*silent, *offline})))
+    if n - len(silent) >= progress.q:
         return None
-    missing = tuple(seen.voters[index] for index in silent)
+    missing = tuple(status.validator_slots[index] for index in silent)
     return Diagnosis(
         cause=Cause.VOTES,
         slots=missing,
         player=(
-            f"the table waits for {_names(seen, missing)}: {standing.q} of {n} nodes have to agree "
-            f"and {n - len(silent)} {'does' if n - len(silent) == 1 else 'do'}{_unlinked(seen, missing)}"
-            f"{_forgotten(seen)}"
+            f"waiting for {_names(status, missing)}: {progress.q} of {n} nodes must vote "
+            f"and {n - len(silent)} "
+            f"{'has' if n - len(silent) == 1 else 'have'}{_disconnected_note(status, missing)}"
+            f"{_signing_floor_note(status)}"
         ),
-        developer=_votes_text(seen, view, missing),
+        developer=_votes_text(status, view, missing),
     )
 
 
-def _forgotten(seen: ReplicaStatus) -> str:
-    """Return why this node is one of those who do not vote, if it may have forgotten votes."""
-    floor = seen.floor or 0
-    if seen.standing.view > floor:
+def _signing_floor_note(status: ReplicaStatus) -> str:
+    """Return a suffix if this node's signing floor keeps it from voting in this view, else ""."""
+    floor = status.floor or 0
+    if status.progress.view > floor:
         return ""
     when = "in a later epoch" if floor == INT_MAX else f"from view {floor + 1} on"
-    return f"; this node has lost what it signed and votes again {when}"
+    return f"; this node has lost the record of its votes and will vote again {when}"
 
 
-def _stuck_view(standing: EngineProgress, n: int) -> ViewProgress:
-    """Return the current view, or the open tip when nobody has said anything in the current one."""
-    current = standing.current
-    if standing.open and not current.given_up and len(current.silent(n)) >= n - 1:
-        return standing.open[-1]
+def _stuck_view(progress: EngineProgress, n: int) -> ViewProgress:
+    """Return the current view, or the unfinalized tip's view if the current one is still empty."""
+    current = progress.current
+    if progress.open and not current.is_nullified and len(current.missing_validators(n)) >= n - 1:
+        return progress.open[-1]
     return current
 
 
-def _votes_text(seen: ReplicaStatus, view: ViewProgress, missing: Sequence[int]) -> str:
+def _votes_text(status: ReplicaStatus, view: ViewProgress, missing: Sequence[int]) -> str:
     def slots(indices: Sequence[int]) -> str:
-        return ",".join(seen.names[seen.voters[index]] for index in indices) or "nobody"
+        return (
+            ",".join(status.names[status.validator_slots[index]] for index in indices) or "nobody"
+        )
 
     return (
-        f"epoch {seen.final.membership.epoch} view {view.view} of leader "
-        f"{seen.names[seen.voters[view.leader]]}: block {'here' if view.proposed else 'missing'}, "
+        f"epoch {status.final.membership.epoch} view {view.view} of leader "
+        f"{status.names[status.validator_slots[view.leader]]}: "
+        f"block {'received' if view.proposed else 'missing'}, "
         f"notarize {slots(view.notarize)}, nullify {slots(view.nullify)}, finalize "
-        f"{slots(view.finalize)}, need {seen.standing.q}, "
-        f"no {'nullify ' if view.given_up else ''}vote of {_names(seen, missing)}"
+        f"{slots(view.finalize)}, need {status.progress.q}, "
+        f"no {'nullify ' if view.is_nullified else ''}vote from {_names(status, missing)}"
     )
 
 
-def _shares(seen: ReplicaStatus) -> Diagnosis | None:
-    if not seen.rolls:
+def _missing_shares(status: ReplicaStatus) -> Diagnosis | None:
+    if not status.rolls:
         return None
-    roll, q = seen.rolls[0], seen.standing.q
-    missing = tuple(slot for i, slot in enumerate(seen.voters) if i not in roll.holders)
+    roll, q = status.rolls[0], status.progress.q
+    missing = tuple(slot for i, slot in enumerate(status.validator_slots) if i not in roll.holders)
     return Diagnosis(
         cause=Cause.SHARES,
         slots=missing,
         player=(
-            f"the dice wait for {_names(seen, missing)}: {q} of {len(seen.voters)} have to open "
-            f"them together and {len(roll.holders)} did{_unlinked(seen, missing)}"
+            f"the roll is waiting for {_names(status, missing)}: "
+            f"{q} of {len(status.validator_slots)} nodes must reveal their dice shares "
+            f"and {len(roll.holders)} did{_disconnected_note(status, missing)}"
         ),
         developer=(
-            f"roll {roll.roll} closed at height {roll.height}: shares of {len(roll.holders)}, need "
-            f"{q}, none of {_names(seen, missing)}"
+            f"roll {roll.roll} closed at height {roll.height}: shares from "
+            f"{len(roll.holders)}, need {q}, none from {_names(status, missing)}"
         ),
     )
 
 
-def _dealings(seen: ReplicaStatus) -> Diagnosis | None:
-    """Bets lie on the layout and too few have dealt for a roll to be fixed."""
-    state, q = seen.final, seen.standing.q
+def _missing_dealings(status: ReplicaStatus) -> Diagnosis | None:
+    """Diagnose bets that are waiting because too few validators have dealt secrets for a roll."""
+    state, q = status.final, status.progress.q
     if not state.game.has_bets() or state.beacon.can_close() or state.beacon.pending:
         return None
-    lacking = tuple(slot for i, slot in enumerate(seen.voters) if not state.beacon.stock(i).secrets)
+    lacking = tuple(
+        slot
+        for i, slot in enumerate(status.validator_slots)
+        if not state.beacon.inventory(i).secrets
+    )
     return Diagnosis(
         cause=Cause.DEALINGS,
         slots=lacking,
         player=(
-            f"the dice are being prepared: {_names(seen, lacking)} still "
-            f"{'has' if len(lacking) == 1 else 'have'} to deal{_unlinked(seen, lacking)}"
+            f"the dice are being prepared: {_names(status, lacking)} still "
+            f"{'has' if len(lacking) == 1 else 'have'} to contribute "
+            f"randomness{_disconnected_note(status, lacking)}"
         ),
         developer=(
-            f"no close: {len(seen.voters) - len(lacking)} usable dealers, need {q}, none of "
-            f"{_names(seen, lacking)}"
+            f"betting cannot close: {len(status.validator_slots) - len(lacking)} usable dealers, "
+            f"need {q}, no secrets from {_names(status, lacking)}"
         ),
     )
 
 
-def _agreeing(seen: ReplicaStatus) -> Diagnosis | None:
-    if not seen.standing.awake:
+def _consensus_in_progress(status: ReplicaStatus) -> Diagnosis | None:
+    if not status.progress.active:
         return None
-    view = seen.standing.current
+    view = status.progress.current
     return Diagnosis(
-        cause=Cause.AGREEING,
+        cause=Cause.CONSENSUS,
         slots=(),
-        player="the nodes are agreeing on the next block: this takes a moment",
+        player="the nodes are confirming the next block: this takes a moment",
         developer=_votes_text(
-            seen, view, [seen.voters[index] for index in view.silent(len(seen.voters))]
+            status,
+            view,
+            [
+                status.validator_slots[index]
+                for index in view.missing_validators(len(status.validator_slots))
+            ],
         ),
     )
 
 
-def _absent(seen: ReplicaStatus) -> Diagnosis | None:
-    """Too few voters are linked for whatever comes next."""
-    n, q = len(seen.voters), seen.standing.q
-    away = () if seen.up is None else tuple(slot for slot in seen.voters if not seen.up(slot))
-    if n - len(away) >= q:
+def _no_quorum_connected(status: ReplicaStatus) -> Diagnosis | None:
+    """Diagnose a node that is connected to fewer than a quorum of validators."""
+    n, q = len(status.validator_slots), status.progress.q
+    offline = (
+        ()
+        if status.is_connected is None
+        else tuple(slot for slot in status.validator_slots if not status.is_connected(slot))
+    )
+    if n - len(offline) >= q:
         return None
-    linked = n - len(away)
+    connected = n - len(offline)
     return Diagnosis(
         cause=Cause.VOTES,
-        slots=away,
+        slots=offline,
         player=(
-            f"the table waits for {_names(seen, away)}: {q} of {n} nodes have to agree and "
-            f"{linked} {'is' if linked == 1 else 'are'} connected"
+            f"waiting for {_names(status, offline)}: {q} of {n} nodes must be online and "
+            f"{connected} {'is' if connected == 1 else 'are'} connected"
         ),
-        developer=f"{_asleep(seen)}; need {q} for the next block, no link to {_names(seen, away)}",
+        developer=(
+            f"{_idle_text(status)}; need {q} for the next block, "
+            f"no link to {_names(status, offline)}"
+        ),
     )
 
 
-def _players(seen: ReplicaStatus) -> Diagnosis:
-    slot, turn = _turn(seen.final.game, seen.names)
-    whom = "a player"
-    if slot is not None and seen.final.membership.members[slot].guest:
-        whom = f"{seen.names[slot]}, who plays with a browser"
-    elif slot is not None and seen.up is not None and not seen.up(slot):
-        whom = f"{seen.names[slot]}, who is not connected to this node"
+def _waiting_for_player(status: ReplicaStatus) -> Diagnosis:
+    slot, turn = _turn(status.final.game, status.names)
+    subject = "a player"
+    if slot is not None and status.final.membership.members[slot].guest:
+        subject = f"{status.names[slot]}, who plays from a browser"
+    elif slot is not None and status.is_connected is not None and not status.is_connected(slot):
+        subject = f"{status.names[slot]}, who is not connected to this node"
     return Diagnosis(
         cause=Cause.PLAYERS,
         slots=() if slot is None else (slot,),
-        player=f"the table waits for {whom}: {turn}",
-        developer=_asleep(seen),
+        player=f"waiting for {subject}: {turn}",
+        developer=_idle_text(status),
     )
 
 
-def _asleep(seen: ReplicaStatus) -> str:
-    behind = [seen.names[seen.voters[index]] for index in seen.standing.behind]
+def _idle_text(status: ReplicaStatus) -> str:
+    behind = [status.names[status.validator_slots[index]] for index in status.progress.behind]
     return (
-        f"asleep in view {seen.standing.view} at height {seen.final.height}, nothing pending; "
-        f"not seen at the final view: {', '.join(behind) or 'nobody'}"
+        f"idle in view {status.progress.view} at height {status.final.height}, nothing "
+        f"pending; not seen at the final view: {', '.join(behind) or 'nobody'}"
     )
 
 
 def _turn(game: GameState, names: Sequence[str]) -> tuple[int | None, str]:
-    """Return whose turn it is in the first open game, and the half sentence that says so."""
+    """Return the shooter of the first open game, if any, and a clause on what happens next."""
     for slot, session in enumerate(game.sessions):
         if session is None:
             continue
-        thrower = game.thrower(slot)
-        if session.phase == Phase.OPEN or thrower is None:
-            return thrower, "bets are open, and nobody may throw before there is one"
-        return thrower, f"it is {names[thrower]}'s turn to throw"
-    return None, "no game is open, anybody may begin one"
+        shooter = game.shooter(slot)
+        if session.phase == Phase.OPEN or shooter is None:
+            return shooter, "betting is open, and the dice cannot roll until someone bets"
+        return shooter, f"it is {names[shooter]}'s turn to roll"
+    return None, "no game is open, and anyone can start one"
 
 
-def _names(seen: ReplicaStatus, slots: Sequence[int]) -> str:
-    names = [seen.names[slot] for slot in slots]
+def _names(status: ReplicaStatus, slots: Sequence[int]) -> str:
+    names = [status.names[slot] for slot in slots]
     if len(names) < 2:
         return "".join(names) or "nobody"
     return f"{', '.join(names[:-1])} and {names[-1]}"
 
 
-def _unlinked(seen: ReplicaStatus, slots: Sequence[int]) -> str:
-    """Return who of these is not connected to this node, in brackets, if anybody is known to be."""
-    if seen.up is None:
+def _disconnected_note(status: ReplicaStatus, slots: Sequence[int]) -> str:
+    """Return a parenthesized list of the given members that are known to be disconnected."""
+    if status.is_connected is None:
         return ""
-    away = [slot for slot in slots if not seen.up(slot)]
-    return f" (not connected to this node: {_names(seen, away)})" if away else ""
+    offline = [slot for slot in slots if not status.is_connected(slot)]
+    return f" (not connected to this node: {_names(status, offline)})" if offline else ""

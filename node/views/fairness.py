@@ -1,16 +1,18 @@
-"""Are the dice fair? What the settled rolls of a table say, and when that is beyond chance.
+"""Statistical tests of whether a table's settled rolls are consistent with fair dice.
 
-Two questions, two tests, both over the outcomes of the game with their weights. The chi-square
-statistic (exact) compares the frequencies at one moment that was chosen beforehand; looked at after
-every roll it would cry wolf sooner or later. The evidence may be looked at always: it is the
-capital of somebody who bets against the weights at fair odds and never owes. While the dice are fair
-it is a martingale with mean 1, so by Ville's inequality the chance that it ever reaches 10^6 is at
-most 10^-6, over all rolls that there will ever be.
+Two tests compare the outcome frequencies with the game's weights. Pearson's chi-square statistic,
+computed exactly, is valid only at a point in time chosen in advance; checked after every roll, it
+would eventually raise a false alarm.
 
-The bettor is a mixture of learners. Each bets on outcome i in proportion to (times seen + s·p),
-with s the rolls that it believes in the weights for: a small s learns quickly what is gross, a
-great one sees what is slight. Only frequencies are judged here, not their order; that no roll was
-chosen by anybody is proved by each roll itself.
+The second test can be checked at any time. Its evidence is the capital of a hypothetical gambler
+who bets against the weights at fair odds and cannot go into debt. With fair dice this capital is a
+martingale with mean 1, so by Ville's inequality the probability that it ever reaches 10^6 is at
+most 10^-6.
+
+The gambler is a mixture of several learners. Each bets on outcome i in proportion to count(i) +
+s·p(i), where s is its prior strength in rolls. A small s detects a large bias quickly; a large s
+detects a slight one. Only frequencies are tested, not the order of the rolls. Each roll's own proof
+shows that nobody chose it.
 """
 
 import math
@@ -23,15 +25,15 @@ import msgspec
 from node.game.rules import GameRules
 
 ALARM_LOG10 = 6
-"""Evidence of 10^6 : 1 raises the alarm; fair dice do that once in a million tables, ever."""
-BELIEFS = (1, 10, 100)
-"""Rolls of trust in the weights, in units of the throws that they count (36 for two dice)."""
+"""The alarm fires at evidence of 10^6 to 1, which fair dice reach at one table in a million."""
+PRIOR_STRENGTHS = (1, 10, 100)
+"""Prior strength of each learner, in multiples of the total weight (36 for two dice)."""
 EXPECTED_MIN = 5
-"""Below so many expected of the rarest outcome, chi-square has not its distribution (Cochran)."""
+"""Chi-square is unreliable while the rarest outcome's expected count is below this (Cochran)."""
 
 
 class MeterState(msgspec.Struct):
-    """What a meter keeps between two runs of its node."""
+    """State of a `FairnessMeter` that is saved across restarts of a node."""
 
     counts: list[int]
     log_capitals: list[float]
@@ -40,7 +42,7 @@ class MeterState(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutcomeCount:
-    """How often an outcome came, and how often the weights let expect it."""
+    """Observed and expected number of rolls with one dice outcome."""
 
     name: str
     count: int
@@ -49,12 +51,15 @@ class OutcomeCount:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fairness:
-    """What the rolls of a table say about its dice.
+    """Results of the fairness tests on a table's rolls.
 
-    `p_value` is the chance of at least this chi-square if the dice are fair and this moment was
-    chosen beforehand; it means little before `meaningful_from` rolls. `evidence_log10` is the
-    bettor's capital now, `peak_log10` at its best; `alarm` says that the peak has reached
-    `alarm_log10`.
+    Attributes:
+        p_value: The probability of a chi-square at least this large with fair dice, if the time of
+            the test was chosen in advance.
+        meaningful_from: The number of rolls from which `p_value` is reliable.
+        evidence_log10: The base-10 logarithm of the current evidence against the dice.
+        peak_log10: The highest value that `evidence_log10` has had.
+        alarm: Whether `peak_log10` has reached `alarm_log10`.
     """
 
     rolls: int
@@ -70,59 +75,63 @@ class Fairness:
 
 
 class FairnessMeter:
-    """Counts outcomes by index and keeps the bettor's capital; one step a roll."""
+    """Incremental fairness test: updates outcome counts and the evidence with each roll."""
 
     def __init__(self, names: Sequence[str], weights: Sequence[int]) -> None:
-        """Start without rolls; `weights` are how many equally likely throws an outcome has."""
+        """Start with no rolls. `weights[i]` is the number of dice combinations giving outcome i."""
         assert len(names) == len(weights) > 1, f"{len(names)} outcomes, {len(weights)} weights"
-        assert min(weights) > 0, "every outcome can come"
+        assert min(weights) > 0, "every outcome is possible"
         self._names = tuple(names)
         self._weights = tuple(weights)
-        self._throws = sum(weights)
-        self._trusts = [belief * self._throws for belief in BELIEFS]
-        self._state = MeterState([0] * len(weights), [0.0] * len(BELIEFS), 0.0)
+        self._total_weight = sum(weights)
+        self._priors = [strength * self._total_weight for strength in PRIOR_STRENGTHS]
+        self._state = MeterState([0] * len(weights), [0.0] * len(PRIOR_STRENGTHS), 0.0)
         self._rolls = 0
 
     @classmethod
     def of(cls, rules: GameRules) -> "FairnessMeter":
-        """Return a meter for the outcomes of a game."""
+        """Return a new meter for the dice outcomes of a game."""
         return cls(rules.outcome_names, rules.outcome_weights)
 
     def add(self, outcome: int) -> None:
-        """Count one settled roll."""
+        """Add one settled roll, given as the index of its outcome."""
         state, weight = self._state, self._weights[outcome]
-        seen = state.counts[outcome] * self._throws
-        for index, trust in enumerate(self._trusts):
-            # Stake on this outcome over its chance, as two integers until the logarithm.
-            stake, chance = seen + trust * weight, (self._rolls + trust) * weight
-            state.log_capitals[index] += math.log(stake) - math.log(chance)
+        observed = state.counts[outcome] * self._total_weight
+        for index, prior in enumerate(self._priors):
+            # The capital grows by the fraction bet on this outcome divided by its probability. Both
+            # stay integers until the logarithm.
+            stake, probability = observed + prior * weight, (self._rolls + prior) * weight
+            state.log_capitals[index] += math.log(stake) - math.log(probability)
         state.counts[outcome] += 1
         self._rolls += 1
         state.log_peak = max(state.log_peak, self._log_evidence())
 
     def add_all(self, outcomes: Iterable[int]) -> None:
-        """Count settled rolls in order."""
+        """Add the outcomes of several settled rolls, in order."""
         for outcome in outcomes:
             self.add(outcome)
 
     @property
     def is_alarmed(self) -> bool:
-        """Whether the evidence has ever reached the alarm."""
+        """Whether the evidence against the dice has ever reached the alarm threshold."""
         return self._state.log_peak >= ALARM_LOG10 * math.log(10)
 
     def _log_evidence(self) -> float:
-        """Return the logarithm of the learners' mean capital."""
+        """Return the natural logarithm of the learners' mean capital."""
         logs = self._state.log_capitals
-        most = max(logs)
-        return most + math.log(sum(math.exp(log - most) for log in logs) / len(logs))
+        largest = max(logs)
+        return largest + math.log(sum(math.exp(log - largest) for log in logs) / len(logs))
 
     def state(self) -> MeterState:
-        """Return what `restore` takes."""
+        """Return the meter's state, which can be saved and passed to `restore`."""
         return self._state
 
     def restore(self, state: MeterState) -> bool:
-        """Go on from a state; say whether it is one of such outcomes."""
-        if (len(state.counts), len(state.log_capitals)) != (len(self._weights), len(BELIEFS)):
+        """Continue from a saved state; return False and change nothing if it is invalid."""
+        if (len(state.counts), len(state.log_capitals)) != (
+            len(self._weights),
+            len(PRIOR_STRENGTHS),
+        ):
             return False
         if min(state.counts) < 0 or not all(map(math.isfinite, state.log_capitals)):
             return False
@@ -130,7 +139,7 @@ class FairnessMeter:
         return True
 
     def report(self) -> Fairness:
-        """Return what the rolls so far say."""
+        """Return the results of both fairness tests for the rolls added so far."""
         counts, rolls = self._state.counts, self._rolls
         statistic = chi_square(counts, self._weights)
         return Fairness(
@@ -138,24 +147,24 @@ class FairnessMeter:
             chi_square=statistic,
             degrees=len(counts) - 1,
             p_value=chi_square_tail(statistic, len(counts) - 1),
-            meaningful_from=-(-EXPECTED_MIN * self._throws // min(self._weights)),
+            meaningful_from=-(-EXPECTED_MIN * self._total_weight // min(self._weights)),
             evidence_log10=self._log_evidence() / math.log(10),
             peak_log10=self._state.log_peak / math.log(10),
             alarm_log10=ALARM_LOG10,
             alarm=self.is_alarmed,
             outcomes=tuple(
-                OutcomeCount(name=name, count=count, expected=rolls * weight / self._throws)
+                OutcomeCount(name=name, count=count, expected=rolls * weight / self._total_weight)
                 for name, count, weight in zip(self._names, counts, self._weights, strict=True)
             ),
         )
 
 
 def chi_square(counts: Sequence[int], weights: Sequence[int]) -> Fraction:
-    """Return Pearson's statistic of counts against weights, exact; 0 without counts."""
+    """Return Pearson's chi-square statistic as an exact fraction, or 0 if all counts are 0."""
     total = sum(counts)
     if not total:
         return Fraction(0)
-    # The sum of (seen - expected)^2 / expected, multiplied out.
+    # This is the sum of (observed - expected)^2 / expected, expanded.
     squares = Fraction(0)
     for count, weight in zip(counts, weights, strict=True):
         squares += Fraction(count * count, weight)
@@ -163,9 +172,9 @@ def chi_square(counts: Sequence[int], weights: Sequence[int]) -> Fraction:
 
 
 def chi_square_tail(statistic: Fraction, degrees: int) -> float:
-    """Return the chance of at least this statistic with so many degrees of freedom, at least 1.
+    """Return the upper tail probability of a chi-square distribution; `degrees` is at least 1.
 
-    The closed form for whole degrees (Abramowitz and Stegun 26.4.4 and 26.4.5).
+    Uses the closed form for integer degrees of freedom (Abramowitz and Stegun 26.4.4 and 26.4.5).
     """
     half = float(statistic) / 2
     if degrees % 2:
@@ -181,8 +190,8 @@ def chi_square_tail(statistic: Fraction, degrees: int) -> float:
     return min(total, 1.0)
 
 
-def fairness_facts(fairness: Fairness) -> dict[str, object]:
-    """Return a report as JSON holds it; the exact statistic is a fraction in a text."""
+def fairness_to_dict(fairness: Fairness) -> dict[str, object]:
+    """Return a fairness report as a JSON-serializable dict, with the exact fraction as a string."""
     return {
         "rolls": fairness.rolls,
         "chi_square": float(fairness.chi_square),
@@ -195,32 +204,34 @@ def fairness_facts(fairness: Fairness) -> dict[str, object]:
         "alarm_log10": fairness.alarm_log10,
         "alarm": fairness.alarm,
         "outcomes": {
-            one.name: {"count": one.count, "expected": one.expected} for one in fairness.outcomes
+            outcome.name: {"count": outcome.count, "expected": outcome.expected}
+            for outcome in fairness.outcomes
         },
     }
 
 
 def fairness_text(fairness: Fairness) -> str:
-    """Say in two lines what the rolls say."""
-    chance = (
+    """Format a fairness report as two lines: the chi-square test and the alarm status."""
+    statistic = (
         f"chi-square {float(fairness.chi_square):.2f} with {fairness.degrees} degrees of freedom"
     )
     if fairness.rolls < fairness.meaningful_from:
-        meaning = f"means little before {fairness.meaningful_from} rolls"
+        meaning = f"not reliable before {fairness.meaningful_from} rolls"
     else:
-        meaning = f"fair dice reach that in {fairness.p_value:.1%} of such rows of rolls"
-    return f"{fairness.rolls} rolls; {chance}: {meaning}\n{verdict_text(fairness)}"
+        meaning = f"fair dice score this high {fairness.p_value:.1%} of the time"
+    return f"{fairness.rolls} rolls; {statistic}: {meaning}\n{verdict_text(fairness)}"
 
 
 def verdict_text(fairness: Fairness) -> str:
-    """Say whether the alarm is raised, and how far from it the dice are."""
+    """Return one line that states whether the dice look biased, and how strong the evidence is."""
     if fairness.alarm:
         return (
-            f"ALARM: the evidence has reached 10^{fairness.peak_log10:.1f} to 1 against these "
-            "dice. Fair dice do that at one table in a million"
+            "ALARM: the dice look biased. The evidence has reached "
+            f"10^{fairness.peak_log10:.1f} to 1, which fair dice do at one table in a "
+            "million"
         )
     return (
-        f"no alarm: the evidence against the dice stands at {10**fairness.evidence_log10:.2g} "
-        f"to 1 and never passed {10**fairness.peak_log10:.2g}; the alarm is at "
-        f"10^{fairness.alarm_log10}"
+        f"nothing unusual in {fairness.rolls:,} rolls (evidence of bias "
+        f"{10**fairness.evidence_log10:.2g}, peak {10**fairness.peak_log10:.2g}, alarm at "
+        f"10^{fairness.alarm_log10})"
     )

@@ -1,9 +1,8 @@
-"""A player as people see one: what all nodes agree on, and what this node alone knows, side by side.
+"""Per-player view that combines replicated state with this node's local link statistics.
 
-The agreed half is read from the final state, so a name stands for the key that the table's terms (or
-the request that its members approved) bind it to; nobody can use another's. The local half is about
-this node's own link to the player's node. Neither holds a part of the other, and nothing here is
-ever written back.
+The replicated part comes from the finalized state, where the genesis or an approved join request
+binds each name to a key, so nobody can use another player's name. The local part describes this
+node's link to the player's node. The two parts share no fields, and both are read-only.
 """
 
 from collections.abc import Sequence
@@ -14,15 +13,18 @@ from node.game.state import GameState
 from node.replica.membership import Membership
 
 KEY_CHARS = 16
-"""Hex digits by which people compare keys."""
+"""Number of hex digits of a public key that are displayed for comparison."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgreedHalf:
-    """What the final state says of a player, the same at every node. Amounts are chips.
+class ReplicatedPlayer:
+    """A player's data in the finalized state, identical on every node. Amounts are in chips.
 
-    `games` are the sessions with a seat, `at_stake` all bets on layouts, `rolls` the settled rolls
-    that decided one of them. `actions` counts signed actions.
+    Attributes:
+        games: The sessions in which the player has a seat.
+        at_stake: The total of the player's bets in all games.
+        rolls: The number of settled rolls that decided one of the player's bets.
+        actions: The number of actions that the player has signed.
     """
 
     slot: int
@@ -44,32 +46,32 @@ class AgreedHalf:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LocalHalf:
-    """What this node knows of its link to a player's node, since its start.
+class PlayerLink:
+    """Statistics of this node's link to a player's node, since this node started.
 
-    `actions_left` is what the player may still gossip at once before the rate limit holds it back.
+    `actions_left` is the number of actions that the peer can still send before it is rate limited.
     """
 
-    is_here: bool
+    is_local: bool
     connected: bool
     remote: str
     frames_received: int
     frames_sent: int
-    hold_offs: int
+    bans: int
     actions_per_second_max: int
     actions_left: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlayerSession:
-    """One player, read-only."""
+    """Read-only view of one player: replicated account data and local link statistics."""
 
-    agreed: AgreedHalf
-    local: LocalHalf
+    agreed: ReplicatedPlayer
+    local: PlayerLink
 
 
-def agreed_half(state: GameState, membership: Membership, slot: int) -> AgreedHalf:
-    """Return what a final state says of the member of a slot."""
+def replicated_player(state: GameState, membership: Membership, slot: int) -> ReplicatedPlayer:
+    """Return the replicated data of the member in `slot`, from a finalized state."""
     member, account = membership.members[slot], state.accounts[slot]
     games = [
         number
@@ -78,28 +80,28 @@ def agreed_half(state: GameState, membership: Membership, slot: int) -> AgreedHa
         and (index := session.seat_of.get(slot)) is not None
         and session.is_seated(index)
     ]
-    return AgreedHalf(
+    return ReplicatedPlayer(
         slot=slot,
         name=member.nickname,
         key=member.identity.hex()[:KEY_CHARS],
-        votes=slot in membership.voters,
-        cheated=bool(member.cheated),
-        left=bool(member.left),
+        votes=slot in membership.validator_slots,
+        cheated=bool(member.offence),
+        left=bool(member.retired),
         balance=account.chips,
         pooled=account.pooled,
         open_bets=account.open_bets,
-        at_stake=staked(state, slot),
+        at_stake=chips_at_stake(state, slot),
         games=tuple(games),
         rolls=account.rolls,
         won=account.won,
         lost=account.lost,
         actions=account.seq,
-        history=account.past(),
+        history=account.roll_history(),
     )
 
 
-def staked(state: GameState, player: int) -> int:
-    """Return the chips that a player has on all layouts, vig included."""
+def chips_at_stake(state: GameState, player: int) -> int:
+    """Return the total of a player's bets in all games, including vig."""
     seats = (
         session.seats[session.seat_of[player]]
         for session in state.sessions
@@ -111,17 +113,17 @@ def staked(state: GameState, player: int) -> int:
 
 
 def players_text(players: Sequence[PlayerSession]) -> str:
-    """Return a line for each player, for a terminal."""
+    """Format the players as a text table with their chips and connection status."""
     width = max(len(player.agreed.name) for player in players)
     head = (
-        f"{'player':<{width}}  {'key':<{KEY_CHARS}} {'rack':>9} {'bets':>7} {'won':>8} {'lost':>8}"
+        f"{'player':<{width}}  {'key':<{KEY_CHARS}} {'stack':>9} {'bets':>7} {'won':>8} {'lost':>8}"
     )
     lines = [f"  {head}  link"]
     for player in players:
-        one = player.agreed
-        link = "here" if player.local.is_here else "up" if player.local.connected else "away"
+        account = player.agreed
+        link = "you" if player.local.is_local else "online" if player.local.connected else "offline"
         lines.append(
-            f"  {one.name:<{width}}  {one.key} {one.balance:>9,} {one.at_stake:>7,}"
-            f" {one.won:>8,} {one.lost:>8,}  {link}"
+            f"  {account.name:<{width}}  {account.key} {account.balance:>9,} {account.at_stake:>7,}"
+            f" {account.won:>8,} {account.lost:>8,}  {link}"
         )
     return "\n".join(lines) + "\n"

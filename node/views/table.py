@@ -1,7 +1,7 @@
-"""What a player or a bot sees of the table: one plain value, made from the final state.
+"""Immutable snapshot of a table for players and bots, built from the finalized state.
 
-It crosses the control socket as JSON, so it holds only numbers, texts and tuples of them. Whoever
-draws or decides needs nothing else; nobody outside the node reads the replicated state itself.
+A `TableView` is sent as JSON over the control socket, so it contains only simple values and tuples.
+It has everything that a UI or a strategy needs; no client reads the replicated state directly.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,12 +24,12 @@ from node.replica.mempool import AnyOperation
 
 ROLLS_SHOWN = 6
 ROLLS_MISSED_MAX = 64
-"""Rolls that are shown at once to who has not looked for a while."""
+"""Maximum number of missed rolls that a view includes for a client that has fallen behind."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BetView:
-    """One bet on the layout. `name` is what a player types to make it, without the amount."""
+    """One bet on the layout. `name` is the command that places it, without the amount."""
 
     kind: int
     number: int
@@ -41,12 +41,15 @@ class BetView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlayerView:
-    """One player by index: the rack, the seat if it has one in this session, and its vote.
+    """One player's chips, seat in the displayed game, and voting status.
 
-    `seq` is the number of its last signed action (protocol 11.8). Nobody waits for who `sits_out` (12.4).
-
-    `missed` counts turns in a row, `offence` says what was proven of who `cheated`; who has `left`
-    the table never acts.
+    Attributes:
+        rack: The chips in the player's stack, not counting bets.
+        sits_out: The table does not wait for this player (PROTOCOL 12.4).
+        missed: The number of consecutive turns that the player's node has missed.
+        offence: A description of the proven offence, if `cheated` is set.
+        left: The player has left the table permanently.
+        seq: The sequence number of the player's last signed action (PROTOCOL 11.8).
     """
 
     name: str
@@ -65,8 +68,11 @@ class PlayerView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AskingView:
-    """Somebody who asks to join. `join` is what lets them in, `approved` whether this node said yes."""
+class JoinRequestView:
+    """A pending request to join the table.
+
+    `join` is the payload of the `Admit` operation. `approved` is true if this node has approved it.
+    """
 
     name: str
     approvals: int
@@ -76,38 +82,42 @@ class AskingView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PaidView:
-    """What a roll did to one bet of this stake: chips won (positive) or lost (negative), 0 returned.
+class PayoutView:
+    """The result of one bet in one roll.
 
-    `moved` is the name under which the bet goes on, if it moved; its chips are still on the layout.
+    `chips` is positive for a win, negative for a loss, and 0 if the bet was returned or has moved.
+    If the bet moved, as a come bet does to its number, `moved` is its new name and it is still on
+    the layout.
     """
 
     player: int
     name: str
     chips: int
-    moved: str = ""
+    moved_to: str = ""
     stake: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RollView:
-    """A settled roll of the session with this serial number, and every bet that it decided.
+    """A settled roll and the result of every bet that it decided.
 
-    `failure` names what the rules of the game raised instead of paying: then all bets went back.
+    `serial` identifies the game session. If the game's rules raised an exception while settling,
+    `failure` names it and all bets were returned.
     """
 
     serial: int
     number: int
     dice: tuple[int, ...]
-    paid: tuple[PaidView, ...] = ()
+    payouts: tuple[PayoutView, ...] = ()
     failure: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GameView:
-    """One open game of the table. `seated` are players by index, `layout` the chips of their bets.
+    """Summary of one open game at the table.
 
-    `betting` says whether bets are taken now, else its dice are out.
+    `seated` lists player indexes, and `layout` is the total of their bets. `betting` is false while
+    the dice are being rolled.
     """
 
     session: int
@@ -120,23 +130,35 @@ class GameView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TableView:
-    """A session of the table after the final block `height`, as seat `me` sees it.
+    """One game at a table after the finalized block `height`, as seen by the player `me`.
 
-    `session` is -1 while none is open, `thrower` -1 while nobody can throw. Who has the dice and not
-    what it takes, `thrower_needs`, has them without `may_throw` (R2). While `thrower_open` the bets of
-    others may still give them to somebody else. `board_texts` say what a player should see of `board`,
-    the most important first. `betting` says whether bets are taken now (R7); `rolls` counts the settled
-    ones. `layout` are the chips of all sessions' bets. `games` are all open sessions. `away` are the
-    voters to whom this node has no link; without `waits_for` more of them nothing becomes final.
-    `tolerated` of the voters may be away before the table stops. `no_vote_text` says why this node
-    casts none, if it has a vote and does not, `clock_text` that its clock is wrong. `pending` are the
-    own bets that no final block holds yet, as a player types them. `me` is -1 while the table has not
-    admitted the player here; `seq` is the number of its last signed action (protocol 11.8). `doors` say
-    who lets guests in with a browser, and where.
+    Times are in milliseconds on the table's agreed clock. The two deadlines are 0 while no timer
+    runs.
 
-    Times are milliseconds of the table's clock, which showed `clock_ms` when this was looked at. From
-    `throw_ms` on the thrower may throw whoever is ready; at `due_ms` the dice are thrown, or if `due_passes` go on
-    to somebody else. Both are 0 while no timer runs.
+    Attributes:
+        me: The local player's index, or -1 until the table has admitted this player.
+        tolerated: The number of validators that can be offline without pausing the table.
+        layout: The total of all bets in all games.
+        seq: The sequence number of the local player's last signed action (PROTOCOL 11.8).
+        session: The slot of the displayed game, or -1 if no game is open.
+        betting: Whether bets are accepted now (R7).
+        board_texts: Labels that describe `board` to a player, most important first.
+        shooter_requirement: A description of the bet that the shooter must have.
+        rolls: The number of settled rolls in the displayed game.
+        shooter: The shooter's index, or -1 if nobody can roll.
+        may_shoot: False if the shooter holds the dice but lacks the required bet (R2).
+        shooter_tentative: Whether another player could still become the shooter by betting.
+        games: All open games at the table.
+        quorum_shortfall: How many more validators must connect before a block can be finalized.
+        offline: The names of the validators to which this node has no link.
+        no_vote_text: The reason why this node is not voting although it is a validator, or "".
+        clock_text: A warning that this computer's clock is wrong, or "".
+        pending: The local player's bets that are not finalized yet, as terminal commands.
+        guest_servers: The name and address of each member that admits browser guests.
+        roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
+        due_ms: At this time, the dice are rolled automatically.
+        due_passes_dice: If true, the dice pass to the next shooter at `due_ms` instead.
+        clock_ms: The table's clock when this view was built.
     """
 
     table: str
@@ -153,39 +175,39 @@ class TableView:
     betting: bool = False
     board: tuple[int, ...] = ()
     board_texts: tuple[str, ...] = ()
-    thrower_needs: str = ""
+    shooter_requirement: str = ""
     rolls: int = 0
-    thrower: int = -1
-    may_throw: bool = True
-    thrower_open: bool = False
-    last: tuple[RollView, ...] = ()
+    shooter: int = -1
+    may_shoot: bool = True
+    shooter_tentative: bool = False
+    recent_rolls: tuple[RollView, ...] = ()
     epoch: int = 0
-    asking: tuple[AskingView, ...] = ()
+    join_requests: tuple[JoinRequestView, ...] = ()
     games: tuple[GameView, ...] = ()
-    waits_for: int = 0
-    away: tuple[str, ...] = ()
+    quorum_shortfall: int = 0
+    offline: tuple[str, ...] = ()
     no_vote_text: str = ""
     clock_text: str = ""
     pending: tuple[str, ...] = ()
-    doors: tuple[tuple[str, str], ...] = ()
-    throw_ms: int = 0
+    guest_servers: tuple[tuple[str, str], ...] = ()
+    roll_allowed_ms: int = 0
     due_ms: int = 0
-    due_passes: bool = False
+    due_passes_dice: bool = False
     clock_ms: int = field(default=0, compare=False)
 
     @property
     def own(self) -> PlayerView:
-        """The player at this node, without anything while it is none."""
+        """The local player, or an empty placeholder if this node has not been admitted yet."""
         return self.players[self.me] if self.me >= 0 else PlayerView(name="", rack=0, votes=False)
 
     @property
     def voters(self) -> tuple[str, ...]:
-        """The names of those who vote."""
+        """The names of the players who are validators."""
         return tuple(player.name for player in self.players if player.votes)
 
     @property
     def own_bets(self) -> Mapping[BetKey, Bet]:
-        """The own bets in the form that the rules of the game read."""
+        """The local player's bets, in the form that `GameRules` methods accept."""
         return {
             BetKey(bet.kind, bet.number): Bet(bet.stake, 0, bet.working, bet.vig)
             for bet in self.own.bets
@@ -193,12 +215,12 @@ class TableView:
 
     @property
     def chips(self) -> int:
-        """Every chip in sight: racks, layout, bank. Equal to `minted`, always."""
+        """The total of all stacks, all bets and the bank. It always equals `minted`."""
         return self.bank + self.layout + sum(player.rack for player in self.players)
 
 
 def parse_view(data: object) -> TableView:
-    """Return the view that a control socket sent."""
+    """Convert decoded JSON from the control socket to a `TableView`."""
     return msgspec.convert(data, TableView, strict=True)
 
 
@@ -211,22 +233,23 @@ def build_view(
     me: int,
     state_root: Digest,
     membership: Membership | None = None,
-    asking: Sequence[AskingView] = (),
+    join_requests: Sequence[JoinRequestView] = (),
     shown: int | None = None,
     since: int | None = None,
-    waits_for: int = 0,
-    away: Sequence[str] = (),
+    quorum_shortfall: int = 0,
+    offline: Sequence[str] = (),
     no_vote_text: str = "",
     clock_text: str = "",
     pending: Sequence[AnyOperation] = (),
-    doors: Sequence[tuple[str, str]] = (),
+    guest_servers: Sequence[tuple[str, str]] = (),
     clock_ms: int = 0,
 ) -> TableView:
-    """Return what player `me` sees after the final block of `state`.
+    """Build the view of player `me` from a finalized game state.
 
-    `rolls` are the latest settled rolls of all sessions, oldest first. The session shown is `shown`
-    while it is open, else the first in which `me` has a seat, else the first open one. Of its rolls
-    the last six are shown, and those behind `since`, 64 at most. Without a `membership` everybody votes.
+    The displayed game is `shown` if it is open, else the first in which `me` has a seat, else the
+    first open one. `rolls` holds the recent settled rolls of all games, oldest first. The view
+    includes the displayed game's last six, or all after roll `since` up to a limit of 64. Without
+    `membership`, every player counts as a validator.
     """
     is_open = shown is not None and state.rules_of(shown) is not None
     slot = shown if shown is not None and is_open else _session_of(state, me)
@@ -237,7 +260,7 @@ def build_view(
     )
     if membership is not None:
         players = tuple(_with_vote(p, index, membership) for index, p in enumerate(players))
-    common = TableView(
+    base = TableView(
         table=table,
         height=state.height,
         state_root=state_root.hex(),
@@ -249,59 +272,65 @@ def build_view(
         layout=state.treasury.layout,
         minted=state.minted,
         epoch=0 if membership is None else membership.epoch,
-        asking=tuple(asking),
+        join_requests=tuple(join_requests),
         games=tuple(games_of(state)),
-        waits_for=waits_for,
-        away=tuple(away),
+        quorum_shortfall=quorum_shortfall,
+        offline=tuple(offline),
         no_vote_text=no_vote_text,
         clock_text=clock_text,
         pending=tuple(_bet_texts(pending, state)),
-        doors=tuple(doors),
+        guest_servers=tuple(guest_servers),
         clock_ms=clock_ms,
     )
     if session is None or rules is None:
-        return common
-    last = tuple(_roll(roll, rules) for roll in _last(rolls, session, since))
-    return _with_game(replace(common, session=slot, last=last), state, session)
+        return base
+    last = tuple(_roll(roll, rules) for roll in _recent_rolls(rolls, session, since))
+    return _with_game(replace(base, session=slot, recent_rolls=last), state, session)
 
 
 def _with_game(view: TableView, state: GameState, session: GameSession) -> TableView:
-    """Return the view with what all see of its session."""
-    rules, thrower = session.rules, state.thrower(view.session)
-    over_ms, slow_ms = session.window_over_ms(state.params), session.thrower_slow_ms(state.params)
+    """Return `view` with the board, shooter and timers of the displayed game filled in."""
+    rules, shooter = session.rules, state.shooter(view.session)
+    window_end_ms, shooter_timeout_ms = (
+        session.window_over_ms(state.params),
+        session.shooter_timeout_ms(state.params),
+    )
     return replace(
         view,
         betting=session.phase in {Phase.OPEN, Phase.BETTING},
         board=session.board,
-        board_texts=rules.board_texts(session.board),
-        thrower_needs=rules.thrower_needs,
+        board_texts=rules.board_labels(session.board),
+        shooter_requirement=rules.shooter_requirement,
         rolls=session.rolls,
-        thrower=-1 if thrower is None else thrower,
-        may_throw=thrower is None or session.is_willing(session.seat_of[thrower]),
-        thrower_open=_is_open(session),
-        throw_ms=0 if over_ms is None else session.since_ms + state.params.betting_min_ms,
-        due_ms=earliest(over_ms, slow_ms) or 0,
-        due_passes=slow_ms is not None and slow_ms == earliest(over_ms, slow_ms),
+        shooter=-1 if shooter is None else shooter,
+        may_shoot=shooter is None or session.can_shoot(session.seat_of[shooter]),
+        shooter_tentative=_shooter_may_change(session),
+        roll_allowed_ms=0
+        if window_end_ms is None
+        else session.since_ms + state.params.betting_min_ms,
+        due_ms=earliest(window_end_ms, shooter_timeout_ms) or 0,
+        due_passes_dice=shooter_timeout_ms is not None
+        and shooter_timeout_ms == earliest(window_end_ms, shooter_timeout_ms),
     )
 
 
-def _is_open(session: GameSession) -> bool:
-    """Say whether a bet of somebody else could give that seat the dice, before they are thrown (R2)."""
-    holder, count = session.holder(), len(session.seats)
+def _shooter_may_change(session: GameSession) -> bool:
+    """Return True if another player could still become the shooter by betting (R2)."""
+    holder, count = session.shooter_seat(), len(session.seats)
     if holder == NOBODY:
         return False
     order = [(session.dice + step) % count for step in range(count)]
-    if session.is_willing(holder) or (session.held and holder == session.dice):
+    if session.can_shoot(holder) or (session.held and holder == session.dice):
         order = order[: order.index(holder)]
     seats = (session.seats[index] for index in order if index != holder)
-    return any(seat and not (seat.riding or seat.out or seat.ready) for seat in seats)
+    return any(seat and not (seat.riding or seat.sitting_out or seat.ready) for seat in seats)
 
 
-def _last(
+def _recent_rolls(
     rolls: Sequence[RollResult], session: GameSession, since: int | None
 ) -> Sequence[RollResult]:
-    known = session.rolls if since is None else since
-    unseen = min(max(ROLLS_SHOWN, session.rolls - known), ROLLS_MISSED_MAX)
+    last_seen = session.rolls if since is None else since
+    unseen = min(max(ROLLS_SHOWN, session.rolls - last_seen), ROLLS_MISSED_MAX)
     return [roll for roll in rolls if roll.serial == session.serial][-unseen:]
 
 
@@ -312,7 +341,7 @@ def _bet_texts(operations: Sequence[AnyOperation], state: GameState) -> Iterator
 
 
 def games_of(state: GameState) -> Iterator[GameView]:
-    """Yield every open game of the table, lowest slot first."""
+    """Yield a summary of each open game at the table, lowest slot first."""
     for slot, session in enumerate(state.sessions):
         if session is not None:
             seats = (seat for seat in session.seats if seat is not None and not seat.riding)
@@ -327,7 +356,7 @@ def games_of(state: GameState) -> Iterator[GameView]:
 
 
 def _session_of(state: GameState, player: int) -> int:
-    """Return the slot of the session to show, -1 if none is open."""
+    """Return the slot of the player's first game, else of the first open game, else -1."""
     open_slots = [slot for slot, session in enumerate(state.sessions) if session is not None]
     for slot in open_slots:
         if _seat_of(state.sessions[slot], player) is not None:
@@ -355,55 +384,59 @@ def _player(name: str, account: Account, seat: Seat | None, rules: GameRules | N
         )
         for key, bet in sorted(seat.bets.items())
     )
-    return replace(player, seated=not seat.riding, ready=seat.ready, sits_out=seat.out, bets=bets)
+    return replace(
+        player, seated=not seat.riding, ready=seat.ready, sits_out=seat.sitting_out, bets=bets
+    )
 
 
 def _with_vote(player: PlayerView, slot: int, membership: Membership) -> PlayerView:
     member = membership.members[slot]
     return replace(
         player,
-        votes=slot in membership.voters,
-        wants_vote=bool(member.wants),
-        missed=member.missed,
-        cheated=bool(member.cheated),
+        votes=slot in membership.validator_slots,
+        wants_vote=bool(member.wants_vote),
+        missed=member.missed_turns,
+        cheated=bool(member.offence),
         offence=offence_text(member),
-        left=bool(member.left),
+        left=bool(member.retired),
     )
 
 
 def _roll(roll: RollResult, rules: GameRules) -> RollView:
-    paid = tuple(_paid(roll, rules))
+    paid = tuple(_bet_results(roll, rules))
     return RollView(
-        serial=roll.serial, number=roll.number, dice=roll.dice, paid=paid, failure=roll.failure
+        serial=roll.serial, number=roll.number, dice=roll.dice, payouts=paid, failure=roll.failure
     )
 
 
-def _paid(roll: RollResult, rules: GameRules) -> Iterator[PaidView]:
-    """Yield what each bet got; then what went back because the bank could not cover it."""
+def _bet_results(roll: RollResult, rules: GameRules) -> Iterator[PayoutView]:
+    """Yield the result of each bet in a roll, then the bets that the bank could not cover."""
     for row in roll.bets:
-        yield PaidView(
+        yield PayoutView(
             player=row.player,
             name=rules.bet_name(BetKey(row.kind, row.number)),
             chips=row.profit - row.rake - row.lost - row.vig,
-            moved=_moved(row, rules),
+            moved_to=_moved_name(row, rules),
             stake=_stake(row, rules),
         )
-    for back in roll.returned:
-        name = rules.bet_name(BetKey(back.kind, back.number))
-        yield PaidView(player=back.player, name=name, chips=0)
+    for refund in roll.returned:
+        name = rules.bet_name(BetKey(refund.kind, refund.number))
+        yield PayoutView(player=refund.player, name=name, chips=0)
 
 
 def _stake(row: BetResult, rules: GameRules) -> int:
-    """Return the stake that lay there: a vig beside it came back with it, or was taken."""
+    """Return the amount of a settled bet, without any vig that was returned or collected."""
     if row.lost or row.left:
         return row.lost or row.left
-    lay = row.returned + row.rake + row.vig - row.profit
-    stake = lay - row.vig
-    return stake if stake + rules.vig(BetKey(row.kind, row.number), stake) == lay else lay
+    on_layout = row.returned + row.rake + row.vig - row.profit
+    stake = on_layout - row.vig
+    return (
+        stake if stake + rules.vig(BetKey(row.kind, row.number), stake) == on_layout else on_layout
+    )
 
 
-def _moved(row: BetResult, rules: GameRules) -> str:
-    there = BetKey(row.new_kind, row.new_number)
-    if not row.left or there == (row.kind, row.number):
+def _moved_name(row: BetResult, rules: GameRules) -> str:
+    destination = BetKey(row.new_kind, row.new_number)
+    if not row.left or destination == (row.kind, row.number):
         return ""
-    return rules.bet_name(there)
+    return rules.bet_name(destination)

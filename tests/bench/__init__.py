@@ -1,1 +1,1 @@
-"""Tests of bench/: that it runs, and that its figures have names."""
+"""Smoke tests for the benchmarks in `bench/` and for the fields that they print."""

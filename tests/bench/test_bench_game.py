@@ -1,4 +1,4 @@
-"""The benchmark of the game runs, prints its fields, and ends with the money of another program."""
+"""Test the output of the game benchmark and compare its balances with those of crapssim."""
 
 import json
 import subprocess
@@ -7,35 +7,49 @@ from pathlib import Path
 
 import pytest
 
-from bench.game import ALIKE, BUSY, EIGHT, ONE, BettingStyle, Ours, crapssim_table, play_theirs
+from bench.game import (
+    EIGHT_BUSY,
+    EIGHT_SAME_STYLE,
+    EIGHT_STYLES,
+    ONE_PLAYER,
+    BettingStyle,
+    BitCrapsGame,
+    crapssim_table,
+    run_crapssim,
+)
 
 ROOT = Path(__file__).parent.parent.parent
 
 
+@pytest.mark.process
 @pytest.mark.slow
-def test_game_is_measured_from_the_command_line() -> None:
-    done = subprocess.run(
+def test_game_benchmark_prints_json_results_for_all_workloads() -> None:
+    process = subprocess.run(
         [sys.executable, "-m", "bench.game", "--json", "--runs", "1", "--rolls", "100"],
         cwd=ROOT, capture_output=True, text=True, check=True,
     )  # fmt: skip
-    figures = json.loads(done.stdout)
+    results = json.loads(process.stdout)
     for name in (
-        "eight_players_busy", "eight_players_one_style_each", "eight_players_alike", "one_player",
-    ):  # fmt: skip
-        assert figures[name]["rolls_per_s"] > 0
-        assert figures[name]["chips_apart"] == 0
-    assert figures["games_1000"]["action_p99_us"] < 1_000
-    assert figures["block_of_1000"]["apply_block_ms"] > 0
-    assert figures["thousand_players"]["root_us"] > 0
+        "eight_players_busy",
+        "eight_players_one_style_each",
+        "eight_players_same_style",
+        "one_player",
+    ):
+        assert results[name]["rolls_per_s"] > 0
+        assert results[name]["balance_difference"] == 0
+    assert results["games_1000"]["action_p99_us"] < 1_000
+    assert results["block_of_1000"]["apply_block_ms"] > 0
+    assert results["thousand_players"]["root_us"] > 0
 
 
-@pytest.mark.skipif(crapssim_table(ONE) is None, reason="crapssim is not installed")
-@pytest.mark.parametrize("players", [ONE, ALIKE, EIGHT, BUSY])
-def test_same_bets_on_the_same_dice_win_the_same_at_another_program(
+@pytest.mark.slow
+@pytest.mark.skipif(crapssim_table(ONE_PLAYER) is None, reason="crapssim is not installed")
+@pytest.mark.parametrize("players", [ONE_PLAYER, EIGHT_SAME_STYLE, EIGHT_STYLES, EIGHT_BUSY])
+def test_same_strategies_and_dice_give_the_same_balances_as_crapssim(
     players: tuple[BettingStyle, ...],
 ) -> None:
-    game = Ours(players, 1)
+    game = BitCrapsGame(players, 1)
     game.play(400)
-    theirs = play_theirs(players, game.dice, 1)
-    assert theirs is not None
-    assert game.money() == theirs.money
+    reference = run_crapssim(players, game.dice, 1)
+    assert reference is not None
+    assert game.balances() == reference.balances

@@ -1,1 +1,1 @@
-"""Tests of consensus/."""
+"""Tests of the `consensus` package."""

@@ -1,4 +1,4 @@
-"""PROTOCOL 7 to 11: rules that few runs reach, each by itself."""
+"""Tests of consensus and beacon rules that simulations rarely reach (PROTOCOL 7 to 11)."""
 
 from dataclasses import replace as with_fields
 
@@ -29,164 +29,168 @@ from tests.consensus.simplex.harness import (
     NOTARIZE,
     NULLIFY,
     WALL_MS,
-    Made,
-    Scene,
+    BuiltBlock,
+    EngineHarness,
 )
 
-# Agreement.
+# Consensus.
 
 
-def test_a_journal_whose_final_block_fails_here_halts_the_node_at_its_start() -> None:
-    scene = Scene()
-    good = scene.block(1)
-    bad = Made(msgspec.structs.replace(good.header, state_root=bytes(32)), good.body)
-    scene.disk = [
+def test_node_halts_at_startup_if_a_stored_final_block_fails_to_execute() -> None:
+    harness = EngineHarness()
+    good = harness.make_block(1)
+    bad = BuiltBlock(msgspec.structs.replace(good.header, state_root=bytes(32)), good.body)
+    harness.disk = [
         BlockLogged(hash=bad.hash, height=1, view=1, header=bad.header_bytes, body=bad.body_bytes),
         FinalLogged(height=1, view=1, hash=bad.hash, certificate=b""),
     ]
-    scene.boot()
-    (halt,) = [effect for effect in scene.effects if isinstance(effect, Halt)]
-    assert "height 1 fails here (state root differs)" in halt.reason
-    scene.work()
-    scene.go(10_000)
-    assert scene.votes() == []
+    harness.start_engine()
+    (halt,) = [effect for effect in harness.effects if isinstance(effect, Halt)]
+    assert "height 1 is invalid on this node (state root differs)" in halt.reason
+    harness.add_action()
+    harness.advance(10_000)
+    assert harness.sent_votes() == []
 
 
-def test_an_open_block_that_memory_let_go_comes_from_the_journal() -> None:
-    scene = Scene()
-    made = [scene.block(1, names=(b"%d" % i,), time_ms=WALL_MS + i) for i in range(2)]
-    stored = {block.hash: (block.header_bytes, block.body_bytes, b"") for block in made}
+def test_non_final_block_evicted_from_memory_is_reloaded_from_the_journal() -> None:
+    harness = EngineHarness()
+    blocks = [harness.make_block(1, actions=(b"%d" % i,), time_ms=WALL_MS + i) for i in range(2)]
+    stored = {block.hash: (block.header_bytes, block.body_bytes, b"") for block in blocks}
     base = genesis(CHAIN_ID)
-    chain = Chain(Counter(base.hash), base, lambda wanted: stored.get(BlockHash(Digest(wanted))))
+    chain = Chain(
+        Counter(base.hash), base, lambda block_hash: stored.get(BlockHash(Digest(block_hash)))
+    )
     assert len(chain._open) == 0
-    found = chain.get(made[0].hash)
-    assert found is not None
-    assert found.header == made[0].header
-    assert found.logged, "the journal has it already"
-    assert chain.get(made[0].hash) is found
+    loaded = chain.get(blocks[0].hash)
+    assert loaded is not None
+    assert loaded.header == blocks[0].header
+    assert loaded.logged, "a block loaded from the journal must not be stored again"
+    assert chain.get(blocks[0].hash) is loaded
     assert chain.get(bytes(32)) is None
     for view in range(2, OPEN_BLOCKS_MAX + 2):
-        header = msgspec.structs.replace(made[1].header, view=view)
-        later = Made(header, made[1].body)
+        header = msgspec.structs.replace(blocks[1].header, view=view)
+        later = BuiltBlock(header, blocks[1].body)
         chain.add(parse_block(later.header_bytes, later.body_bytes))
-    again = chain.get(made[0].hash)
-    assert again is not found
-    assert again is not None
-    assert again.header == made[0].header
+    reloaded = chain.get(blocks[0].hash)
+    assert reloaded is not loaded
+    assert reloaded is not None
+    assert reloaded.header == blocks[0].header
 
 
-def test_questions_of_another_epoch_are_no_business_of_this_ones_engine() -> None:
-    scene = Scene()
-    scene.propose(scene.block(1))
-    scene.show(scene.certificate(NOTARIZE, 1, scene.block(1).hash))
-    scene.go()
-    ask = Status(1, 1, 9, 9, 9, bytes(32), 1, 0)
-    scene.tell(scene.others[0], FrameType.STATUS, ask)
-    scene.tell(scene.others[0], FrameType.GET_CERT, GetCert(1, 1))
-    scene.go()
-    assert scene.effects == []
-    scene.tell(scene.others[0], FrameType.STATUS, with_epoch(ask, 0))
-    scene.tell(scene.others[0], FrameType.GET_CERT, GetCert(0, 1))
-    scene.go()
-    assert len(scene.sent(FrameType.STATUS)) == 1
-    assert len(scene.sent(FrameType.CERTIFICATE)) >= 1
+def test_engine_ignores_status_and_certificate_requests_of_another_epoch() -> None:
+    harness = EngineHarness()
+    harness.receive_proposal(harness.make_block(1))
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, harness.make_block(1).hash))
+    harness.advance()
+    request = Status(1, 1, 9, 9, 9, bytes(32), 1, 0)
+    harness.receive(harness.others[0], FrameType.STATUS, request)
+    harness.receive(harness.others[0], FrameType.GET_CERT, GetCert(1, 1))
+    harness.advance()
+    assert harness.effects == []
+    harness.receive(harness.others[0], FrameType.STATUS, with_epoch(request, 0))
+    harness.receive(harness.others[0], FrameType.GET_CERT, GetCert(0, 1))
+    harness.advance()
+    assert len(harness.sent_frames(FrameType.STATUS)) == 1
+    assert len(harness.sent_frames(FrameType.CERTIFICATE)) >= 1
 
 
 def with_epoch(status: Status, epoch: int) -> Status:
     return msgspec.structs.replace(status, epoch=epoch)
 
 
-def test_a_finalization_of_the_final_block_is_checked_like_any_other() -> None:
-    scene = Scene()
-    # A snapshot's block has become final by a descendant's certificate.
-    base = Tip(5, 2, scene.block(1).hash, WALL_MS)
-    scene.boot(base, records=())
-    liar = scene.others[0]
-    good = scene.certificate(FINALIZE, 2, base.hash)
+def test_finalization_of_a_snapshots_block_is_verified_before_it_is_stored() -> None:
+    harness = EngineHarness()
+    # The snapshot's block became final through a descendant's finalization.
+    base = Tip(5, 2, harness.make_block(1).hash, WALL_MS)
+    harness.start_engine(base, records=())
+    sender = harness.others[0]
+    good = harness.make_certificate(FINALIZE, 2, base.hash)
     forged = msgspec.structs.replace(good, signatures=good.signatures[::-1])
-    scene.show(forged, by=liar)
-    scene.go()
-    assert scene.faults() == [(liar, "certificate that does not verify")]
-    scene.show(good)
-    scene.go()
-    scene.tell(liar, FrameType.GET_CERT, GetCert(0, 2))
-    scene.go()
-    ((_, data),) = scene.sent(FrameType.CERTIFICATE)
+    harness.receive_certificate(forged, sender=sender)
+    harness.advance()
+    assert harness.peer_faults() == [(sender, "invalid certificate")]
+    harness.receive_certificate(good)
+    harness.advance()
+    harness.receive(sender, FrameType.GET_CERT, GetCert(0, 2))
+    harness.advance()
+    ((_, data),) = harness.sent_frames(FrameType.CERTIFICATE)
     assert data == encode(good)
 
 
-def test_a_leader_is_believed_to_give_up_by_its_signature_alone() -> None:
-    scene = Scene(n=7)
-    leader = scene.validators.leader(1)
+def test_leaders_nullify_vote_is_rejected_if_its_signature_is_invalid() -> None:
+    harness = EngineHarness(n=7)
+    leader = harness.validators.leader(1)
     payload = encode(VotePayload(NULLIFY, 0, 1, NO_DIGEST))
-    forged = Envelope(scene.validators.kids[leader], payload, bytes(64))
-    scene.tell(leader, FrameType.VOTE, forged)
-    scene.go()
-    assert scene.votes() == []
-    assert scene.faults() == [(leader, "vote that does not verify")]
+    forged = Envelope(harness.validators.kids[leader], payload, bytes(64))
+    harness.receive(leader, FrameType.VOTE, forged)
+    harness.advance()
+    assert harness.sent_votes() == []
+    assert harness.peer_faults() == [(leader, "invalid vote signature")]
 
 
-def test_evidence_is_item_3_of_votes_that_name_a_block_where_one_belongs() -> None:
-    scene = Scene()
-    one, two = (scene.envelope(1, NOTARIZE, 1, bytes([i]) * 32) for i in (1, 2))
-    nothing = scene.envelope(1, NOTARIZE, 1, NO_DIGEST)
-    of_a_block = scene.envelope(1, NULLIFY, 1, bytes([1]) * 32)
-    final = scene.envelope(1, FINALIZE, 1, bytes([1]) * 32)
+def test_evidence_with_wrong_item_kind_or_malformed_vote_digest_is_rejected() -> None:
+    harness = EngineHarness()
+    vote_a, vote_b = (harness.sign_vote(1, NOTARIZE, 1, bytes([i]) * 32) for i in (1, 2))
+    notarize_without_digest = harness.sign_vote(1, NOTARIZE, 1, NO_DIGEST)
+    nullify_with_digest = harness.sign_vote(1, NULLIFY, 1, bytes([1]) * 32)
+    final = harness.sign_vote(1, FINALIZE, 1, bytes([1]) * 32)
 
-    def verdict(item: int, first: bytes, second: bytes) -> object:
+    def check_evidence(item: int, first: bytes, second: bytes) -> object:
         proof = encode(Evidence(item, Domain.VOTE, first, second))
-        return verify_evidence(proof, scene.validators, CHAIN_ID, 0, verify)
+        return verify_evidence(proof, harness.validators, CHAIN_ID, 0, verify)
 
-    assert not isinstance(verdict(ITEM_EVIDENCE, one, two), str)
-    assert verdict(2, one, two) == "item 2 is not evidence"
-    for first, second in ((nothing, two), (of_a_block, final)):
-        assert "names no block, every other vote one" in str(verdict(3, first, second))
+    assert not isinstance(check_evidence(ITEM_EVIDENCE, vote_a, vote_b), str)
+    assert check_evidence(2, vote_a, vote_b) == "item 2 is not evidence"
+    for first, second in ((notarize_without_digest, vote_b), (nullify_with_digest, final)):
+        assert "must have a zero digest, and other votes must name a block" in str(
+            check_evidence(3, first, second)
+        )
 
 
-# Joint dice.
+# Dice beacon.
 
 
 @pytest.mark.parametrize("reveal", [b"", b"\x80", bytes(40)])
-def test_paths_for_a_reveal_that_is_none_are_a_fault(reveal: bytes) -> None:
+def test_share_proofs_with_a_malformed_reveal_are_a_peer_fault(reveal: bytes) -> None:
     table = BeaconTable(4)
-    table.stock()
-    table.block(close=True)
+    table.deal_secrets()
+    table.add_block(close=True)
     table.deliver(0, 1, frame(FrameType.REVEAL_PATHS, RevealPaths(reveal, ())))
-    assert len(table.faults(0)) == 1
-    assert table.faults(0)[0][1].startswith("a reveal with paths is malformed")
+    assert len(table.peer_faults(0)) == 1
+    assert table.peer_faults(0)[0][1].startswith("a reveal with paths is malformed")
 
 
-def test_a_certificate_of_another_epoch_is_passed_over_and_one_of_no_dealing_a_fault() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_deal_certificate_of_another_epoch_is_ignored_but_a_malformed_one_is_reported() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     other = make_dealing(4, 1, epoch=1)
-    foreign = encode(certify(other, 4, (0, 1, 2, 3)))
+    other_epoch = encode(certify(other, 4, (0, 1, 2, 3)))
     good = certify(make_dealing(4, 1), 4, (0, 1, 2, 3))
-    senseless = encode(msgspec.structs.replace(good, deal=b"\x80"))
-    table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((foreign, encode(good)))))
-    assert table.faults(0) == []
+    malformed = encode(msgspec.structs.replace(good, deal=b"\x80"))
+    table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((other_epoch, encode(good)))))
+    assert table.peer_faults(0) == []
     assert table.nodes[0].beacon.items(table.state) == (encode(good),)
-    table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((senseless,))))
-    assert len(table.faults(0)) == 1
+    table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((malformed,))))
+    assert len(table.peer_faults(0)) == 1
 
 
-def test_a_dealing_by_a_dealer_that_does_not_exist_is_not_kept() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_dealing_with_out_of_range_dealer_index_is_not_stored() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
     dealing.header = msgspec.structs.replace(dealing.header, dealer=100)
     deal = sign_envelope(table.signers[1], Domain.DEAL, CHAIN, encode(dealing.header))
-    table.deal(dealing, 0, by=1, deal=deal)
+    table.deliver_dealing(dealing, 0, sender=1, deal=deal)
     assert (table.nodes[0].disk, table.sent) == ([], [])
 
 
-def test_the_same_dealing_under_another_signature_is_acked_and_is_no_second_one() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_same_dealing_with_a_different_signature_is_acked_and_is_not_evidence() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
-    table.deal(dealing, 0)
-    # Signers may randomize: only what is signed counts.
+    table.deliver_dealing(dealing, 0)
+    # One payload can have many valid signatures, so only the payload identifies a dealing.
     beacon = table.nodes[0].beacon
     held = beacon._held[1, 0]
     beacon._held[1, 0] = with_fields(held, deal=held.deal[:-64] + bytes(64))
-    table.deal(dealing, 0)
-    assert [(to, sender) for to, sender, _ in table.sent] == [(1, 0)] * 2
+    table.deliver_dealing(dealing, 0)
+    assert [(recipient, sender) for recipient, sender, _ in table.sent] == [(1, 0)] * 2
     assert beacon.evidence == ()
-    assert table.faults(0) == []
+    assert table.peer_faults(0) == []

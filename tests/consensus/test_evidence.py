@@ -1,4 +1,7 @@
-"""PROTOCOL 9.3: what dealers and holders sign against themselves is proven, and nothing else is."""
+"""Tests of evidence against dealers and holders in the dice beacon (PROTOCOL 9.3).
+
+Every offence must be provable, and the messages of honest nodes must never form evidence.
+"""
 
 from collections.abc import Callable
 from itertools import product
@@ -26,17 +29,17 @@ from consensus.protocol.effects import Now
 from consensus.protocol.messages import FrameType, SystemItems, VoteKind, frame, vote_payload
 from consensus.protocol.validators import ValidatorIndex
 from consensus.vss.dealing import Dealing, ack_payload
-from consensus.vss.reveal import RevealPayload, SecretName, name_secrets
+from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 from tests.consensus.beacon.harness import (
     CHAIN,
     BeaconTable,
+    assert_no_peer_faults,
     certify,
-    kinds,
+    count_frame_types,
     make_context,
     make_dealing,
     make_signers,
-    no_reports,
-    proven,
+    proven_offences,
     sign_deal,
 )
 
@@ -44,87 +47,106 @@ N = 4
 VALIDATORS = make_context(N).validators
 SIGNERS = make_signers(N)
 DEALING = make_dealing(N, 2, 5, epoch=1)
-OTHER = make_dealing(N, 2, 6, epoch=1)
+OTHER_DEALING = make_dealing(N, 2, 6, epoch=1)
 
 
-def check(proof: bytes, *, epoch: int = 1, chain: bytes = CHAIN) -> Offence | str:
+def check_evidence(proof: bytes, *, epoch: int = 1, chain: bytes = CHAIN) -> Offence | str:
     return verify_evidence(proof, VALIDATORS, chain, epoch, verify)
 
 
-def signed(signer: int, domain: Domain, payload: object) -> bytes:
+def sign_payload(signer: int, domain: Domain, payload: object) -> bytes:
     data = payload if isinstance(payload, bytes) else encode(payload)
     return sign_envelope(SIGNERS[signer], domain, CHAIN, data)
 
 
-def header(signer: int = 2, **fields: Any) -> bytes:
-    return signed(signer, Domain.DEAL, msgspec.structs.replace(DEALING.header, **fields))
+def sign_header(signer: int = 2, **fields: Any) -> bytes:
+    return sign_payload(signer, Domain.DEAL, msgspec.structs.replace(DEALING.header, **fields))
 
 
-def ack(signer: int = 3, **fields: Any) -> bytes:
-    return signed(
+def sign_ack_for(signer: int = 3, **fields: Any) -> bytes:
+    return sign_payload(
         signer, Domain.ACK, ack_payload(msgspec.structs.replace(DEALING.header, **fields))
     )
 
 
-NAMES = (
-    SecretName(2, 5, 9, DEALING.header.root),
-    SecretName(2, 6, 0, OTHER.header.root),
+SECRET_IDS = (
+    SecretId(2, 5, 9, DEALING.header.root),
+    SecretId(2, 6, 0, OTHER_DEALING.header.root),
 )
 
 
-def reveal(signer: int = 1, **fields: Any) -> bytes:
-    shares = (DEALING.shares[0][9], OTHER.shares[1][0])
-    payload = RevealPayload(1, 7, digest("block", b"close"), name_secrets(NAMES), shares)
-    return signed(signer, Domain.REVEAL, msgspec.structs.replace(payload, **fields))
+def sign_reveal(signer: int = 1, **fields: Any) -> bytes:
+    shares = (DEALING.shares[0][9], OTHER_DEALING.shares[1][0])
+    payload = RevealPayload(1, 7, digest("block", b"close"), secrets_digest(SECRET_IDS), shares)
+    return sign_payload(signer, Domain.REVEAL, msgspec.structs.replace(payload, **fields))
 
 
-def false_share(**fields: Any) -> FalseShare:
-    """Return the proof that holder 1 showed holder 0's share, changed in some fields."""
-    proof = build_false_share(reveal(), NAMES, 0, DEALING.leaves[1][9], DEALING.part(1).path(9))
+def make_false_share(**fields: Any) -> FalseShare:
+    """Return evidence that holder 1 revealed holder 0's share, with `fields` replaced."""
+    proof = build_false_share(
+        sign_reveal(), SECRET_IDS, 0, DEALING.leaves[1][9], DEALING.shares_for(1).path(9)
+    )
     return msgspec.structs.replace(decode_as(proof, FalseShare), **fields)
 
 
-TWO_ROOTS: dict[str, Any] = {"root": digest("another", b"root")}
+OTHER_ROOT: dict[str, Any] = {"root": digest("another", b"root")}
 
 
-PROOFS = [build_evidence(Domain.DEAL, header(), header(**TWO_ROOTS)), encode(false_share())]
+PROOFS = [
+    build_evidence(Domain.DEAL, sign_header(), sign_header(**OTHER_ROOT)),
+    encode(make_false_share()),
+]
 
 
-def test_two_headers_and_a_false_share_are_offences_of_their_signer() -> None:
-    assert list(map(check, PROOFS)) == [
-        Offence(offender=ValidatorIndex(2), kind=OffenceKind.TWO_DEALINGS, epoch=1, at=5),
-        Offence(offender=ValidatorIndex(1), kind=OffenceKind.FALSE_SHARE, epoch=1, at=7),
+def test_double_dealing_and_false_share_are_offences_of_their_signers() -> None:
+    assert list(map(check_evidence, PROOFS)) == [
+        Offence(offender=ValidatorIndex(2), kind=OffenceKind.TWO_DEALINGS, epoch=1, number=5),
+        Offence(offender=ValidatorIndex(1), kind=OffenceKind.FALSE_SHARE, epoch=1, number=7),
     ]
 
 
-def pair(about: int, one: bytes, other: bytes) -> bytes:
-    first, second = sorted((one, other), key=lambda half: parse_envelope(half).payload)
-    return encode(Evidence(3, about, first, second))
+def pair_as_evidence(domain: int, envelope_a: bytes, envelope_b: bytes) -> bytes:
+    first, second = sorted(
+        (envelope_a, envelope_b), key=lambda envelope: parse_envelope(envelope).payload
+    )
+    return encode(Evidence(3, domain, first, second))
 
 
-HONEST_OR_NOTHING: dict[str, Callable[[], bytes]] = {
-    "the same header twice": lambda: pair(Domain.DEAL, header(), header()),
-    "headers of two batches": lambda: pair(Domain.DEAL, header(), header(batch=6, **TWO_ROOTS)),
-    "headers of two epochs": lambda: pair(Domain.DEAL, header(), header(epoch=2, **TWO_ROOTS)),
-    "headers of two dealers": lambda: pair(Domain.DEAL, header(), header(1, **TWO_ROOTS)),
-    "a header in another's name": lambda: pair(Domain.DEAL, header(1), header(1, **TWO_ROOTS)),
+INVALID_EVIDENCE: dict[str, Callable[[], bytes]] = {
+    "the same header twice": lambda: pair_as_evidence(Domain.DEAL, sign_header(), sign_header()),
+    "headers of two batches": lambda: pair_as_evidence(
+        Domain.DEAL, sign_header(), sign_header(batch=6, **OTHER_ROOT)
+    ),
+    "headers of two epochs": lambda: pair_as_evidence(
+        Domain.DEAL, sign_header(), sign_header(epoch=2, **OTHER_ROOT)
+    ),
+    "headers by two signers": lambda: pair_as_evidence(
+        Domain.DEAL, sign_header(), sign_header(1, **OTHER_ROOT)
+    ),
+    "headers not signed by their dealer": lambda: pair_as_evidence(
+        Domain.DEAL, sign_header(1), sign_header(1, **OTHER_ROOT)
+    ),
     "headers out of order": lambda: encode(
         Evidence(
             3,
             Domain.DEAL,
             *sorted(
-                (header(), header(**TWO_ROOTS)),
+                (sign_header(), sign_header(**OTHER_ROOT)),
                 reverse=True,
                 key=lambda h: parse_envelope(h).payload,
             ),
         )
     ),
-    "an unsigned header": lambda: pair(
-        Domain.DEAL, header(), header(**TWO_ROOTS)[:-64] + bytes(64)
+    "an unsigned header": lambda: pair_as_evidence(
+        Domain.DEAL, sign_header(), sign_header(**OTHER_ROOT)[:-64] + bytes(64)
     ),
-    "acks called votes": lambda: pair(Domain.VOTE, ack(), ack(**TWO_ROOTS)),
-    "acks called reveals": lambda: pair(Domain.REVEAL, ack(), ack(**TWO_ROOTS)),
-    "votes of a stranger": lambda: pair(
+    "acks labeled as votes": lambda: pair_as_evidence(
+        Domain.VOTE, sign_ack_for(), sign_ack_for(**OTHER_ROOT)
+    ),
+    "acks labeled as reveals": lambda: pair_as_evidence(
+        Domain.REVEAL, sign_ack_for(), sign_ack_for(**OTHER_ROOT)
+    ),
+    "votes by a non-validator": lambda: pair_as_evidence(
         Domain.VOTE,
         *(
             sign_envelope(
@@ -136,182 +158,203 @@ HONEST_OR_NOTHING: dict[str, Callable[[], bytes]] = {
             for name in (b"a", b"b")
         ),
     ),
-    "a nullify vote that names a block": lambda: pair(
+    "a nullify vote that names a block": lambda: pair_as_evidence(
         Domain.VOTE,
         *(
-            signed(2, Domain.VOTE, vote_payload(kind, 1, 5, digest("block", b"")))
+            sign_payload(2, Domain.VOTE, vote_payload(kind, 1, 5, digest("block", b"")))
             for kind in (VoteKind.NULLIFY, VoteKind.FINALIZE)
         ),
     ),
-    "actions": lambda: pair(Domain.ACTION, header(), header(**TWO_ROOTS)),
-    "two acks of one batch": lambda: pair(Domain.ACK, ack(), ack(**TWO_ROOTS)),
-    "another item": lambda: encode(
+    "actions": lambda: pair_as_evidence(Domain.ACTION, sign_header(), sign_header(**OTHER_ROOT)),
+    "two acks of one batch": lambda: pair_as_evidence(
+        Domain.ACK, sign_ack_for(), sign_ack_for(**OTHER_ROOT)
+    ),
+    "equivocation with the wrong item kind": lambda: encode(
         msgspec.structs.replace(
-            decode_as(pair(Domain.DEAL, header(), header(**TWO_ROOTS)), Evidence), item=2
+            decode_as(
+                pair_as_evidence(Domain.DEAL, sign_header(), sign_header(**OTHER_ROOT)), Evidence
+            ),
+            item=2,
         )
     ),
     "a true share": lambda: encode(
-        false_share(reveal=reveal(shares=(DEALING.shares[1][9], OTHER.shares[1][0])))
+        make_false_share(
+            reveal=sign_reveal(shares=(DEALING.shares[1][9], OTHER_DEALING.shares[1][0]))
+        )
     ),
-    "no share": lambda: encode(false_share(reveal=reveal(shares=(b"", b"")))),
-    "an unsigned reveal": lambda: encode(false_share(reveal=reveal()[:-64] + bytes(64))),
-    "a reveal of a stranger": lambda: encode(
-        false_share(
+    "no share": lambda: encode(make_false_share(reveal=sign_reveal(shares=(b"", b"")))),
+    "an unsigned reveal": lambda: encode(make_false_share(reveal=sign_reveal()[:-64] + bytes(64))),
+    "a reveal by a non-validator": lambda: encode(
+        make_false_share(
             reveal=sign_envelope(
-                make_signers(9)[0], Domain.REVEAL, CHAIN, parse_envelope(reveal()).payload
+                make_signers(9)[0], Domain.REVEAL, CHAIN, parse_envelope(sign_reveal()).payload
             )
         )
     ),
-    "a reveal called an ack": lambda: encode(
-        false_share(reveal=signed(1, Domain.ACK, parse_envelope(reveal()).payload))
+    "a reveal signed as an ack": lambda: encode(
+        make_false_share(reveal=sign_payload(1, Domain.ACK, parse_envelope(sign_reveal()).payload))
     ),
     "another holder's leaf": lambda: encode(
-        false_share(leaf=DEALING.leaves[0][9], path=DEALING.part(0).path(9))
+        make_false_share(leaf=DEALING.leaves[0][9], path=DEALING.shares_for(0).path(9))
     ),
     "another secret's leaf": lambda: encode(
-        false_share(leaf=DEALING.leaves[1][8], path=DEALING.part(1).path(8))
+        make_false_share(leaf=DEALING.leaves[1][8], path=DEALING.shares_for(1).path(8))
     ),
-    "another secret of the roll": lambda: encode(false_share(at=1)),
-    "a secret that there is not": lambda: encode(false_share(at=2)),
-    "secrets that it did not sign": lambda: encode(
-        false_share(secrets=(msgspec.structs.replace(NAMES[0], index=8), NAMES[1]))
+    "another secret of the roll": lambda: encode(make_false_share(position=1)),
+    "a secret position out of range": lambda: encode(make_false_share(position=2)),
+    "secret ids that the holder did not sign": lambda: encode(
+        make_false_share(secrets=(msgspec.structs.replace(SECRET_IDS[0], index=8), SECRET_IDS[1]))
     ),
     "fewer secrets than shares": lambda: encode(
-        false_share(secrets=NAMES[:1], reveal=reveal(secrets=name_secrets(NAMES[:1])))
+        make_false_share(
+            secrets=SECRET_IDS[:1], reveal=sign_reveal(secrets=secrets_digest(SECRET_IDS[:1]))
+        )
     ),
-    "no path": lambda: encode(false_share(path=())),
-    "a longer path": lambda: encode(false_share(path=(*DEALING.part(1).path(9), bytes(32)))),
-    "a reveal of another epoch": lambda: encode(false_share(reveal=reveal(epoch=2))),
-    "another false item": lambda: encode(false_share(item=1)),
-    "nothing": lambda: b"",
+    "no path": lambda: encode(make_false_share(path=())),
+    "a longer path": lambda: encode(
+        make_false_share(path=(*DEALING.shares_for(1).path(9), bytes(32)))
+    ),
+    "a reveal of another epoch": lambda: encode(make_false_share(reveal=sign_reveal(epoch=2))),
+    "a false share with the wrong item kind": lambda: encode(make_false_share(item=1)),
+    "empty input": lambda: b"",
 }
 
 
-@pytest.mark.parametrize("what", HONEST_OR_NOTHING)
-def test_what_an_honest_node_may_sign_or_did_not_sign_proves_nothing(what: str) -> None:
-    assert isinstance(check(HONEST_OR_NOTHING[what]()), str)
+@pytest.mark.parametrize("case", INVALID_EVIDENCE)
+def test_honest_forged_or_mismatched_messages_are_not_valid_evidence(case: str) -> None:
+    assert isinstance(check_evidence(INVALID_EVIDENCE[case]()), str)
 
 
-def test_what_is_about_no_statement_is_of_no_epoch() -> None:
-    assert isinstance(epoch_of(HONEST_OR_NOTHING["actions"]()), str)
+def test_epoch_of_returns_an_error_for_evidence_in_an_unsupported_domain() -> None:
+    assert isinstance(epoch_of(INVALID_EVIDENCE["actions"]()), str)
 
 
 @pytest.mark.parametrize("proof", PROOFS)
-def test_a_proof_is_of_one_chain_epoch_and_set_of_voters(proof: bytes) -> None:
+def test_evidence_is_valid_only_for_its_chain_and_epoch(proof: bytes) -> None:
     assert is_evidence(proof)
     assert epoch_of(proof) == 1
-    assert not isinstance(check(proof), str)
-    assert isinstance(check(proof, epoch=0), str)
-    assert isinstance(check(proof, chain=digest("chain", b"another")), str)
-    strangers = make_context(7).validators
-    known = [kid for kid in strangers.kids if kid in VALIDATORS.kids]
-    if not known:
-        assert isinstance(verify_evidence(proof, strangers, CHAIN, 1, verify), str)
+    assert not isinstance(check_evidence(proof), str)
+    assert isinstance(check_evidence(proof, epoch=0), str)
+    assert isinstance(check_evidence(proof, chain=digest("chain", b"another")), str)
+    other_validators = make_context(7).validators
+    common_kids = [kid for kid in other_validators.kids if kid in VALIDATORS.kids]
+    if not common_kids:
+        assert isinstance(verify_evidence(proof, other_validators, CHAIN, 1, verify), str)
 
 
+@pytest.mark.slow
 @given(data=st.data())
 @settings(max_examples=150)
-def test_a_proof_with_any_changed_bit_proves_nothing(data: st.DataObject) -> None:
+def test_evidence_with_any_flipped_bit_is_invalid(data: st.DataObject) -> None:
     proof = data.draw(st.sampled_from(PROOFS))
-    at, bit = data.draw(st.integers(0, len(proof) - 1)), data.draw(st.integers(0, 7))
-    spoiled = proof[:at] + bytes((proof[at] ^ 1 << bit,)) + proof[at + 1 :]
-    assert isinstance(check(spoiled), str)
+    offset, bit = data.draw(st.integers(0, len(proof) - 1)), data.draw(st.integers(0, 7))
+    corrupted = proof[:offset] + bytes((proof[offset] ^ 1 << bit,)) + proof[offset + 1 :]
+    assert isinstance(check_evidence(corrupted), str)
 
 
-# A framer has everything that honest nodes ever signed.
+# Framing attacks, by an attacker that has every message that honest nodes have signed.
 
 
-def statements(table: BeaconTable) -> dict[Domain, list[bytes]]:
-    """Return every deal header, ack and reveal that a table's nodes sent, each once."""
-    said: dict[Domain, dict[bytes, None]] = {Domain.DEAL: {}, Domain.ACK: {}, Domain.REVEAL: {}}
+def sent_envelopes(table: BeaconTable) -> dict[Domain, list[bytes]]:
+    """Return the distinct deal headers, acks and reveals that the nodes sent, by domain."""
+    by_domain: dict[Domain, dict[bytes, None]] = {
+        Domain.DEAL: {},
+        Domain.ACK: {},
+        Domain.REVEAL: {},
+    }
     for _, _, data in table.sent:
         match FrameType(data[0]):
             case FrameType.DEAL:
                 envelope = decode_as(data[1:], tuple[bytes, bytes, bytes])[0]
-                said[Domain.DEAL][envelope] = None
+                by_domain[Domain.DEAL][envelope] = None
             case FrameType.ACK | FrameType.REVEAL:
-                said[Domain(data[0])][data[1:]] = None
+                by_domain[Domain(data[0])][data[1:]] = None
             case _:
                 pass
-    return {domain: list(envelopes) for domain, envelopes in said.items()}
+    return {domain: list(envelopes) for domain, envelopes in by_domain.items()}
 
 
-def test_no_two_things_that_honest_nodes_sign_over_all_their_lives_exclude_each_other() -> None:
+@pytest.mark.slow
+def test_no_pair_of_honest_messages_is_evidence_even_across_restarts() -> None:
     table = BeaconTable(N, seed=3, jitter_ms=200)
-    lost = iter(range(10**9))
-    table.spoil = lambda _to, _sender, data: () if next(lost) % 5 == 0 else (data, data)
+    frame_counter = iter(range(10**9))
+    table.frame_filter = lambda _recipient, _sender, data: (
+        () if next(frame_counter) % 5 == 0 else (data, data)
+    )
     for round_ in range(12):
         table.run(300)
-        table.block(close=table.state.can_close())
+        table.add_block(close=table.state.can_close())
         table.crash(round_ % N)
         table.run(50)
         table.restart(round_ % N)
     for _ in range(3):
         table.run(4_000)
-        table.block(close=table.state.can_close())
+        table.add_block(close=table.state.can_close())
     assert table.settled
-    said = statements(table)
-    assert all(len(envelopes) >= N for envelopes in said.values()), kinds(table.sent)
-    everything = [envelope for envelopes in said.values() for envelope in envelopes]
-    for one, other in product(everything, repeat=2):
-        for about in (Domain.VOTE, Domain.DEAL, Domain.ACK):
-            assert isinstance(check_pair(about, one, other), str)
+    by_domain = sent_envelopes(table)
+    assert all(len(envelopes) >= N for envelopes in by_domain.values()), count_frame_types(
+        table.sent
+    )
+    all_envelopes = [envelope for envelopes in by_domain.values() for envelope in envelopes]
+    for envelope_a, envelope_b in product(all_envelopes, repeat=2):
+        for domain in (Domain.VOTE, Domain.DEAL, Domain.ACK):
+            assert isinstance(check_pair(domain, envelope_a, envelope_b), str)
     for node in range(N):
         assert table.nodes[node].beacon.evidence == ()
-    no_reports(table)
+    assert_no_peer_faults(table)
 
 
-def check_pair(about: Domain, one: bytes, other: bytes) -> Offence | str:
-    proof = encode(Evidence(3, about, one, other))
+def check_pair(domain: Domain, envelope_a: bytes, envelope_b: bytes) -> Offence | str:
+    proof = encode(Evidence(3, domain, envelope_a, envelope_b))
     return verify_evidence(proof, VALIDATORS, CHAIN, 0, verify)
 
 
-def test_no_honest_reveal_is_false_beside_whatever_was_dealt() -> None:
+def test_honest_reveal_cannot_be_proven_false_with_any_dealt_commitment() -> None:
     table = BeaconTable(N)
-    table.stock()
+    table.deal_secrets()
     for _ in range(3):
         table.roll()
-    reveals = statements(table)[Domain.REVEAL]
+    reveals = sent_envelopes(table)[Domain.REVEAL]
     assert len(reveals) == 3 * N
-    pending_names = [
+    ids_by_roll = [
         tuple(
-            SecretName(d, 0, index, table.nodes[0].beacon._held[d, 0].shares.header.root)
+            SecretId(d, 0, index, table.nodes[0].beacon._held[d, 0].shares.header.root)
             for d in range(N)
         )
         for index in range(3)
     ]
-    tried = 0
-    for envelope, names, at, holder in product(reveals, pending_names, range(N), range(N)):
-        held = table.nodes[holder].beacon._held[names[at].dealer, 0].shares
+    attempts = 0
+    for envelope, secret_ids, position, holder in product(reveals, ids_by_roll, range(N), range(N)):
+        held_shares = table.nodes[holder].beacon._held[secret_ids[position].dealer, 0].shares
         for index in range(4):
-            leaf = table.context.leaf_scheme(names[at].dealer, 0).leaf(
-                index, holder, held.shares[index]
+            leaf = table.context.leaf_scheme(secret_ids[position].dealer, 0).leaf(
+                index, holder, held_shares.shares[index]
             )
-            proof = build_false_share(envelope, names, at, leaf, held.path(index))
+            proof = build_false_share(envelope, secret_ids, position, leaf, held_shares.path(index))
             assert isinstance(verify_evidence(proof, VALIDATORS, CHAIN, 0, verify), str)
-            tried += 1
-    assert tried == 3 * N * 3 * N * N * 4
+            attempts += 1
+    assert attempts == 3 * N * 3 * N * N * 4
 
 
-# Who notices.
+# Detecting offences.
 
 
-def deal_to(table: BeaconTable, to: int, dealer: int, **fields: Any) -> None:
-    """Let the `dealer`, whose machine is down, show a holder another header of its batch 0."""
+def deal_to(table: BeaconTable, recipient: int, dealer: int, **fields: Any) -> None:
+    """Deliver a dealing for the dealer's batch 0, with header `fields` replaced, to a holder."""
     dealing = make_dealing(table.n, dealer)
     dealing.header = msgspec.structs.replace(dealing.header, **fields)
-    table.deal(dealing, to)
+    table.deliver_dealing(dealing, recipient)
 
 
-def test_a_second_header_is_noticed_though_the_box_of_neither_opens() -> None:
+def test_double_dealing_is_detected_even_if_neither_dealing_has_valid_shares() -> None:
     table = BeaconTable(N)
     table.crash(2)
     for root in (bytes(32), bytes([1]) * 32):
         deal_to(table, 0, 2, root=root)
-    assert proven(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
+    assert proven_offences(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
 
 
-def test_a_second_header_is_noticed_in_a_certificate_and_in_a_block() -> None:
+def test_double_dealing_is_detected_in_a_deal_certificate_and_in_a_block() -> None:
     table = BeaconTable(N)
     for node in (2, 3):
         table.crash(node)
@@ -321,81 +364,83 @@ def test_a_second_header_is_noticed_in_a_certificate_and_in_a_block() -> None:
     other.header = msgspec.structs.replace(other.header, root=digest("another", b"root"))
     certificate = encode(certify(other, N, (0, 1, 2, 3)))
     table.deliver(0, 1, frame(FrameType.SYSTEM_ITEMS, SystemItems((certificate,))))
-    assert proven(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
-    no_reports(table)
+    assert proven_offences(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
+    assert_no_peer_faults(table)
     state = table.state.fork()
     assert state.add_certificate(certificate) is None
     table.nodes[1].beacon.finalized(
-        state, table.now, block=bytes(32), wanted=True, items=(certificate,)
+        state, table.now, block=bytes(32), needed=True, items=(certificate,)
     )
-    assert proven(table, 1) == [(2, OffenceKind.TWO_DEALINGS)]
+    assert proven_offences(table, 1) == [(2, OffenceKind.TWO_DEALINGS)]
 
 
-def test_a_second_header_is_noticed_though_the_first_is_on_the_chain() -> None:
+def test_double_dealing_is_detected_after_the_first_dealing_is_on_the_chain() -> None:
     table = BeaconTable(N)
-    table.stock()
+    table.deal_secrets()
     deal_to(table, 0, 2, root=bytes(32))
-    assert proven(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
+    assert proven_offences(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
 
 
 @pytest.mark.parametrize("share", [bytes(32), b"\xff" * 32, bytes(31)])
-def test_a_false_share_is_proven_though_the_roll_is_open_or_it_is_no_share_at_all(
+def test_false_or_malformed_share_becomes_evidence_even_after_reconstruction(
     share: bytes,
 ) -> None:
     table = BeaconTable(N)
-    table.stock()
-    table.spoil = lambda _to, sender, data: () if sender == 3 else (data,)
-    table.block(close=True)
+    table.deal_secrets()
+    table.frame_filter = lambda _recipient, sender, data: () if sender == 3 else (data,)
+    table.add_block(close=True)
     table.run(100)
     beacon = table.nodes[0].beacon
     assert beacon.items(table.state)
-    table.deliver(0, 3, frame(FrameType.REVEAL, table.reveal_of(3, shares=(share,) * N)))
-    assert proven(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
+    table.deliver(0, 3, frame(FrameType.REVEAL, table.make_reveal(3, shares=(share,) * N)))
+    assert proven_offences(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
 
 
-def test_a_false_share_that_came_before_its_close_is_proven_when_it_is_final() -> None:
+def test_early_false_share_becomes_evidence_once_the_closing_block_is_final() -> None:
     table = BeaconTable(N)
-    table.stock()
-    table.block(close=True)
-    late = table.reveal_of(3, shares=(bytes(32),) * N)
+    table.deal_secrets()
+    table.add_block(close=True)
+    early_reveal = table.make_reveal(3, shares=(bytes(32),) * N)
     table = BeaconTable(N)
-    table.stock()
-    table.deliver(0, 3, frame(FrameType.REVEAL, late))
-    table.spoil = lambda _to, sender, data: () if sender == 3 else (data,)
-    table.block(close=True)
+    table.deal_secrets()
+    table.deliver(0, 3, frame(FrameType.REVEAL, early_reveal))
+    table.frame_filter = lambda _recipient, sender, data: () if sender == 3 else (data,)
+    table.add_block(close=True)
     table.run(5_000)
-    assert proven(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
+    assert proven_offences(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
 
 
-def test_a_false_share_is_proven_though_a_block_opens_the_roll_before_this_node_can() -> None:
+def test_false_share_becomes_evidence_when_a_block_settles_the_roll_first() -> None:
     table = BeaconTable(N)
-    table.stock()
-    table.spoil = lambda to, sender, data: () if 3 in {to, sender} or to == 0 else (data,)
-    table.block(close=True)
-    table.deliver(0, 3, frame(FrameType.REVEAL, table.reveal_of(3, shares=(bytes(32),) * N)))
+    table.deal_secrets()
+    table.frame_filter = lambda recipient, sender, data: (
+        () if 3 in {recipient, sender} or recipient == 0 else (data,)
+    )
+    table.add_block(close=True)
+    table.deliver(0, 3, frame(FrameType.REVEAL, table.make_reveal(3, shares=(bytes(32),) * N)))
     table.run(100)
     beacon = table.nodes[0].beacon
-    assert not beacon.items(table.state)  # it has its own share and a false one
+    assert not beacon.items(table.state)  # node 0 has only its own share and a false one
     [item] = table.nodes[1].beacon.items(table.state)
     state = BeaconState.from_leaves(beacon._context, table.state.leaves())
     state.bind(table.hash)
     assert not isinstance(state.settle(item), str)
-    beacon.finalized(state, table.now, block=bytes(32), wanted=False, items=(item,))
-    assert proven(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
+    beacon.finalized(state, table.now, block=bytes(32), needed=False, items=(item,))
+    assert proven_offences(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
 
 
-def test_who_was_dealt_something_else_than_the_chain_holds_shows_none_of_it() -> None:
+def test_holder_reveals_no_share_of_a_dealing_that_differs_from_the_certified_one() -> None:
     table = BeaconTable(N)
     table.crash(2)
     deal_to(table, 0, 2)
     other = make_dealing(N, 2, batch=0, epoch=0)
-    twin = type(other)(CHAIN, 0, 2, 0, t=3, n=N, entropy=digest("entropy", b"twin"))
+    certified = type(other)(CHAIN, 0, 2, 0, t=3, n=N, entropy=digest("entropy", b"twin"))
     for holder in (1, 3):
-        table.deal(twin, holder)
+        table.deliver_dealing(certified, holder)
     state = table.state.fork()
-    assert state.add_certificate(encode(certify(twin, N, (1, 2, 3), (0,)))) is None
-    table.adopt(state)
-    table.stock()
+    assert state.add_certificate(encode(certify(certified, N, (1, 2, 3), (0,)))) is None
+    table.finalize_state(state)
+    table.deal_secrets()
     settled = table.roll(5_000)
     assert settled is not None
     assert settled.faulty == ()
@@ -403,86 +448,89 @@ def test_who_was_dealt_something_else_than_the_chain_holds_shows_none_of_it() ->
     shares = decode_as(parse_envelope(reveal_0[1:]).payload, RevealPayload).shares
     assert [bool(share) for share in shares] == [True, True, False, True]
     for node in (0, 1, 3):
-        assert {offender for offender, _ in proven(table, node)} <= {2}
-        assert {report.peer for report in table.nodes[node].reports} <= {2}
+        assert {offender for offender, _ in proven_offences(table, node)} <= {2}
+        assert {report.peer for report in table.nodes[node].fault_reports} <= {2}
 
 
-def test_a_late_ack_with_a_key_of_the_epoch_before_is_nobodys_fault() -> None:
+def test_ack_of_another_epoch_with_an_unknown_key_is_not_a_peer_fault() -> None:
     table = BeaconTable(N)
     table.run(10)
     current = table.nodes[0].beacon._dealer.current
     assert current is not None
     late = ack_payload(msgspec.structs.replace(current[0], epoch=1))
     old_key = next(key for key in make_signers(7) if key.public_key not in VALIDATORS.keys)
-    said = sign_envelope(old_key, Domain.ACK, CHAIN, late)
-    table.deliver(0, 3, frame(FrameType.ACK, said))
-    no_reports(table)
+    late_ack = sign_envelope(old_key, Domain.ACK, CHAIN, late)
+    table.deliver(0, 3, frame(FrameType.ACK, late_ack))
+    assert_no_peer_faults(table)
 
 
-def test_a_holder_set_back_between_two_dealings_of_a_liar_is_not_blamed_for_its_acks() -> None:
-    """It has no way to know of the first one; the dealer alone signed what nobody may."""
-    table = BeaconTable(N, wanted=False)
+def test_rolled_back_holder_is_not_blamed_for_acking_two_conflicting_dealings() -> None:
+    """The rolled-back holder cannot detect the first dealing. Only the dealer equivocated."""
+    table = BeaconTable(N, needs_secrets=False)
     table.crash(2)
     acks, headers = [], []
     for entropy in (digest("entropy", b"first"), digest("entropy", b"second")):
         dealing = Dealing(CHAIN, 0, 2, 0, t=3, n=N, entropy=entropy)
         headers.append(sign_deal(dealing, N))
         table.sent.clear()
-        table.deal(dealing, 1)
-        [(_, _, said)] = table.sent
-        acks.append(said[1:])
+        table.deliver_dealing(dealing, 1)
+        [(_, _, ack_frame)] = table.sent
+        acks.append(ack_frame[1:])
         table.nodes[1].disk.clear()
         table.restart(1)
     assert parse_envelope(acks[0]).payload != parse_envelope(acks[1]).payload
-    assert isinstance(check(pair(Domain.ACK, *acks), epoch=0), str)
-    blamed = check(build_evidence(Domain.DEAL, *headers), epoch=0)
-    assert blamed == Offence(
-        offender=ValidatorIndex(2), kind=OffenceKind.TWO_DEALINGS, epoch=0, at=0
+    assert isinstance(check_evidence(pair_as_evidence(Domain.ACK, *acks), epoch=0), str)
+    offence = check_evidence(build_evidence(Domain.DEAL, *headers), epoch=0)
+    assert offence == Offence(
+        offender=ValidatorIndex(2), kind=OffenceKind.TWO_DEALINGS, epoch=0, number=0
     )
 
 
-def forgetful(table: BeaconTable, node: int, *, disk: bool) -> None:
-    """Restart a node that knows that it may have forgotten something."""
-    table.nodes[node].beacon = table.machine(node, table.nodes[node].disk if disk else ())
-    table.nodes[node].beacon.remember(Now(0, 0), everything=False)
+def restart_with_incomplete_journal(table: BeaconTable, node: int, *, keeps_records: bool) -> None:
+    """Restart a node, with or without its records, and mark its journal as incomplete."""
+    table.nodes[node].beacon = table.make_beacon(
+        node, table.nodes[node].disk if keeps_records else ()
+    )
+    table.nodes[node].beacon.set_journal_complete(Now(0, 0), complete=False)
     table.sent.clear()
-    table.finalize_at(node)
+    table.notify_final(node)
 
 
-@pytest.mark.parametrize("disk", [True, False])
-def test_who_may_have_forgotten_what_it_published_deals_nothing(disk: bool) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("keeps_records", [True, False])
+def test_node_with_incomplete_journal_starts_no_dealing(keeps_records: bool) -> None:
     table = BeaconTable(N)
-    table.stock()
-    forgetful(table, 1, disk=disk)
+    table.deal_secrets()
+    restart_with_incomplete_journal(table, 1, keeps_records=keeps_records)
     for _ in range(40):
         table.roll()
-    said = kinds([sent for sent in table.sent if sent[1] == 1])
-    assert (said["REVEAL"] > 40) == disk
-    assert not said["DEAL"]
+    frame_counts = count_frame_types([sent for sent in table.sent if sent[1] == 1])
+    assert (frame_counts["REVEAL"] > 40) == keeps_records
+    assert not frame_counts["DEAL"]
 
 
-def test_who_may_have_forgotten_something_does_not_go_on_with_a_dealing() -> None:
-    table = BeaconTable(N, spoil=lambda _to, _sender, _data: ())
+def test_node_restarted_with_incomplete_journal_does_not_resume_its_dealing() -> None:
+    table = BeaconTable(N, frame_filter=lambda _recipient, _sender, _data: ())
     table.run(10)
-    forgetful(table, 1, disk=True)
-    table.spoil = lambda _to, _sender, data: (data,)
+    restart_with_incomplete_journal(table, 1, keeps_records=True)
+    table.frame_filter = lambda _recipient, _sender, data: (data,)
     table.run(5_000)
-    said = kinds([sent for sent in table.sent if sent[1] == 1])
-    assert not said["DEAL"]
+    frame_counts = count_frame_types([sent for sent in table.sent if sent[1] == 1])
+    assert not frame_counts["DEAL"]
 
 
-def test_who_learns_that_it_may_have_forgotten_something_says_no_more_of_its_dealing() -> None:
-    table = BeaconTable(N, spoil=lambda _to, _sender, _data: ())
+def test_dealer_pauses_its_dealing_while_its_journal_is_marked_incomplete() -> None:
+    table = BeaconTable(N, frame_filter=lambda _recipient, _sender, _data: ())
     table.run(10)
     beacon = table.nodes[1].beacon
     assert beacon._dealer.current is not None
-    beacon.remember(table.now, everything=False)
+    beacon.set_journal_complete(table.now, complete=False)
     table.sent.clear()
-    table.spoil = lambda _to, _sender, data: (data,)
+    table.frame_filter = lambda _recipient, _sender, data: (data,)
     table.run(5_000)
-    said = kinds([sent for sent in table.sent if sent[1] == 1])
-    assert not said["DEAL"]
-    beacon.remember(table.now, everything=True)
-    table.perform(1)
+    frame_counts = count_frame_types([sent for sent in table.sent if sent[1] == 1])
+    assert not frame_counts["DEAL"]
+    beacon.set_journal_complete(table.now, complete=True)
+    table.perform_effects(1)
     table.run(5_000)
-    assert kinds([sent for sent in table.sent if sent[1] == 1])["DEAL"]
+    assert count_frame_types([sent for sent in table.sent if sent[1] == 1])["DEAL"]

@@ -1,6 +1,7 @@
-"""Faults that shipped in other systems of this family and that no test of a rule catches by itself.
+"""Regression tests for bugs that shipped in other BFT systems.
 
-The names say what went wrong there; `docs/testing.md` lists them all, with where they shipped.
+No test of a single protocol rule would catch these bugs. `docs/testing.md` lists all such bugs and
+the systems that had them.
 """
 
 from consensus.beacon.block_items import BeaconContext
@@ -8,38 +9,44 @@ from consensus.beacon.state import BeaconState
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
 from consensus.protocol.messages import FrameType
-from tests.consensus.simplex.harness import CHAIN_ID, DELTA_MS, NULLIFY, Scene
+from tests.consensus.simplex.harness import CHAIN_ID, DELTA_MS, NULLIFY, EngineHarness
 
 
-def test_one_high_certificate_makes_a_node_ask_for_everything_below_it() -> None:
-    # ava-labs #558 to #562.
-    scene = Scene()
-    scene.show(scene.certificate(NULLIFY, 50_000))
-    scene.go(4 * DELTA_MS)
-    assert scene.engine.view == 50_001
-    assert len(scene.sent(FrameType.GET_CERT)) + len(scene.sent(FrameType.GET_BLOCKS)) <= 4
+def test_certificate_for_a_distant_view_causes_only_a_few_requests() -> None:
+    # ava-labs #558 to #562: one high certificate made a node request everything below it.
+    harness = EngineHarness()
+    harness.receive_certificate(harness.make_certificate(NULLIFY, 50_000))
+    harness.advance(4 * DELTA_MS)
+    assert harness.engine.view == 50_001
+    assert (
+        len(harness.sent_frames(FrameType.GET_CERT))
+        + len(harness.sent_frames(FrameType.GET_BLOCKS))
+        <= 4
+    )
 
 
-def test_a_proposer_whose_own_check_would_refuse_its_block() -> None:
-    # CometBFT #5204: the proposer reads its block as everybody else will.
-    scene = Scene(leads=3)
-    scene.work()
+def test_leaders_own_proposal_passes_validation_at_another_node() -> None:
+    # CometBFT #5204: a proposer built a block that its own validation would reject.
+    harness = EngineHarness(leads_view=3)
+    harness.add_action()
     for view in (1, 2):
-        scene.show(scene.certificate(NULLIFY, view))
-    scene.go()
-    [(header, body)] = scene.proposals()
-    reader = Scene()
-    assert reader.engine._check_proposal(header, body) == ""
+        harness.receive_certificate(harness.make_certificate(NULLIFY, view))
+    harness.advance()
+    [(header, body)] = harness.sent_proposals()
+    other_node = EngineHarness()
+    assert other_node.engine._check_proposal(header, body) == ""
 
 
-def test_a_verdict_on_dice_that_only_memory_holds() -> None:
-    # Sui #26856, iota #12867: whether a dealer shared a secret is part of the state root.
-    scene = Scene()
-    context = BeaconContext(CHAIN_ID, 0, scene.validators, verify)
+def test_dealers_faulty_flag_is_part_of_the_state_root() -> None:
+    # Sui #26856, iota #12867: a beacon result was kept only in memory.
+    harness = EngineHarness()
+    context = BeaconContext(CHAIN_ID, 0, harness.validators, verify)
     state = BeaconState.genesis(context)
     first, *others = state.leaves()
-    next_batch, _, dealt = decode_as(first, tuple[int, int, tuple[bytes, ...]])
-    caught = BeaconState.from_leaves(context, (encode((next_batch, 1, dealt)), *others))
-    assert caught.is_faulty(0)
+    next_batch, _, dealings = decode_as(first, tuple[int, int, tuple[bytes, ...]])
+    with_faulty_dealer = BeaconState.from_leaves(
+        context, (encode((next_batch, 1, dealings)), *others)
+    )
+    assert with_faulty_dealer.is_faulty(0)
     assert not state.is_faulty(0)
-    assert caught.root() != state.root()
+    assert with_faulty_dealer.root() != state.root()

@@ -1,4 +1,4 @@
-"""PROTOCOL 10: real nodes, sockets and files: who was away for long fetches the state and votes on."""
+"""State sync with real sockets and files: a lagging node catches up and votes (PROTOCOL 10)."""
 
 from pathlib import Path
 
@@ -15,27 +15,27 @@ from node.replica import replica as replica_module, state_sync
 from node.runtime.control_socket import ControlClient, open_control
 from node.runtime.inspection import open_store, read_node_summary
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import begin_table, serve_node
+from node.runtime.startup import serve_node, store_new_table
 from node.storage.config import DataDir
 from node.storage.table_file import rules_of
 from node.views.table import TableView
-from tests.node.tables import HERE, make_table
+from tests.node.tables import LOOPBACK_CONFIG, make_table
 
 ROOT = Path(__file__).parent.parent.parent
-BEHIND, SNAPSHOT = 24, 12
+LAG_BLOCKS, SNAPSHOT_INTERVAL = 24, 12
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 DOWN = TakeDown(0, CrapsBet.PASS, 0)
 
 
 class RestartableNode:
-    """A node in this process that may stop and come back."""
+    """A node that runs in the test process. Cancel `scope` to stop it; call `run` to restart it."""
 
-    def __init__(self, root: Path, at: int) -> None:
+    def __init__(self, root: Path, index: int) -> None:
         self.table, keys, _ = SEATING
-        self.keys = keys[at]
-        self.folder = DataDir(root / str(at))
-        self.folder.root.mkdir()
-        begin_table(self.folder, self.table)
+        self.keys = keys[index]
+        self.data_dir = DataDir(root / str(index))
+        self.data_dir.root.mkdir()
+        store_new_table(self.data_dir, self.table)
         self.scope = trio.CancelScope()
 
     async def run(
@@ -43,10 +43,10 @@ class RestartableNode:
     ) -> None:
         self.scope = trio.CancelScope()
         with self.scope:
-            await serve_node(self.folder, self.table, self.keys, HERE, task_status)
+            await serve_node(self.data_dir, self.table, self.keys, LOOPBACK_CONFIG, task_status)
 
     async def client(self) -> ControlClient:
-        return await open_control(self.folder.root)
+        return await open_control(self.data_dir.root)
 
     async def view(self) -> TableView:
         async with await self.client() as client:
@@ -57,7 +57,7 @@ SEATING = make_table(4, params=encode_params(GameParams(betting_min_ms=0)))
 
 
 async def fill_blocks(node: RestartableNode, count: int) -> None:
-    """Make so many more blocks final, one operation each."""
+    """Finalize `count` more blocks by submitting one operation for each."""
     async with await node.client() as client:
         for number in range(count):
             (answer,) = await client.submit((DOWN if number % 2 else PASS,))
@@ -65,50 +65,51 @@ async def fill_blocks(node: RestartableNode, count: int) -> None:
 
 
 async def play(node: RestartableNode) -> None:
-    """Let a bot play at a node for as long as it runs."""
+    """Run a pass-line bot on a node until cancelled."""
     rules = rules_of(node.table)
     strategy = STRATEGIES[CRAPS]["pass"].make(rules, 0)
     async with await node.client() as client:
-        await Bot(client, strategy, rules, pace_seconds=60, patience_seconds=60).run(None)
+        await Bot(client, strategy, rules, pace_seconds=60, ready_timeout_seconds=60).run(None)
 
 
 async def at_height(node: RestartableNode, height: int) -> None:
     async with await node.client() as client:
-        await client.see(lambda view: view.height >= height)
+        await client.wait_for_view(lambda view: view.height >= height)
 
 
 @pytest.mark.slow
-async def test_a_node_that_was_away_for_long_leaps_to_the_state_and_its_vote_counts_again(
+async def test_node_that_missed_many_blocks_catches_up_by_state_sync_and_votes_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(state_sync, "BEHIND_BLOCKS", BEHIND)
-    monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT)
-    nodes = [RestartableNode(tmp_path, at) for at in range(4)]
-    late = nodes[3]
+    monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", LAG_BLOCKS)
+    monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT_INTERVAL)
+    nodes = [RestartableNode(tmp_path, index) for index in range(4)]
+    lagging = nodes[3]
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 await nursery.start(node.run)
             async with await nodes[0].client() as client:
                 await client.submit((CreateSession(1), Sit(0)))
-            await at_height(late, 1)
-            height = (await late.view()).height
-            late.scope.cancel()
-            await fill_blocks(nodes[0], 4 * BEHIND)
-            await nursery.start(late.run)
-            # What its bot asks for now gets no answer: the state that is fetched holds none.
-            nursery.start_soon(play, late)
-            await at_height(late, height + 3 * BEHIND)
-            nodes[1].scope.cancel()  # from now on the late one's vote is needed
+            await at_height(lagging, 1)
+            height = (await lagging.view()).height
+            lagging.scope.cancel()
+            await fill_blocks(nodes[0], 4 * LAG_BLOCKS)
+            await nursery.start(lagging.run)
+            # The bot's pending operations get no receipt, because the synced state contains none.
+            nursery.start_soon(play, lagging)
+            await at_height(lagging, height + 3 * LAG_BLOCKS)
+            nodes[1].scope.cancel()  # the quorum now needs the lagging node's vote
             await fill_blocks(nodes[0], 4)
-            await at_height(late, (await nodes[0].view()).height)
-            ours, theirs = await late.view(), await nodes[0].view()
-            while ours.height != theirs.height:  # a block came between the two questions
-                await at_height(late, theirs.height)
-                ours, theirs = await late.view(), await nodes[0].view()
-            assert ours.state_root == theirs.state_root
+            await at_height(lagging, (await nodes[0].view()).height)
+            lagging_view, reference_view = await lagging.view(), await nodes[0].view()
+            # A block may be finalized between the two queries.
+            while lagging_view.height != reference_view.height:
+                await at_height(lagging, reference_view.height)
+                lagging_view, reference_view = await lagging.view(), await nodes[0].view()
+            assert lagging_view.state_root == reference_view.state_root
             nursery.cancel_scope.cancel()
-    with open_store(late.folder) as store:
-        assert store.final(height + BEHIND) is None  # those blocks were never here
-    standing = read_node_summary(late.folder)
-    assert sum(standing.chips.values()) + standing.bank + standing.layout == standing.minted
+    with open_store(lagging.data_dir) as store:
+        assert store.final(height + LAG_BLOCKS) is None  # state sync skipped these blocks
+    summary = read_node_summary(lagging.data_dir)
+    assert sum(summary.chips.values()) + summary.bank + summary.layout == summary.minted

@@ -1,4 +1,4 @@
-"""A table that grows while it plays: real node processes, invites, votes, and what is refused."""
+"""Membership changes with node processes: invites, admission votes, refusals and retirement."""
 
 import json
 import time
@@ -19,226 +19,239 @@ from node.storage.journal import NodeJournal
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
 from node.views.table import TableView
-from tests.node.processes import SECONDS_MAX, Process, new_folder, once, start
-from tests.node.storage.test_encryption import lying_open, secrets_of
+from tests.node.processes import TIMEOUT_SECONDS, Process, new_data_dir, run_checked, start
+from tests.node.storage.test_encryption import files_with_plaintext, secrets_of
+
+pytestmark = pytest.mark.process
 
 
 class NodeProcesses:
-    """Node processes that a test has started, by name; all end with it."""
+    """The node processes of one test, by player name. The `nodes` fixture kills them afterwards."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
         self.processes: dict[str, Process] = {}
 
-    def folder(self, name: str) -> Path:
+    def data_dir(self, name: str) -> Path:
         path = self.root / name
-        return path if path.exists() else new_folder(path)
+        return path if path.exists() else new_data_dir(path)
 
-    def start(self, name: str, *words: str) -> Process:
-        process = start(*words, "--data", self.folder(name), "--leash")
+    def start(self, name: str, *argv: str) -> Process:
+        process = start(*argv, "--data", self.data_dir(name), "--exit-on-eof")
         self.processes[name] = process
         return process
 
-    def open_table(self, names: list[str], *words: str, bot: tuple[str, ...]) -> None:
-        """Let the first of these host and the others join."""
+    def open_table(self, names: list[str], *argv: str, bot: tuple[str, ...]) -> None:
+        """Start a table that the first player hosts and the others join, and wait for all."""
         first, *others = names
         host = self.start(
-            first, "host", "--name", "friday", "--seats", str(len(names)), *words, *bot
+            first, "host", "--name", "friday", "--seats", str(len(names)), *argv, *bot
         )
         assert host.stdout is not None
-        invite = host.stdout.readline().strip() if others else ""  # else there is nobody to invite
+        # A one-seat table prints no invite.
+        invite = host.stdout.readline().strip() if others else ""
         for name in others:
             self.start(name, "join", invite, *bot)
         for name in names:
-            self.until(name, lambda view: view.me >= 0)
+            self.wait_for(name, lambda view: view.me >= 0)
 
-    def say(self, name: str, *words: str, code: int = 0) -> str:
-        """Run a short command on a folder; return what it prints, errors if it is to fail."""
-        output, errors = once(*words, "--data", self.folder(name), code=code)
+    def cli(self, name: str, *argv: str, code: int = 0) -> str:
+        """Run a CLI command on a player's data directory and check that it exits with `code`.
+
+        Returns its standard output, or its standard error if `code` is not 0.
+        """
+        output, errors = run_checked(*argv, "--data", self.data_dir(name), code=code)
         return (errors if code else output).strip()
 
     def view(self, name: str) -> TableView | None:
-        async def look() -> TableView | None:
+        async def fetch_view() -> TableView | None:
             try:
-                client = await open_control(self.folder(name))
-            except Exception:  # noqa: BLE001  (not there yet, in whatever way)
+                client = await open_control(self.data_dir(name))
+            except Exception:  # noqa: BLE001  (any failure means that the node is not up yet)
                 return None
             async with client:
                 return await client.view()
 
-        return trio.run(look)
+        return trio.run(fetch_view)
 
-    def until(self, name: str, condition: Any) -> TableView:
-        """Wait until the view at a node fulfils a condition."""
-        end = time.monotonic() + SECONDS_MAX
+    def wait_for(self, name: str, condition: Any) -> TableView:
+        """Poll a player's node until its table view satisfies `condition`, and return that view."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             view = self.view(name)
             if view is not None and condition(view):
                 return view
             process = self.processes[name]
             if process.poll() is not None:
-                pytest.fail(f"{name} ended: {process.communicate()[1]}")
-            assert time.monotonic() < end, f"waited too long for {name}: {view}"
-            time.sleep(0.2)  # each look costs the node a view
+                pytest.fail(f"{name} exited: {process.communicate()[1]}")
+            assert time.monotonic() < deadline, f"timed out waiting for {name}: {view}"
+            time.sleep(0.2)  # each poll makes the node build a view
 
     def stop(self) -> None:
         for process in self.processes.values():
             process.terminate()
         for process in self.processes.values():
-            process.communicate(timeout=SECONDS_MAX)
+            process.communicate(timeout=TIMEOUT_SECONDS)
 
 
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[NodeProcesses]:
-    made = NodeProcesses(tmp_path)
-    yield made
-    for process in made.processes.values():
+    processes = NodeProcesses(tmp_path)
+    yield processes
+    for process in processes.processes.values():
         process.kill()
         process.communicate()
 
 
-BOT = ("--bot", "pass", "--pace", "3")  # bets go on, and six nodes leave the test some time
+BOT = ("--bot", "pass", "--pace", "3")  # slow enough that six nodes leave CPU time for the test
 FOUR = ["anna", "ben", "carla", "dmitri"]
 
 
 @pytest.mark.slow
-def test_a_table_of_four_grows_to_six_voters_and_shrinks_to_four_while_bets_go_on(
+def test_validator_set_grows_from_four_to_six_and_shrinks_again_during_play(
     nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(FOUR, bot=BOT)
     for name, inviter in (("elena", "anna"), ("farid", "dmitri")):
-        nodes.start(name, "join", nodes.say(inviter, "invite"), *BOT)
+        nodes.start(name, "join", nodes.cli(inviter, "invite"), *BOT)
     for name in ("elena", "farid"):
-        nodes.until(name, lambda view: view.me >= 0)
-        nodes.say(name, "vote", "on")
+        nodes.wait_for(name, lambda view: view.me >= 0)
+        nodes.cli(name, "vote", "on")
     for name in ("elena", "farid"):
-        nodes.until(name, lambda view: view.own.votes)
-    grown = nodes.until("anna", lambda view: len(view.voters) == 6)
-    nodes.until("farid", lambda view: view.rolls > grown.rolls and view.own.seated)
+        nodes.wait_for(name, lambda view: view.own.votes)
+    grown = nodes.wait_for("anna", lambda view: len(view.voters) == 6)
+    nodes.wait_for("farid", lambda view: view.rolls > grown.rolls and view.own.seated)
     for name in ("anna", "ben"):
-        nodes.say(name, "vote", "off")
-    shrunk = nodes.until("carla", lambda view: len(view.voters) == 4)
+        nodes.cli(name, "vote", "off")
+    shrunk = nodes.wait_for("carla", lambda view: len(view.voters) == 4)
     assert shrunk.rolls > grown.rolls
     assert {"anna", "ben"}.isdisjoint(shrunk.voters)
-    last = nodes.until("anna", lambda view: view.rolls > shrunk.rolls + 2)
-    assert last.own.seated  # who gave up its vote plays on
+    last = nodes.wait_for("anna", lambda view: view.rolls > shrunk.rolls + 2)
+    assert last.own.seated  # a former validator keeps playing
     nodes.stop()
-    standings = [
-        read_node_summary(DataDir(nodes.folder(name))) for name in (*FOUR, "elena", "farid")
+    summaries = [
+        read_node_summary(DataDir(nodes.data_dir(name))) for name in (*FOUR, "elena", "farid")
     ]
-    height = min(standing.height for standing in standings)
-    assert len({standing.roots[height] for standing in standings}) == 1
-    for standing in standings:
-        assert sum(standing.chips.values()) + standing.bank + standing.layout == standing.minted
-        assert standing.minted == 1_060_000
+    height = min(summary.height for summary in summaries)
+    assert len({summary.roots[height] for summary in summaries}) == 1
+    for summary in summaries:
+        assert sum(summary.chips.values()) + summary.bank + summary.layout == summary.minted
+        assert summary.minted == 1_060_000
 
 
-def test_a_newcomer_waits_for_the_word_of_the_voters_and_meets_members_it_never_heard_of(
+def test_new_player_joins_after_validators_approve_and_connects_to_other_members(
     nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(["anna", "ben"], bot=())
-    invite = nodes.say("ben", "invite")
+    invite = nodes.cli("ben", "invite")
     nodes.start("carla", "join", invite)
-    asking = nodes.until("ben", lambda view: view.asking).asking
-    assert [(one.name, one.approvals, one.needed) for one in asking] == [("carla", 0, 2)]
-    assert "nobody asks" in nodes.say("anna", "admit", "carla", code=1)  # it asks at Ben's door
-    assert "1 of the 2 votes" in nodes.say("ben", "admit", "carla")
-    nodes.until("anna", lambda view: view.asking)
-    assert "others have to as well" in nodes.say("ben", "admit", "carla", code=1)
-    assert "Carla is a member" in nodes.say("anna", "admit", "Carla")
-    view = nodes.until("carla", lambda view: view.me == 2)
+    requests = nodes.wait_for("ben", lambda view: view.join_requests).join_requests
+    assert [(request.name, request.approvals, request.needed) for request in requests] == [
+        ("carla", 0, 2)
+    ]
+    # Only Ben's node has the join request so far.
+    assert "nobody is waiting to join" in nodes.cli("anna", "admit", "carla", code=1)
+    assert "1 of the 2 approvals" in nodes.cli("ben", "admit", "carla")
+    nodes.wait_for("anna", lambda view: view.join_requests)
+    assert "more approvals are needed" in nodes.cli("ben", "admit", "carla", code=1)
+    assert "Carla has joined the table" in nodes.cli("anna", "admit", "Carla")
+    view = nodes.wait_for("carla", lambda view: view.me == 2)
     assert view.voters == tuple(player.name for player in view.players[:2])
-    status = json.loads(nodes.say("carla", "status", "--json"))
+    status = json.loads(nodes.cli("carla", "status", "--json"))
     assert [member["votes"] for member in status["members"]] == [True, True, False]
     assert status["me"] == "carla"
-    nodes.until("anna", lambda _: linked(nodes, "anna", "carla"))
-    assert "used" in refusal(nodes, "dora", invite)
+    nodes.wait_for("anna", lambda _: linked(nodes, "anna", "carla"))
+    assert "used" in join_error(nodes, "dora", invite)
 
 
 def linked(nodes: NodeProcesses, name: str, other: str) -> bool:
-    status = json.loads(nodes.say(name, "status", "--json"))
+    status = json.loads(nodes.cli(name, "status", "--json"))
     return any(peer["name"] == other and peer["up"] for peer in status["live"]["peers"])
 
 
-def refusal(nodes: NodeProcesses, name: str, invite: str) -> str:
-    """Return the sentence that somebody reads who is not let in."""
+def join_error(nodes: NodeProcesses, name: str, invite: str) -> str:
+    """Run a `join` that must be refused, and return its error message."""
     process = nodes.start(name, "join", invite)
-    assert process.wait(SECONDS_MAX) == 1  # its leash still holds
+    assert process.wait(TIMEOUT_SECONDS) == 1  # it exits by itself; stdin is still open
     assert process.stderr is not None
     return process.stderr.read().splitlines()[-1]
 
 
-def test_who_is_not_let_in_reads_why(nodes: NodeProcesses) -> None:
+def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_stale_invite(
+    nodes: NodeProcesses,
+) -> None:
     nodes.open_table(["anna"], bot=())
-    first = nodes.say("anna", "invite")
-    write_config(DataDir(nodes.folder("double")), "anna", "127.0.0.1:0")
-    assert "take others" in refusal(nodes, "double", first)
+    first = nodes.cli("anna", "invite")
+    write_config(DataDir(nodes.data_dir("double")), "anna", "127.0.0.1:0")
+    assert "choose different ones" in join_error(nodes, "double", first)
     nodes.processes["anna"].terminate()
     nodes.processes["anna"].communicate()
-    assert "does not answer" in refusal(nodes, "ben", first)
+    assert "is not responding" in join_error(nodes, "ben", first)
     nodes.start("anna", "run")
-    nodes.until("anna", lambda view: view.me == 0)
-    # Its invites went with the node.
-    assert "ask for a new one" in refusal(nodes, "carla", first)
+    nodes.wait_for("anna", lambda view: view.me == 0)
+    # Invites do not survive a restart of the node that issued them.
+    assert "ask for a new one" in join_error(nodes, "carla", first)
 
 
-def test_who_waits_for_a_table_in_a_folder_begins_no_other_one_there(nodes: NodeProcesses) -> None:
-    """Both would come to stand in one folder, and the seat at the first one would be lost."""
+def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
+    nodes: NodeProcesses,
+) -> None:
+    """Two tables would share one data directory, and the seat at the first would be lost."""
     host = nodes.start("ben", "host", "--name", "bens", "--seats", "2")
     assert host.stdout is not None
     assert host.stdout.readline().startswith("bitcraps2:")
     nodes.open_table(["anna"], bot=())
-    invite = nodes.say("anna", "invite")
-    assert "another node runs on this folder" in nodes.say("ben", "join", invite, code=1)
-    assert "another node runs on this folder" in nodes.say(
+    invite = nodes.cli("anna", "invite")
+    assert "another node is already running in" in nodes.cli("ben", "join", invite, code=1)
+    assert "another node is already running in" in nodes.cli(
         "ben", "host", "--name", "other", "--seats", "1", code=1
     )
     nodes.stop()
-    nodes.start("ben", "join", invite)  # nobody waits there any more
-    assert nodes.processes["ben"].wait(SECONDS_MAX) == 1
-    assert not DataDir(nodes.folder("ben")).table.exists()
+    nodes.start("ben", "join", invite)  # Ben's lobby is no longer running
+    assert nodes.processes["ben"].wait(TIMEOUT_SECONDS) == 1
+    assert not DataDir(nodes.data_dir("ben")).table.exists()
 
 
-def test_a_closed_table_hands_out_no_invites(nodes: NodeProcesses) -> None:
+def test_table_closed_to_new_players_refuses_to_create_invites(nodes: NodeProcesses) -> None:
     nodes.open_table(["anna"], "--rule", "join_rule=0", bot=())
-    assert "takes nobody in" in nodes.say("anna", "invite", code=1)
+    assert "closed to new players" in nodes.cli("anna", "invite", code=1)
 
 
-def test_of_four_seats_two_may_vote_and_a_voter_may_not_leave_the_table_without_one(
+def test_table_can_start_with_a_non_voting_player_and_keeps_its_last_validator(
     nodes: NodeProcesses,
 ) -> None:
-    nodes.open_table(["anna", "ben", "carla"], "--voters", "2", bot=("--bot", "pass"))
+    nodes.open_table(["anna", "ben", "carla"], "--validators", "2", bot=("--bot", "pass"))
     names = {"anna", "ben", "carla"}
-    view = nodes.until("anna", lambda view: view.rolls >= 1)
+    view = nodes.wait_for("anna", lambda view: view.rolls >= 1)
     (other,), (player,) = {*view.voters} - {"anna"}, names - {*view.voters}
     assert len(view.voters) == 2
-    nodes.until(player, lambda view: view.own.seated and not view.own.votes)
-    assert "2 of 3 players vote" in nodes.say(player, "status")
-    nodes.say(other, "vote", "off")
-    nodes.until("anna", lambda view: view.voters == ("anna",))
-    assert "somebody has to vote" in nodes.say("anna", "vote", "off", code=1)
+    nodes.wait_for(player, lambda view: view.own.seated and not view.own.votes)
+    assert "2 of 3 players vote" in nodes.cli(player, "status")
+    nodes.cli(other, "vote", "off")
+    nodes.wait_for("anna", lambda view: view.voters == ("anna",))
+    assert "ask another player to start voting" in nodes.cli("anna", "vote", "off", code=1)
     nodes.stop()
-    folder = DataDir(nodes.folder("anna"))
-    keys, table = load_keys(folder.identity), load_table(folder.table)
+    data_dir = DataDir(nodes.data_dir("anna"))
+    keys, table = load_keys(data_dir.identity), load_table(data_dir.table)
     with closing(
-        NodeJournal(folder.root, table.chain_id, key_id(keys.identity.public_key))
+        NodeJournal(data_dir.root, table.chain_id, key_id(keys.identity.public_key))
     ) as store:
-        found = EncryptedJournal(store, keys).load()
-    secrets = secrets_of([*found.epoch_keys, *found.shares])
-    assert secrets, "she votes with later keys"
-    assert lying_open(folder.root, secrets) == []
+        recovered = EncryptedJournal(store, keys).load()
+    secrets = secrets_of([*recovered.epoch_keys, *recovered.shares])
+    assert secrets, "expected stored keys for later epochs"
+    assert files_with_plaintext(data_dir.root, secrets) == []
 
 
-def test_the_node_of_who_retired_ends_by_itself_and_says_why(nodes: NodeProcesses) -> None:
+def test_node_of_a_retired_player_exits_cleanly_with_an_explanation(nodes: NodeProcesses) -> None:
     nodes.open_table(["anna", "ben"], bot=())
-    assert nodes.say("ben", "retire") == "you have left the table"
-    for again in (False, True):
-        process = nodes.start("ben", "run") if again else nodes.processes["ben"]
-        code = process.wait(timeout=SECONDS_MAX)
-        _, said = process.communicate()
-        assert code == 0, said
-        assert said.splitlines()[-1] == (
-            "bitcraps: you have left 'friday' for good and its voters go on without you: this node "
-            "has nothing more to do"
+    assert nodes.cli("ben", "retire") == "you have left the table"
+    for is_restart in (False, True):
+        process = nodes.start("ben", "run") if is_restart else nodes.processes["ben"]
+        code = process.wait(timeout=TIMEOUT_SECONDS)
+        _, stderr = process.communicate()
+        assert code == 0, stderr
+        assert stderr.splitlines()[-1] == (
+            "bitcraps: you have left 'friday' permanently and the table continues without you; "
+            "this node is no longer needed"
         )
-    nodes.until("anna", lambda view: view.voters == ("anna",))
+    nodes.wait_for("anna", lambda view: view.voters == ("anna",))

@@ -1,4 +1,4 @@
-"""PROTOCOL 9.2: a folder is copied to another device, and both play at a table of real processes."""
+"""Run a copy of a node's data directory alongside the original, as processes (PROTOCOL 9.2)."""
 
 import shutil
 from pathlib import Path
@@ -7,62 +7,69 @@ import pytest
 import trio
 
 from node.cli.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
-from node.proofs.audit import audit_folder
+from node.proofs.audit import audit_data_dir
 from node.runtime.control_socket import open_control
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
-from tests.node.processes import view_of
+from tests.node.processes import fetch_view
 
 SECONDS_MAX = 90
 OTHER_HOST = "127.0.0.2:0"
-"""Where the second device listens: it comes back on the port of the first."""
+"""The copy needs its own IP address, because it reuses the port of the original."""
 
 
-async def at_roll(node: NodeProcess, rolls: int) -> None:
-    async with await open_control(node.folder.root) as client:
-        await client.see(lambda view: view.rolls >= rolls)
+async def wait_for_rolls(node: NodeProcess, rolls: int) -> None:
+    async with await open_control(node.data_dir.root) as client:
+        await client.wait_for_view(lambda view: view.rolls >= rolls)
 
 
-def copied(node: NodeProcess, root: Path) -> NodeProcess:
-    """Return the node of a copy of a folder, on an address of its own."""
-    shutil.copytree(node.folder.root, root)
+def copy_node(node: NodeProcess, root: Path) -> NodeProcess:
+    """Copy a node's data directory to `root`. Return a node that runs on it at another address."""
+    shutil.copytree(node.data_dir.root, root)
     write_config(DataDir(root), node.name, OTHER_HOST)
-    own = str(node.folder.root)
-    arguments = tuple(str(root) if word == own else word for word in node.arguments)
+    original_root = str(node.data_dir.root)
+    arguments = tuple(
+        str(root) if argument == original_root else argument for argument in node.arguments
+    )
     return NodeProcess("copy", DataDir(root), arguments)
 
 
+@pytest.mark.process
 @pytest.mark.slow
-async def test_the_copy_of_a_folder_stops_and_says_why_and_the_table_goes_on(
+async def test_duplicate_node_stops_voting_with_a_reason_and_the_table_keeps_playing(
     tmp_path: Path,
 ) -> None:
-    """The others dial the device with the greatest key, so links stay with the one that had them."""
+    """Copy the node with the greatest key, which all other nodes dial.
+
+    Their links therefore stay with the original.
+    """
     plan = DemoPlan(
         root=tmp_path, names=NAMES[:4], you=None, rolls=None,
-        rules=("thrower_ms=1000", "betting_min_ms=200"),
+        rules=("shooter_ms=1000", "betting_min_ms=200"),
     )  # fmt: skip
     nodes = prepare(plan)
-    nodes.sort(key=lambda node: load_keys(node.folder.identity).identity.public_key)
-    first = nodes[-1]
+    nodes.sort(key=lambda node: load_keys(node.data_dir.identity).identity.public_key)
+    original = nodes[-1]
     nodes.sort(key=lambda node: node.name)
     with trio.fail_after(SECONDS_MAX):
         async with open_table(plan, nodes):
-            other = next(node for node in nodes if node is not first)
-            await at_roll(other, 2)
-            await first.stop()
-            second = copied(first, tmp_path / "copy")
+            other = next(node for node in nodes if node is not original)
+            await wait_for_rolls(other, 2)
+            await original.stop()
+            duplicate = copy_node(original, tmp_path / "copy")
             try:
-                await first.start()
-                await second.start()
-                said = {""}
-                while not any("another device plays with its key" in text for text in said):
-                    said = {
-                        (await view_of(node.folder.root)).no_vote_text for node in (first, second)
+                await original.start()
+                await duplicate.start()
+                reasons = {""}
+                while not any("another device is using its key" in text for text in reasons):
+                    reasons = {
+                        (await fetch_view(node.data_dir.root)).no_vote_text
+                        for node in (original, duplicate)
                     }
                     await trio.sleep(0.1)
-                await at_roll(other, (await view_of(other.folder.root)).rolls + 3)
+                await wait_for_rolls(other, (await fetch_view(other.data_dir.root)).rolls + 3)
             finally:
-                await second.stop()
-    table = load_table(other.folder.table)
-    assert audit_folder(other.folder.root, table.chain_id).convictions == ()
+                await duplicate.stop()
+    table = load_table(other.data_dir.table)
+    assert audit_data_dir(other.data_dir.root, table.chain_id).convictions == ()

@@ -1,1 +1,1 @@
-"""Tests of netsim/ and of what it drives."""
+"""Tests of the network simulator, `netsim`."""

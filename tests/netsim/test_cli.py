@@ -1,4 +1,4 @@
-"""The `netsim` command as scripts call it: exit codes, JSON, tokens, the same run everywhere."""
+"""The `netsim` command line: exit codes, JSON output and replay tokens."""
 
 import json
 import os
@@ -11,34 +11,39 @@ import pytest
 
 from netsim.__main__ import main
 
-QUICK = """
+pytestmark = pytest.mark.process
+
+QUICK_SCENARIO = """
 name = "quick"
 duration = "6s"
 [nodes]
 count = 4
 """
-VOID = QUICK + '[workload]\nkind = "idle"\n[expect]\nmarks = ["epochs"]\n'
+INCONCLUSIVE_SCENARIO = (
+    QUICK_SCENARIO + '[workload]\nkind = "idle"\n[expect]\ncounters = ["epochs"]\n'
+)
 
 
-def netsim(*words: str, hash_seed: str = "0", cwd: Path | None = None) -> tuple[int, str, str]:
-    found = subprocess.run(
-        [sys.executable, "-m", "netsim", *words],
+def run_netsim(*args: str, hash_seed: str = "0", cwd: Path | None = None) -> tuple[int, str, str]:
+    """Run `netsim` in a subprocess and return its exit code, stdout and stderr."""
+    process = subprocess.run(
+        [sys.executable, "-m", "netsim", *args],
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
         capture_output=True,
         text=True,
         check=False,
         cwd=cwd,
     )
-    return found.returncode, found.stdout, found.stderr
+    return process.returncode, process.stdout, process.stderr
 
 
-def test_a_run_is_one_json_object_and_its_token_repeats_it_in_another_process(
+def test_run_prints_json_with_token_that_replays_it_in_another_process(
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "quick.toml"
-    file.write_text(QUICK)
-    words = ("run", str(file), "--seed", "7", "--json", "--runs", str(tmp_path / "runs"))
-    code, out, err = netsim(*words, hash_seed="1")
+    file.write_text(QUICK_SCENARIO)
+    args = ("run", str(file), "--seed", "7", "--json", "--runs", str(tmp_path / "runs"))
+    code, out, err = run_netsim(*args, hash_seed="1")
     assert (code, err) == (0, "")
     first = json.loads(out)
     assert first["verdict"] == "ok"
@@ -47,66 +52,67 @@ def test_a_run_is_one_json_object_and_its_token_repeats_it_in_another_process(
     assert first["events"] > 500
     assert first["sim_seconds"] >= 6
     assert {"digest", "wall_seconds", "token", "run"} <= set(first)
-    folder = Path(first["run"])
-    assert {path.name for path in folder.iterdir()} == {
+    run_dir = Path(first["run"])
+    assert {path.name for path in run_dir.iterdir()} == {
         "scenario.toml",
         "result.json",
         "events.jsonl",
         "results.sqlite",
     }
-    file.unlink()  # the token holds all of it
-    code, out, _ = netsim("replay", first["token"], "--json", hash_seed="2")
-    again = json.loads(out)
+    file.unlink()  # the token contains the whole scenario
+    code, out, _ = run_netsim("replay", first["token"], "--json", hash_seed="2")
+    replayed = json.loads(out)
     assert code == 0
-    assert again["same"]
-    assert again["digest"] == first["digest"]
-    code, out, _ = netsim("replay", first["token"], "--until", "2s", "--node", "1")
-    assert code == 2  # cut short, so it cannot tell
+    assert replayed["same"]
+    assert replayed["digest"] == first["digest"]
+    code, out, _ = run_netsim("replay", first["token"], "--until", "2s", "--node", "1")
+    assert code == 2  # stopped early, so the verdict is inconclusive
     assert " 1 boot" in out
-    code, out, _ = netsim("replay", first["token"], "--until", "2", "--json")
-    assert (code, json.loads(out)["sim_seconds"]) == (2, 2)  # as results tell the time
+    code, out, _ = run_netsim("replay", first["token"], "--until", "2", "--json")
+    # a bare number means seconds, as in the results
+    assert (code, json.loads(out)["sim_seconds"]) == (2, 2)
     for option in (("--until", "-2s"), ("--node", "4"), ("--node", "-1")):
-        assert netsim("replay", first["token"], *option)[0] == 64, option
+        assert run_netsim("replay", first["token"], *option)[0] == 64, option
 
 
-def test_a_verdict_is_told_though_it_cannot_be_kept(tmp_path: Path) -> None:
+def test_verdict_is_printed_even_if_results_cannot_be_saved(tmp_path: Path) -> None:
     file, runs = tmp_path / "void.toml", tmp_path / "runs"
-    file.write_text(VOID)
-    words = ("run", str(file), "--seed", "1", "--json", "--runs")
-    code, out, err = netsim(*words, str(file / "below"))
+    file.write_text(INCONCLUSIVE_SCENARIO)
+    args = ("run", str(file), "--seed", "1", "--json", "--runs")
+    code, out, err = run_netsim(*args, str(file / "below"))
     assert (code, out) == (64, "")
-    assert f"Not a directory: {file / 'below'}; name another folder with --runs" in err
-    first = json.loads(netsim(*words, str(runs))[1])
+    assert f"Not a directory: {file / 'below'}; choose another directory with --runs" in err
+    first = json.loads(run_netsim(*args, str(runs))[1])
     shutil.rmtree(first["run"])
     Path(first["run"]).write_text("in the way")
-    code, out, err = netsim(*words, str(runs))
+    code, out, err = run_netsim(*args, str(runs))
     assert (code, json.loads(out)["digest"], json.loads(out)["run"]) == (2, first["digest"], "")
-    assert err.startswith("Not all is kept: ")
+    assert err.startswith("Could not save all results: ")
     Path(first["run"]).unlink()
     (Path(first["run"]) / "results.sqlite-journal" / "in the way").mkdir(parents=True)
-    code, out, err = netsim(*words, str(runs))
+    code, out, err = run_netsim(*args, str(runs))
     assert (code, json.loads(out)["digest"], json.loads(out)["run"]) == (2, first["digest"], "")
-    assert err.startswith("Not all is kept: ")
+    assert err.startswith("Could not save all results: ")
 
 
-def test_a_run_that_proves_nothing_cannot_tell(tmp_path: Path) -> None:
+def test_run_that_misses_an_expected_counter_is_inconclusive(tmp_path: Path) -> None:
     file = tmp_path / "void.toml"
-    file.write_text(VOID)
-    code, out, _ = netsim("run", str(file), "--seed", "1", "--json", "--no-save")
+    file.write_text(INCONCLUSIVE_SCENARIO)
+    code, out, _ = run_netsim("run", str(file), "--seed", "1", "--json", "--no-save")
     assert code == 2
     assert json.loads(out)["verdict"] == "unknown"
-    assert json.loads(out)["missing"] == ["mark epochs"]
+    assert json.loads(out)["missing"] == ["counter epochs"]
 
 
-def test_what_is_not_understood_ends_with_64(
+def test_invalid_arguments_and_scenarios_exit_with_code_64(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bad = tmp_path / "bad.toml"
-    bad.write_text(QUICK + "[link]\nloss = 3\n")
-    code, _, err = netsim("run", str(bad))
+    bad.write_text(QUICK_SCENARIO + "[link]\nloss = 3\n")
+    code, _, err = run_netsim("run", str(bad))
     assert code == 64
     assert "line 7: Expected `float` <= 1.0, not 3 (link.loss)" in err
-    for words in (
+    for args in (
         ("run",),
         ("run", "nonesuch"),
         ("run", "party", "--seed", "x"),
@@ -114,37 +120,39 @@ def test_what_is_not_understood_ends_with_64(
         ("replay", "netsim1:x"),
         ("replay", "netsim1:party.000000000000:1:-:3.11:00"),
     ):
-        monkeypatch.setattr(sys, "argv", ["netsim", *words])
-        with pytest.raises(SystemExit) as end:
+        monkeypatch.setattr(sys, "argv", ["netsim", *args])
+        with pytest.raises(SystemExit) as exit_info:
             main()
-        assert end.value.code == 64, words
+        assert exit_info.value.code == 64, args
     quick = tmp_path / "quick.toml"
-    quick.write_text(QUICK)
-    code, _, err = netsim("run", str(quick), "--runs", str(bad))
+    quick.write_text(QUICK_SCENARIO)
+    code, _, err = run_netsim("run", str(quick), "--runs", str(bad))
     assert (code, err.count("\n")) == (64, 1)
     assert f"Not a directory: {bad}" in err
 
 
-def test_a_fault_of_netsim_itself_is_no_verdict() -> None:
+def test_internal_netsim_error_exits_with_code_2_and_is_not_a_violation() -> None:
     script = """
 from netsim.__main__ import cli, main
-@cli.command("stumble")
-def stumble():
+@cli.command("fail")
+def fail():
     raise KeyError("seven")
 main()
 """
-    words = [sys.executable, "-c", script, "stumble"]
-    found = subprocess.run(words, capture_output=True, text=True, check=False)
-    assert found.returncode == 2
-    assert "KeyError: 'seven'" in found.stderr
-    assert found.stderr.endswith("This is a fault of netsim, and says nothing of the protocol.\n")
+    args = [sys.executable, "-c", script, "fail"]
+    process = subprocess.run(args, capture_output=True, text=True, check=False)
+    assert process.returncode == 2
+    assert "KeyError: 'seven'" in process.stderr
+    assert process.stderr.endswith(
+        "This is an internal error in netsim, not a protocol violation.\n"
+    )
 
 
-def test_the_list_names_what_is_shipped() -> None:
-    code, out, _ = netsim("list", "--json")
+def test_list_command_shows_built_in_scenarios_with_descriptions() -> None:
+    code, out, _ = run_netsim("list", "--json")
     assert code == 0
     rows = json.loads(out)
-    assert all(row["name"] and row["about"] for row in rows)
+    assert all(row["name"] and row["description"] for row in rows)
     names = {row["name"] for row in rows}
     assert {
         "party",

@@ -1,4 +1,4 @@
-"""Stand-ins for the replica: small machines with its inputs and effects, for tests of its driver."""
+"""Fake replicas and journals for testing the runtime without running consensus."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -11,23 +11,23 @@ from node.game.params import GameParams
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.inbound import MessageProcessor
 from node.replica.replica import Replica
-from node.runtime.startup import setup_of
-from tests.node.tables import Seating, make_table
+from node.runtime.startup import replica_setup
+from tests.node.tables import TableSetup, make_table
 
 Effects: TypeAlias = list[ReplicaEffect]
 Outputs: TypeAlias = Sequence[ReplicaEffect] | BaseException
 
-NO_GAMES = SimpleNamespace(
+EMPTY_STATE = SimpleNamespace(
     height=0,
     time_ms=0,
     root=b"",
     game=SimpleNamespace(sessions=()),
-    membership=SimpleNamespace(members=(), voters=(), newcomers=()),
+    membership=SimpleNamespace(members=(), validator_slots=(), join_requests=()),
 )
 
 
 class ListJournal:
-    """A journal in memory: one entry for each commit."""
+    """In-memory journal that keeps the records of each commit as one list entry."""
 
     def __init__(self) -> None:
         self.commits: list[tuple[LogRecord, ...]] = []
@@ -39,12 +39,12 @@ class ListJournal:
     def append(self, records: Sequence[LogRecord]) -> None:
         self.commits.append(tuple(records))
 
-    def settle(self) -> None:
-        """All is there at once."""
+    def checkpoint(self) -> None:
+        """Do nothing, because there is no write-ahead log to checkpoint."""
 
 
-class FullDisk(ListJournal):
-    """A journal on a disk that refuses."""
+class FailingJournal(ListJournal):
+    """Journal that raises the given error on every append."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__()
@@ -54,64 +54,68 @@ class FullDisk(ListJournal):
         raise self.error
 
 
-class Scripted:
-    """Notes every input, and answers it with the effects that the test has put in `outputs`.
+class ScriptedReplica:
+    """Fake replica that records each call and returns effects scripted by the test.
 
-    `outputs` maps the name of an input to the effects of its next calls, one list for each.
+    Each keyword argument names a replica method and lists the results of its successive calls. A
+    result is a list of effects to return or an exception to raise. When the results are used up,
+    the method returns no effects.
     """
 
-    final = NO_GAMES
+    final = EMPTY_STATE
     engine = SimpleNamespace(
-        view=1, own_key=SimpleNamespace(muted="", floor=0), timing=SimpleNamespace(lead_ms=None)
+        view=1,
+        sign_guard=SimpleNamespace(disabled_reason="", floor=0),
+        timing=SimpleNamespace(clock_lead_ms=None),
     )
     validators = SimpleNamespace(q=0, n=1)
     player = None
     is_done = False
-    workload = SimpleNamespace(waiting=())
+    budget = SimpleNamespace(postponed=())
 
     def __init__(self, **outputs: Sequence[Outputs]) -> None:
-        self.pipeline = MessageProcessor()
+        self.processor = MessageProcessor()
         self.deadline_ms: int | None = None
         self.inputs: list[tuple[Any, ...]] = []
-        self.outputs = {name: deque(lists) for name, lists in outputs.items()}
+        self.outputs = {name: deque(results) for name, results in outputs.items()}
 
-    def _note(self, name: str, *values: object) -> Effects:
+    def _record_call(self, name: str, *values: object) -> Effects:
         self.inputs.append((name, *values))
-        waiting = self.outputs.get(name)
-        effects = waiting.popleft() if waiting else []
+        queue = self.outputs.get(name)
+        effects = queue.popleft() if queue else []
         if isinstance(effects, BaseException):
             raise effects
         return list(effects)
 
-    def of(self, name: str) -> list[list[Any]]:
-        """Return the values of each call of one input."""
-        return [values for called, *values in self.inputs if called == name]
+    def calls_of(self, name: str) -> list[list[Any]]:
+        """Return the arguments of each recorded call of the method `name`."""
+        return [values for method, *values in self.inputs if method == name]
 
     def start(self, now: Now) -> Effects:
-        return self._note("start", now)
+        return self._record_call("start", now)
 
     def peer_up(self, peer: PeerId, now: Now) -> Effects:
-        return self._note("peer_up", peer)
+        return self._record_call("peer_up", peer)
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Effects:
-        return self._note("receive", list(batch))
+        return self._record_call("receive", list(batch))
 
     def submit(self, batch: Sequence[Submission], now: Now) -> Effects:
-        return self._note("submit", list(batch))
+        return self._record_call("submit", list(batch))
 
     def entropy(self, data: bytes, now: Now) -> Effects:
-        return self._note("entropy", data)
+        return self._record_call("entropy", data)
 
     def handle_deadline(self, now: Now) -> Effects:
         self.deadline_ms = None
-        return self._note("handle_deadline", now)
+        return self._record_call("handle_deadline", now)
 
 
-Machine: TypeAlias = Scripted | Replica
-"""What a runtime drives: the real thing or one that stands in for it."""
+AnyReplica: TypeAlias = ScriptedReplica | Replica
+"""A real or scripted replica that a runtime can drive."""
 
 
-def lone_replica() -> tuple[Replica, ListJournal, Seating]:
-    """Return a real replica of a table for one, its journal, and (table, keys, ports)."""
+def single_player_replica() -> tuple[Replica, ListJournal, TableSetup]:
+    """Return a real replica of a one-player table, its journal, and (table, keys, ports)."""
     table, keys, ports = make_table(1, params=encode(GameParams()))
-    return Replica(setup_of(table, keys[0])), ListJournal(), (table, keys, ports)
+    return Replica(replica_setup(table, keys[0])), ListJournal(), (table, keys, ports)

@@ -1,4 +1,4 @@
-"""Commands as people run them: each a process of its own, without a terminal."""
+"""Helpers that run `bitcraps` commands as subprocesses without a terminal."""
 
 import os
 import socket
@@ -19,91 +19,94 @@ from node.views.table import TableView
 
 
 class Process(subprocess.Popen[str]):
-    """A process that ends with the test that has failed beside it, which else would wait for it."""
+    """Subprocess that is killed if its `with` block raises, so a failed test cannot hang."""
 
     def __exit__(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, kind: type[BaseException] | None, *rest: Any
+        self, exc_type: type[BaseException] | None, *rest: Any
     ) -> None:
-        if kind is not None:
+        if exc_type is not None:
             self.kill()
-        super().__exit__(kind, *rest)
+        super().__exit__(exc_type, *rest)
 
 
 ROOT = Path(__file__).parent.parent.parent
-SECONDS_MAX = 120
+TIMEOUT_SECONDS = 120
 
 
-def command(*words: object) -> list[str]:
-    return [sys.executable, "-m", "node", *map(str, words)]
+def command(*args: object) -> list[str]:
+    """Return the argument vector that runs `bitcraps` with these arguments."""
+    return [sys.executable, "-m", "node", *map(str, args)]
 
 
-def start(*words: object, **options: Any) -> Process:
-    """Start a command whose input stays open, as long as a node on a leash is to run."""
+def start(*args: object, **options: Any) -> Process:
+    """Start a command with piped streams. The open stdin keeps an `--exit-on-eof` node alive."""
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    return Process(command(*words), text=True, **{"cwd": ROOT, **pipes, **options})
+    return Process(command(*args), text=True, **{"cwd": ROOT, **pipes, **options})
 
 
 def run(
-    *words: object, typed: str = "", cwd: Path = ROOT, **settings: object
+    *args: object, stdin_text: str = "", cwd: Path = ROOT, **env: object
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command to its end, with `typed` on its input and `settings` in its environment."""
-    told: dict[str, Any] = {"input": typed} if typed else {"stdin": subprocess.DEVNULL}
+    """Run a command to completion, with `stdin_text` as input and `env` added to os.environ."""
+    stdin_options: dict[str, Any] = (
+        {"input": stdin_text} if stdin_text else {"stdin": subprocess.DEVNULL}
+    )
     return subprocess.run(
-        command(*words), cwd=cwd, env={**os.environ, **{n: str(v) for n, v in settings.items()}},
-        capture_output=True, text=True, timeout=SECONDS_MAX, check=False, **told,
+        command(*args), cwd=cwd, env={**os.environ, **{n: str(v) for n, v in env.items()}},
+        capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False, **stdin_options,
     )  # fmt: skip
 
 
-def once(*words: object, code: int = 0, **options: Any) -> tuple[str, str]:
-    """Run a command that ends with this code; return its output and errors."""
-    done = run(*words, **options)
-    assert done.returncode == code, done.stderr
-    return done.stdout, done.stderr
+def run_checked(*args: object, code: int = 0, **options: Any) -> tuple[str, str]:
+    """Run a command, assert that it exits with `code`, and return (stdout, stderr)."""
+    result = run(*args, **options)
+    assert result.returncode == code, result.stderr
+    return result.stdout, result.stderr
 
 
-def refusal(*words: object, **settings: object) -> str:
-    """Run a command that must be refused as unusable; return its one sentence."""
-    output, errors = once(*words, code=2, **settings)
+def usage_error(*args: object, **env: object) -> str:
+    """Run a command that must exit with a usage error, and return its one-line message."""
+    output, errors = run_checked(*args, code=2, **env)
     assert output == ""
     (line,) = errors.splitlines()
     return line.removeprefix("bitcraps: ")
 
 
-def wait_until(true: Callable[[], object]) -> None:
-    """Poll until something outside this process is so."""
-    end = time.monotonic() + SECONDS_MAX
-    while not true():
-        assert time.monotonic() < end, "waited too long"
+def wait_until(condition: Callable[[], object]) -> None:
+    """Poll until `condition` returns a true value. Fail after `TIMEOUT_SECONDS`."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline, f"the condition was not met within {TIMEOUT_SECONDS} s"
         time.sleep(0.05)
 
 
-def answers(folder: Path) -> bool:
-    """Say whether a node runs on the folder."""
+def is_node_running(data_dir: Path) -> bool:
+    """Return True if a node accepts connections on the data directory's control socket."""
     with socket.socket(socket.AF_UNIX) as client:
         try:
-            client.connect(str(folder / "control.sock"))
+            client.connect(str(data_dir / "control.sock"))
         except OSError:
             return False
     return True
 
 
-async def view_of(folder: Path) -> TableView:
-    """Return the table as the node on a folder sees it, as soon as it answers."""
+async def fetch_view(data_dir: Path) -> TableView:
+    """Return the table view of the node in `data_dir`, retrying until the node responds."""
     while True:
         try:
-            async with await open_control(folder) as client:
+            async with await open_control(data_dir) as client:
                 return await client.view()
         except OperatorError:
             await trio.sleep(0.1)
 
 
-def new_folder(path: Path, passphrase: str = "") -> Path:
-    """Make what `init` would, on loopback, for somebody called like the folder."""
+def new_data_dir(path: Path, passphrase: str = "") -> Path:
+    """Create a data directory as `init` does, on loopback, with its name as the nickname."""
     write_config(DataDir(path), path.name, "127.0.0.1:0")
     create_keys(DataDir(path).identity, passphrase)
     return path
 
 
-def contents(folder: Path) -> dict[Path, bytes]:
-    """Return all files of a folder and of those in it."""
-    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+def read_files(directory: Path) -> dict[Path, bytes]:
+    """Return the contents of every file under `directory`, by path."""
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}

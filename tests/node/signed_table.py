@@ -1,4 +1,4 @@
-"""A table whose members signed its terms, and what strangers can be shown of what it played."""
+"""A simulated table with a signed descriptor, from which proofs can be built."""
 
 from collections.abc import Sequence
 from contextlib import closing
@@ -6,10 +6,10 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from consensus.light_client import Trusted
+from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import LogRecord
 from netsim.cluster.craps_cluster import CrapsCluster
-from node.proofs.bet_outcome import BetName
+from node.proofs.bet_outcome import BetId
 from node.proofs.prover import PlacedBet, find_receipt, list_bets, prove_bet, prove_roll
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, replay
@@ -19,15 +19,18 @@ from node.storage.store import NodeStore
 from node.storage.table_file import Table, save_table
 
 
-class DescribedTable(CrapsCluster):
-    """A table for `players`; its `chain` is what the first node has when it is first asked for."""
+class SignedTable(CrapsCluster):
+    """Simulated craps cluster whose members have signed a table descriptor.
+
+    `chain` is read from the first node's records on first access and is then cached.
+    """
 
     def __init__(
-        self, players: int = 4, seed: int = 1, *, signatures: str = "memo", **options: Any
+        self, players: int = 4, seed: int = 1, *, signatures: str = "cached", **options: Any
     ) -> None:
-        super().__init__(players, seed, signatures=signatures, described=True, **options)
+        super().__init__(players, seed, signatures=signatures, with_descriptor=True, **options)
         assert self.table is not None
-        self.agreed: Table = self.table
+        self.signed_table: Table = self.table
 
     @property
     def records(self) -> list[LogRecord]:
@@ -37,32 +40,35 @@ class DescribedTable(CrapsCluster):
     def chain(self) -> StoredChain:
         return chain_of_records(self.records)
 
-    def steps(self, chain: StoredChain | None = None) -> list[ReplayedBlock]:
-        """Execute the chain again, or another one that is shown for it."""
-        return list(replay(self.terms, self._members, self._voters, chain or self.chain))
+    def replay_blocks(self, chain: StoredChain | None = None) -> list[ReplayedBlock]:
+        """Replay this table's chain, or `chain` in its place, and return the executed blocks."""
+        return list(replay(self.context, self._members, self._validator_slots, chain or self.chain))
 
     @cached_property
     def bets(self) -> list[PlacedBet]:
-        return list(list_bets(self.agreed, self.terms, self.chain))
+        return list(list_bets(self.signed_table, self.context, self.chain))
 
-    def prove(self, bet: BetName) -> bytes:
-        return prove_bet(self.agreed, self.terms, self.chain, bet)
+    def prove(self, bet: BetId) -> bytes:
+        return prove_bet(self.signed_table, self.context, self.chain, bet)
 
     def prove_roll(self, number: int, serial: int | None = None) -> bytes:
-        return prove_roll(self.agreed, self.terms, self.chain, number, serial)
+        return prove_roll(self.signed_table, self.context, self.chain, number, serial)
 
-    def find_receipt(self, height: int, index: int) -> tuple[Trusted, OperationPart, Member]:
-        return find_receipt(self.agreed, self.terms, self.chain, height, index)
+    def find_receipt(self, height: int, index: int) -> tuple[TrustedEpoch, OperationPart, Member]:
+        return find_receipt(self.signed_table, self.context, self.chain, height, index)
 
     def write(self, root: Path, records: Sequence[LogRecord] | None = None) -> Path:
-        """Return the folder of a node that has these records, by default those of the first one."""
-        return written(root, self.agreed, self.records if records is None else records)
+        """Write a data directory with `records`, by default the first node's, and return it."""
+        return write_data_dir(root, self.signed_table, self.records if records is None else records)
 
 
-def written(
+def write_data_dir(
     root: Path, table: Table, records: Sequence[LogRecord] = (), chain_id: bytes | None = None
 ) -> Path:
-    """Return a folder with these records and the terms of a table; its store may be of another."""
+    """Write a data directory with a store of `records` and a table file, and return it.
+
+    Pass `chain_id` to create a store that belongs to a different table than the table file.
+    """
     with closing(NodeStore(root, chain_id or table.chain_id, b"any host")) as journal:
         journal.append(records)
     save_table(DataDir(root).table, table)

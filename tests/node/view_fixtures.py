@@ -1,8 +1,8 @@
-"""Tables to look at: one with four players in the middle of a hand, to be varied with `replace`."""
+"""A sample view of a four-player table in mid-hand, which tests vary with `replace`."""
 
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
-from node.views.table import BetView, PaidView, PlayerView, RollView, TableView
+from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 
 RULES = CrapsRules(CrapsParams())
 
@@ -48,20 +48,20 @@ TABLE = TableView(
     betting=True,
     board=(6, *[0] * 20),
     board_texts=("puck ON 6", " 4    5   [6]   8    9    10 "),
-    thrower_needs="a pass or don't pass bet",
+    shooter_requirement="a pass or don't pass bet",
     rolls=17,
-    thrower=0,
-    last=(
+    shooter=0,
+    recent_rolls=(
         RollView(
             serial=0,
             number=16,
             dice=(3, 4),
-            paid=(
-                PaidView(player=0, name="pass", chips=-10),
-                PaidView(player=0, name="odds", chips=-20),
-                PaidView(player=1, name="pass", chips=-10),
-                PaidView(player=2, name="dont", chips=10),
-                PaidView(player=2, name="lay", chips=12),
+            payouts=(
+                PayoutView(player=0, name="pass", chips=-10),
+                PayoutView(player=0, name="odds", chips=-20),
+                PayoutView(player=1, name="pass", chips=-10),
+                PayoutView(player=2, name="dont", chips=10),
+                PayoutView(player=2, name="lay", chips=12),
             ),
         ),
         RollView(serial=0, number=17, dice=(1, 5)),

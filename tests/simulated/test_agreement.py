@@ -1,36 +1,36 @@
-"""PROTOCOL 7 to 10: engines over a counter agree under loss, crashes and partitions."""
+"""Consensus on a replicated counter, with and without a quorum (PROTOCOL 7 to 10)."""
 
 import pytest
 
 from netsim.cluster.counter_cluster import CounterCluster
-from tests.simulated.scenarios import feed
+from tests.simulated.scenarios import schedule_increments
 
 
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 7])
-def test_every_increment_becomes_final_in_one_block_and_then_the_table_sleeps(n: int) -> None:
+def test_each_increment_is_finalized_in_one_block_and_cluster_then_goes_idle(n: int) -> None:
     table = CounterCluster(n, seed=1)
-    feed(table, 10, every_ms=200)
+    schedule_increments(table, 10, every_ms=200)
     table.network.run(5_000)
     assert table.totals() == [10] * n
     assert [tip.height for tip in table.finals()] == [10] * n
     votes = table.network.counts.votes
     table.network.run(3_600_000)
-    assert table.quiet()
+    assert table.is_idle()
     assert table.network.counts.votes == votes
     assert table.network.counts.blocks == 10
 
 
 @pytest.mark.parametrize("n", [10, 31])
-def test_a_large_table_agrees_and_sleeps_as_well(n: int) -> None:
+def test_large_cluster_finalizes_increments_and_goes_idle(n: int) -> None:
     table = CounterCluster(n, seed=1)
-    feed(table, 3, every_ms=300)
+    schedule_increments(table, 3, every_ms=300)
     table.network.run(3_000)
     assert table.totals() == [3] * n
-    assert table.quiet()
+    assert table.is_idle()
     assert table.network.counts.blocks == 3
 
 
-def test_a_table_without_quorum_stands_still_and_goes_on_when_healed() -> None:
+def test_cluster_stalls_without_quorum_and_resumes_after_partition_heals() -> None:
     table = CounterCluster(4, seed=3)
     table.network.partition((0, 1), (2, 3))
     table.increment(b"x")

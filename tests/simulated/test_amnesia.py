@@ -1,7 +1,7 @@
-"""PROTOCOL 9.2: a node that forgot what it signed never signs against it, and a key has one device.
+"""Double-sign protection after data loss or duplicate use of a key (PROTOCOL 9.2).
 
-The invariants watch every run: no two votes of one host exclude each other over all its lives, so a
-host whose disk is taken away is held to what it signed before.
+The invariant checker runs in every test. It verifies that no two votes of one host conflict, even
+across restarts and disk replacements.
 """
 
 import copy
@@ -19,9 +19,9 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.protocol.messages import NO_DIGEST, FrameType, VoteKind, frame, vote_payload
-from consensus.simplex.double_sign_guard import NOTHING_FORGOTTEN, WATCHED_VIEWS, SigningFloor
-from netsim.byzantine.twins import Split, TwinPair, _twin_of
-from netsim.cluster.counter_cluster import AdversarySeat, CounterCluster
+from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS, NO_SIGNING_FLOOR, SigningFloor
+from netsim.byzantine.twins import PartitionSchedule, TwinPair, _make_second_twin
+from netsim.cluster.counter_cluster import AdversaryContext, CounterCluster
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.host import Disk
 from netsim.model.network_model import Links
@@ -30,236 +30,252 @@ from node.game.operations import CreateSession, PlaceBet, Sit
 from node.replica.effects import PeerId
 from node.views.diagnosis import Cause, explain
 
-UNKNOWN = SigningFloor(view=None)
+UNKNOWN_FLOOR = SigningFloor(view=None)
 
 
 @pytest.fixture
 def table() -> CrapsCluster:
-    """A table for four in the middle of its play."""
-    made = CrapsCluster(4, seed=11)
-    made.play(2, limit_ms=300_000)
-    return made
+    """Return a four-player table that has played two rolls."""
+    cluster = CrapsCluster(4, seed=11)
+    cluster.play(2, limit_ms=300_000)
+    return cluster
 
 
-def votes(table: CrapsCluster, index: int) -> list[tuple[int, int, bytes]]:
-    """Return (view, kind, block) of each vote that a host's disk holds."""
+def stored_votes(table: CrapsCluster, index: int) -> list[tuple[int, int, bytes]]:
+    """Return (view, kind, block digest) for each vote on a host's disk."""
     records = table.network.hosts[index].disk.records
     return [(r.view, r.kind, r.digest) for r in records if isinstance(r, VoteLogged)]
 
 
-def give_disk(table: CrapsCluster, index: int, disk: Disk, away_ms: int = 500) -> None:
-    """Turn a host off, and on again with another disk."""
+def restart_with_disk(table: CrapsCluster, index: int, disk: Disk, downtime_ms: int = 500) -> None:
+    """Crash a host and restart it with a different disk after `downtime_ms`."""
     table.network.crash(index)
     table.network.hosts[index].disk = disk
-    table.invariants.lost_disk(index, disk.records)
-    table.network.run(table.network.now_ms + away_ms)
+    table.invariants.replace_disk(index, disk.records)
+    table.network.run(table.network.now_ms + downtime_ms)
     table.network.boot(index)
 
 
-def exclusive(one: list[tuple[int, int, bytes]], other: list[tuple[int, int, bytes]]) -> list[int]:
-    """Return the views in which votes of two lives of a host exclude each other."""
-    found = []
-    for view, kind, about in one:
-        for seen, other_kind, other_about in other:
-            if view == seen and (
-                (kind == other_kind and about != other_about)
+def conflicting_views(
+    first: list[tuple[int, int, bytes]], second: list[tuple[int, int, bytes]]
+) -> list[int]:
+    """Return the views in which a vote of `first` conflicts with a vote of `second`."""
+    conflicts = []
+    for view, kind, block_digest in first:
+        for other_view, other_kind, other_digest in second:
+            if view == other_view and (
+                (kind == other_kind and block_digest != other_digest)
                 or {kind, other_kind} == {VoteKind.NULLIFY, VoteKind.FINALIZE}
             ):
-                found.append(view)
-    return found
+                conflicts.append(view)
+    return conflicts
 
 
-def test_a_lost_store_votes_only_above_its_mark(table: CrapsCluster) -> None:
-    before = votes(table, 1)
-    mark = max(view for view, *_ in before) + 32
-    table.floors[1] = SigningFloor(0, mark)
-    give_disk(table, 1, Disk())
+@pytest.mark.slow
+def test_node_that_lost_its_store_votes_only_above_its_watermark(table: CrapsCluster) -> None:
+    before = stored_votes(table, 1)
+    watermark = max(view for view, *_ in before) + 32
+    table.floors[1] = SigningFloor(0, watermark)
+    restart_with_disk(table, 1, Disk())
     table.play(9, limit_ms=900_000)
     table.settle()
-    after = votes(table, 1)
+    after = stored_votes(table, 1)
     assert after
-    assert min(view for view, *_ in after) == mark + 1
-    assert exclusive(before, after) == []
-    assert not table.replicas[1].engine.own_key.muted
+    assert min(view for view, *_ in after) == watermark + 1
+    assert conflicting_views(before, after) == []
+    assert not table.replicas[1].engine.sign_guard.disabled_reason
 
 
-def test_below_its_mark_it_says_why_the_table_waits_for_it_too(table: CrapsCluster) -> None:
-    mark = max(view for view, *_ in votes(table, 1)) + 32
-    table.floors[1] = SigningFloor(0, mark)
-    give_disk(table, 1, Disk())
+def test_stall_diagnosis_reports_that_node_cannot_vote_below_its_signing_floor(
+    table: CrapsCluster,
+) -> None:
+    watermark = max(view for view, *_ in stored_votes(table, 1)) + 32
+    table.floors[1] = SigningFloor(0, watermark)
+    restart_with_disk(table, 1, Disk())
     table.settle()
     table.network.crash(2)
     table.submit(0, PlaceBet(0, CrapsBet.FIELD, 0, 5))
     table.network.run(table.network.now_ms + 5_000)
-    why = explain(table.replicas[1].situation())
-    assert why.cause is Cause.VOTES
-    assert why.player.endswith(
-        f"; this node has lost what it signed and votes again from view {mark + 1} on"
+    diagnosis = explain(table.replicas[1].status())
+    assert diagnosis.cause is Cause.VOTES
+    assert diagnosis.player.endswith(
+        "; this node has lost the record of its votes and will vote again from view "
+        f"{watermark + 1} on"
     )
-    assert "lost what it signed" not in explain(table.replicas[0].situation()).player
+    assert "lost the record of its votes" not in explain(table.replicas[0].status()).player
 
 
-def test_with_store_and_mark_lost_a_node_asks_first_and_then_votes_two_views_on(
+@pytest.mark.slow
+def test_node_that_lost_store_and_watermark_gets_safe_signing_floor_from_peers(
     table: CrapsCluster,
 ) -> None:
-    before = votes(table, 1)
-    table.floors[1] = UNKNOWN
-    give_disk(table, 1, Disk())
+    before = stored_votes(table, 1)
+    table.floors[1] = UNKNOWN_FLOOR
+    restart_with_disk(table, 1, Disk())
     table.play(6, limit_ms=900_000)
     table.settle()
     records = table.network.hosts[1].disk.records
     [floor] = [record for record in records if isinstance(record, FloorLogged)]
-    after = votes(table, 1)
+    after = stored_votes(table, 1)
     assert min(view for view, *_ in after) > floor.view
     assert floor.view > max(view for view, *_ in before)
-    assert exclusive(before, after) == []
-    assert not table.replicas[1].engine.own_key.muted
+    assert conflicting_views(before, after) == []
+    assert not table.replicas[1].engine.sign_guard.disabled_reason
 
 
-def test_until_enough_others_answer_it_does_not_vote_and_says_so(table: CrapsCluster) -> None:
-    table.floors[1] = UNKNOWN
+@pytest.mark.slow
+def test_wiped_node_does_not_vote_until_enough_peers_respond(table: CrapsCluster) -> None:
+    table.floors[1] = UNKNOWN_FLOOR
     table.network.crash(3)
-    give_disk(table, 1, Disk())
+    restart_with_disk(table, 1, Disk())
     table.network.run(table.network.now_ms + 30_000)
-    assert votes(table, 1) == []
-    found = explain(table.replicas[1].situation())
-    assert found.cause is Cause.DOUBT
-    assert "asks the others where they are" in found.player
+    assert stored_votes(table, 1) == []
+    diagnosis = explain(table.replicas[1].status())
+    assert diagnosis.cause is Cause.NO_SIGNING_FLOOR
+    assert "is checking with the other players" in diagnosis.player
     table.network.boot(3)
     table.play(4, limit_ms=900_000)
     table.settle()
-    assert votes(table, 1)
+    assert stored_votes(table, 1)
 
 
-def test_at_a_table_for_three_a_node_that_lost_its_memory_says_that_all_are_needed() -> None:
+def test_wiped_node_at_three_player_table_cannot_vote_and_reports_why() -> None:
     table = CrapsCluster(3, seed=12)
     table.play(1, limit_ms=300_000)
     table.settle()
-    table.floors[1] = UNKNOWN
-    give_disk(table, 1, Disk())
+    table.floors[1] = UNKNOWN_FLOOR
+    restart_with_disk(table, 1, Disk())
     table.network.run(table.network.now_ms + 30_000)
-    assert votes(table, 1) == []
-    assert "fewer than four needs every voter" in explain(table.replicas[1].situation()).player
+    assert stored_votes(table, 1) == []
+    assert "four voting players needs all of them" in explain(table.replicas[1].status()).player
 
 
-def test_it_deals_nothing_that_it_may_have_dealt_before(table: CrapsCluster) -> None:
+@pytest.mark.slow
+def test_node_with_signing_floor_does_not_deal_conflicting_secrets(table: CrapsCluster) -> None:
     table.floors[1] = SigningFloor(0, 10_000)
-    give_disk(table, 1, Disk())
+    restart_with_disk(table, 1, Disk())
     table.play(6, limit_ms=900_000)
     table.settle()
-    assert all(not r.final.membership.members[1].cheated for r in table.replicas)
+    assert all(not r.final.membership.members[1].offence for r in table.replicas)
     for replica in table.replicas:
         beacon = replica._epoch.beacon
         assert beacon is not None
         assert beacon.evidence == ()
 
 
-def play_until_it_deals(table: CrapsCluster, index: int) -> None:
-    """Play until the others hold a dealing of a host that no block certifies."""
+def play_until_host_deals(table: CrapsCluster, index: int) -> None:
+    """Play until a host has sent a dealing that no block has certified yet."""
     disk = table.network.hosts[index].disk
-    while not any(isinstance(one, SharesLogged) and one.dealer == index for one in disk.records):
-        table.let_play(1)
+    while not any(isinstance(r, SharesLogged) and r.dealer == index for r in disk.records):
+        table.play_turn(1)
     table.network.run(table.network.now_ms + 6)
-    assert all(one.final.beacon.next_batch(index) == 0 for one in table.replicas)
+    assert all(replica.final.beacon.next_batch(index) == 0 for replica in table.replicas)
 
 
-def assert_nobody_blamed(table: CrapsCluster) -> None:
-    """No node holds a proof of fault, and no block has one."""
+def assert_no_offences(table: CrapsCluster) -> None:
+    """Assert that no member is convicted and that no node holds evidence."""
     for replica in table.replicas:
-        assert not any(member.cheated for member in replica.final.membership.members)
-        assert replica._epoch.proofs == ()
+        assert not any(member.offence for member in replica.final.membership.members)
+        assert replica._epoch.all_evidence == ()
 
 
-@pytest.mark.parametrize("lost_mark", [True, False])
-def test_a_node_that_lost_its_memory_knows_so_after_the_next_restart_too(lost_mark: bool) -> None:
-    """The second start finds a mark and votes beside it, as if nothing had ever been lost."""
+@pytest.mark.slow
+@pytest.mark.parametrize("watermark_lost", [True, False])
+def test_wiped_node_commits_no_offence_after_second_restart(watermark_lost: bool) -> None:
+    """At the second restart, the watermark and the stored votes show no sign of data loss."""
     table = CrapsCluster(4, seed=3)
-    play_until_it_deals(table, 1)
-    mark = (0, max((view for view, *_ in votes(table, 1)), default=0) + 32)
-    table.floors[1] = UNKNOWN if lost_mark else SigningFloor(*mark)
-    give_disk(table, 1, Disk())
+    play_until_host_deals(table, 1)
+    watermark = (0, max((view for view, *_ in stored_votes(table, 1)), default=0) + 32)
+    table.floors[1] = UNKNOWN_FLOOR if watermark_lost else SigningFloor(*watermark)
+    restart_with_disk(table, 1, Disk())
     table.play(3, limit_ms=900_000)
-    while table.replicas[1].engine.final.view < mark[1] + 5:
+    while table.replicas[1].engine.final.view < watermark[1] + 5:
         table.play(len(table.rolls) + 1, limit_ms=900_000)
-    assert votes(table, 1), "by now it votes again"
+    assert stored_votes(table, 1), "the node should be voting again by now"
     table.network.crash(1)
-    table.floors[1] = NOTHING_FORGOTTEN
+    table.floors[1] = NO_SIGNING_FLOOR
     table.network.boot(1)
     table.play(len(table.rolls) + 2, limit_ms=900_000)
     table.settle()
-    assert_nobody_blamed(table)
+    assert_no_offences(table)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "index"), [(13, 3), (14, 2), (19, 2), (22, 3), (16, 1)])
-def test_an_old_copy_of_a_folder_signs_nothing_against_its_later_votes(
-    seed: int, index: int
-) -> None:
-    """The copy is whole, and so is its mark: only the others know better, and they tell."""
+def test_node_restored_from_old_backup_casts_no_conflicting_vote(seed: int, index: int) -> None:
+    """The backup and its watermark are consistent, so only peers can reveal the later votes."""
     table = CrapsCluster(4, seed=seed)
     table.play(1, limit_ms=300_000)
-    old = copy.deepcopy(table.network.hosts[index].disk)
+    backup = copy.deepcopy(table.network.hosts[index].disk)
     table.play(3, limit_ms=300_000)
-    before = votes(table, index)
-    give_disk(table, index, old)
+    before = stored_votes(table, index)
+    restart_with_disk(table, index, backup)
     table.play(6, limit_ms=900_000)
-    assert exclusive(before, votes(table, index)) == []
+    assert conflicting_views(before, stored_votes(table, index)) == []
 
 
-def test_an_old_copy_that_is_shown_its_later_votes_watches_for_some_views_before_it_votes() -> None:
-    """All of them are in final blocks: they could not harm, but whoever cast them may still be there."""
+@pytest.mark.slow
+def test_restored_node_abstains_for_some_views_after_receiving_its_lost_votes() -> None:
+    """The lost votes are for final blocks, but another device could have cast them."""
     table = CrapsCluster(4, seed=13)
     table.play(1, limit_ms=300_000)
-    old = copy.deepcopy(table.network.hosts[2].disk)
+    backup = copy.deepcopy(table.network.hosts[2].disk)
     table.play(3, limit_ms=300_000)
     table.settle()
-    before = votes(table, 2)
-    give_disk(table, 2, old)
+    before = stored_votes(table, 2)
+    restart_with_disk(table, 2, backup)
     table.network.run(table.network.now_ms + 1_000)
     engine = table.replicas[2].engine
-    assert engine.own_key.floor is not None
-    assert engine.own_key.floor >= max(view for view, *_ in before) + WATCHED_VIEWS
-    # It may have dealt as well, and forgotten it.
+    assert engine.sign_guard.floor is not None
+    assert engine.sign_guard.floor >= max(view for view, *_ in before) + ABSTAIN_VIEWS
+    # The node may also have lost the record of a dealing.
     beacon = table.replicas[2]._epoch.beacon
     assert beacon is not None
-    assert not beacon.remembers
+    assert not beacon.journal_is_complete
     table.play(12, limit_ms=900_000)
-    assert max(view for view, *_ in votes(table, 2)) > engine.own_key.floor
-    assert not engine.own_key.muted
-    assert_nobody_blamed(table)
+    assert max(view for view, *_ in stored_votes(table, 2)) > engine.sign_guard.floor
+    assert not engine.sign_guard.disabled_reason
+    assert_no_offences(table)
 
 
-def test_old_votes_that_come_with_fetched_blocks_are_no_sign_of_another_device() -> None:
-    """So long after them nobody tells it of its votes any more, and none could contradict one."""
+@pytest.mark.slow
+def test_own_old_votes_in_synced_blocks_do_not_disable_voting() -> None:
+    """The votes are so old that no peer sends them back and no new vote can conflict."""
     table = CrapsCluster(4, seed=11)
     table.play(2, limit_ms=300_000)
-    old = copy.deepcopy(table.network.hosts[1].disk)
+    backup = copy.deepcopy(table.network.hosts[1].disk)
     table.play(6, limit_ms=300_000)
-    before = votes(table, 1)
+    before = stored_votes(table, 1)
     table.network.crash(1)
     table.play(12, limit_ms=900_000)
-    give_disk(table, 1, old)
+    restart_with_disk(table, 1, backup)
     table.play(16, limit_ms=900_000)
-    assert not table.replicas[1].engine.own_key.muted
-    assert max(votes(table, 1)) > max(before)
-    assert exclusive(before, votes(table, 1)) == []
-    assert_nobody_blamed(table)
+    assert not table.replicas[1].engine.sign_guard.disabled_reason
+    assert max(stored_votes(table, 1)) > max(before)
+    assert conflicting_views(before, stored_votes(table, 1)) == []
+    assert_no_offences(table)
 
 
-def test_an_old_copy_that_sees_another_device_vote_says_so_and_votes_no_more() -> None:
+@pytest.mark.slow
+def test_restored_node_stops_voting_when_another_device_votes_with_its_key() -> None:
     table = CrapsCluster(4, seed=13)
     table.play(1, limit_ms=300_000)
-    old = copy.deepcopy(table.network.hosts[2].disk)
+    backup = copy.deepcopy(table.network.hosts[2].disk)
     table.play(3, limit_ms=300_000)
     table.settle()
-    give_disk(table, 2, old)
+    restart_with_disk(table, 2, backup)
     table.network.run(table.network.now_ms + 1_000)
-    vote_elsewhere(table, 2)
+    vote_from_other_device(table, 2)
     engine = table.replicas[2].engine
-    assert "another device uses the key, or this folder is an old copy" in engine.own_key.muted
-    assert explain(table.replicas[2].situation()).cause is Cause.MUTED
+    assert (
+        "another device uses the key, or this data directory is an old copy"
+        in engine.sign_guard.disabled_reason
+    )
+    assert explain(table.replicas[2].status()).cause is Cause.VOTING_DISABLED
 
 
-def test_a_node_that_remembers_everything_is_never_in_doubt(table: CrapsCluster) -> None:
+@pytest.mark.slow
+def test_node_restarted_with_intact_store_has_no_signing_floor(table: CrapsCluster) -> None:
     for index in range(4):
         table.network.crash(index)
         table.network.run(table.network.now_ms + 700)
@@ -267,38 +283,41 @@ def test_a_node_that_remembers_everything_is_never_in_doubt(table: CrapsCluster)
     table.play(4, limit_ms=900_000)
     table.settle()
     for replica in table.replicas:
-        assert replica.engine.own_key.floor == 0
-        assert not replica.engine.own_key.muted
+        assert replica.engine.sign_guard.floor == 0
+        assert not replica.engine.sign_guard.disabled_reason
     assert any(isinstance(r, BlockLogged) for r in table.network.hosts[0].disk.records)
 
 
-def quiet_voter() -> CrapsCluster:
-    """Return a table for five at which player 2 votes and does nothing else, so it keeps its key."""
+def table_with_passive_validator() -> CrapsCluster:
+    """Return a five-player table at which player 2 only votes, so its key never rotates."""
     table = CrapsCluster(5, seed=1)
     for operation in (CreateSession(1), Sit(0)):
-        table.ask(0, operation)
-    bet(table, 3)
+        table.submit_and_wait(0, operation)
+    place_bets(table, 3)
     return table
 
 
-def bet(table: CrapsCluster, times: int) -> None:
-    for _ in range(times):
-        table.ask(0, PlaceBet(0, CrapsBet.PASS, 0, 10))
+def place_bets(table: CrapsCluster, count: int) -> None:
+    for _ in range(count):
+        table.submit_and_wait(0, PlaceBet(0, CrapsBet.PASS, 0, 10))
     table.network.run(table.network.now_ms + 500)
 
 
-def place_of_seal(disk: Disk) -> int:
-    """Return how many records a disk held before the first seal was final."""
-    [seal] = [one for one in disk.records if isinstance(one, SealLogged)]
+def records_before_seal(disk: Disk) -> int:
+    """Return the number of records that a disk held before the first seal was finalized."""
+    [seal] = [record for record in disk.records if isinstance(record, SealLogged)]
     return next(
-        at
-        for at, one in enumerate(disk.records)
-        if isinstance(one, FinalLogged) and one.hash == seal.hash
+        index
+        for index, record in enumerate(disk.records)
+        if isinstance(record, FinalLogged) and record.hash == seal.hash
     )
 
 
-def vote_elsewhere(table: CrapsCluster, index: int) -> None:
-    """Let another device with the key of a host give up a view to come, and the host see it."""
+def vote_from_other_device(table: CrapsCluster, index: int) -> None:
+    """Send a host a nullify vote for a future view, signed with the host's own key.
+
+    This simulates a second device that uses the same key.
+    """
     replica = table.replicas[index]
     key = replica.engine._signer
     assert key is not None
@@ -311,106 +330,125 @@ def vote_elsewhere(table: CrapsCluster, index: int) -> None:
 
 
 def votes_in_epoch(table: CrapsCluster, epoch: int) -> int:
+    """Return the number of votes for `epoch` on the disk of host 2."""
     records = table.network.hosts[2].disk.records
-    return sum(isinstance(one, VoteLogged) and one.epoch == epoch for one in records)
+    return sum(isinstance(record, VoteLogged) and record.epoch == epoch for record in records)
 
 
-def test_an_old_copy_of_an_epoch_before_hears_in_the_next_one_too_before_it_votes() -> None:
-    table = quiet_voter()
+@pytest.mark.slow
+def test_node_restored_to_previous_epoch_checks_with_peers_before_voting_in_next() -> None:
+    table = table_with_passive_validator()
     disk = table.network.hosts[2].disk
     table.change_vote(4, 0)
-    bet(table, 12)
+    place_bets(table, 12)
     assert votes_in_epoch(table, 1)
-    # The copy was made just before the epoch ended, with every vote of it.
-    for away in (1, 3, 4):
-        table.network.crash(away)
-    give_disk(table, 2, disk.copy(place_of_seal(disk)))
+    # The backup was made just before epoch 0 ended, so it has every vote of that epoch.
+    for offline_host in (1, 3, 4):
+        table.network.crash(offline_host)
+    restart_with_disk(table, 2, disk.copy(records_before_seal(disk)))
     table.network.run(table.network.now_ms + 5_000)
     assert table.replicas[2].final.membership.epoch == 1
-    assert table.replicas[2].engine.own_key.is_listening  # one of the others knows less than all
-    for away in (1, 3, 4):
-        table.network.boot(away)
-    bet(table, 12)
+    # One responding peer is not enough.
+    assert table.replicas[2].engine.sign_guard.is_waiting_for_peers
+    for offline_host in (1, 3, 4):
+        table.network.boot(offline_host)
+    place_bets(table, 12)
     assert table.replicas[2].final.membership.epoch == 1
-    assert table.replicas[2].votes
-    assert table.replicas[2].engine.own_key.floor
+    assert table.replicas[2].is_validator
+    assert table.replicas[2].engine.sign_guard.floor
     assert votes_in_epoch(table, 1) == 0
-    assert not table.replicas[0].final.membership.members[2].cheated
+    assert not table.replicas[0].final.membership.members[2].offence
 
 
-def test_who_votes_no_more_with_a_key_does_not_begin_again_with_it_in_the_next_epoch() -> None:
-    table = quiet_voter()
-    bet(table, 12)
-    vote_elsewhere(table, 2)
-    assert table.replicas[2].engine.own_key.muted
+@pytest.mark.slow
+def test_voting_stays_disabled_in_next_epoch_if_key_is_unchanged() -> None:
+    table = table_with_passive_validator()
+    place_bets(table, 12)
+    vote_from_other_device(table, 2)
+    assert table.replicas[2].engine.sign_guard.disabled_reason
     table.change_vote(4, 0)
-    bet(table, 12)
-    assert table.replicas[2].votes
-    assert table.replicas[2].engine.own_key.muted
+    place_bets(table, 12)
+    assert table.replicas[2].is_validator
+    assert table.replicas[2].engine.sign_guard.disabled_reason
     assert votes_in_epoch(table, 1) == 0
 
 
-def test_a_copy_without_the_keys_of_the_new_epoch_follows_and_signs_nothing() -> None:
+@pytest.mark.slow
+def test_node_restored_without_epoch_keys_becomes_follower_and_does_not_vote() -> None:
     table = CrapsCluster(5, seed=3)
     table.play(1, limit_ms=300_000)
-    old = copy.deepcopy(table.network.hosts[2].disk)
-    records = [one for one in old.records if not isinstance(one, EpochKeysLogged)]
-    old._keep(records)
+    backup = copy.deepcopy(table.network.hosts[2].disk)
+    records = [record for record in backup.records if not isinstance(record, EpochKeysLogged)]
+    backup._replace_records(records)
     table.change_vote(4, 0)
     table.play(3, limit_ms=300_000)
-    give_disk(table, 2, old)
+    restart_with_disk(table, 2, backup)
     table.play(5, limit_ms=300_000)
     assert table.replicas[2].final.membership.epoch == 1
-    assert not table.replicas[2].votes
+    assert not table.replicas[2].is_validator
     assert votes_in_epoch(table, 1) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-def test_of_two_devices_with_one_key_one_stops_or_both_say_the_same(seed: int) -> None:
-    """Both hear everybody, and nobody but their key ties them: the table goes on and never forks.
+def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(seed: int) -> None:
+    """Both devices receive every message. The cluster must make progress and never fork.
 
-    The invariants watch the honest. Each device's own votes never exclude each other (the engine
-    asserts it); votes of one may exclude the other's until one has seen a vote that it never cast.
+    The invariant checker covers the honest nodes. The engine asserts that the votes of one device
+    never conflict. Votes of different devices may conflict until one device receives a vote that it
+    did not cast.
     """
-    key = seed % 4
+    twin_index = seed % 4
     pairs: list[TwinPair] = []
 
-    def seat_twins(seat: AdversarySeat) -> TwinPair:
-        split = Split((), range(4))
-        split.healed = True
-        pairs.append(TwinPair(seat, _twin_of(seat), split))
+    def make_twins(context: AdversaryContext) -> TwinPair:
+        schedule = PartitionSchedule((), range(4))
+        schedule.healed = True
+        pairs.append(TwinPair(context, _make_second_twin(context), schedule))
         return pairs[-1]
 
-    table = CounterCluster(4, seed, adversaries={key: seat_twins})
+    table = CounterCluster(4, seed, adversaries={twin_index: make_twins})
     network = table.network
     for step in range(40):
         table.increment(bytes((step,)))
-        network.perform(key, pairs[0].increment(bytes((step, 1)), step % 2, network.clock(key)))
+        network.perform(
+            twin_index, pairs[0].increment(bytes((step, 1)), step % 2, network.clock(twin_index))
+        )
         network.run(network.now_ms + 200)
     table.settle()
     assert all(total >= 40 for total in table.totals())
-    stopped = [node.engine.own_key.muted for node in pairs[0].nodes if node.engine.own_key.muted]
+    disabled_reasons = [
+        node.engine.sign_guard.disabled_reason
+        for node in pairs[0].nodes
+        if node.engine.sign_guard.disabled_reason
+    ]
     proofs = [proof for index in table.honest for proof in table.nodes[index].engine.evidence]
-    assert stopped or not proofs, "both go on only while they say the same"
+    assert disabled_reasons or not proofs, "the devices equivocated, but neither stopped voting"
 
 
-@pytest.mark.parametrize(("lost", "away_ms"), [(15, 500), (2, 0), (15, 0)])
-def test_a_whole_disk_set_back_between_any_two_effects_convicts_nobody(
-    lost: int, away_ms: int
+@pytest.mark.slow
+@pytest.mark.parametrize(("lost_records", "downtime_ms"), [(15, 500), (2, 0), (15, 0)])
+def test_disk_rollback_between_any_two_effects_causes_no_conviction(
+    lost_records: int, downtime_ms: int
 ) -> None:
-    """Its mark is whole and at its place. It learns of its votes from others; what it deals is the same."""
-    dealt = 0
+    """The watermark looks valid, so the node recovers its votes from its peers.
+
+    If the node repeats a dealing, that dealing is identical to the lost one.
+    """
+    runs_with_dealing = 0
     for effects in range(3, 84, 16):
         table = CrapsCluster(4, seed=1, links=Links(stream=True))
         host = table.network.hosts[1]
         host.crash_after = effects
         while host.node is not None:
-            table.let_play(5)
+            table.play_turn(5)
         before = host.disk.records
-        old = host.disk.copy(max(len(before) - lost, 0))
-        dealt += any(isinstance(one, SharesLogged) and one.dealer == 1 for one in before)
-        give_disk(table, 1, old, away_ms)
+        backup = host.disk.copy(max(len(before) - lost_records, 0))
+        runs_with_dealing += any(
+            isinstance(record, SharesLogged) and record.dealer == 1 for record in before
+        )
+        restart_with_disk(table, 1, backup, downtime_ms)
         table.play(2, limit_ms=300_000)
         table.settle()
-        assert_nobody_blamed(table)
-    assert dealt > 2
+        assert_no_offences(table)
+    assert runs_with_dealing > 2

@@ -1,4 +1,4 @@
-"""PROTOCOL 7: up to f validators break every rule that their keys let them break."""
+"""Consensus under attack by Byzantine validators (PROTOCOL 7)."""
 
 import os
 import random
@@ -13,112 +13,139 @@ from consensus.protocol.messages import Certificate, FrameType
 from consensus.protocol.validators import ValidatorIndex
 from netsim.byzantine.consensus_attacks import (
     Adversary,
-    Drafter,
+    BlockCorrupter,
+    Delayer,
+    DraftEquivocator,
     Equivocator,
-    Forger,
     ForkingLeader,
-    Late,
-    Liar,
     RandomVoter,
-    Selective,
+    SelectiveProposer,
     Silent,
-    Tactic,
-    Withholder,
+    Strategy,
+    SyncLiar,
+    VoteWithholder,
 )
-from netsim.cluster.counter_cluster import CHAIN_ID, AdversarySeat, CounterCluster
-from tests.simulated.scenarios import feed, storm
+from netsim.cluster.counter_cluster import CHAIN_ID, AdversaryContext, CounterCluster
+from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 
 SEEDS = int(os.environ.get("NETSIM_SEEDS", "2"))
-"""Seeds for each of the random runs; a sweep sets more."""
+"""Number of seeds for each randomized test. Set NETSIM_SEEDS for a longer sweep."""
 
-STRATEGIES: dict[Callable[[], Tactic], str] = {
+SEED_LABELS: dict[Callable[[], Strategy], str] = {
+    DraftEquivocator: "Drafter",
+    SelectiveProposer: "Selective",
+    VoteWithholder: "Withholder",
+    Delayer: "Late",
+    BlockCorrupter: "Forger",
+    SyncLiar: "Liar",
+}
+"""The label that seeds a strategy's random runs, if it is not the class name."""
+
+STRATEGIES: dict[Callable[[], Strategy], str] = {
     Silent: "",
     Equivocator: "TWO_NOTARIZE",
-    Drafter: "without its leader's vote",
+    DraftEquivocator: "lacks its leader's vote",
     ForkingLeader: "invalid proposal: ",
-    Selective: "",
-    Withholder: "",
-    Late: "",
-    Forger: "invalid proposal: ",
-    RandomVoter: "vote that does not verify",
-    Liar: "certificate that does not verify",
+    SelectiveProposer: "",
+    VoteWithholder: "",
+    Delayer: "",
+    BlockCorrupter: "invalid proposal: ",
+    RandomVoter: "invalid vote signature",
+    SyncLiar: "invalid certificate",
 }
-"""Every adversary, and what the others notice, so that no attack is one on paper only."""
+"""Maps each strategy to a peer fault that honest nodes must report, or to "" for none.
+
+The fault shows that the attack was actually carried out.
+"""
 
 
-def seat_of(strategy: Callable[[], Tactic]) -> Callable[[AdversarySeat], Adversary]:
-    return lambda seat: Adversary(seat, strategy())
+def adversary_factory(strategy: Callable[[], Strategy]) -> Callable[[AdversaryContext], Adversary]:
+    return lambda context: Adversary(context, strategy())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("n", [4, 7])
 @pytest.mark.parametrize("seed", range(SEEDS))
-def test_a_full_table_of_f_adversaries_neither_forks_nor_stops_the_others(
-    strategy: Callable[[], Tactic], n: int, seed: int
+def test_f_byzantine_validators_cannot_fork_or_stall_cluster(
+    strategy: Callable[[], Strategy], n: int, seed: int
 ) -> None:
-    rng = random.Random(f"{strategy.__name__} {n} {seed}")
-    bad = rng.sample(range(n), (n - 1) // 3)
-    table = CounterCluster(n, seed, adversaries={i: seat_of(strategy) for i in bad})
-    feed(table, 20, every_ms=rng.choice((20, 100, 400)))
+    rng = random.Random(f"{SEED_LABELS.get(strategy, strategy.__name__)} {n} {seed}")
+    byzantine = rng.sample(range(n), (n - 1) // 3)
+    table = CounterCluster(n, seed, adversaries={i: adversary_factory(strategy) for i in byzantine})
+    schedule_increments(table, 20, every_ms=rng.choice((20, 100, 400)))
     table.network.run(10_000)
     table.settle()
     assert set(table.totals()) == {20}
-    noticed = STRATEGIES[strategy]
-    assert not noticed or any(noticed in fault for fault in table.network.counts.faults)
+    expected_fault = STRATEGIES[strategy]
+    assert not expected_fault or any(
+        expected_fault in fault for fault in table.network.counts.faults
+    )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 6, 7])
 @pytest.mark.parametrize("seed", range(2 * SEEDS))
-def test_adversaries_and_weather_together_change_nothing(n: int, seed: int) -> None:
+def test_cluster_survives_byzantine_validators_combined_with_random_faults(
+    n: int, seed: int
+) -> None:
     rng = random.Random(f"{n} {seed}")
-    bad = rng.sample(range(n), (n - 1) // 3)
-    adversaries = {i: seat_of(rng.choice(list(STRATEGIES))) for i in bad}
+    byzantine = rng.sample(range(n), (n - 1) // 3)
+    adversaries = {i: adversary_factory(rng.choice(list(STRATEGIES))) for i in byzantine}
     table = CounterCluster(n, seed, adversaries=adversaries)
-    storm(table, rng, 15_000)
-    feed(table, 30, every_ms=rng.choice((50, 400)))
+    schedule_random_faults(table, rng, 15_000)
+    schedule_increments(table, 30, every_ms=rng.choice((50, 400)))
     table.network.run(20_000)
     table.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7])
 @pytest.mark.parametrize("seed", range(2 * SEEDS))
-def test_after_the_weather_a_quorum_goes_on_without_those_that_stay_down(n: int, seed: int) -> None:
+def test_quorum_makes_progress_after_random_faults_while_f_nodes_stay_down(
+    n: int, seed: int
+) -> None:
     rng = random.Random(f"core {n} {seed}")
     table = CounterCluster(n, seed)
-    storm(table, rng, 15_000)
-    feed(table, 30, every_ms=rng.choice((50, 400)))
+    schedule_random_faults(table, rng, 15_000)
+    schedule_increments(table, 30, every_ms=rng.choice((50, 400)))
     table.network.run(20_000)
-    broken = rng.sample(range(n), (n - 1) // 3)
-    table.settle(broken)
-    for index in broken:
+    offline = rng.sample(range(n), (n - 1) // 3)
+    table.settle(offline)
+    for index in offline:
         table.network.boot(index)
     table.settle()
 
 
 @pytest.mark.parametrize("n", [4, 7])
-def test_more_than_f_traitors_may_fork_the_table_but_are_named_and_nobody_else(n: int) -> None:
-    traitors = range((n - 1) // 3 + 1)
-    table = CounterCluster(n, seed=1, adversaries={i: seat_of(Equivocator) for i in traitors})
-    feed(table, 20, every_ms=60)
+def test_evidence_after_fork_by_f_plus_1_validators_identifies_exactly_those(n: int) -> None:
+    byzantine = range((n - 1) // 3 + 1)
+    table = CounterCluster(
+        n, seed=1, adversaries={i: adversary_factory(Equivocator) for i in byzantine}
+    )
+    schedule_increments(table, 20, every_ms=60)
     with pytest.raises(AssertionError, match=r"G1|G4|halted"):
         table.network.run(10_000)
-    # The two sides of the fork meet and show each other what they hold.
+    # Give each honest node the certificates from both sides of the fork.
     certificates = [
         decode_as(record.certificate, Certificate)
         for index in table.honest
         for record in table.network.hosts[index].disk.records
         if isinstance(record, CertificateLogged)
     ]
-    named: dict[int, None] = {}
+    offenders: dict[int, None] = {}
     for index in table.honest:
-        for one in certificates:
+        for certificate in certificates:
             table.nodes[index].engine.receive(
-                ValidatorIndex(index), FrameType.CERTIFICATE, one, table.network.clock(index)
+                ValidatorIndex(index),
+                FrameType.CERTIFICATE,
+                certificate,
+                table.network.clock(index),
             )
         proofs = table.nodes[index].engine.evidence
-        table.invariants.accused(index, proofs)
+        table.invariants.check_evidence(index, proofs)
         for proof in proofs:
             offence = verify_evidence(proof, table.validators, CHAIN_ID, 0, table.verify)
             assert not isinstance(offence, str)
-            named[offence.offender] = None
-    assert sorted(named) == list(traitors)
+            offenders[offence.offender] = None
+    assert sorted(offenders) == list(byzantine)

@@ -1,4 +1,4 @@
-"""PROTOCOL 13 against liars, floods and crashes at the worst moment."""
+"""Epoch changes under attacks, replayed messages and badly timed crashes (PROTOCOL 13)."""
 
 import os
 from collections.abc import Callable
@@ -8,11 +8,11 @@ import pytest
 
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType
-from netsim.byzantine.strategies import adversary_of
+from netsim.byzantine.strategies import adversary_factory
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from netsim.cluster.event_loop import Network
-from netsim.model.host import Disk, Simulated
+from netsim.model.host import Disk, SimulatedNode
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams
@@ -21,10 +21,11 @@ from node.replica.effects import PeerId
 from node.replica.membership import EPOCH_MS_MIN, Retire, SetVote
 
 
-def test_who_keeps_its_keys_for_another_epoch_still_has_them_after_a_restart() -> None:
+@pytest.mark.slow
+def test_keys_carried_over_to_later_epoch_survive_restart() -> None:
     table = CrapsCluster(4, seed=1)
     table.play(1, limit_ms=300_000)
-    # From epoch 1 on only player 3 acts: the others vote on with the keys that they named for it.
+    # From epoch 1 on, only player 3 acts, so the others keep their epoch 1 keys.
     for vote in (0, 1, 0, 1):
         table.change_vote(3, vote)
     table.settle()
@@ -32,75 +33,78 @@ def test_who_keeps_its_keys_for_another_epoch_still_has_them_after_a_restart() -
         table.network.crash(index)
     for index in range(4):
         table.network.boot(index)
-    assert [replica.votes for replica in table.replicas] == [True] * 4
+    assert [replica.is_validator for replica in table.replicas] == [True] * 4
     table.play(2, limit_ms=300_000)
 
 
-def test_who_asks_for_a_vote_and_gives_it_up_over_and_over_keeps_nobody_from_rolling() -> None:
+@pytest.mark.slow
+def test_member_toggling_its_vote_repeatedly_cannot_prevent_rolls() -> None:
     table = CrapsCluster(5, seed=2)
     table.play(1, limit_ms=300_000)
-    network, flapper = table.network, 4
+    network, toggler = table.network, 4
 
-    def flap() -> None:
-        replica = table.replicas[flapper]
+    def toggle_vote() -> None:
+        replica = table.replicas[toggler]
         if not replica.pending:
-            wants = replica.final.membership.members[flapper].wants
-            table.submit(flapper, SetVote(1 - wants))
-        network.at(network.now_ms + 50, flap)
+            wants_vote = replica.final.membership.members[toggler].wants_vote
+            table.submit(toggler, SetVote(1 - wants_vote))
+        network.at(network.now_ms + 50, toggle_vote)
 
-    network.at(network.now_ms, flap)
-    # Without the time that an epoch in play is left, there is no roll at all.
+    network.at(network.now_ms, toggle_vote)
+    # Without the minimum epoch duration, no roll would ever complete.
     table.play(4, limit_ms=60_000)
-    # Where nobody bets yet an epoch may end at once, and that keeps nobody waiting.
+    # An epoch without bets may end immediately, which delays no player.
     assert 1 <= table.replicas[0].final.membership.epoch <= 4
 
 
-def test_a_change_that_waits_for_its_epoch_comes_about_though_everybody_rests() -> None:
+@pytest.mark.slow
+def test_pending_validator_change_takes_effect_while_all_players_are_idle() -> None:
     table = CrapsCluster(5, seed=5)
     table.play(1, limit_ms=300_000)
     table.change_vote(4, 0)
     table.play(2, limit_ms=300_000)
-    assert table.ask(4, SetVote(1)) == DONE
-    assert 4 not in table.voters
+    assert table.submit_and_wait(4, SetVote(1)) == DONE
+    assert 4 not in table.validator_slots
     table.network.run(table.network.now_ms + EPOCH_MS_MIN)
-    assert 4 in table.voters
+    assert 4 in table.validator_slots
 
 
-def test_who_retires_does_nothing_more_in_the_same_action_either() -> None:
+def test_operations_after_retire_in_same_action_are_refused() -> None:
     table = CrapsCluster(4, seed=3)
     table.submit(0, CreateSession(1))
     table.network.run(table.network.now_ms + 2_000)
     table.submit(3, Retire(), Sit(0), SetVote(1))
     table.network.run(table.network.now_ms + 2_000)
-    codes = [answer.receipt.code for answer in table.answers[3]]
+    codes = [result.receipt.code for result in table.answers[3]]
     assert codes == [ReceiptCode.DONE, ReceiptCode.HAS_LEFT, ReceiptCode.HAS_LEFT]
     assert table.replicas[0].final.game.seated_in(3) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(os.environ.get("NETSIM_SEEDS", "1"))))
-def test_what_an_epoch_said_says_nothing_in_the_next_one(seed: int) -> None:
-    """Votes, certificates, proposals and shares of old epochs come again, to everybody, for ever."""
-    said: dict[bytes, int] = {}
+def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
+    """Old votes, certificates, proposals and shares are continually resent to all nodes."""
+    sent_frames: dict[bytes, int] = {}
 
-    def make(
+    def make_network(
         hosts: int,
-        boot: Callable[[int, Disk], Simulated],
+        boot: Callable[[int, Disk], SimulatedNode],
         observe: Callable[[int, object], None],
     ) -> Network:
-        def overhear(host: int, effect: object) -> None:
+        def record_frame(host: int, effect: object) -> None:
             if isinstance(effect, Send):
-                said.setdefault(effect.frame, host)
+                sent_frames.setdefault(effect.frame, host)
             observe(host, effect)
 
-        return Network(seed, hosts, boot, observe=overhear)
+        return Network(seed, hosts, boot, observe=record_frame)
 
-    table = CrapsCluster(4, seed, make_network=make)
+    table = CrapsCluster(4, seed, make_network=make_network)
     network = table.network
     table.play(2, limit_ms=300_000)
 
     def replay() -> None:
-        # The members that said it say it again, and one of them says what others said.
-        for frame, host in network.rng.sample(list(said.items()), min(len(said), 40)):
+        # Resend each frame from its original sender, and also from member 3.
+        for frame, host in network.rng.sample(list(sent_frames.items()), min(len(sent_frames), 40)):
             for sender in {host: None, 3: None}:
                 for index, replica in enumerate(table.replicas):
                     if index != sender:
@@ -113,10 +117,11 @@ def test_what_an_epoch_said_says_nothing_in_the_next_one(seed: int) -> None:
         table.change_vote(2, vote)
         table.play(rolls, limit_ms=300_000)
     assert [replica.final.membership.epoch for replica in table.replicas] == [2] * 4
-    assert not any(member.cheated for member in table.replicas[0].final.membership.members)
+    assert not any(member.offence for member in table.replicas[0].final.membership.members)
 
 
-def test_a_seal_becomes_final_though_its_leader_dies_with_it() -> None:
+@pytest.mark.slow
+def test_seal_is_finalized_even_if_its_leader_crashes() -> None:
     for seed in range(4):
         table = CrapsCluster(4, seed)
         table.play(1, limit_ms=300_000)
@@ -127,21 +132,21 @@ def test_a_seal_becomes_final_though_its_leader_dies_with_it() -> None:
         engine = replicas[0].engine
         leader = replicas[0].validators.leader(max(r.engine.tip.view for r in replicas))
         assert not engine.halted
-        dead = replicas[0].final.membership.voters[leader]
-        network.crash(dead)
-        others = [replica for index, replica in enumerate(replicas) if index != dead]
+        crashed = replicas[0].final.membership.validator_slots[leader]
+        network.crash(crashed)
+        others = [replica for index, replica in enumerate(replicas) if index != crashed]
         limit_ms = network.now_ms + 20_000
         while any(replica.final.membership.epoch == 0 for replica in others):
-            assert network.now_ms < limit_ms, f"seed {seed}: no seal"
+            assert network.now_ms < limit_ms, f"seed {seed}: the seal was not finalized"
             network.run(network.now_ms + 50)
-        network.boot(dead)
+        network.boot(crashed)
         table.play(2, limit_ms=300_000)
 
 
-def test_voters_do_not_change_while_a_roll_waits_for_its_shares() -> None:
-    """A10: else whoever knows the dice and dislikes them would end the epoch instead."""
-    withhold = {i: adversary_of("withholder", Random(i), ()) for i in range(4)}
-    table = CrapsCluster(4, seed=5, adversaries=withhold)
+def test_validator_set_does_not_change_while_roll_waits_for_shares() -> None:
+    """Attack A10: a validator that knows the dice could end the epoch to cancel the roll."""
+    withholders = {i: adversary_factory("share-withholder", Random(i), ()) for i in range(4)}
+    table = CrapsCluster(4, seed=5, adversaries=withholders)
     with pytest.raises(InvariantViolationError, match="0 of 1 rolls"):
         table.play(1, limit_ms=30_000)
     assert table.replicas[0].final.closed
@@ -149,24 +154,26 @@ def test_voters_do_not_change_while_a_roll_waits_for_its_shares() -> None:
     table.network.run(table.network.now_ms + 3 * EPOCH_MS_MIN)
     for host in (0, 1):
         final = table.replicas[host].final
-        assert not final.membership.members[1].wants
+        assert not final.membership.members[1].wants_vote
         assert (final.membership.epoch, bool(final.closed)) == (0, True)
 
 
-def test_once_the_voters_have_to_change_no_game_closes_until_they_have() -> None:
-    """Else a table with many games would have a roll to wait for at any time, and never a seal."""
+def test_no_session_closes_betting_while_validator_change_is_due() -> None:
+    """Otherwise a table with many sessions would always have a pending roll and never seal."""
     params = GameParams(betting_max_ms=20_000)
     table = CrapsCluster(4, seed=5, params=params)
-    table.network.drops = lambda _from, _to, data: data[0] == FrameType.REVEAL
+    table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.REVEAL
     with pytest.raises(InvariantViolationError, match="0 of 1 rolls"):
         table.play(1, limit_ms=30_000)
-    [waiting] = table.replicas[0].final.closed
-    assert table.ask(1, SetVote(0)) == DONE
+    [pending_roll] = table.replicas[0].final.closed
+    assert table.submit_and_wait(1, SetVote(0)) == DONE
     table.network.run(table.network.now_ms + EPOCH_MS_MIN)
     bet = PlaceBet(1, CrapsBet.PASS, 0, 10)
     for operation in (CreateSession(CRAPS), Sit(1), bet, Ready(1)):
-        assert table.ask(0, operation).code == ReceiptCode.DONE
-    assert table.ask(0, Roll(1)) == Receipt(ReceiptCode.VOTERS_CHANGE)
+        assert table.submit_and_wait(0, operation).code == ReceiptCode.DONE
+    assert table.submit_and_wait(0, Roll(1)) == Receipt(ReceiptCode.VALIDATORS_CHANGING)
     table.network.run(table.network.now_ms + params.betting_max_ms)
     final = table.replicas[0].final
-    assert list(final.closed) == [waiting], "nor does agreed time throw"
+    assert list(final.closed) == [pending_roll], (
+        "the betting timer must not close the window either"
+    )

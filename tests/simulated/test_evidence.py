@@ -1,4 +1,4 @@
-"""PROTOCOL 9.3: a proof of fault outlives its finder's restart, and takes a bounded place on disk."""
+"""Evidence survives restarts, leads to conviction, and uses bounded space (PROTOCOL 9.3)."""
 
 import pytest
 
@@ -11,70 +11,71 @@ from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from node.replica.effects import PeerId, ReplicaEffect
-from node.views.diagnosis import Diagnosis, explain, facts_of
+from node.views.diagnosis import Diagnosis, diagnosis_to_dict, explain
 
 OFFENDER = 1
 
 
 @pytest.fixture
 def table() -> CrapsCluster:
-    """A table for five at rest, its epoch a young one; somebody else has the key of player 1."""
-    made = CrapsCluster(5, seed=21, damaged=[OFFENDER])
-    made.play(1, limit_ms=300_000)
-    pass_two_epochs(made)
-    made.play(2, limit_ms=300_000)
-    made.settle()
-    return made
+    """Return an idle five-player table early in an epoch. Player 1's key is compromised."""
+    cluster = CrapsCluster(5, seed=21, damaged=[OFFENDER])
+    cluster.play(1, limit_ms=300_000)
+    advance_two_epochs(cluster)
+    cluster.play(2, limit_ms=300_000)
+    cluster.settle()
+    return cluster
 
 
-def pass_two_epochs(table: CrapsCluster) -> None:
-    """Let player 4 give up its vote and have it back."""
+def advance_two_epochs(table: CrapsCluster) -> None:
+    """Advance two epochs by having player 4 vote off and then on again."""
     for vote in (0, 1):
         table.change_vote(4, vote)
 
 
 def vote_for(table: CrapsCluster, block: int) -> bytes:
-    """Return a vote of the offender for one of many blocks in the present view."""
-    key, first = table.replicas[OFFENDER].engine._signer, table.replicas[0]
+    """Return the offender's notarize vote in the current view for a fake block number."""
+    key, replica = table.replicas[OFFENDER].engine._signer, table.replicas[0]
     assert key is not None
     payload = vote_payload(
         VoteKind.NOTARIZE,
-        first.final.membership.epoch,
-        first.engine.view,
+        replica.final.membership.epoch,
+        replica.engine.view,
         digest("x", block.to_bytes(2, "big")),
     )
     return sign_envelope(key, Domain.VOTE, table.chain_id, payload)
 
 
-def cheat(table: CrapsCluster, witness: int = 0) -> list[ReplicaEffect]:
-    """Show two votes that exclude each other to one player; return what its node has to do."""
+def equivocate(table: CrapsCluster, witness: int = 0) -> list[ReplicaEffect]:
+    """Send two conflicting votes to `witness` and return its effects, not yet performed."""
     frames = [frame(FrameType.VOTE, vote_for(table, block)) for block in range(2)]
     batch = [(PeerId(OFFENDER), data) for data in frames]
     return table.replicas[witness].receive(batch, table.network.clock(witness))
 
 
-def on_disk(table: CrapsCluster, index: int) -> list[EvidenceLogged]:
+def stored_evidence(table: CrapsCluster, index: int) -> list[EvidenceLogged]:
     return [r for r in table.network.hosts[index].disk.records if isinstance(r, EvidenceLogged)]
 
 
-def is_trusted(table: CrapsCluster, index: int, whom: int = OFFENDER) -> bool:
+def is_trusted(table: CrapsCluster, index: int, slot: int = OFFENDER) -> bool:
     epoch = table.replicas[index]._epoch
-    return epoch.engine._rounds.is_trusted(epoch._index[whom])
+    return epoch.engine._views.is_trusted(epoch._index[slot])
 
 
 def is_convicted(table: CrapsCluster) -> bool:
-    return bool(table.replicas[0].final.membership.members[OFFENDER].cheated)
+    return bool(table.replicas[0].final.membership.members[OFFENDER].offence)
 
 
 def bet_until_convicted(table: CrapsCluster) -> None:
-    for _ in range(8):  # a proof wakes nobody: whoever leads with it puts it into the next block
+    # Evidence alone triggers no block. A leader that holds it adds it to its next block.
+    for _ in range(8):
         if not is_convicted(table):
-            table.ask(2, PlaceBet(0, CrapsBet.FIELD, 0, 5))
+            table.submit_and_wait(2, PlaceBet(0, CrapsBet.FIELD, 0, 5))
     assert is_convicted(table)
 
 
-def test_the_proof_is_durable_before_anybody_is_shown_it(table: CrapsCluster) -> None:
-    persist, *others = cheat(table)
+def test_evidence_is_persisted_before_it_is_sent(table: CrapsCluster) -> None:
+    persist, *others = equivocate(table)
     assert isinstance(persist, Persist)
     [logged] = [record for record in persist.records if isinstance(record, EvidenceLogged)]
     assert logged.slot == OFFENDER
@@ -82,15 +83,16 @@ def test_the_proof_is_durable_before_anybody_is_shown_it(table: CrapsCluster) ->
     assert not any(isinstance(effect, Persist) for effect in others)
 
 
-@pytest.mark.parametrize("done", [1, 2, 3])
-def test_a_finder_that_loses_power_after_any_effect_has_its_proof_committed_later(
-    table: CrapsCluster, done: int
+@pytest.mark.slow
+@pytest.mark.parametrize("effects_before_crash", [1, 2, 3])
+def test_evidence_is_committed_even_if_witness_crashes_after_any_effect(
+    table: CrapsCluster, effects_before_crash: int
 ) -> None:
     network = table.network
-    effects = cheat(table)
+    effects = equivocate(table)
     assert len(effects) > 3
-    network.partition([0], [1, 2, 3, 4])  # what it sends is lost with it
-    network.hosts[0].crash_after = done
+    network.partition([0], [1, 2, 3, 4])  # drop everything that the witness sends
+    network.hosts[0].crash_after = effects_before_crash
     network.perform(0, effects)
     assert network.hosts[0].node is None
     network.heal()
@@ -98,113 +100,125 @@ def test_a_finder_that_loses_power_after_any_effect_has_its_proof_committed_late
     assert not is_trusted(table, 0)
     bet_until_convicted(table)
     table.settle()
-    assert [len(on_disk(table, index)) for index in range(5)] == [0] * 5
+    assert [len(stored_evidence(table, index)) for index in range(5)] == [0] * 5
 
 
-def test_what_who_only_followed_has_seen_convicts_once_it_votes(table: CrapsCluster) -> None:
+@pytest.mark.slow
+def test_evidence_seen_by_follower_convicts_offender_once_follower_is_validator(
+    table: CrapsCluster,
+) -> None:
     table.change_vote(4, 0)
     table.settle()
-    table.network.perform(4, cheat(table, witness=4))
+    table.network.perform(4, equivocate(table, witness=4))
     table.settle()
-    assert not any(on_disk(table, index) for index in range(5)), "nobody else has seen it"
+    assert not any(stored_evidence(table, index) for index in range(5)), (
+        "no node should have stored the evidence yet"
+    )
     table.change_vote(4, 1)
     bet_until_convicted(table)
 
 
-def test_who_was_caught_is_named_with_what_it_did_to_whoever_asks_why(table: CrapsCluster) -> None:
-    def why() -> Diagnosis:
-        return explain(table.replicas[0].situation())
+def test_diagnosis_names_offender_and_offence_until_offender_is_removed(
+    table: CrapsCluster,
+) -> None:
+    def diagnose() -> Diagnosis:
+        return explain(table.replicas[0].status())
 
-    assert why().caught == ()
-    table.network.perform(0, cheat(table))
-    for _ in range(2):  # behind a restart too
-        found = why()
-        assert found.player.endswith(
-            "; player 1 is proven to have cheated, as one of the next blocks will say: player 1 "
+    assert diagnose().offenders == ()
+    table.network.perform(0, equivocate(table))
+    for _ in range(2):  # the second pass runs after a restart
+        diagnosis = diagnose()
+        assert diagnosis.player.endswith(
+            "; player 1 was caught cheating, which an upcoming block will record: player 1 "
             "voted for two blocks in one view"
         )
-        assert found.developer.endswith(
-            "; a proof of TWO_NOTARIZE against player 1 waits for a block"
+        assert diagnosis.developer.endswith(
+            "; evidence of TWO_NOTARIZE against player 1 is waiting for a block"
         )
-        assert facts_of(found)["caught"] == [OFFENDER]
+        assert diagnosis_to_dict(diagnosis)["offenders"] == [OFFENDER]
         table.network.crash(0)
         table.network.boot(0)
     bet_until_convicted(table)
-    assert why().player.endswith(
-        "; player 1 was caught cheating and loses the vote: player 1 voted for two blocks in one "
-        "view"
+    assert diagnose().player.endswith(
+        "; player 1 was caught cheating and will lose their vote: player 1 voted for two blocks "
+        "in one view"
     )
-    assert why().developer.endswith(
-        "; player 1 is convicted of TWO_NOTARIZE, leads no more, and goes at the next seal"
+    assert diagnose().developer.endswith(
+        "; player 1 is convicted of TWO_NOTARIZE, no longer leads, and is removed at the next seal"
     )
-    assert why().caught == (OFFENDER,)
+    assert diagnose().offenders == (OFFENDER,)
     epoch = table.replicas[0].final.membership.epoch
     while table.replicas[0].final.membership.epoch == epoch:
         table.network.run(table.network.now_ms + 100)
-    assert "caught" not in why().player
-    assert why().caught == ()
+    assert "caught" not in diagnose().player
+    assert diagnose().offenders == ()
 
 
-def test_a_convict_costs_no_time_out_until_the_seal_removes_it(table: CrapsCluster) -> None:
+@pytest.mark.slow
+def test_convicted_validator_causes_no_view_timeouts_before_its_removal(
+    table: CrapsCluster,
+) -> None:
     network, membership = table.network, table.replicas[0].final.membership
-    network.perform(0, cheat(table))
+    network.perform(0, equivocate(table))
     bet_until_convicted(table)
-    assert table.replicas[OFFENDER].engine.own_key.muted
-    waits = []
+    assert table.replicas[OFFENDER].engine.sign_guard.disabled_reason
+    latencies_ms = []
     while table.replicas[0].final.membership.epoch == membership.epoch:
-        asked_ms = network.now_ms
-        table.ask(0, PlaceBet(0, CrapsBet.FIELD, 0, 5))
-        waits.append(network.now_ms - asked_ms)
+        start_ms = network.now_ms
+        table.submit_and_wait(0, PlaceBet(0, CrapsBet.FIELD, 0, 5))
+        latencies_ms.append(network.now_ms - start_ms)
         network.run(network.now_ms + 200)
-    assert len(waits) > 40
-    # Three message delays of 15 ms at most and one more of the nullify votes; a time-out is 60 ms more.
-    assert max(waits) <= 120
-    assert OFFENDER not in table.replicas[0].final.membership.voters
+    assert len(latencies_ms) > 40
+    # Allow four message delays of at most 15 ms, one of them for the nullify votes. A view timeout
+    # would add another 60 ms.
+    assert max(latencies_ms) <= 120
+    assert OFFENDER not in table.replicas[0].final.membership.validator_slots
     table.settle()
 
 
-def test_whom_a_block_convicted_leads_no_more_behind_a_restart_either(
+@pytest.mark.slow
+def test_convicted_validator_stays_excluded_from_leading_after_restart(
     table: CrapsCluster,
 ) -> None:
-    table.network.perform(0, cheat(table))
+    table.network.perform(0, equivocate(table))
     bet_until_convicted(table)
     table.network.run(table.network.now_ms + 500)
     for index in (0, 2, 3, 4):
         table.network.crash(index)
         table.network.boot(index)
         assert not is_trusted(table, index)
-        assert is_trusted(table, index, whom=4)
+        assert is_trusted(table, index, slot=4)
 
 
-def test_of_one_member_one_proof_is_kept_and_none_once_it_is_convicted(
+def test_node_stores_one_piece_of_evidence_per_offender_and_none_after_conviction(
     table: CrapsCluster,
 ) -> None:
-    def show(blocks: range) -> list[object]:
-        first, network = table.replicas[0], table.network
+    def send_evidence(blocks: range) -> list[object]:
+        replica, network = table.replicas[0], table.network
         records: list[object] = []
         for block in blocks:
             proof = build_evidence(Domain.VOTE, vote_for(table, 0), vote_for(table, block))
             message = frame(FrameType.SYSTEM_ITEMS, SystemItems((proof,)))
-            for effect in first.receive([(PeerId(OFFENDER), message)], network.clock(0)):
+            for effect in replica.receive([(PeerId(OFFENDER), message)], network.clock(0)):
                 records += effect.records if isinstance(effect, Persist) else ()
                 network.perform(0, [effect])
         kinds = (EvidenceLogged, EvidenceErased)
         return [record for record in records if isinstance(record, kinds)]
 
-    assert len(show(range(1, 40))) == 1
-    assert len(on_disk(table, 0)) == 1
+    assert len(send_evidence(range(1, 40))) == 1
+    assert len(stored_evidence(table, 0)) == 1
     bet_until_convicted(table)
-    assert show(range(1, 40)) == []
-    assert on_disk(table, 0) == []
+    assert send_evidence(range(1, 40)) == []
+    assert stored_evidence(table, 0) == []
 
 
-def test_a_proof_that_is_two_epochs_old_is_dropped(table: CrapsCluster) -> None:
-    table.network.perform(0, [e for e in cheat(table) if isinstance(e, Persist)])
+def test_evidence_is_discarded_once_it_is_two_epochs_old(table: CrapsCluster) -> None:
+    table.network.perform(0, [e for e in equivocate(table) if isinstance(e, Persist)])
     table.network.crash(0)
-    assert on_disk(table, 0)
-    pass_two_epochs(table)
+    assert stored_evidence(table, 0)
+    advance_two_epochs(table)
     table.network.boot(0)
     table.settle()
-    assert on_disk(table, 0) == []
+    assert stored_evidence(table, 0) == []
     assert not is_convicted(table)
     assert is_trusted(table, 0)

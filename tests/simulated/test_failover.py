@@ -1,4 +1,4 @@
-"""When a direct way is gone another takes over within a second, and losses alone change nothing."""
+"""Link failover: a blocked path is replaced within a second, but a lossy one is kept."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
@@ -8,191 +8,205 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from netsim.model.nat import RouterKind
+from netsim.model.nat import NatKind
 from netsim.model.network_model import Links, NetworkModel
 from netsim.model.virtual_sockets import HOST, PORT, VirtualNetwork, address_of
-from netsim.tiers.node import virtual
+from netsim.tiers.node import deterministic_environment
 from tests.node.network.test_mesh import MeshPeer
 from tests.node.tables import make_table
 from transport.base import Address
 
 GAP_SECONDS = 0.1
-"""Between two frames of one member, as while it plays."""
+"""Interval between two frames from one member, typical of active play."""
 
 
-class Circle:
-    """Members whom UDP connects, in virtual time."""
+class UdpMesh:
+    """A full mesh of members connected over simulated UDP, in virtual time."""
 
-    def __init__(
-        self, seed: int, loss: float, size: int, routers: Sequence[RouterKind] = ()
-    ) -> None:
-        self.fabric = NetworkModel(size, Random(seed), links=Links(loss=1000 * loss))
-        self.wires = VirtualNetwork(self.fabric, datagrams=True, routers=routers)
+    def __init__(self, seed: int, loss: float, size: int, routers: Sequence[NatKind] = ()) -> None:
+        self.model = NetworkModel(size, Random(seed), links=Links(loss=1000 * loss))
+        self.network = VirtualNetwork(self.model, datagrams=True, routers=routers)
         table, keys, _ = make_table(size, [PORT] * size)
         self.peers = [MeshPeer(table, keys[index], index, PORT) for index in range(size)]
         for index, peer in enumerate(self.peers):
             peer.address = Address(address_of(index), PORT)
         for peer in self.peers:
             for other in self.peers:
-                peer.believes(other, str(other.address))
+                peer.set_addresses(other, str(other.address))
 
-    async def run(self, what: Callable[["Circle"], Awaitable[None]]) -> None:
-        """Link everybody to everybody, then do something."""
-        trio.socket.set_custom_socket_factory(self.wires)
-        with self.wires.instead_of_udp():
+    async def run(self, scenario: Callable[["UdpMesh"], Awaitable[None]]) -> None:
+        """Start all peers, wait until every link is up, then run `scenario`."""
+        trio.socket.set_custom_socket_factory(self.network)
+        with self.network.patch_udp():
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self.wires.run)
+                nursery.start_soon(self.network.run)
                 for index, peer in enumerate(self.peers):
                     HOST.set(index)
                     nursery.start_soon(peer.run)
                 for peer in self.peers:
                     await peer.until_up(*range(len(self.peers)))
-                await what(self)
+                await scenario(self)
                 nursery.cancel_scope.cancel()
 
-    async def talk(self) -> None:
-        """Let everybody say what time it is."""
+    async def broadcast_timestamps(self) -> None:
+        """Make every peer broadcast the current time periodically, until cancelled."""
         while True:
             for peer in self.peers:
                 peer.send(None, b"%d" % round(1000 * trio.current_time()))
             await trio.sleep(GAP_SECONDS)
 
-    async def talk_apart(self) -> None:
-        """Let two say so to each other alone."""
+    async def exchange_timestamps(self) -> None:
+        """Make peers 1 and 2 send the current time only to each other, until cancelled."""
         while True:
-            for one, two in ((1, 2), (2, 1)):
-                self.peers[one].send(two, b"%d" % round(1000 * trio.current_time()))
+            for first, second in ((1, 2), (2, 1)):
+                self.peers[first].send(second, b"%d" % round(1000 * trio.current_time()))
             await trio.sleep(GAP_SECONDS)
 
-    def has_heard(self, who: int, of: int, since: float) -> bool:
-        """Say whether a member has got what another one said after a time."""
+    def has_received(self, receiver: int, source: int, since: float) -> bool:
+        """Return True if `receiver` has a frame that `source` sent after the time `since`."""
         return any(
-            sender == of and int(frame) > 1000 * since for sender, frame in self.peers[who].frames
+            sender == source and int(frame) > 1000 * since
+            for sender, frame in self.peers[receiver].frames
         )
 
     @property
-    def links(self) -> list[int]:
-        """How often anybody has got a link with somebody else."""
-        status = (one for peer in self.peers for one in peer.mesh.statistics())
-        return [one.counters.links for one in status if one.road]
+    def link_counts(self) -> list[int]:
+        """For each connected ordered pair of peers, how many times a link was established."""
+        statistics = (peer_stats for peer in self.peers for peer_stats in peer.mesh.statistics())
+        return [peer_stats.counters.links for peer_stats in statistics if peer_stats.transport]
 
 
-def in_virtual_time(
+def run_in_virtual_time(
     seed: int,
     loss: float,
-    what: Callable[[Circle], Awaitable[None]],
+    scenario: Callable[[UdpMesh], Awaitable[None]],
     size: int = 3,
-    routers: Sequence[RouterKind] = (),
+    routers: Sequence[NatKind] = (),
 ) -> None:
-    with virtual(seed):
-        circle = Circle(seed, loss, size, routers)
-        trio.run(circle.run, what, clock=MockClock(autojump_threshold=0))
+    with deterministic_environment(seed):
+        mesh = UdpMesh(seed, loss, size, routers)
+        trio.run(mesh.run, scenario, clock=MockClock(autojump_threshold=0))
 
 
-def taken_over_in(seed: int, loss: float, size: int, *cut: tuple[int, int]) -> float:
-    """Return how long two members hear nothing of each other once some ways are cut, the first theirs."""
-    took = []
+def failover_seconds(seed: int, loss: float, size: int, *blocked_pairs: tuple[int, int]) -> float:
+    """Return the seconds until two peers receive from each other again after a cut.
 
-    async def talk(circle: Circle) -> None:
+    All pairs in `blocked_pairs` are blocked in both directions. The first pair is measured.
+    """
+    durations = []
+
+    async def measure(mesh: UdpMesh) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(circle.talk)
+            nursery.start_soon(mesh.broadcast_timestamps)
             await trio.sleep(10.05)
-            circle.fabric.block([*cut, *((two, one) for one, two in cut)])
-            cut_at = trio.current_time()
-            one, two = cut[0]
-            await circle.peers[two].until(partial(circle.has_heard, two, one, cut_at))
-            await circle.peers[one].until(partial(circle.has_heard, one, two, cut_at))
-            took.append(trio.current_time() - cut_at)
+            mesh.model.block(
+                [*blocked_pairs, *((second, first) for first, second in blocked_pairs)]
+            )
+            blocked_at = trio.current_time()
+            first, second = blocked_pairs[0]
+            await mesh.peers[second].until(partial(mesh.has_received, second, first, blocked_at))
+            await mesh.peers[first].until(partial(mesh.has_received, first, second, blocked_at))
+            durations.append(trio.current_time() - blocked_at)
             nursery.cancel_scope.cancel()
 
-    in_virtual_time(seed, loss, talk, size)
-    return took[0]
+    run_in_virtual_time(seed, loss, measure, size)
+    return durations[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.1])
 @pytest.mark.parametrize("seed", [1, 2])
-def test_another_way_takes_over_within_a_second(seed: int, loss: float) -> None:
-    assert taken_over_in(seed, loss, 3, (1, 2)) < 1
+def test_blocked_link_fails_over_to_relay_within_one_second(seed: int, loss: float) -> None:
+    assert failover_seconds(seed, loss, 3, (1, 2)) < 1
 
 
-def test_it_leads_through_somebody_who_is_still_there() -> None:
-    assert taken_over_in(1, 0.0, 4, (1, 2), (1, 0)) < 1
+@pytest.mark.slow
+def test_failover_chooses_relay_that_is_still_reachable() -> None:
+    assert failover_seconds(1, 0.0, 4, (1, 2), (1, 0)) < 1
 
 
-def test_another_way_takes_over_soon_where_the_third_had_nothing_to_say() -> None:
-    took = list[float]()
+@pytest.mark.slow
+def test_failover_is_fast_even_if_relay_peer_was_idle() -> None:
+    durations = list[float]()
 
-    async def cut(circle: Circle) -> None:
+    async def block_direct_link(mesh: UdpMesh) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(circle.talk_apart)
-            await trio.sleep(10 + len(took) / 2)
-            circle.fabric.block([(1, 2), (2, 1)])
-            cut_at = trio.current_time()
-            await circle.peers[2].until(partial(circle.has_heard, 2, 1, cut_at))
-            took.append(trio.current_time() - cut_at)
+            nursery.start_soon(mesh.exchange_timestamps)
+            await trio.sleep(10 + len(durations) / 2)
+            mesh.model.block([(1, 2), (2, 1)])
+            blocked_at = trio.current_time()
+            await mesh.peers[2].until(partial(mesh.has_received, 2, 1, blocked_at))
+            durations.append(trio.current_time() - blocked_at)
             nursery.cancel_scope.cancel()
 
-    for _ in range(4):  # it pings every 2 s
-        in_virtual_time(1, 0.0, cut)
-    assert max(took) < 1.1, took  # the third is asked first
+    for _ in range(4):  # vary the timing, because the idle peer pings only every 2 s
+        run_in_virtual_time(1, 0.0, block_direct_link)
+    assert max(durations) < 1.1, durations  # the idle peer is probed first, which takes extra time
 
 
-def test_who_is_cut_off_from_everybody_goes_on_where_it_was() -> None:
-    links = list[list[int]]()
+@pytest.mark.slow
+def test_peer_isolated_for_four_seconds_keeps_its_existing_links() -> None:
+    link_counts = list[list[int]]()
 
-    async def fall_into_a_hole(circle: Circle) -> None:
+    async def isolate_peer(mesh: UdpMesh) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(circle.talk)
-            await trio.sleep(5 + len(links) / 37)
-            ways = [(1, 0), (0, 1), (1, 2), (2, 1)]
-            circle.fabric.block(ways)
+            nursery.start_soon(mesh.broadcast_timestamps)
+            await trio.sleep(5 + len(link_counts) / 37)
+            paths = [(1, 0), (0, 1), (1, 2), (2, 1)]
+            mesh.model.block(paths)
             await trio.sleep(4)
-            circle.fabric.unblock(ways)
+            mesh.model.unblock(paths)
             await trio.sleep(4)
             nursery.cancel_scope.cancel()
-        links.append(circle.links)
+        link_counts.append(mesh.link_counts)
 
     for seed in range(6):
-        in_virtual_time(seed, 0.0, fall_into_a_hole)
-    assert links == [[1] * 6] * 6
+        run_in_virtual_time(seed, 0.0, isolate_peer)
+    assert link_counts == [[1] * 6] * 6
 
 
-def test_a_road_that_loses_a_third_is_kept() -> None:
-    links = []
+@pytest.mark.slow
+def test_link_with_30_percent_packet_loss_is_not_replaced() -> None:
+    link_counts = []
 
-    async def play_and_rest(circle: Circle) -> None:
+    async def send_then_idle(mesh: UdpMesh) -> None:
         with trio.move_on_after(5):
-            await circle.talk()
+            await mesh.broadcast_timestamps()
         await trio.sleep(200)
-        links.append(circle.links)
+        link_counts.append(mesh.link_counts)
 
-    in_virtual_time(1, 0.3, play_and_rest)
-    assert links == [[1] * 6]
+    run_in_virtual_time(1, 0.3, send_then_idle)
+    assert link_counts == [[1] * 6]
 
 
-def test_a_way_through_two_home_routers_is_opened_again_when_both_were_restarted() -> None:
-    took = []
+@pytest.mark.slow
+def test_hole_punched_link_is_restored_after_both_nat_routers_restart() -> None:
+    durations = []
 
-    async def restart(circle: Circle) -> None:
-        one, two = circle.peers[1:]
+    async def restart_routers(mesh: UdpMesh) -> None:
+        first, second = mesh.peers[1:]
 
         def is_punched() -> bool:
-            return one.mesh.statistics()[2].road == two.mesh.statistics()[1].road == "punched"
+            return (
+                first.mesh.statistics()[2].transport
+                == second.mesh.statistics()[1].transport
+                == "punched"
+            )
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(circle.talk)
-            await one.until(is_punched)
+            nursery.start_soon(mesh.broadcast_timestamps)
+            await first.until(is_punched)
             await trio.sleep(5.05)
-            circle.wires.routers.restart()
-            began = trio.current_time()
-            await two.until(partial(circle.has_heard, 2, 1, began))
-            await one.until(partial(circle.has_heard, 1, 2, began))
-            took.append(trio.current_time() - began)
-            await one.until(is_punched)
-            took.append(trio.current_time() - began)
+            mesh.network.routers.restart()
+            restarted_at = trio.current_time()
+            await second.until(partial(mesh.has_received, 2, 1, restarted_at))
+            await first.until(partial(mesh.has_received, 1, 2, restarted_at))
+            durations.append(trio.current_time() - restarted_at)
+            await first.until(is_punched)
+            durations.append(trio.current_time() - restarted_at)
             nursery.cancel_scope.cancel()
 
-    in_virtual_time(1, 0.0, restart, routers=("open", "easy", "easy"))
-    heard, punched = took
-    assert heard < 1
-    assert punched < 2
+    run_in_virtual_time(1, 0.0, restart_routers, routers=("none", "cone", "cone"))
+    recovery_seconds, punch_seconds = durations
+    assert recovery_seconds < 1
+    assert punch_seconds < 2

@@ -1,4 +1,4 @@
-"""PROTOCOL 7.1 and 7.2: whom nodes distrust, and when, is no matter of agreement."""
+"""Nodes need not agree on which leaders are marked faulty (PROTOCOL 7.1 and 7.2)."""
 
 import os
 import random
@@ -9,29 +9,34 @@ from consensus.protocol.validators import ValidatorIndex
 from netsim.byzantine.consensus_attacks import Equivocator
 from netsim.cluster.counter_cluster import CounterCluster
 from tests.simulated import scenarios
-from tests.simulated.scenarios import feed, storm
+from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 
 SEEDS = int(os.environ.get("NETSIM_SEEDS", "2"))
-"""Seeds for each of the random runs; a sweep sets more."""
+"""Number of seeds for each randomized test. Set NETSIM_SEEDS for a longer sweep."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 7])
 @pytest.mark.parametrize("seed", range(SEEDS))
-@pytest.mark.parametrize("whom", ["anybody", "the faulty"])
-def test_nodes_agree_whomever_each_distrusts_and_whenever(n: int, seed: int, whom: str) -> None:
-    rng = random.Random(f"{whom} {n} {seed}")
-    bad = rng.sample(range(n), (n - 1) // 3)
-    table = CounterCluster(n, seed, adversaries=scenarios.bad(dict.fromkeys(bad, Equivocator)))
-    network, suspects = table.network, bad if whom == "the faulty" else range(n)
+@pytest.mark.parametrize("targets", ["anybody", "the faulty"], ids=["any", "byzantine"])
+def test_safety_holds_when_nodes_mark_different_validators_as_faulty(
+    n: int, seed: int, targets: str
+) -> None:
+    rng = random.Random(f"{targets} {n} {seed}")
+    byzantine = rng.sample(range(n), (n - 1) // 3)
+    table = CounterCluster(
+        n, seed, adversaries=scenarios.adversary_factories(dict.fromkeys(byzantine, Equivocator))
+    )
+    network, suspects = table.network, byzantine if targets == "the faulty" else range(n)
 
-    def begin() -> None:
-        node = rng.choice(table.live() or table.nodes)
-        node.engine.distrust(ValidatorIndex(rng.choice(suspects)))
+    def mark_random_suspect() -> None:
+        node = rng.choice(table.running_nodes() or table.nodes)
+        node.engine.mark_faulty(ValidatorIndex(rng.choice(suspects)))
 
     for _ in range(2 * n):
-        network.at(rng.randrange(15_000), begin)
-    storm(table, rng, 15_000)
-    feed(table, 30, every_ms=400)
-    network.run(20_000)  # the invariants are judged at every step
-    if whom == "the faulty":
-        table.settle()  # and the table goes on
+        network.at(rng.randrange(15_000), mark_random_suspect)
+    schedule_random_faults(table, rng, 15_000)
+    schedule_increments(table, 30, every_ms=400)
+    network.run(20_000)  # the invariants are checked at every step
+    if targets == "the faulty":
+        table.settle()  # liveness also holds if only Byzantine nodes are marked

@@ -1,7 +1,7 @@
-"""Each rule that somebody's implementation lacked is taken out here, and the simulator must notice.
+"""Mutation tests: the simulator must detect the removal of a consensus rule.
 
-Each row leaves out one rule of PROTOCOL 7 to 9. Without a mutation the same runs pass: that is
-what test_scenarios.py and test_attacks.py are.
+Each mutation removes one rule of PROTOCOL 7 to 9 that another implementation has lacked. The same
+runs pass without the mutation; see test_liveness.py and test_attacks.py.
 """
 
 from collections.abc import Callable
@@ -18,111 +18,126 @@ from consensus.simplex.dissemination import Dissemination
 from consensus.simplex.engine import Engine
 from consensus.simplex.views import Views
 from tests.simulated import scenarios
-from tests.simulated.scenarios import hunt
+from tests.simulated.scenarios import first_failure
 
 Patch = pytest.MonkeyPatch
 
 
 def quorum_of_2f_plus_1(patch: Patch) -> None:
+    """Use a quorum of 2f + 1, which is too small unless n = 3f + 1."""
     patch.setattr(consensus.protocol.validators, "quorum", lambda n: 2 * ((n - 1) // 3) + 1)
-    # The watcher believes in it as well: what fails has to be agreement, not arithmetic.
+    # Patch the checker too, so that it reports a fork rather than a wrong quorum size.
     patch.setattr(netsim.checkers.invariants, "quorum_of", lambda n: 2 * ((n - 1) // 3) + 1)
 
 
 def fresh_votes_on_rebroadcast(patch: Patch) -> None:
+    """Sign new votes on retransmission instead of resending the stored ones."""
     advance = Engine.advance
 
-    def fresh(self: Engine, now: Now) -> list[Effect]:
-        retries = self._outside._retries
+    def advance_with_new_votes(self: Engine, now: Now) -> list[Effect]:
+        retries = self._dissemination._retries
         effects = advance(self, now)
-        if self._outside._retries <= retries:
+        if self._dissemination._retries <= retries:
             return effects
-        for known in self._rounds.open:
-            held, known.nullify, known.finalize = (known.nullify, known.finalize), None, None
-            assert known.notarization is not None
-            if self._chain.tip_of(known.notarization.digest) is not None:
-                self._vote(VoteKind.FINALIZE, known, known.notarization.digest)
-            known.nullify, known.finalize = held
+        for view_state in self._views.open:
+            saved, view_state.nullify, view_state.finalize = (
+                (view_state.nullify, view_state.finalize),
+                None,
+                None,
+            )
+            assert view_state.notarization is not None
+            if self._chain.tip_of(view_state.notarization.digest) is not None:
+                self._vote(VoteKind.FINALIZE, view_state, view_state.notarization.digest)
+            view_state.nullify, view_state.finalize = saved
         return [*effects, *advance(self, now)]
 
-    patch.setattr(Engine, "advance", fresh)
+    patch.setattr(Engine, "advance", advance_with_new_votes)
 
 
 def skipped_views_not_checked(patch: Patch) -> None:
+    """Accept a block without proof that the views it skips were nullified."""
     proves = Views._proves
 
-    def any_skip(self: Views, data: bytes, kinds: Any, view: int, about: bytes) -> bool:
-        return about == NO_DIGEST or proves(self, data, kinds, view, about)
+    def accept_any_skip(
+        self: Views, data: bytes, kinds: Any, view: int, block_digest: bytes
+    ) -> bool:
+        return block_digest == NO_DIGEST or proves(self, data, kinds, view, block_digest)
 
-    patch.setattr(Views, "_proves", any_skip)
+    patch.setattr(Views, "_proves", accept_any_skip)
 
 
-def votes_forgotten_and_not_noticed(patch: Patch) -> None:
+def votes_lost_on_restart(patch: Patch) -> None:
+    """Do not restore votes after a restart, and ignore own votes that peers send back."""
     patch.setattr(consensus.simplex.recovery, "_restore_vote", lambda *_args: None)
-    patch.setattr(Views, "_note_forgotten", lambda *_args: None)
+    patch.setattr(Views, "_record_unknown_own_vote", lambda *_args: None)
 
 
-def ancestry_by_own_history(patch: Patch) -> None:
-    judged = Engine._try_notarize
+def ancestry_from_local_certificates_only(patch: Patch) -> None:
+    """Validate a block's ancestry only with local certificates, and never request any."""
+    try_notarize = Engine._try_notarize
 
-    def by_own_history(self: Engine) -> bool:
-        known = self._rounds.get(self.view)
-        if known is not None and known.proposal is not None and not known.justified:
-            header = known.proposal.header
-            below = self._rounds.get(header.parent_view)
+    def notarize_from_local_certificates(self: Engine) -> bool:
+        view_state = self._views.get(self.view)
+        if view_state is not None and view_state.proposal is not None and not view_state.justified:
+            header = view_state.proposal.header
+            parent_state = self._views.get(header.parent_view)
             if header.parent_view > self.final.view and (
-                below is None or (below.notarization or below.finalization) is None
+                parent_state is None
+                or (parent_state.notarization or parent_state.finalization) is None
             ):
                 return False
             for view in range(header.parent_view + 1, header.view):
-                skipped = self._rounds.get(view)
+                skipped = self._views.get(view)
                 if skipped is None or skipped.nullification is None:
                     return False
-        return judged(self)
+        return try_notarize(self)
 
-    patch.setattr(Engine, "_try_notarize", by_own_history)
-    patch.setattr(Dissemination, "_ask_certificate", lambda *_args: None)
+    patch.setattr(Engine, "_try_notarize", notarize_from_local_certificates)
+    patch.setattr(Dissemination, "_request_certificate", lambda *_args: None)
 
 
-def sleep_with_an_open_tip(patch: Patch) -> None:
-    rearm = Engine._rearm
+def idle_with_unfinalized_tip(patch: Patch) -> None:
+    """Stop the view timers although a notarized block is not final yet."""
+    update_timers = Engine._update_timers
 
-    def sleepy(self: Engine) -> None:
-        rounds = self._rounds
-        rounds.open, held = [], rounds.open
-        rearm(self)
-        rounds.open = held
+    def update_timers_ignoring_tip(self: Engine) -> None:
+        views = self._views
+        views.open, saved = [], views.open
+        update_timers(self)
+        views.open = saved
 
-    patch.setattr(Engine, "_rearm", sleepy)
+    patch.setattr(Engine, "_update_timers", update_timers_ignoring_tip)
 
 
 def no_amplification(patch: Patch) -> None:
-    patch.setattr(Views, "given_up", lambda _rounds: False)
+    """Do not join a nullification that the leader or f + 1 validators have voted for."""
+    patch.setattr(Views, "must_nullify", lambda _views: False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("mutate", "scenario", "n", "seeds", "found"),
+    ("mutate", "scenario", "n", "seeds", "expected"),
     [
-        (quorum_of_2f_plus_1, scenarios.equivocated, 5, 5, "G1|G4|two chains"),
-        (quorum_of_2f_plus_1, scenarios.equivocated, 6, 5, "G1|G4|two chains"),
-        (fresh_votes_on_rebroadcast, scenarios.stormy, 4, 10, "I1|I2|I6"),
-        (votes_forgotten_and_not_noticed, scenarios.stormy, 4, 20, "I1|I2"),
-        (skipped_views_not_checked, scenarios.schismatic, 4, 20, "G1|G4|two chains"),
-        (skipped_views_not_checked, scenarios.schismatic, 7, 20, "G1|G4|two chains"),
-        (ancestry_by_own_history, scenarios.split_certificates, 4, 3, "L "),
-        (sleep_with_an_open_tip, scenarios.split_finalization, 4, 3, "L "),
-        # It would go on, only later: a bound in virtual time tells.
-        (no_amplification, scenarios.unheard_work, 4, 3, "L "),
+        (quorum_of_2f_plus_1, scenarios.run_equivocating_leader, 5, 5, "G1|G4|two chains"),
+        (quorum_of_2f_plus_1, scenarios.run_equivocating_leader, 6, 5, "G1|G4|two chains"),
+        (fresh_votes_on_rebroadcast, scenarios.run_random_faults, 4, 10, "I1|I2|I6"),
+        (votes_lost_on_restart, scenarios.run_random_faults, 4, 20, "I1|I2"),
+        (skipped_views_not_checked, scenarios.run_forking_leaders, 4, 20, "G1|G4|two chains"),
+        (skipped_views_not_checked, scenarios.run_forking_leaders, 7, 20, "G1|G4|two chains"),
+        (ancestry_from_local_certificates_only, scenarios.run_split_certificates, 4, 3, "L "),
+        (idle_with_unfinalized_tip, scenarios.run_split_finalization, 4, 3, "L "),
+        # This mutation only slows the cluster down, so the scenario checks a time limit.
+        (no_amplification, scenarios.run_missed_action, 4, 3, "L "),
     ],
 )
-def test_a_table_without_the_rule_is_caught(
+def test_simulator_detects_removal_of_consensus_rule(
     monkeypatch: Patch,
     mutate: Callable[[Patch], None],
     scenario: Callable[[int, int], None],
     n: int,
     seeds: int,
-    found: str,
+    expected: str,
 ) -> None:
     mutate(monkeypatch)
-    report = hunt(scenario, n, seeds)
-    assert any(f": {name}" in report or name in report for name in found.split("|")), report
+    report = first_failure(scenario, n, seeds)
+    assert any(f": {name}" in report or name in report for name in expected.split("|")), report

@@ -1,23 +1,24 @@
-"""PROTOCOL 8: what a peer asks costs the peer, so a table plays on whatever one of them asks."""
+"""Per-peer work budgets keep a table running during a request flood (PROTOCOL 8)."""
 
 import pytest
 
 from consensus.protocol.messages import FrameType
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.stress.flood import besieged
+from netsim.stress.flood import measure_message_flood
 from netsim.tiers.core import CoreTierRun
 
 UNTIL_MS = 2_500
-SIEGE_SECONDS = 5
-TEXT = (
-    'name = "x"\nduration = "60s"\n[nodes]\ncount = 4\nwork = true\n[workload]\nthink = "100ms"\n'
+FLOOD_SECONDS = 5
+BASE_SCENARIO = (
+    'name = "x"\nduration = "60s"\n[nodes]\ncount = 4\nmessage_costs = true\n'
+    '[workload]\nthink = "100ms"\n'
 )
 
 
-def played(strategy: str) -> CoreTierRun:
-    """Let four play for a while, of whom the last one cheats."""
-    text = f'{TEXT}[[byzantine]]\nnodes = [3]\nstrategy = "{strategy}"\n'
+def run_with_adversary(strategy: str) -> CoreTierRun:
+    """Run four nodes for `UNTIL_MS`. The last node is Byzantine and uses `strategy`."""
+    text = f'{BASE_SCENARIO}[[byzantine]]\nnodes = [3]\nstrategy = "{strategy}"\n'
     run = CoreTierRun(resolve(parse_scenario(text), 1), 1)
     while run.network.now_ms < UNTIL_MS:
         run.advance(run.network.now_ms + 500)
@@ -25,26 +26,28 @@ def played(strategy: str) -> CoreTierRun:
     return run
 
 
-def test_a_table_keeps_half_its_pace_whatever_a_member_asks_without_end() -> None:
-    silent, asker = (played(strategy) for strategy in ("silent", "asker"))
-    heights = [run.game.replicas[0].final.height for run in (silent, asker)]
-    assert 2 * heights[1] >= heights[0] > 10, heights
-    for replica in asker.game.replicas[:3]:
-        assert replica.workload.done_us <= 600 * UNTIL_MS, "the rest of the time is the others'"
-        assert list(replica.workload.waiting) == [3], "nobody else has to wait"
-
-
 @pytest.mark.slow
-def test_real_nodes_play_on_while_a_member_asks_for_old_headers_at_full_speed() -> None:
-    """They stood still. `make soak` says everything for minutes and wants half of the pace.
+def test_table_keeps_half_its_block_rate_during_request_flood() -> None:
+    baseline, flooded = (run_with_adversary(strategy) for strategy in ("silent", "request-flooder"))
+    heights = [run.cluster.replicas[0].final.height for run in (baseline, flooded)]
+    assert 2 * heights[1] >= heights[0] > 10, heights
+    for replica in flooded.cluster.replicas[:3]:
+        assert replica.budget.total_us <= 600 * UNTIL_MS, "requests may use at most 60% of the time"
+        assert list(replica.budget.postponed) == [3], "only the flooder should be throttled"
 
-    Beside other tests a node that always has something to do gets its processor later, so here a
-    third will do, in one of three tries.
+
+@pytest.mark.process
+@pytest.mark.slow
+def test_node_processes_keep_finalizing_blocks_during_block_request_flood() -> None:
+    """Require a third of the normal block rate, in at least one of three attempts.
+
+    `make soak` floods every frame type for minutes and requires half of the rate. The limit is
+    lower here because a busy node is scheduled later while other tests are running.
     """
-    paces = []
+    rates = []
     for _ in range(3):
-        quiet, loud = besieged(SIEGE_SECONDS, [FrameType.GET_BLOCKS])
-        if 3 * loud >= quiet > 0:
+        baseline_rate, flooded_rate = measure_message_flood(FLOOD_SECONDS, [FrameType.GET_BLOCKS])
+        if 3 * flooded_rate >= baseline_rate > 0:
             return
-        paces.append((quiet, loud))
-    pytest.fail(f"blocks a second beside a silent member, and a loud one: {paces}")
+        rates.append((baseline_rate, flooded_rate))
+    pytest.fail(f"blocks per second without and with the flood: {rates}")

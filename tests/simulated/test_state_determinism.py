@@ -1,4 +1,4 @@
-"""What a state comes from: its log alone, whatever process reads it and whatever its clock says."""
+"""The state depends only on the chain of blocks, not on the process or its clock."""
 
 import os
 import subprocess
@@ -11,47 +11,49 @@ import pytest
 from consensus.protocol.effects import Now, Recovered
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.replica.replica import Replica
-from tests.node.signed_table import DescribedTable
+from tests.node.signed_table import SignedTable
 
 ROLLS = 4
 
 
 @cache
-def played(seed: int = 1) -> DescribedTable:
-    """A table for four that has described terms and some rolls behind it."""
-    table = DescribedTable(seed=seed)
+def played_table(seed: int = 1) -> SignedTable:
+    """Return a four-player table that has a descriptor and has played `ROLLS` rolls."""
+    table = SignedTable(seed=seed)
     table.play(ROLLS, limit_ms=300_000)
     table.settle()
     return table
 
 
-def roots_of_log() -> list[str]:
-    """Every state root of one log, computed anew from its first block."""
-    return [step.state.root.hex() for step in played().steps()]
+def state_roots() -> list[str]:
+    """Return the state root of every block, recomputed from the first block."""
+    return [step.state.root.hex() for step in played_table().replay_blocks()]
 
 
-def summary() -> str:
-    """What a process computed of the log, and of every result in it, in one digest."""
-    table = played()
+def run_digest() -> str:
+    """Return one digest over all state roots and block results that this process computed."""
+    table = played_table()
     results = repr(table.results).encode()
-    return sha256("".join(roots_of_log()).encode() + results).hexdigest()
+    return sha256("".join(state_roots()).encode() + results).hexdigest()
 
 
-def test_t6_the_same_log_in_two_processes_with_different_hash_seeds_has_the_same_roots() -> None:
-    here = summary()
+@pytest.mark.process
+def test_state_roots_are_equal_in_processes_with_different_hash_seeds() -> None:
+    local_digest = run_digest()
     for hash_seed in ("0", "4242"):
-        found = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-c",
-             "from tests.simulated.test_state_determinism import summary; print(summary())"],
+             "from tests.simulated.test_state_determinism import run_digest; print(run_digest())"],
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
             check=True, capture_output=True, text=True,
         )  # fmt: skip
-        assert found.stdout.strip() == here
+        assert process.stdout.strip() == local_digest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wall_ms", [0, 1, 4_000_000_000_000])
-def test_t7_state_roots_do_not_depend_on_the_wall_clock(wall_ms: int) -> None:
-    table = played()
+def test_state_roots_do_not_depend_on_wall_clock(wall_ms: int) -> None:
+    table = played_table()
     final = table.replicas[0].final
     records = table.network.hosts[0].disk.records
     replica = Replica(
@@ -61,7 +63,7 @@ def test_t7_state_roots_do_not_depend_on_the_wall_clock(wall_ms: int) -> None:
     assert (replica.final.root, replica.final.height) == (final.root, final.height)
 
 
-def test_t7_a_table_whose_clocks_differ_by_hours_agrees_on_its_roots() -> None:
+def test_nodes_whose_clocks_differ_by_hours_agree_on_state_root() -> None:
     table = CrapsCluster(4, seed=2)
     table.network.hosts[3].clock.offset_ms = -7 * 3_600_000
     table.play(2, limit_ms=300_000)

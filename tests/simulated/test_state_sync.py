@@ -1,4 +1,4 @@
-"""PROTOCOL 10: who is far behind fetches a proven state, whoever lies, and goes on from there."""
+"""State sync: a lagging node downloads a verified state despite faulty peers (PROTOCOL 10)."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeAlias
@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from consensus.encoding import decode_as, encode
-from consensus.light_client import Trusted
+from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import (
     Committed,
     FetchedLogged,
@@ -37,280 +37,288 @@ from node.game.receipts import DONE
 from node.replica import replica as replica_module, state_sync
 from node.replica.effects import PeerId
 from node.replica.membership import SetVote
-from node.replica.state_sync import ACCOUNTS, GIVE_UP_MS, StateServer, StateSync, StateTransfer
+from node.replica.state_sync import ACCOUNTS, SYNC_TIMEOUT_MS, StateServer, StateSync, StateTransfer
 from node.views.diagnosis import Cause, explain
 
-BEHIND = 24
-SNAPSHOT = 12
+LAG_BLOCKS = 24
+SNAPSHOT_INTERVAL = 12
 
 
 @pytest.fixture(autouse=True)
-def short(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make a few blocks a long absence."""
-    monkeypatch.setattr(state_sync, "BEHIND_BLOCKS", BEHIND)
-    monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT)
+def low_sync_thresholds(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lower the sync and snapshot thresholds so that a few blocks trigger state sync."""
+    monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", LAG_BLOCKS)
+    monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT_INTERVAL)
 
 
-def played_on(table: CrapsCluster, blocks: int) -> None:
-    """Let the others play until so many more blocks are final."""
+def play_blocks(table: CrapsCluster, blocks: int) -> None:
+    """Play until at least `blocks` more blocks are final."""
     rolls = len(table.rolls)
-    until = table.replicas[0].final.height + blocks
-    while table.replicas[0].final.height < until:
+    target_height = table.replicas[0].final.height + blocks
+    while table.replicas[0].final.height < target_height:
         rolls += 1
         table.play(rolls, limit_ms=900_000)
 
 
-def test_a_voter_that_was_away_for_long_fetches_the_state_and_votes_again() -> None:
+@pytest.mark.slow
+def test_validator_offline_for_many_blocks_syncs_state_and_votes_again() -> None:
     table = CrapsCluster(4, seed=0)
     table.play(1, limit_ms=300_000)
     table.network.crash(3)
     height = table.replicas[3].final.height
-    played_on(table, 3 * BEHIND)
+    play_blocks(table, 3 * LAG_BLOCKS)
     table.network.boot(3)
     rolls = len(table.rolls)
     table.play(rolls + 3, limit_ms=900_000)
     table.settle()
-    assert table.rebased == [3]
+    assert table.state_synced == [3]
     records = table.network.hosts[3].disk.records
-    heights = {getattr(one, "height", 0) for one in records}
-    assert height + BEHIND // 2 not in heights  # the blocks between were never here
-    assert table.replicas[3].votes
+    heights = {getattr(record, "height", 0) for record in records}
+    assert height + LAG_BLOCKS // 2 not in heights  # the skipped blocks were never downloaded
+    assert table.replicas[3].is_validator
 
 
-class Source:
-    """A table that has played, what its first node serves, and a fetch from genesis of it."""
+class SyncSource:
+    """A table that has played for several epochs, and the state server of its first node."""
 
     def __init__(self) -> None:
         self.table = CrapsCluster(4, seed=8, newcomers=0)
-        assert self.table.ask(1, SetVote(0)) == DONE
+        assert self.table.submit_and_wait(1, SetVote(0)) == DONE
         self.table.play(1, limit_ms=300_000)
-        assert self.table.ask(1, SetVote(1)) == DONE
-        played_on(self.table, 2 * BEHIND)
+        assert self.table.submit_and_wait(1, SetVote(1)) == DONE
+        play_blocks(self.table, 2 * LAG_BLOCKS)
         self.server = self.table.replicas[0]._transfer.server
         self.epoch = self.table.replicas[0].final.membership.epoch
 
-    def fetch(self) -> StateSync:
-        terms = self.table.terms
-        base = genesis(terms.chain_id)
-        validators = self.table.invariants._electorates[0]
-        trusted = Trusted(terms.chain_id, 0, validators, 0, base.hash)
-        return StateSync(terms, trusted, {7: None, 8: None}, 0)
+    def new_sync(self) -> StateSync:
+        """Return a new state sync that starts at genesis and has peers 7 and 8."""
+        context = self.table.context
+        base = genesis(context.chain_id)
+        validators = self.table.invariants._validator_sets[0]
+        trusted = TrustedEpoch(context.chain_id, 0, validators, 0, base.hash)
+        return StateSync(context, trusted, {7: None, 8: None}, 0)
 
-    def answer(self, data: bytes) -> "Reply":
+    def respond(self, data: bytes) -> "Reply":
+        """Return an honest peer's response to a request frame."""
         match parse_frame(data)[1]:
-            case GetAnchor() as ask:
-                return self.server.anchor(ask, self.epoch)
-            case GetState() as ask:
-                return self.server.chunk(ask)
-            case GetBlocks(wanted):
-                found = self.table.network.hosts[0].disk.block(wanted)
-                return None if found is None else Blocks(wanted, (found[:2],), ())
+            case GetAnchor() as request:
+                return self.server.anchor(request, self.epoch)
+            case GetState() as request:
+                return self.server.chunk(request)
+            case GetBlocks(block_hash):
+                block = self.table.network.hosts[0].disk.block(block_hash)
+                return None if block is None else Blocks(block_hash, (block[:2],), ())
             case other:
-                raise AssertionError(f"a request {other}")
+                raise AssertionError(f"unexpected request {other}")
 
-    def asked(self, sync: StateSync, now_ms: int = 0) -> "tuple[int, Reply]":
-        """Return whom a fetch asks next, and what an honest peer answers."""
-        request = sync.ask(now_ms)
+    def next_response(self, sync: StateSync, now_ms: int = 0) -> "tuple[int, Reply]":
+        """Return the peer for the sync's next request, and an honest response to it."""
+        request = sync.next_request(now_ms)
         assert request is not None
-        return request[0], self.answer(request[1])
+        return request[0], self.respond(request[1])
 
 
-def give(sync: StateSync, peer: int, message: Anchor | StateChunk | Blocks | None) -> str:
+def deliver(sync: StateSync, peer: int, message: Anchor | StateChunk | Blocks | None) -> str:
+    """Pass a response to `sync` and return its error message, or "" if there is none."""
     match message:
         case Anchor():
-            return sync.take_anchor(peer, message, 0)
+            return sync.on_anchor(peer, message, 0)
         case StateChunk():
-            return sync.take_chunk(peer, message)
+            return sync.on_chunk(peer, message)
         case Blocks():
-            return sync.take_blocks(peer, message)
+            return sync.on_blocks(peer, message)
         case None:
             return ""
 
 
 @pytest.fixture(scope="module")
-def source() -> Iterator[Source]:
+def source() -> Iterator[SyncSource]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT)
-        yield Source()
+        patch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT_INTERVAL)
+        yield SyncSource()
 
 
-def test_what_is_fetched_is_the_state_to_the_byte(source: Source) -> None:
-    sync = source.fetch()
+def test_synced_state_is_byte_identical_to_served_snapshot(source: SyncSource) -> None:
+    sync = source.new_sync()
     while sync.block is None:
-        assert give(sync, *source.asked(sync)) == ""
+        assert deliver(sync, *source.next_response(sync)) == ""
     newest = next(reversed(source.server._served.values()))
-    (snapshot,) = [one for one in sync.records() if isinstance(one, SnapshotLogged)]
+    (snapshot,) = [record for record in sync.records() if isinstance(record, SnapshotLogged)]
     assert snapshot.hash == newest.hash
     assert snapshot.state == newest._state
 
 
 Reply: TypeAlias = Anchor | StateChunk | Blocks | None
-TWIST: dict[str, Callable[[Any], Any]] = {
-    "a leaf of another state": lambda m: _twist(m, leaves=(b"\x01", *m.leaves[1:])),
-    "one leaf more": lambda m: _twist(m, count=m.count + 1),
-    "a path too short": lambda m: _twist(m, paths=((), *m.paths[1:])) if m.tree else None,
-    "a path too few": lambda m: _twist(m, paths=m.paths[:-1]) if m.tree else None,
-    "other roots": lambda m: _twist(m, roots=(*m.roots[:4], bytes(32))),
-    "no leaves": lambda m: _twist(m, leaves=(), paths=(), count=0),
+CORRUPTIONS: dict[str, Callable[[Any], Any]] = {
+    "wrong-leaf": lambda m: _modified(m, leaves=(b"\x01", *m.leaves[1:])),
+    "count-too-high": lambda m: _modified(m, count=m.count + 1),
+    "path-too-short": lambda m: _modified(m, paths=((), *m.paths[1:])) if m.tree else None,
+    "missing-path": lambda m: _modified(m, paths=m.paths[:-1]) if m.tree else None,
+    "wrong-roots": lambda m: _modified(m, roots=(*m.roots[:4], bytes(32))),
+    "no-leaves": lambda m: _modified(m, leaves=(), paths=(), count=0),
 }
 
 
-def _twist(message: StateChunk, **changes: object) -> StateChunk:
+def _modified(message: StateChunk, **changes: object) -> StateChunk:
     return msgspec.structs.replace(message, **changes)
 
 
-@pytest.mark.parametrize("twist", TWIST)
-def test_no_twisted_chunk_counts_and_the_next_peer_is_asked_at_once(
-    source: Source, twist: str
+@pytest.mark.parametrize("corruption", CORRUPTIONS)
+def test_corrupted_chunk_is_rejected_and_next_peer_is_tried_immediately(
+    source: SyncSource, corruption: str
 ) -> None:
-    sync = source.fetch()
-    twisted = 0
+    sync = source.new_sync()
+    corrupted_count = 0
     while sync.block is None:
-        peer, answer = source.asked(sync)
-        if isinstance(answer, StateChunk) and peer == 7 and answer.leaves:
-            lie = TWIST[twist](answer)
-            if lie is not None:
-                twisted += 1
-                assert give(sync, peer, lie)
+        peer, response = source.next_response(sync)
+        if isinstance(response, StateChunk) and peer == 7 and response.leaves:
+            forged = CORRUPTIONS[corruption](response)
+            if forged is not None:
+                corrupted_count += 1
+                assert deliver(sync, peer, forged)
                 assert sync.deadline_ms == 0
                 continue
-        assert give(sync, peer, answer) == ""
-    assert twisted
+        assert deliver(sync, peer, response) == ""
+    assert corrupted_count
 
 
-def test_no_bent_byte_of_an_anchor_leads_anywhere(source: Source) -> None:
+def test_anchor_with_corrupted_epoch_change_proof_is_rejected(source: SyncSource) -> None:
     anchor = source.server.anchor(GetAnchor(0), source.epoch)
     assert anchor is not None
     assert anchor.steps
-    for at in range(0, len(anchor.steps[0]), 7):
-        sync = source.fetch()
-        request = sync.ask(0)
+    for offset in range(0, len(anchor.steps[0]), 7):
+        sync = source.new_sync()
+        request = sync.next_request(0)
         assert request is not None
-        bent = bytearray(anchor.steps[0])
-        bent[at] ^= 0x11
-        lie = msgspec.structs.replace(anchor, steps=(bytes(bent), *anchor.steps[1:]))
-        assert give(sync, request[0], lie)
+        corrupted = bytearray(anchor.steps[0])
+        corrupted[offset] ^= 0x11
+        forged = msgspec.structs.replace(anchor, steps=(bytes(corrupted), *anchor.steps[1:]))
+        assert deliver(sync, request[0], forged)
         assert not sync.is_syncing
 
 
-@pytest.mark.parametrize("part", ["hash", "final"])
-def test_an_anchor_proves_the_block_that_it_names(source: Source, part: str) -> None:
-    sync = source.fetch()
-    peer, anchor = source.asked(sync)
+@pytest.mark.parametrize("field", ["hash", "final"])
+def test_anchor_with_corrupted_block_hash_or_finality_proof_is_rejected(
+    source: SyncSource, field: str
+) -> None:
+    sync = source.new_sync()
+    peer, anchor = source.next_response(sync)
     while isinstance(anchor, Anchor) and not anchor.final:
-        assert give(sync, peer, anchor) == ""
-        peer, anchor = source.asked(sync)
+        assert deliver(sync, peer, anchor) == ""
+        peer, anchor = source.next_response(sync)
     assert isinstance(anchor, Anchor)
-    value = getattr(anchor, part)
-    lie = msgspec.structs.replace(anchor, **{part: value[:-1] + bytes((value[-1] ^ 1,))})
-    why = "another block than the one it names" if part == "hash" else "anchor that is not final"
-    assert why in give(sync, peer, lie)
+    value = getattr(anchor, field)
+    forged = msgspec.structs.replace(anchor, **{field: value[:-1] + bytes((value[-1] ^ 1,))})
+    expected_error = (
+        "does not match its finality proof" if field == "hash" else "invalid finality proof"
+    )
+    assert expected_error in deliver(sync, peer, forged)
     assert not sync.is_syncing
 
 
-def test_only_the_block_of_the_state_ends_a_fetch_and_no_stored_lie_is_gone_on_with(
-    source: Source,
+def test_state_sync_rejects_wrong_block_and_does_not_resume_from_corrupted_chunk(
+    source: SyncSource,
 ) -> None:
-    sync, stored = source.fetch(), list[FetchedLogged]()
+    sync, stored = source.new_sync(), list[FetchedLogged]()
     while True:
-        peer, answer = source.asked(sync)
-        if isinstance(answer, Blocks):
+        peer, response = source.next_response(sync)
+        if isinstance(response, Blocks):
             break
-        assert give(sync, peer, answer) == ""
-        stored += [one for one in sync.take_fresh() if isinstance(one, FetchedLogged)]
-    header = decode_as(answer.blocks[0][0], Header)
-    other = encode(msgspec.structs.replace(header, time_ms=header.time_ms + 1))
-    lie = Blocks(answer.hash, ((other, answer.blocks[0][1]),), ())
-    assert give(sync, peer, lie) == "block that is not the one asked for"
-    assert source.fetch().resume(stored)
+        assert deliver(sync, peer, response) == ""
+        stored += [record for record in sync.pop_records() if isinstance(record, FetchedLogged)]
+    header = decode_as(response.blocks[0][0], Header)
+    wrong_header = encode(msgspec.structs.replace(header, time_ms=header.time_ms + 1))
+    forged = Blocks(response.hash, ((wrong_header, response.blocks[0][1]),), ())
+    assert deliver(sync, peer, forged) == "block does not match the requested hash"
+    assert source.new_sync().resume(stored)
     chunk = parse_frame(stored[-1].message)[1]
     assert isinstance(chunk, StateChunk)
-    spoiled = frame(FrameType.STATE_CHUNK, _twist(chunk, leaves=(b"\x01", *chunk.leaves[1:])))
-    last = FetchedLogged(part=stored[-1].part, message=spoiled)
-    assert not source.fetch().resume([*stored[:-1], last])
+    corrupted = frame(FrameType.STATE_CHUNK, _modified(chunk, leaves=(b"\x01", *chunk.leaves[1:])))
+    last = FetchedLogged(part=stored[-1].part, message=corrupted)
+    assert not source.new_sync().resume([*stored[:-1], last])
 
 
-def test_one_state_is_fetched_at_a_time_and_blocks_go_on_until_it_is_proven(
-    source: Source,
+def test_only_one_state_sync_runs_and_block_sync_continues_until_anchor_is_verified(
+    source: SyncSource,
 ) -> None:
-    transfer, now = StateTransfer(source.table.terms, Recovered()), Now(1, 1)
-    assert transfer.is_wanted(BEHIND, 0, now)
-    transfer.begin(source.fetch()._trusted, now)
-    assert not transfer.is_wanted(BEHIND, 0, now)
+    transfer, now = StateTransfer(source.table.context, Recovered()), Now(1, 1)
+    assert transfer.should_start(LAG_BLOCKS, 0, now)
+    transfer.begin(source.new_sync()._trusted, now)
+    assert not transfer.should_start(LAG_BLOCKS, 0, now)
     assert not transfer.is_syncing
 
 
-def test_a_restarted_server_leads_to_the_same_state_and_nobody_beyond_it(source: Source) -> None:
-    way = source.server.anchor(GetAnchor(0), source.epoch)
-    assert way is not None
-    assert way.final, "the newest state is that of a snapshot, above the last seal"
+def test_restarted_server_serves_same_anchor_and_none_for_future_epoch(source: SyncSource) -> None:
+    anchor = source.server.anchor(GetAnchor(0), source.epoch)
+    assert anchor is not None
+    assert anchor.final, "the newest state should be a snapshot after the last seal"
     restarted = StateServer(Recovered.of(source.table.network.hosts[0].disk.records))
-    assert restarted.anchor(GetAnchor(0), source.epoch) == way
+    assert restarted.anchor(GetAnchor(0), source.epoch) == anchor
     assert restarted.anchor(GetAnchor(source.epoch + 1), source.epoch) is None
 
 
-def test_a_fetch_in_which_nobody_could_be_asked_is_not_over(source: Source) -> None:
-    fetch = source.fetch()
-    assert not fetch.is_over(10 * GIVE_UP_MS)
-    assert fetch.ask(10 * GIVE_UP_MS) is not None
-    assert not fetch.is_over(11 * GIVE_UP_MS - 1)
-    assert fetch.is_over(11 * GIVE_UP_MS)
+def test_state_sync_timeout_does_not_start_before_first_request(source: SyncSource) -> None:
+    sync = source.new_sync()
+    assert not sync.has_timed_out(10 * SYNC_TIMEOUT_MS)
+    assert sync.next_request(10 * SYNC_TIMEOUT_MS) is not None
+    assert not sync.has_timed_out(11 * SYNC_TIMEOUT_MS - 1)
+    assert sync.has_timed_out(11 * SYNC_TIMEOUT_MS)
 
 
-def test_answers_that_nobody_asked_for_count_nothing(source: Source) -> None:
-    sync = source.fetch()
-    peer, anchor = source.asked(sync)
-    assert give(sync, 15 - peer, anchor) == ""
+def test_unsolicited_state_sync_responses_are_ignored(source: SyncSource) -> None:
+    sync = source.new_sync()
+    peer, anchor = source.next_response(sync)
+    assert deliver(sync, 15 - peer, anchor) == ""
     assert not sync.is_syncing
-    assert give(sync, peer, anchor) == ""
+    assert deliver(sync, peer, anchor) == ""
     while sync.is_syncing and sync.block is None:
-        peer, answer = source.asked(sync)
-        if isinstance(answer, StateChunk):
-            ahead = msgspec.structs.replace(answer, first=answer.first + 1)
-            assert give(sync, peer, ahead) == ""
-        assert give(sync, peer, answer) == ""
+        peer, response = source.next_response(sync)
+        if isinstance(response, StateChunk):
+            ahead = msgspec.structs.replace(response, first=response.first + 1)
+            assert deliver(sync, peer, ahead) == ""
+        assert deliver(sync, peer, response) == ""
     assert sync.block is not None
 
 
-def test_who_is_told_of_a_tip_that_nobody_proves_goes_on_with_blocks(source: Source) -> None:
-    sync, now_ms = source.fetch(), 0
-    asked = []
-    while not sync.is_over(now_ms):
-        request = sync.ask(now_ms)
+def test_state_sync_alternates_peers_and_times_out_if_none_responds(source: SyncSource) -> None:
+    sync, now_ms = source.new_sync(), 0
+    requested_peers = []
+    while not sync.has_timed_out(now_ms):
+        request = sync.next_request(now_ms)
         if request is not None:
-            asked.append(request[0])
+            requested_peers.append(request[0])
         now_ms = max(now_ms + 1, sync.deadline_ms)
-    assert asked[:4] == [7, 8, 7, 8]
-    assert now_ms >= state_sync.GIVE_UP_MS
+    assert requested_peers[:4] == [7, 8, 7, 8]
+    assert now_ms >= state_sync.SYNC_TIMEOUT_MS
 
 
-def test_chunks_are_small_and_a_long_leaf_travels_alone(
-    source: Source, monkeypatch: pytest.MonkeyPatch
+def test_leaf_larger_than_chunk_limit_is_sent_in_its_own_chunk(
+    source: SyncSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(state_sync, "CHUNK_BYTES", 150)
     served = next(reversed(source.server._served.values()))
     first = served.chunk(GetState(served.hash, ACCOUNTS, 0))
     assert first is not None
     assert len(first.leaves) == 1 < first.count
-    sync = source.fetch()
+    sync = source.new_sync()
     while sync.block is None:
-        assert give(sync, *source.asked(sync)) == ""
+        assert deliver(sync, *source.next_response(sync)) == ""
 
 
-class AbsentHost:
-    """A table whose last host was away for long; what it does when it is back is written down."""
+class LaggingHost:
+    """A table whose host 3 has been offline for many blocks. Records that host's effects."""
 
     def __init__(self, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(state_sync, "CHUNK_BYTES", 1)  # every leaf alone
+        monkeypatch.setattr(state_sync, "CHUNK_BYTES", 1)  # one leaf per chunk
         self.table = CrapsCluster(4, seed)
         self.table.play(1, limit_ms=300_000)
         self.table.network.crash(3)
-        played_on(self.table, 3 * BEHIND)
+        play_blocks(self.table, 3 * LAG_BLOCKS)
         self.effects: list[object] = []
-        honest = self.table.invariants.observe
+        original_observe = self.table.invariants.observe
 
         def observe(host: int, effect: object) -> None:
-            honest(host, effect)
+            original_observe(host, effect)
             if host == 3:
                 self.effects.append(effect)
 
@@ -321,159 +329,167 @@ class AbsentHost:
         return self.table.network.hosts[3].disk
 
     @property
-    def parts(self) -> int:
-        """How many answers of the fetch are durable."""
-        return sum(isinstance(one, FetchedLogged) for one in self.disk.records)
+    def stored_responses(self) -> int:
+        """The number of state sync responses on the host's disk."""
+        return sum(isinstance(record, FetchedLogged) for record in self.disk.records)
 
-    def asked(self) -> list[tuple[int, int]]:
-        """The leaves asked for since the last call, by tree and place."""
-        frames = [one.frame for one in self.effects if isinstance(one, Send)]
+    def pop_requests(self) -> list[tuple[int, int]]:
+        """Return (tree, first leaf) for each state request, and clear the recorded effects."""
+        frames = [effect.frame for effect in self.effects if isinstance(effect, Send)]
         self.effects.clear()
-        asks = [parse_frame(data)[1] for data in frames if data[0] == FrameType.GET_STATE]
-        return [(ask.tree, ask.first) for ask in asks if isinstance(ask, GetState)]
+        requests = [parse_frame(data)[1] for data in frames if data[0] == FrameType.GET_STATE]
+        return [
+            (request.tree, request.first) for request in requests if isinstance(request, GetState)
+        ]
 
-    def pass_ms(self, time_ms: int) -> None:
-        """Let time pass while the others play."""
-        self.table.let_play(time_ms, range(3))
+    def advance_time(self, time_ms: int) -> None:
+        """Advance time while the other three players play."""
+        self.table.play_turn(time_ms, range(3))
 
 
-def test_a_fetch_that_crashes_after_every_answer_asks_for_no_leaf_that_is_here(
+@pytest.mark.slow
+def test_state_sync_resumes_after_each_crash_without_requesting_stored_leaves(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    absence = AbsentHost(11, monkeypatch)
-    table, network = absence.table, absence.table.network
+    lagging = LaggingHost(11, monkeypatch)
+    table, network = lagging.table, lagging.table.network
     network.boot(3)
     fetched: list[tuple[int, int]] = []
     crashes = 0
-    while not table.rebased:
-        parts = absence.parts
-        absence.pass_ms(1)
-        if absence.parts > parts and not table.rebased:
-            asked = absence.asked()
-            assert not {*fetched[:-1]} & {*asked}, "only the one under way is asked for again"
-            fetched += asked
+    while not table.state_synced:
+        stored_count = lagging.stored_responses
+        lagging.advance_time(1)
+        if lagging.stored_responses > stored_count and not table.state_synced:
+            requests = lagging.pop_requests()
+            assert not {*fetched[:-1]} & {*requests}, "only the request in flight may be repeated"
+            fetched += requests
             crashes += 1
             network.crash(3)
             network.boot(3)
     assert crashes > 12
-    assert absence.parts == 0, "what the fetch needed is forgotten once the state is here"
+    assert lagging.stored_responses == 0, "stored responses should be erased after the sync"
     table.play(len(table.rolls) + 2, limit_ms=900_000)
     table.settle()
-    assert table.rebased == [3]
-    assert table.replicas[3].votes
+    assert table.state_synced == [3]
+    assert table.replicas[3].is_validator
 
 
-def test_while_a_state_is_fetched_no_block_becomes_final_here_and_no_vote_is_cast(
+@pytest.mark.slow
+def test_node_neither_finalizes_blocks_nor_votes_during_state_sync(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    absence = AbsentHost(12, monkeypatch)
-    table = absence.table
+    lagging = LaggingHost(12, monkeypatch)
+    table = lagging.table
     table.network.boot(3)
     while not table.replicas[3]._transfer.is_syncing:
-        absence.pass_ms(1)
-    absence.effects.clear()
+        lagging.advance_time(1)
+    lagging.effects.clear()
     height = table.replicas[0].final.height
     base = table.replicas[3].final.height
     servers = [replica._transfer.server for replica in table.replicas[:3]]
-    serving = [server.chunk for server in servers]
+    original_methods = [server.chunk for server in servers]
     for server in servers:
-        monkeypatch.setattr(server, "chunk", lambda _ask: None)
+        monkeypatch.setattr(server, "chunk", lambda _request: None)
     for _ in range(1000):
-        absence.pass_ms(20)
+        lagging.advance_time(20)
     assert table.replicas[3]._transfer.is_syncing
-    assert not [one for one in absence.effects if isinstance(one, Committed)]
-    sent = {one.frame[0] for one in absence.effects if isinstance(one, Send)}
+    assert not [effect for effect in lagging.effects if isinstance(effect, Committed)]
+    sent = {effect.frame[0] for effect in lagging.effects if isinstance(effect, Send)}
     assert sent
     assert FrameType.VOTE not in sent
-    for server, chunk in zip(servers, serving, strict=True):
+    for server, chunk in zip(servers, original_methods, strict=True):
         monkeypatch.setattr(server, "chunk", chunk)
-    why = explain(table.replicas[3].situation())
-    assert why.cause is Cause.BEHIND
-    assert "fetching the table as it stands" in why.player
-    while not table.rebased:
+    diagnosis = explain(table.replicas[3].status())
+    assert diagnosis.cause is Cause.BEHIND
+    assert "downloading the current state" in diagnosis.player
+    while not table.state_synced:
         assert table.replicas[3].final.height == base
-        absence.pass_ms(20)
-    assert table.replicas[0].final.height > height, "meanwhile the others went on"
+        lagging.advance_time(20)
+    assert table.replicas[0].final.height > height, "the other nodes should have made progress"
     table.play(len(table.rolls) + 2, limit_ms=900_000)
     table.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("message", [b"\x00", b"\x1c\x80"])
-def test_stored_answers_that_lead_nowhere_are_forgotten_and_the_node_goes_on(
+def test_invalid_stored_sync_responses_are_discarded_and_node_still_syncs(
     message: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    absence = AbsentHost(13, monkeypatch)
-    absence.disk.append([FetchedLogged(part=0, message=message)])
-    absence.table.network.boot(3)
-    assert absence.parts == 0
-    absence.table.play(len(absence.table.rolls) + 2, limit_ms=900_000)
-    absence.table.settle()
-    assert absence.table.rebased == [3]
+    lagging = LaggingHost(13, monkeypatch)
+    lagging.disk.append([FetchedLogged(part=0, message=message)])
+    lagging.table.network.boot(3)
+    assert lagging.stored_responses == 0
+    lagging.table.play(len(lagging.table.rolls) + 2, limit_ms=900_000)
+    lagging.table.settle()
+    assert lagging.table.state_synced == [3]
 
 
-def test_a_state_that_is_served_no_more_is_dropped_and_a_newer_one_fetched(
+@pytest.mark.slow
+def test_state_sync_switches_to_newer_snapshot_when_old_one_is_no_longer_served(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    absence = AbsentHost(14, monkeypatch)
-    table = absence.table
+    lagging = LaggingHost(14, monkeypatch)
+    table = lagging.table
     table.network.boot(3)
-    while absence.parts < 4:
-        absence.pass_ms(1)
+    while lagging.stored_responses < 4:
+        lagging.advance_time(1)
     table.network.crash(3)
-    stale = table.replicas[3]._transfer.fetch
+    stale = table.replicas[3]._transfer.sync
     assert stale is not None
-    played_on(table, 3 * SNAPSHOT)
+    play_blocks(table, 3 * SNAPSHOT_INTERVAL)
     table.network.boot(3)
-    assert absence.parts >= 4
+    assert lagging.stored_responses >= 4
     table.play(len(table.rolls) + 4, limit_ms=900_000)
     table.settle()
-    assert table.rebased == [3]
-    ended = [one.records for one in absence.effects if isinstance(one, Persist)]
+    assert table.state_synced == [3]
+    ended = [item.records for item in lagging.effects if isinstance(item, Persist)]
     ended = [records for records in ended if FetchEnded() in records]
     assert len(ended) == 2
-    assert not any(isinstance(one, SnapshotLogged) for one in ended[0])
-    snapshots = [one for one in absence.disk.records if isinstance(one, SnapshotLogged)]
+    assert not any(isinstance(item, SnapshotLogged) for item in ended[0])
+    snapshots = [item for item in lagging.disk.records if isinstance(item, SnapshotLogged)]
     assert snapshots[-1].height > stale.height
 
 
-def test_blocks_that_arrive_together_with_the_proof_of_a_state_are_not_applied_any_more(
+@pytest.mark.slow
+def test_blocks_received_in_same_batch_as_state_sync_anchor_are_not_applied(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    absence = AbsentHost(20, monkeypatch)
-    absence.table.network.boot(3)
-    late = absence.table.replicas[3]
-    base = late.final.height
-    honest = late.receive
+    lagging = LaggingHost(20, monkeypatch)
+    lagging.table.network.boot(3)
+    replica = lagging.table.replicas[3]
+    base = replica.final.height
+    original_receive = replica.receive
     held: list[tuple[PeerId, bytes]] = []
 
     def receive(batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
-        """Keep the anchor back until blocks are being applied; then both come at once."""
-        held.extend(one for one in batch if one[1][0] == FrameType.ANCHOR)
-        batch = [one for one in batch if one[1][0] != FrameType.ANCHOR]
+        """Hold the anchor until blocks are being applied, then deliver it with more blocks."""
+        held.extend(entry for entry in batch if entry[1][0] == FrameType.ANCHOR)
+        batch = [entry for entry in batch if entry[1][0] != FrameType.ANCHOR]
         if (
-            late.final.height > base
+            replica.final.height > base
             and held
             and any(data[0] == FrameType.BLOCKS for _, data in batch)
         ):
-            heights.append(late.final.height)
+            heights.append(replica.final.height)
             batch, held[:] = [*batch, *held], []
-        return honest(batch, now)
+        return original_receive(batch, now)
 
     heights: list[int] = []
-    monkeypatch.setattr(late, "receive", receive)
-    while not late._transfer.is_syncing:
-        absence.pass_ms(1)
-    assert heights == [late.final.height]
+    monkeypatch.setattr(replica, "receive", receive)
+    while not replica._transfer.is_syncing:
+        lagging.advance_time(1)
+    assert heights == [replica.final.height]
 
 
-def test_who_has_leapt_at_a_table_at_rest_is_at_the_tip_a_moment_later() -> None:
+@pytest.mark.slow
+def test_node_syncing_from_idle_table_reaches_latest_block_within_one_second() -> None:
     table = CrapsCluster(4, seed=21)
     table.play(1, limit_ms=300_000)
     table.network.crash(3)
-    played_on(table, 3 * BEHIND)
+    play_blocks(table, 3 * LAG_BLOCKS)
     table.network.run(table.network.now_ms + 10_000)
     height = table.replicas[0].final.height
     table.network.boot(3)
     table.network.run(table.network.now_ms + 1_000)
-    assert table.rebased == [3]
+    assert table.state_synced == [3]
     assert table.replicas[3].final.height >= height

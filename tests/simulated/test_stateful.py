@@ -1,7 +1,7 @@
-"""Hypothesis plays against the simulator: it bets, cuts and crashes, and keeps what breaks a rule.
+"""Stateful property test: Hypothesis drives the simulator with bets and faults.
 
-Each step is an entry of a scenario at a time of its own, so that what was found is a scenario file
-which `netsim run` repeats to the byte.
+Each step is also recorded as a scenario entry with a distinct time. A failure can therefore be
+saved as a scenario file that `netsim run` reproduces exactly.
 """
 
 import os
@@ -22,38 +22,39 @@ from hypothesis.stateful import (
 )
 from msgspec.structs import replace
 
-from netsim.model.determinism import sealed
+from netsim.model.determinism import determinism_guard
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Window
 from netsim.runner.planted_bugs import BUGS, planted
 from netsim.runner.shrink import shrink
-from netsim.runner.simulate import merged, simulate
+from netsim.runner.simulate import merge_results, simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import format_scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
 
 EXAMPLES = int(os.environ.get("NETSIM_EXAMPLES", "25"))
-"""Examples of the machine; a sweep sets more, and then they differ from time to time."""
+"""Number of examples to generate. Setting NETSIM_EXAMPLES also randomizes them."""
 STEPS = 30
 RUNS_MAX = 200
-"""Runs that a failing one may take to be made small."""
-PLANTED = "free-chip"
-"""The bug of the selftest that stands for all that may be found."""
+"""Maximum number of runs to spend on shrinking a failing scenario."""
+PLANTED_BUG = "free-chip"
+"""The planted bug with which the search itself is tested."""
 END_MS = 20_000
-"""When everything is healed, whatever the steps were."""
+"""Virtual time at which all faults are healed."""
 SEATED_MS = 700
 STRATEGIES = (
-    "silent", "equivocator", "schismatic", "selective", "forger", "babbler", "liar", "late",
-    "vote-withholder", "withholder", "false-sharer", "time-liar", "flooder", "thief", "double-bettor",
+    "silent", "equivocator", "forking-leader", "selective-proposer", "block-corrupter",
+    "random-voter", "sync-liar", "delayer", "vote-withholder", "share-withholder", "false-sharer",
+    "time-liar", "flooder", "thief", "double-bettor",
 )  # fmt: skip
-BETS = ((1, 0, 10), (2, 0, 10), (16, 0, 5), (9, 6, 12), (9, 4, 5), (17, 8, 1), (21, 66, 1), (3, 0, 5),
-        (5, 0, 10), (12, 10, 40))  # fmt: skip
+BETS = ((1, 0, 10), (2, 0, 10), (16, 0, 5), (9, 6, 12), (9, 4, 5), (17, 8, 1), (21, 66, 1),
+        (3, 0, 5), (5, 0, 10), (12, 10, 40))  # fmt: skip
 NODES = st.integers(0, 3)
-LENGTHS = st.sampled_from((20, 200, 1_000, 4_000))
+DURATIONS_MS = st.sampled_from((20, 200, 1_000, 4_000))
 
 
-class BrokenError(Exception):
-    """A rule is broken in a run of this scenario with this seed."""
+class ViolationFoundError(Exception):
+    """An invariant was violated in the run with this scenario and seed."""
 
     def __init__(self, text: str, scenario: s.Scenario, seed: int) -> None:
         super().__init__(text)
@@ -61,187 +62,209 @@ class BrokenError(Exception):
 
 
 class TableMachine(RuleBasedStateMachine):
-    """A table of craps, and everything that may happen to it."""
+    """A simulated craps table, with one rule for each kind of operation and fault."""
 
-    folder: ClassVar[Path] = Path("runs")
-    """Where a failing run is kept."""
+    output_dir: ClassVar[Path] = Path("runs")
+    """Directory in which a failing scenario is saved."""
 
     def __init__(self) -> None:
-        """Begin with nobody there."""
+        """Create the machine. The simulation starts in `start`."""
         super().__init__()
         self.scenario: s.Scenario
         self.run: CoreTierRun | None = None
-        self.is_told = False
+        self.has_failed = False
 
     @initialize(
         n=st.sampled_from((4, 5)),
-        traitor=st.none() | st.tuples(st.sampled_from(STRATEGIES), NODES),
+        byzantine=st.none() | st.tuples(st.sampled_from(STRATEGIES), NODES),
         loss=st.sampled_from((0, 0.1)),
         seed=st.integers(0, 3),
     )
-    def begin(
-        self, n: int, traitor: tuple[s.TacticName, int] | None, loss: float, seed: int
+    def start(
+        self, n: int, byzantine: tuple[s.StrategyName, int] | None, loss: float, seed: int
     ) -> None:
-        """Seat everybody."""
-        acts = [s.Act(at=Duration(100_000), node=node, does="open") for node in (0, 1)]
-        acts += [
-            s.Act(at=Duration((500 + node) * 1_000), node=node, does="sit") for node in range(n)
+        """Start the simulation and seat all players."""
+        operations = [
+            s.ScriptedOperation(at=Duration(100_000), node=node, command="open") for node in (0, 1)
         ]
-        asked = s.Scenario(
+        operations += [
+            s.ScriptedOperation(at=Duration((500 + node) * 1_000), node=node, command="sit")
+            for node in range(n)
+        ]
+        scenario = s.Scenario(
             name="stateful",
             seed=seed,
             duration=Duration(END_MS * 1_000),
-            nodes=s.NodesPart(count=n),
-            link=s.LinkPart(loss=loss),
-            workload=s.WorkloadPart(kind="idle"),
-            act=tuple(acts),
+            nodes=s.NodesSection(count=n),
+            link=s.LinkSection(loss=loss),
+            workload=s.WorkloadSection(kind="idle"),
+            operation=tuple(operations),
             byzantine=()
-            if traitor is None
-            else (s.Byzantine(strategy=traitor[0], nodes=(traitor[1],)),),
+            if byzantine is None
+            else (s.Byzantine(strategy=byzantine[0], nodes=(byzantine[1],)),),
         )
-        self.scenario = parse_scenario(format_scenario(asked))
-        with sealed():
+        self.scenario = parse_scenario(format_scenario(scenario))
+        with determinism_guard():
             self.run = CoreTierRun(resolve(self.scenario, seed), seed)
             self.run.advance(SEATED_MS)
 
-    # What happens; each step takes a millisecond.
+    # Steps. Each operation or fault takes one millisecond of virtual time.
 
     @property
     def table(self) -> CoreTierRun:
-        """The table, once there is one."""
-        assert self.run is not None, "somebody sits down first"
+        """The running simulation. Available after `start`."""
+        assert self.run is not None, "start() must be called first"
         return self.run
 
     @property
     def next_ms(self) -> int:
-        """When the next step is."""
+        """The virtual time of the next step."""
         return self.table.network.now_ms + 1
 
-    def pass_time(self, until_ms: int) -> None:
-        """Let time pass, but not to the end."""
-        with sealed():
+    def advance_to(self, until_ms: int) -> None:
+        """Advance to `until_ms`, but leave enough time before `END_MS` for all steps."""
+        with determinism_guard():
             self.table.advance(min(until_ms, END_MS - STEPS))
 
-    def act(self, act: s.Act) -> None:
-        """Let a member do something."""
-        self.scenario = replace(self.scenario, act=(*self.scenario.act, act))
-        self.table.schedule_act(act)
-        self.pass_time(act.at.ms)
+    def submit_operation(self, operation: s.ScriptedOperation) -> None:
+        """Add an operation to the scenario and submit it."""
+        self.scenario = replace(self.scenario, operation=(*self.scenario.operation, operation))
+        self.table.schedule_operation(operation)
+        self.advance_to(operation.at.ms)
 
-    def strike(self, fault: s.AnyFault) -> None:
-        """Let a fault begin."""
+    def inject_fault(self, fault: s.AnyFault) -> None:
+        """Add a fault to the scenario and inject it."""
         self.scenario = replace(self.scenario, fault=(*self.scenario.fault, fault))
         self.table.schedule_fault(fault)
-        self.pass_time(fault.at.first_us // 1_000)
+        self.advance_to(fault.at.first_us // 1_000)
 
     @property
     def now(self) -> Window:
-        """The time of a fault that begins now."""
+        """The start time for a fault that is injected in the next step."""
         return Window(self.next_ms * 1_000, self.next_ms * 1_000)
 
-    def is_early(self) -> bool:
-        """Say whether there is time for another step."""
+    def has_time_left(self) -> bool:
+        """Return True if there is time for another step."""
         return self.run is None or self.next_ms < END_MS - STEPS
 
-    @precondition(is_early)
+    @precondition(has_time_left)
     @rule(node=NODES, bet=st.sampled_from(BETS))
     def bet(self, node: int, bet: tuple[int, int, int]) -> None:
-        """A member bets."""
+        """Place a bet."""
         kind, number, chips = bet
         at = Duration(self.next_ms * 1_000)
-        self.act(s.Act(at=at, node=node, does="bet", kind=kind, number=number, chips=chips))
+        self.submit_operation(
+            s.ScriptedOperation(
+                at=at, node=node, command="bet", kind=kind, number=number, chips=chips
+            )
+        )
 
-    @precondition(is_early)
+    @precondition(has_time_left)
     @rule(node=NODES, bet=st.sampled_from(BETS))
     def take_down(self, node: int, bet: tuple[int, int, int]) -> None:
-        """A member wants a bet back."""
+        """Take a bet down."""
         at = Duration(self.next_ms * 1_000)
-        self.act(s.Act(at=at, node=node, does="take-down", kind=bet[0], number=bet[1]))
+        self.submit_operation(
+            s.ScriptedOperation(at=at, node=node, command="take-down", kind=bet[0], number=bet[1])
+        )
 
-    @precondition(is_early)
-    @rule(node=NODES, does=st.sampled_from(("ready", "roll", "roll", "roll", "leave", "sit")))
-    def do(self, node: int, does: str) -> None:
-        """A member says something else; whoever throws is known to the machine."""
-        if does == "roll":
-            games = self.table.game.replicas[0].final.game
-            thrower = games.thrower(0) if games.sessions else None
-            node = node if thrower is None else thrower
-        self.act(s.Act(at=Duration(self.next_ms * 1_000), node=node, does=does))  # type: ignore[arg-type]
+    @precondition(has_time_left)
+    @rule(node=NODES, command=st.sampled_from(("ready", "roll", "roll", "roll", "leave", "sit")))
+    def send_command(self, node: int, command: str) -> None:
+        """Submit a command without arguments. A roll is submitted by the current shooter."""
+        if command == "roll":
+            games = self.table.cluster.replicas[0].final.game
+            shooter = games.shooter(0) if games.sessions else None
+            node = node if shooter is None else shooter
+        self.submit_operation(
+            s.ScriptedOperation(at=Duration(self.next_ms * 1_000), node=node, command=command)  # type: ignore[arg-type]
+        )
 
     @rule(ms=st.sampled_from((5, 50, 300, 1_000, 3_000)))
     def wait(self, ms: int) -> None:
-        """Time passes."""
-        self.pass_time(self.table.network.now_ms + ms)
+        """Advance virtual time."""
+        self.advance_to(self.table.network.now_ms + ms)
 
-    @precondition(is_early)
-    @rule(node=NODES, effects=st.integers(0, 7), ms=LENGTHS)
+    @precondition(has_time_left)
+    @rule(node=NODES, effects=st.integers(0, 7), ms=DURATIONS_MS)
     def crash(self, node: int, effects: int, ms: int) -> None:
-        """The power of a host fails behind some effect, and comes back."""
-        length = DurationDistribution(str(Duration(ms * 1_000)))
-        self.strike(s.Crash(at=self.now, duration=length, nodes=(node,), effects=effects))
+        """Crash a node after `effects` more effects, and restart it after `ms`."""
+        duration = DurationDistribution(str(Duration(ms * 1_000)))
+        self.inject_fault(s.Crash(at=self.now, duration=duration, nodes=(node,), effects=effects))
 
-    @precondition(is_early)
-    @rule(alone=NODES, other=NODES, oneway=st.booleans(), ms=LENGTHS)
-    def cut(self, alone: int, other: int, oneway: bool, ms: int) -> None:
-        """One or two members are cut off for a while, one way or both."""
-        few = tuple(sorted({alone, other}))
-        rest = tuple(node for node in range(self.scenario.table) if node not in few)
-        length = DurationDistribution(str(Duration(ms * 1_000)))
-        self.strike(s.Partition(at=self.now, duration=length, groups=(few, rest), oneway=oneway))
+    @precondition(has_time_left)
+    @rule(first=NODES, second=NODES, oneway=st.booleans(), ms=DURATIONS_MS)
+    def partition(self, first: int, second: int, oneway: bool, ms: int) -> None:
+        """Partition one or two nodes from the rest, in one direction or both."""
+        minority = tuple(sorted({first, second}))
+        majority = tuple(node for node in range(self.scenario.table_size) if node not in minority)
+        duration = DurationDistribution(str(Duration(ms * 1_000)))
+        self.inject_fault(
+            s.Partition(at=self.now, duration=duration, groups=(minority, majority), oneway=oneway)
+        )
 
-    @precondition(is_early)
-    @rule(node=NODES, ms=LENGTHS)
+    @precondition(has_time_left)
+    @rule(node=NODES, ms=DURATIONS_MS)
     def pause(self, node: int, ms: int) -> None:
-        """A process is stopped for a while."""
-        self.strike(
+        """Suspend a node's process for `ms`."""
+        self.inject_fault(
             s.Pause(
                 at=self.now, duration=DurationDistribution(str(Duration(ms * 1_000))), nodes=(node,)
             )
         )
 
-    @precondition(is_early)
-    @rule(node=NODES, step=st.sampled_from((-3_600, -5, 3, 3_600)), ms=LENGTHS)
-    def turn_clock(self, node: int, step: int, ms: int) -> None:
-        """A clock jumps for a while."""
-        length, jump = DurationDistribution(str(Duration(ms * 1_000))), ClockJump(step * 1_000_000)
-        self.strike(s.ClockStep(at=self.now, duration=length, nodes=(node,), step=jump))
+    @precondition(has_time_left)
+    @rule(node=NODES, step=st.sampled_from((-3_600, -5, 3, 3_600)), ms=DURATIONS_MS)
+    def jump_clock(self, node: int, step: int, ms: int) -> None:
+        """Offset a node's clock by `step` seconds for `ms`."""
+        duration, jump = (
+            DurationDistribution(str(Duration(ms * 1_000))),
+            ClockJump(step * 1_000_000),
+        )
+        self.inject_fault(s.ClockStep(at=self.now, duration=duration, nodes=(node,), step=jump))
 
-    @precondition(is_early)
-    @rule(loss=st.sampled_from((0, 0.4)), again=st.sampled_from((0, 0.3)), ms=LENGTHS)
-    def storm(self, loss: float, again: float, ms: int) -> None:
-        """Links lose and repeat for a while."""
-        length = DurationDistribution(str(Duration(ms * 1_000)))
-        self.strike(
-            s.Weather(at=self.now, duration=length, loss=loss, duplication=again, replay=again)
+    @precondition(has_time_left)
+    @rule(loss=st.sampled_from((0, 0.4)), duplication=st.sampled_from((0, 0.3)), ms=DURATIONS_MS)
+    def degrade_links(self, loss: float, duplication: float, ms: int) -> None:
+        """Make all links drop, duplicate and replay frames for `ms`."""
+        duration = DurationDistribution(str(Duration(ms * 1_000)))
+        self.inject_fault(
+            s.DegradedLinks(
+                at=self.now,
+                duration=duration,
+                loss=loss,
+                duplication=duplication,
+                replay=duplication,
+            )
         )
 
-    # What must hold.
+    # Invariants.
 
     @invariant()
-    def nothing_is_broken(self) -> None:
-        """No rule that the simulator watches is broken; a run that breaks one is kept."""
+    def check_no_violation(self) -> None:
+        """Raise `ViolationFoundError` if the simulator has detected a violation."""
         violation = None if self.run is None else self.run.violation
         if violation is None:
             return
-        self.is_told = True
-        assert self.scenario.seed is not None, "the machine draws it"
-        raise BrokenError(violation.text, self.scenario, self.scenario.seed)
+        self.has_failed = True
+        assert self.scenario.seed is not None, "start() sets the seed"
+        raise ViolationFoundError(violation.text, self.scenario, self.scenario.seed)
 
     def teardown(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Heal everything; everybody comes to rest with the same state."""
-        if self.run is None or self.is_told:
+        """Heal all faults and check that all nodes converge on the same state."""
+        if self.run is None or self.has_failed:
             return
-        with sealed():
+        with determinism_guard():
             until_ms = END_MS
             while not self.run.is_done:
                 self.run.advance(until_ms)
                 until_ms += 1_000
-        self.nothing_is_broken()
+        self.check_no_violation()
 
 
 def search(examples: int, runs_max: int) -> None:
-    """Play so many examples; what breaks a rule is made small and kept as a scenario file."""
-    terms = settings(
+    """Run `examples` examples. On a violation, shrink the scenario, save it and fail."""
+    search_settings = settings(
         max_examples=examples,
         stateful_step_count=STEPS,
         deadline=None,
@@ -250,68 +273,74 @@ def search(examples: int, runs_max: int) -> None:
         print_blob=False,
         report_multiple_bugs=False,
         suppress_health_check=list(HealthCheck),
-        # A scenario can be made small faster than the bytes that hypothesis drew it from.
+        # Shrinking the scenario is faster than Hypothesis's own shrinking.
         phases=(Phase.generate,),
     )
     try:
-        run_state_machine_as_test(TableMachine, settings=terms)
-    except BrokenError as error:
-        small = shrink(error.scenario, error.seed, runs_max=runs_max)
-        if small is None:
+        run_state_machine_as_test(TableMachine, settings=search_settings)
+    except ViolationFoundError as error:
+        shrunk = shrink(error.scenario, error.seed, runs_max=runs_max)
+        if shrunk is None:
             raise
-        path = TableMachine.folder / f"stateful-{small.outcome.violations[0].rule}.toml"
+        path = TableMachine.output_dir / f"stateful-{shrunk.outcome.violations[0].rule}.toml"
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(format_scenario(small.scenario), encoding="utf-8")
-        pytest.fail(f"{small.outcome.violations[0].text}: netsim run {path}")
+        path.write_text(format_scenario(shrunk.scenario), encoding="utf-8")
+        pytest.fail(f"{shrunk.outcome.violations[0].text}: netsim run {path}")
 
 
 @pytest.mark.slow
-def test_whatever_happens_to_a_table_no_rule_breaks_and_it_comes_to_rest() -> None:
+def test_random_operations_and_faults_violate_no_invariant() -> None:
     search(EXAMPLES, RUNS_MAX)
 
 
+@pytest.mark.process
 @pytest.mark.long
-def test_what_it_finds_is_a_small_scenario_file_that_the_command_repeats(
+def test_planted_bug_is_shrunk_to_scenario_file_that_netsim_run_reproduces(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    [bug] = [one for one in BUGS if one.name == PLANTED]
-    monkeypatch.setattr(TableMachine, "folder", tmp_path)
-    with planted(bug), pytest.raises(pytest.fail.Exception, match="netsim run") as found:
+    [bug] = [bug for bug in BUGS if bug.name == PLANTED_BUG]
+    monkeypatch.setattr(TableMachine, "output_dir", tmp_path)
+    with planted(bug), pytest.raises(pytest.fail.Exception, match="netsim run") as failure:
         search(60, 120)
     [path] = tmp_path.iterdir()
-    assert str(found.value).endswith(f"netsim run {path}")
-    kept = parse_scenario(path.read_text(encoding="utf-8"))
-    assert len(kept.act) + len(kept.fault) <= kept.table + 3  # of those that seat them and 30 more
-    repeat = ["netsim", "run", str(path), "--no-save"]
+    assert str(failure.value).endswith(f"netsim run {path}")
+    saved = parse_scenario(path.read_text(encoding="utf-8"))
+    # The scenario was shrunk from the seating operations plus up to 30 steps.
+    assert len(saved.operation) + len(saved.fault) <= saved.table_size + 3
+    argv = ["netsim", "run", str(path), "--no-save"]
     code = (
-        "import sys; from netsim.runner.planted_bugs import BUGS, planted; from netsim.__main__ import main\n"
-        f"sys.argv = {repeat}\n"
+        "import sys; from netsim.runner.planted_bugs import BUGS, planted; "
+        "from netsim.__main__ import main\n"
+        f"sys.argv = {argv}\n"
     )
-    broken = f"[bug] = [one for one in BUGS if one.name == {PLANTED!r}]\nwith planted(bug): main()"
-    for more, exit_code in ((broken, 1), ("main()", 0)):
-        ran = subprocess.run(
-            [sys.executable, "-c", code + more], capture_output=True, text=True, check=False
+    with_bug = (
+        f"[bug] = [bug for bug in BUGS if bug.name == {PLANTED_BUG!r}]\nwith planted(bug): main()"
+    )
+    for call, exit_code in ((with_bug, 1), ("main()", 0)):
+        process = subprocess.run(
+            [sys.executable, "-c", code + call], capture_output=True, text=True, check=False
         )
-        assert ran.returncode == exit_code, ran.stdout + ran.stderr
-        assert exit_code == 0 or str(found.value).partition(": netsim run")[0] in ran.stdout
+        assert process.returncode == exit_code, process.stdout + process.stderr
+        assert exit_code == 0 or str(failure.value).partition(": netsim run")[0] in process.stdout
 
 
-def test_a_step_taken_now_and_one_read_from_a_file_are_the_same() -> None:
+@pytest.mark.slow
+def test_saved_scenario_reproduces_step_by_step_run_exactly() -> None:
     machine = TableMachine()
-    machine.begin(5, ("flooder", 3), 0.1, 2)
+    machine.start(5, ("flooder", 3), 0.1, 2)
     for node in range(5):
         machine.bet(node, BETS[node % 2])
-        machine.do(node, "ready")
-    machine.cut(1, 2, True, 1_000)
+        machine.send_command(node, "ready")
+    machine.partition(1, 2, True, 1_000)
     machine.crash(0, 3, 200)
     machine.wait(1_000)
-    machine.storm(0.4, 0.3, 4_000)
-    machine.turn_clock(4, 3, 1_000)
-    machine.do(0, "roll")
+    machine.degrade_links(0.4, 0.3, 4_000)
+    machine.jump_clock(4, 3, 1_000)
+    machine.send_command(0, "roll")
     machine.pause(2, 1_000)
     machine.teardown()
-    outcome, again = simulate(machine.scenario, 2)
+    outcome, rerun = simulate(machine.scenario, 2)
     assert outcome.verdict == "ok"
-    played = merged(again, [machine.table.ended()])
-    assert outcome.marks == played.marks
-    assert outcome.digest == played.digest
+    stepped = merge_results(rerun, [machine.table.result()])
+    assert outcome.counters == stepped.counters
+    assert outcome.digest == stepped.digest

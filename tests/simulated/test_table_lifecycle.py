@@ -1,4 +1,4 @@
-"""PROTOCOL 13: the whole life of a table, from its founder alone to sixteen voters and back to four."""
+"""A table grows from one validator to sixteen and shrinks to four (PROTOCOL 13)."""
 
 import os
 import random
@@ -8,14 +8,14 @@ import pytest
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import DONE
-from node.replica.membership import EPOCH_MS_MIN, MISSED_TURNS_MAX, TURN_APART_MS, SetVote
+from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, MISSED_TURNS_MAX, SetVote
 
 ROLL_MS = 30_000
-"""What a roll may take here, an epoch's end and a restart included."""
+"""Time limit for one roll, including an epoch change and a restart."""
 
 
-class Life:
-    """A table, and what happens at it one after the other."""
+class LifecycleDriver:
+    """Drives a table through membership changes, crashes and rolls."""
 
     def __init__(self, seed: int) -> None:
         self.table = CrapsCluster(
@@ -24,40 +24,43 @@ class Life:
         self.rng = random.Random(seed)
         self.rolls = 0
 
-    def wish(self, index: int, vote: int) -> None:
-        """Let a member change its mind and its power fail within its next effects; it comes back."""
+    def set_vote_and_crash(self, index: int, vote: int) -> None:
+        """Submit a member's vote request, crash its node soon after, and wait for the change."""
         self.table.submit(index, SetVote(vote))
         network = self.table.network
         network.crash_soon(index, self.rng.randrange(12), self.rng.randrange(300, 2_000))
         network.run(network.now_ms + 2_000)
-        while self.table.replicas[index].final.membership.members[index].wants != vote:
-            self.table.ask(index, SetVote(vote))  # the power failed before the wish was durable
+        while self.table.replicas[index].final.membership.members[index].wants_vote != vote:
+            # The node crashed before the request was durable.
+            self.table.submit_and_wait(index, SetVote(vote))
 
     def roll(self, count: int = 1) -> None:
         self.rolls = max(self.rolls, len(self.table.rolls)) + count
         self.table.play(self.rolls, limit_ms=count * ROLL_MS)
 
-    def until(self, voters: int) -> None:
-        """Play on until so many vote."""
+    def play_until_validators(self, count: int) -> None:
+        """Play until the table has exactly `count` validators."""
         for _ in range(10):
-            if len(self.table.voters) == voters:
+            if len(self.table.validator_slots) == count:
                 return
             self.table.network.run(self.table.network.now_ms + EPOCH_MS_MIN // 2)
             self.roll()
-        raise AssertionError(f"{self.table.voters} vote, not {voters}")
+        raise AssertionError(
+            f"the validators are {self.table.validator_slots}; expected {count} of them"
+        )
 
-    def judge(self) -> None:
-        """All nodes hold the same, and every chip that a player ever bet is accounted for."""
+    def check_ledger(self) -> None:
+        """Assert that all nodes agree and that each balance matches the player's bet results."""
         self.table.settle()
         game = self.table.replicas[0].final.game
         for player, account in enumerate(game.accounts):
-            won = sum(
+            net_winnings = sum(
                 bet.profit - bet.lost - bet.vig - bet.rake
                 for roll in self.table.rolls
                 for bet in roll.bets
                 if bet.player == player
             )
-            riding = sum(
+            staked = sum(
                 bet.stake + bet.vig
                 for session in game.sessions
                 if session is not None
@@ -65,46 +68,51 @@ class Life:
                 if seat is not None and seat.player == player
                 for bet in seat.bets.values()
             )
-            assert account.chips + riding == GameParams().buy_in + won, f"player {player}"
+            assert account.chips + staked == GameParams().buy_in + net_winnings, f"player {player}"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(3, 3 + int(os.environ.get("NETSIM_SEEDS", "1"))))
-def test_a_table_grows_from_one_voter_to_sixteen_and_shrinks_to_four_while_bets_go_on(
+def test_table_grows_from_1_to_16_validators_and_shrinks_to_4_during_play(
     seed: int,
 ) -> None:
-    life = Life(seed)
-    table = life.table
+    driver = LifecycleDriver(seed)
+    table = driver.table
     for index in range(1, 16):
         table.join(index)
-        life.wish(index, 1)
+        driver.set_vote_and_crash(index, 1)
         if index % 5 == 0:
-            life.roll()
-    life.until(16)
-    life.judge()
+            driver.roll()
+    driver.play_until_validators(16)
+    driver.check_ledger()
     assert table.network.now_ms < 400_000
     for index in range(15, 6, -1):
-        life.wish(index, 0)
+        driver.set_vote_and_crash(index, 0)
         if index % 3 == 0:
-            life.roll()
-    life.until(7)
-    life.judge()
+            driver.roll()
+    driver.play_until_validators(7)
+    driver.check_ledger()
     assert table.network.counts.crashes > 10
     table.network.crash(6)
-    while table.replicas[0].final.membership.members[6].missed < MISSED_TURNS_MAX:
-        assert 6 in table.voters
-        table.network.run(table.network.now_ms + TURN_APART_MS)  # a table at rest costs nothing
-        life.roll()
-    assert 6 in table.voters, "six would stand no more absences than seven without one"
-    assert table.ask(5, SetVote(0)) == DONE
-    life.until(5)
-    assert table.voters == [0, 1, 2, 3, 4], "five stand one absence, six without one none"
+    while table.replicas[0].final.membership.members[6].missed_turns < MISSED_TURNS_MAX:
+        assert 6 in table.validator_slots
+        # Idle time is cheap to simulate.
+        table.network.run(table.network.now_ms + MISSED_TURN_INTERVAL_MS)
+        driver.roll()
+    assert 6 in table.validator_slots, (
+        "removing the offline validator would not improve fault tolerance"
+    )
+    assert table.submit_and_wait(5, SetVote(0)) == DONE
+    driver.play_until_validators(5)
+    assert table.validator_slots == [0, 1, 2, 3, 4], (
+        "five online validators tolerate one failure; six with one offline tolerate none"
+    )
     table.network.boot(6)
-    life.until(6)
-    assert 6 in table.voters, "who was away has its vote back without asking"
+    driver.play_until_validators(6)
+    assert 6 in table.validator_slots, "the restarted validator should rejoin automatically"
     for index in (6, 5, 4):
-        assert table.ask(index, SetVote(0)) == DONE
-    life.until(4)
-    life.judge()
-    assert table.voters == [0, 1, 2, 3]
+        assert table.submit_and_wait(index, SetVote(0)) == DONE
+    driver.play_until_validators(4)
+    driver.check_ledger()
+    assert table.validator_slots == [0, 1, 2, 3]
     assert table.network.now_ms < 900_000

@@ -1,4 +1,4 @@
-"""PROTOCOL 6: who speaks another version is not understood where it does, and heard in all else."""
+"""Version skew: nodes drop a peer's unknown messages and process the rest (PROTOCOL 6)."""
 
 from itertools import pairwise
 from random import Random
@@ -8,13 +8,13 @@ import pytest
 from consensus.crypto.signing import Envelope, KeyId, build_envelope
 from consensus.encoding import DecodeError, decode_as, encode
 from consensus.protocol.messages import FrameType, Header, Proposal, VotePayload, frame, parse_frame
-from netsim.cluster.version_skew import UNKNOWN, VersionSkew
+from netsim.cluster.version_skew import UNKNOWN_FRAME_TYPES, VersionSkew
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, Version, parse_scenario
+from netsim.scenario.schema import ScenarioError, VersionChange, parse_scenario
 from netsim.tiers.core import CoreTierRun
 
-MIXED = """
+SCENARIO_TEMPLATE = """
 name = "mixed"
 tier = "{tier}"
 duration = "{duration}"
@@ -29,9 +29,9 @@ speaks = "{speaks}"
 changes = {changes}
 adds = {adds}
 [expect]
-marks = ["foreign", "restarts"]
+counters = ["skewed_messages", "restarts"]
 """
-DOWN = """
+CRASH_NODE_0 = """
 [[fault]]
 kind = "crash"
 at = "600ms"
@@ -40,62 +40,78 @@ nodes = [0]
 """
 
 
-def mixed(nodes: str = "[3]", **changes: str) -> str:
-    """Return a scenario in which nodes speak a newer version, and at the end this one again."""
-    terms = {"tier": "core", "duration": "12s", "length": "11s", "speaks": "newer"}
-    return MIXED.format(nodes=nodes, **{**terms, "changes": "0.3", "adds": "0.3", **changes})
+def skew_scenario(nodes: str = "[3]", **changes: str) -> str:
+    """Return the text of a scenario in which `nodes` temporarily run a different version."""
+    defaults = {"tier": "core", "duration": "12s", "length": "11s", "speaks": "newer"}
+    return SCENARIO_TEMPLATE.format(
+        nodes=nodes, **{**defaults, "changes": "0.3", "adds": "0.3", **changes}
+    )
 
 
-def test_what_a_newer_peer_says_in_known_words_counts_beside_what_nobody_knows() -> None:
-    text = mixed(changes="0.0", adds="1.0") + DOWN
+@pytest.mark.slow
+def test_votes_of_newer_peer_count_although_it_also_sends_unknown_frames() -> None:
+    text = skew_scenario(changes="0.0", adds="1.0") + CRASH_NODE_0
     run = CoreTierRun(resolve(parse_scenario(text), 1), 1)
     heights = []
     for at_ms in (3_000, 11_000):
         run.advance(at_ms)
-        heights.append([replica.final.height for replica in run.game.replicas[1:]])
-    assert min(heights[1]) > max(heights[0]) + 20  # of four, one is down: its vote is needed
+        heights.append([replica.final.height for replica in run.cluster.replicas[1:]])
+    # node 0 is down, so the newer peer's vote is needed
+    assert min(heights[1]) > max(heights[0]) + 20
     run.advance(600_000)
     assert run.violation is None
     faults = run.network.counts.faults
-    assert all("known" in text or "belong" in text for text in faults), faults
+    assert all("unknown frame type" in text or "is not allowed" in text for text in faults), faults
     assert sum(faults.values()) > 300
 
 
-def test_whole_nodes_play_with_a_newer_peer_whose_vote_they_need() -> None:
-    text = mixed(tier="node", duration="6s", length="5s", changes="0.0", adds="0.1") + DOWN
-    outcome, run = simulate(parse_scenario(text), 1, keep=20_000)
+@pytest.mark.slow
+def test_node_tier_finalizes_blocks_when_quorum_needs_newer_peer() -> None:
+    text = (
+        skew_scenario(tier="node", duration="6s", length="5s", changes="0.0", adds="0.1")
+        + CRASH_NODE_0
+    )
+    outcome, run = simulate(parse_scenario(text), 1, trace_limit=20_000)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
-    finals = [one.ms for one in run.happenings[0] if one.what == "final"]
-    assert sum(2_000 < ms < 5_500 for ms in finals) > 5
+    final_times = [event.ms for event in run.traces[0] if event.kind == "final"]
+    assert sum(2_000 < ms < 5_500 for ms in final_times) > 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("speaks", ["newer", "older"])
-def test_a_peer_that_is_half_understood_costs_the_others_little(speaks: str) -> None:
-    text = mixed(speaks=speaks, changes="0.5") + "[liveness]\nrolls = 0\n"
-    outcome, run = simulate(parse_scenario(text), 2, keep=20_000)
+def test_peer_with_half_of_its_messages_undecodable_causes_no_long_stall(speaks: str) -> None:
+    text = skew_scenario(speaks=speaks, changes="0.5") + "[liveness]\nrolls = 0\n"
+    outcome, run = simulate(parse_scenario(text), 2, trace_limit=20_000)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
-    finals = [one.ms for one in run.happenings[0] if one.what == "final"]
-    assert max(later - one for one, later in pairwise(finals)) < 3_000
+    final_times = [event.ms for event in run.traces[0] if event.kind == "final"]
+    assert max(later - earlier for earlier, later in pairwise(final_times)) < 3_000
 
 
-def test_a_table_whose_nodes_all_try_another_version_goes_on_afterwards() -> None:
-    outcome, _ = simulate(parse_scenario(mixed('"all"', changes="0.9")), 1)
+def test_table_resumes_after_all_nodes_return_from_incompatible_version() -> None:
+    outcome, _ = simulate(parse_scenario(skew_scenario('"all"', changes="0.9")), 1)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
 
 
-@pytest.mark.parametrize("strategy", ["liar", "forger"])
-def test_cheats_and_peers_of_other_versions_sit_at_one_table(strategy: str) -> None:
-    away = '[[fault]]\nkind = "crash"\nat = "2s"\nfor = "1s"\nnodes = [3]\n[link]\nloss = 0.2\n'
-    cheat = f'[[byzantine]]\nstrategy = "{strategy}"\nnodes = [1]\n'
-    text = mixed("[1, 3]", changes="0.5", adds="0.0", duration="5s", length="4s", speaks="older")
-    outcome, _ = simulate(parse_scenario(text + away + cheat), 5)
+@pytest.mark.slow
+@pytest.mark.parametrize("strategy", ["sync-liar", "block-corrupter"])
+def test_byzantine_node_combined_with_version_skew_violates_no_invariant(strategy: str) -> None:
+    crash_and_loss = (
+        '[[fault]]\nkind = "crash"\nat = "2s"\nfor = "1s"\nnodes = [3]\n[link]\nloss = 0.2\n'
+    )
+    byzantine = f'[[byzantine]]\nstrategy = "{strategy}"\nnodes = [1]\n'
+    text = skew_scenario(
+        "[1, 3]", changes="0.5", adds="0.0", duration="5s", length="4s", speaks="older"
+    )
+    outcome, _ = simulate(parse_scenario(text + crash_and_loss + byzantine), 5)
     assert outcome.violations == ()
 
 
-def dialect(speaks: str, **shares: float) -> VersionSkew:
-    text = mixed(speaks=speaks, **{name: str(share) for name, share in shares.items()})
+def make_skew(speaks: str, **fractions: float) -> VersionSkew:
+    text = skew_scenario(
+        speaks=speaks, **{name: str(fraction) for name, fraction in fractions.items()}
+    )
     [fault] = parse_scenario(text).fault
-    assert isinstance(fault, Version)
+    assert isinstance(fault, VersionChange)
     return VersionSkew(Random(1), fault)
 
 
@@ -103,48 +119,50 @@ VOTE = VotePayload(kind=1, epoch=0, view=1, digest=bytes(32))
 
 
 @pytest.mark.parametrize("speaks", ["newer", "older"])
-def test_another_version_has_another_form_of_each_message(speaks: str) -> None:
-    other = dialect(speaks, changes=1.0, adds=0.0)
+def test_version_skew_rewrites_messages_so_that_they_fail_to_decode(speaks: str) -> None:
+    skew = make_skew(speaks, changes=1.0, adds=0.0)
     signed = build_envelope(KeyId(bytes(8)), encode(VOTE), bytes(64))
-    [said] = other.words(frame(FrameType.VOTE, signed))
-    number, message = parse_frame(said)
-    assert number is FrameType.VOTE
+    [rewritten] = skew.rewrite(frame(FrameType.VOTE, signed))
+    frame_type, message = parse_frame(rewritten)
+    assert frame_type is FrameType.VOTE
     assert isinstance(message, Envelope)
     with pytest.raises(DecodeError):
         decode_as(message.payload, VotePayload)
-    [said] = other.words(frame(FrameType.GET_CERT, encode((0, 1))))
+    [rewritten] = skew.rewrite(frame(FrameType.GET_CERT, encode((0, 1))))
     with pytest.raises(DecodeError):
-        parse_frame(said)
-    assert other.foreign == 2
+        parse_frame(rewritten)
+    assert skew.skewed_frames == 2
 
 
 @pytest.mark.parametrize("data", [b"\x01", b"\x13\x01", b"\x13", b"\x10\x83\x00\x00\x00", b"\xff?"])
-def test_what_is_no_message_has_no_other_form(data: bytes) -> None:
-    assert dialect("newer", changes=1.0, adds=0.0).words(data) == [data]
+def test_version_skew_leaves_malformed_frames_unchanged(data: bytes) -> None:
+    assert make_skew("newer", changes=1.0, adds=0.0).rewrite(data) == [data]
 
 
-def test_a_newer_version_has_headers_of_its_own() -> None:
+def test_block_header_of_newer_version_fails_to_decode() -> None:
     zeros = bytes(32)
     header = Header(1, zeros, 0, 1, 1, 1, 0, zeros, 0, 0, zeros, zeros, zeros)
     proposal = Proposal(encode(header), b"", b"")
-    [said] = dialect("newer", changes=1.0, adds=0.0).words(frame(FrameType.PROPOSAL, proposal))
-    _, message = parse_frame(said)
+    [rewritten] = make_skew("newer", changes=1.0, adds=0.0).rewrite(
+        frame(FrameType.PROPOSAL, proposal)
+    )
+    _, message = parse_frame(rewritten)
     assert isinstance(message, Proposal)
     with pytest.raises(DecodeError, match="Expected `int` <= 1"):
         decode_as(message.header, Header)
 
 
-def test_messages_that_nobody_knows_stand_beside_the_known_ones() -> None:
-    other = dialect("newer", changes=0.0, adds=1.0)
+def test_version_skew_adds_unknown_frame_and_keeps_original() -> None:
+    skew = make_skew("newer", changes=0.0, adds=1.0)
     for _ in range(200):
-        said = other.words(b"\x01known")
-        said.remove(b"\x01known")
-        [unknown] = said
-        assert unknown[0] in UNKNOWN
-        with pytest.raises(DecodeError, match=r"is not known|does not belong"):
+        frames = skew.rewrite(b"\x01known")
+        frames.remove(b"\x01known")
+        [unknown] = frames
+        assert unknown[0] in UNKNOWN_FRAME_TYPES
+        with pytest.raises(DecodeError, match=r"unknown frame type|is not allowed on a table link"):
             parse_frame(unknown)
 
 
-def test_a_real_node_has_one_version() -> None:
+def test_version_fault_is_rejected_in_process_tier() -> None:
     with pytest.raises(ScenarioError, match="of kind version needs tier core or node"):
-        parse_scenario(mixed(tier="real"))
+        parse_scenario(skew_scenario(tier="process"))

@@ -1,4 +1,4 @@
-"""A pair of carriers in one process, for virtual time and tests of everything above them."""
+"""In-memory carriers, for testing the layers above the socket in virtual time."""
 
 from collections.abc import Sequence
 
@@ -10,7 +10,10 @@ CAPACITY_WRITES = 64
 
 
 class MemoryCarrier:
-    """One end of a pair; a write waits when 64 are unread, as a full socket buffer would."""
+    """One end of an in-memory connection.
+
+    Sending blocks when `CAPACITY_WRITES` writes are unread, as it would on a full socket buffer.
+    """
 
     def __init__(
         self,
@@ -18,45 +21,45 @@ class MemoryCarrier:
         receiving: trio.MemoryReceiveChannel[tuple[bytes, ...]],
         remote: str,
     ) -> None:
-        """Made by `memory_pair`."""
+        """Use `memory_pair` to create connected carriers."""
         self._sending, self._receiving, self._remote = sending, receiving, remote
         self._ready: list[bytes] = []
         self._unsent: tuple[bytes, ...] = ()
 
     @property
     def remote(self) -> str:
-        """The other end, for logs."""
+        """The name of the other end, for log messages."""
         return self._remote
 
     @property
-    def road(self) -> PathInfo:
-        """Neither lets anybody wait nor loses anything."""
+    def path(self) -> PathInfo:
+        """The in-memory path, which has no latency and no loss."""
         return PathInfo("memory")
 
     @property
-    def unheard(self) -> float:
-        """Not known."""
+    def idle_seconds(self) -> float:
+        """Always zero, because this carrier does not measure idle time."""
         return 0.0
 
-    async def silence(self) -> None:
-        """Wait for ever: whose link is silent notices it."""
+    async def wait_unresponsive(self) -> None:
+        """Never return. The link detects an unresponsive peer with its own pings."""
         await trio.sleep_forever()
 
     def send_probe(self) -> None:
-        """Leave that to the same."""
+        """Do nothing. The link sends its own pings."""
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
-        """Send all in one write; raises `LinkClosed`."""
+        """Send any buffered frames and `frames` in one write. Raises `LinkClosed`."""
         frames, self._unsent = (*self._unsent, *frames), ()
         try:
             await self._sending.send(frames)
         except trio.ClosedResourceError:
             raise LinkClosed(LinkFault.LOCAL) from None
         except trio.BrokenResourceError:
-            raise LinkClosed(LinkFault.CUT) from None
+            raise LinkClosed(LinkFault.BROKEN) from None
 
     def send_nowait(self, frames: Sequence[bytes]) -> bool:
-        """Take all; say whether all could go at once."""
+        """Send without blocking, and return True on success. Otherwise buffer the frames."""
         self._unsent += tuple(frames)
         try:
             self._sending.send_nowait(self._unsent)
@@ -66,7 +69,7 @@ class MemoryCarrier:
         return True
 
     async def receive_frames(self) -> list[bytes]:
-        """Wait for at least one frame and return one write's; raises `LinkClosed`."""
+        """Wait for the peer's next write and return its frames. Raises `LinkClosed`."""
         if not self._ready:
             try:
                 return list(await self._receiving.receive())
@@ -78,11 +81,11 @@ class MemoryCarrier:
         return frames
 
     def unread(self, frames: Sequence[bytes]) -> None:
-        """Give frames back for the next `receive_frames`."""
+        """Push frames back, so that the next `receive_frames` returns them."""
         self._ready = [*frames, *self._ready]
 
     async def aclose(self) -> None:
-        """Close both directions at once."""
+        """Close both directions immediately."""
         self._sending.close()
         self._receiving.close()
 

@@ -1,4 +1,4 @@
-"""PROTOCOL 14: what goes through a link, and every way in which one is refused or ends."""
+"""Encrypted links over in-memory carriers: delivery, handshake failures, timeouts (PROTOCOL 14)."""
 
 import logging
 import os
@@ -11,19 +11,28 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from tests.transport.links import STRANGER, TABLE, A, B, End, LinkPair, credentials, shake_hands
+from tests.transport.links import (
+    STRANGER,
+    TABLE,
+    A,
+    B,
+    LinkEnd,
+    LinkPair,
+    credentials,
+    open_link_pair,
+)
 from tests.transport.memory import MemoryCarrier, memory_pair
 from transport.base import RECORD_BYTES_MAX, Counters, LinkClosed, LinkFault, LinkRefused
 from transport.framing import join_frames
 from transport.link import (
     BATCH_FRAMES_MAX,
-    HANDSHAKE_SECONDS,
+    HANDSHAKE_TIMEOUT_SECONDS,
+    IDLE_TIMEOUT_SECONDS,
     MESSAGE_BYTES_MAX,
     PING_SECONDS,
     REKEY_RECORDS,
-    SILENCE_SECONDS,
-    STALL_SECONDS,
-    WATCH_SECONDS,
+    TIMEOUT_POLL_SECONDS,
+    WRITE_TIMEOUT_SECONDS,
     Link,
     open_link,
 )
@@ -32,14 +41,16 @@ from transport.noise import Handshake
 
 async def receive(link: Link, count: int) -> list[bytes]:
     """Return the next `count` frames."""
-    got: list[bytes] = []
-    while len(got) < count:
-        got += await link.receive()
-    return got
+    received: list[bytes] = []
+    while len(received) < count:
+        received += await link.receive()
+    return received
 
 
-async def test_frames_of_every_size_arrive_whole_and_in_order(autojump_clock: MockClock) -> None:
-    left, right = (await shake_hands()).links
+async def test_link_delivers_frames_of_every_size_intact_and_in_order(
+    autojump_clock: MockClock,
+) -> None:
+    left, right = (await open_link_pair()).links
     assert left.peer == B.identity.public_key
     assert right.peer == A.identity.public_key
     frames = [b"x", os.urandom(300), os.urandom(65_519), os.urandom(MESSAGE_BYTES_MAX), b"end"]
@@ -48,10 +59,10 @@ async def test_frames_of_every_size_arrive_whole_and_in_order(autojump_clock: Mo
         assert await receive(right, len(frames)) == frames
 
 
-async def test_many_small_frames_are_one_write_and_come_in_batches(
+async def test_small_frames_are_sent_in_one_write_and_received_in_bounded_batches(
     autojump_clock: MockClock,
 ) -> None:
-    pair = await shake_hands()
+    pair = await open_link_pair()
     left, right = pair.links
     frames = [bytes((i % 256,)) for i in range(2 * BATCH_FRAMES_MAX + 7)]
     await left.send(frames)
@@ -62,96 +73,109 @@ async def test_many_small_frames_are_one_write_and_come_in_batches(
     assert pair.right.counters.frames_received == pair.left.counters.frames_sent == len(frames)
 
 
-async def test_frames_of_several_senders_are_never_mixed(autojump_clock: MockClock) -> None:
-    left, right = (await shake_hands()).links
+async def test_frames_from_concurrent_senders_are_not_interleaved(
+    autojump_clock: MockClock,
+) -> None:
+    left, right = (await open_link_pair()).links
     long = [bytes((i,)) * 200_000 for i in range(4)]
     async with trio.open_nursery() as nursery:
         for frame in long:
             nursery.start_soon(left.send, [frame, frame[:1]])
-        got = await receive(right, 8)
-    assert sorted(got[::2]) == long
-    assert all(short == frame[:1] for frame, short in zip(got[::2], got[1::2], strict=True))
+        received = await receive(right, 8)
+    assert sorted(received[::2]) == long
+    assert all(
+        short == frame[:1] for frame, short in zip(received[::2], received[1::2], strict=True)
+    )
 
 
-def only(key: bytes) -> Callable[[bytes], bool]:
-    """Admit one identity."""
+def accept_only(key: bytes) -> Callable[[bytes], bool]:
+    """Return a predicate that accepts only the identity `key`."""
     return lambda peer: peer == key
 
 
 FORGED = replace(credentials(A), sign=lambda _: bytes(64))
-CLAIMED = replace(credentials(STRANGER), identity=A.identity.public_key)
+IMPERSONATING = replace(credentials(STRANGER), identity=A.identity.public_key)
 OFF_CURVE = replace(credentials(A), identity=b"\x02" + bytes(31), sign=lambda _: bytes(64))
 REFUSALS = {
-    "another table": (
-        End(credentials(A), b"one"),
-        End(credentials(B), b"two"),
+    "different table": (
+        LinkEnd(credentials(A), b"one"),
+        LinkEnd(credentials(B), b"two"),
         (LinkFault.HANDSHAKE, LinkFault.CLOSED),
     ),
-    "a stranger dials": (
-        End(credentials(STRANGER)),
-        End(credentials(B), roster=only(A.identity.public_key)),
-        (None, LinkFault.STRANGER),
+    "unknown initiator": (
+        LinkEnd(credentials(STRANGER)),
+        LinkEnd(credentials(B), roster=accept_only(A.identity.public_key)),
+        (None, LinkFault.NOT_ON_ROSTER),
     ),
-    "a stranger answers": (
-        End(credentials(A), roster=only(B.identity.public_key)),
-        End(credentials(STRANGER)),
-        (LinkFault.STRANGER, LinkFault.CLOSED),
+    "unknown responder": (
+        LinkEnd(credentials(A), roster=accept_only(B.identity.public_key)),
+        LinkEnd(credentials(STRANGER)),
+        (LinkFault.NOT_ON_ROSTER, LinkFault.CLOSED),
     ),
-    "the own identity": (
-        End(credentials(A)),
-        End(credentials(A)),
+    "connection to self": (
+        LinkEnd(credentials(A)),
+        LinkEnd(credentials(A)),
         (LinkFault.SELF, LinkFault.CLOSED),
     ),
-    "no signature": (End(FORGED), End(credentials(B)), (None, LinkFault.IDENTITY)),
-    "another's identity": (End(CLAIMED), End(credentials(B)), (None, LinkFault.IDENTITY)),
-    "another's identity answers": (
-        End(credentials(B)),
-        End(CLAIMED),
+    "invalid signature": (LinkEnd(FORGED), LinkEnd(credentials(B)), (None, LinkFault.IDENTITY)),
+    "initiator claims another identity": (
+        LinkEnd(IMPERSONATING),
+        LinkEnd(credentials(B)),
+        (None, LinkFault.IDENTITY),
+    ),
+    "responder claims another identity": (
+        LinkEnd(credentials(B)),
+        LinkEnd(IMPERSONATING),
         (LinkFault.IDENTITY, LinkFault.CLOSED),
     ),
-    "a key that is no point": (End(OFF_CURVE), End(credentials(B)), (None, LinkFault.IDENTITY)),
+    "key is not a curve point": (
+        LinkEnd(OFF_CURVE),
+        LinkEnd(credentials(B)),
+        (None, LinkFault.IDENTITY),
+    ),
 }
 
 
 @pytest.mark.parametrize("case", REFUSALS)
-async def test_a_handshake_that_is_not_right_is_refused_counted_and_named(
+async def test_invalid_handshake_is_rejected_counted_and_logged(
     case: str, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
     left, right, expected = REFUSALS[case]
     left, right = replace(left, counters=Counters()), replace(right, counters=Counters())
-    await shake_hands(left, right)
-    for end, want in zip((left, right), expected, strict=True):
-        if want is None:  # an initiator is done with its last message and learns it by reading
+    await open_link_pair(left, right)
+    for end, expected_fault in zip((left, right), expected, strict=True):
+        # The initiator finishes first, and only notices the refusal when it reads.
+        if expected_fault is None:
             assert end.link is not None
             with pytest.raises(LinkClosed) as error:
                 await end.link.receive()
             assert error.value.fault is LinkFault.CLOSED
         else:
             assert end.link is None
-            assert end.fault is want
-            assert end.counters.faults == {want: 1}
+            assert end.fault is expected_fault
+            assert end.counters.faults == {expected_fault: 1}
             assert end.counters.opened == 0
-            assert f"reason={want}" in caplog.text
+            assert f"reason={expected_fault}" in caplog.text
 
 
-async def test_a_signature_of_one_handshake_does_not_serve_another(
+async def test_identity_signature_replayed_from_another_handshake_is_rejected(
     autojump_clock: MockClock,
 ) -> None:
-    kept: list[bytes] = []
+    signatures: list[bytes] = []
 
-    def keep(handshake_hash: bytes) -> bytes:
-        kept.append(A.sign_link(handshake_hash))
-        return kept[-1]
+    def sign_and_record(handshake_hash: bytes) -> bytes:
+        signatures.append(A.sign_link(handshake_hash))
+        return signatures[-1]
 
-    await shake_hands(End(replace(credentials(A), sign=keep)))
-    replayed = End(replace(credentials(A), sign=lambda _: kept[0]))
-    pair = await shake_hands(replayed)
+    await open_link_pair(LinkEnd(replace(credentials(A), sign=sign_and_record)))
+    replayed = LinkEnd(replace(credentials(A), sign=lambda _: signatures[0]))
+    pair = await open_link_pair(replayed)
     assert pair.right.fault is LinkFault.IDENTITY
 
 
 @pytest.mark.parametrize("initiator", [True, False])
-async def test_a_half_open_handshake_ends_after_five_seconds(
+async def test_unanswered_handshake_times_out_after_five_seconds(
     initiator: bool, autojump_clock: MockClock
 ) -> None:
     counters, start = Counters(), trio.current_time()
@@ -162,12 +186,12 @@ async def test_a_half_open_handshake_ends_after_five_seconds(
         )
     assert error.value.fault is LinkFault.HALF_OPEN
     assert counters.faults == {LinkFault.HALF_OPEN: 1}
-    assert trio.current_time() - start == pytest.approx(HANDSHAKE_SECONDS)
-    with pytest.raises(LinkClosed):  # what was sent may still be read, then there is nothing more
+    assert trio.current_time() - start == pytest.approx(HANDSHAKE_TIMEOUT_SECONDS)
+    with pytest.raises(LinkClosed):  # data already sent can be read before the close
         await other.receive_frames() and await other.receive_frames()
 
 
-GOOD_FIRST = Handshake(
+VALID_FIRST_MESSAGE = Handshake(
     initiator=True, static=bytes(32), ephemeral=b"\1" * 32, prologue=TABLE
 ).write(lambda _: b"")
 
@@ -177,15 +201,15 @@ GOOD_FIRST = Handshake(
     [
         [b""],
         [b"GET / HTTP/1.1\r\n\r\n"],
-        [bytes(32)],  # a key of small order
-        [GOOD_FIRST[:-1]],
-        [GOOD_FIRST + b"payload"],
-        [GOOD_FIRST, GOOD_FIRST],
+        [bytes(32)],  # a small-order key
+        [VALID_FIRST_MESSAGE[:-1]],
+        [VALID_FIRST_MESSAGE + b"payload"],
+        [VALID_FIRST_MESSAGE, VALID_FIRST_MESSAGE],
         [os.urandom(RECORD_BYTES_MAX)],
     ],
-    ids=["empty", "http", "small order", "short", "payload", "two at once", "noise"],
+    ids=["empty", "http", "small order", "short", "payload", "two at once", "random"],
 )
-async def test_a_first_message_that_is_none_is_refused(
+async def test_malformed_first_handshake_message_is_rejected(
     frames: list[bytes], autojump_clock: MockClock
 ) -> None:
     counters = Counters()
@@ -198,9 +222,12 @@ async def test_a_first_message_that_is_none_is_refused(
 
 
 async def dial_raw(
-    carrier: MemoryCarrier, payload: Callable[[bytes], bytes], *words: bytes
+    carrier: MemoryCarrier, payload: Callable[[bytes], bytes], *frames: bytes
 ) -> None:
-    """Shake hands as A without the code of a link; send `words` as records right behind."""
+    """Run the initiator's handshake as A without using `Link`, with a custom identity payload.
+
+    `frames` are sent as records in the same write as the last handshake message.
+    """
     handshake = Handshake(
         initiator=True, static=A.link_secret, ephemeral=b"\1" * 32, prologue=TABLE
     )
@@ -208,25 +235,27 @@ async def dial_raw(
     handshake.read((await carrier.receive_frames())[0])
     last = handshake.write(payload)
     sending, _ = handshake.split()
-    records = [sending.encrypt(b"", join_frames([word])) for word in words]
+    records = [sending.encrypt(b"", join_frames([frame])) for frame in frames]
     await carrier.send_frames([last, *records])
 
 
 IDENTITY = A.identity.public_key
 PAYLOADS: dict[str, Callable[[bytes], bytes]] = {
     "empty": lambda _: b"",
-    "another version": lambda h: b"\x02" + IDENTITY + A.sign_link(h),
+    "unknown version": lambda h: b"\x02" + IDENTITY + A.sign_link(h),
     "too short": lambda h: b"\x01" + IDENTITY + A.sign_link(h)[:-1],
     "too long": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + b"\0",
 }
 
 
-@pytest.mark.parametrize("which", PAYLOADS)
-async def test_a_payload_of_another_form_is_refused(which: str, autojump_clock: MockClock) -> None:
+@pytest.mark.parametrize("case", PAYLOADS)
+async def test_malformed_identity_payload_in_the_handshake_is_rejected(
+    case: str, autojump_clock: MockClock
+) -> None:
     other, carrier = memory_pair()
     counters = Counters()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(dial_raw, other, PAYLOADS[which])
+        nursery.start_soon(dial_raw, other, PAYLOADS[case])
         with pytest.raises(LinkRefused, match="payload of") as error:
             await open_link(
                 carrier, credentials(B), TABLE, lambda _: True, counters, initiator=False
@@ -234,7 +263,7 @@ async def test_a_payload_of_another_form_is_refused(which: str, autojump_clock: 
     assert error.value.fault is LinkFault.IDENTITY
 
 
-async def test_records_right_behind_the_handshake_are_taken_over(
+async def test_records_sent_together_with_the_last_handshake_message_are_delivered(
     autojump_clock: MockClock,
 ) -> None:
     other, carrier = memory_pair()
@@ -249,7 +278,7 @@ async def test_records_right_behind_the_handshake_are_taken_over(
     assert await link.receive() == [b"one", b"two"]
 
 
-async def test_a_cancelled_handshake_leaves_nothing_open(autojump_clock: MockClock) -> None:
+async def test_cancelling_a_handshake_closes_the_connection(autojump_clock: MockClock) -> None:
     other, carrier = memory_pair()
     with trio.move_on_after(1):
         await open_link(carrier, credentials(A), TABLE, lambda _: True, Counters(), initiator=False)
@@ -257,39 +286,39 @@ async def test_a_cancelled_handshake_leaves_nothing_open(autojump_clock: MockClo
         await other.receive_frames()
 
 
-def altered(record: bytes, at: int) -> bytes:
-    return record[:at] + bytes((record[at] ^ 1,)) + record[at + 1 :]
+def flip_bit(record: bytes, offset: int) -> bytes:
+    return record[:offset] + bytes((record[offset] ^ 1,)) + record[offset + 1 :]
 
 
 ATTACKS: dict[str, Callable[[bytes, bytes], Sequence[bytes]]] = {
-    "replayed": lambda one, two: [one, one],
-    "first bit": lambda one, two: [one, altered(two, 0)],
-    "last bit": lambda one, two: [one, altered(two, len(two) - 1)],
-    "swapped": lambda one, two: [two, one],
-    "left out": lambda one, two: [two],
-    "cut short": lambda one, two: [one, two[:-1]],
-    "prolonged": lambda one, two: [one, two + b"\0"],
-    "joined": lambda one, two: [one + two],
-    "empty": lambda one, two: [one, b""],
-    "reflected": lambda one, two: [],
+    "replayed": lambda first, second: [first, first],
+    "first bit": lambda first, second: [first, flip_bit(second, 0)],
+    "last bit": lambda first, second: [first, flip_bit(second, len(second) - 1)],
+    "swapped": lambda first, second: [second, first],
+    "dropped": lambda first, second: [second],
+    "truncated": lambda first, second: [first, second[:-1]],
+    "extended": lambda first, second: [first, second + b"\0"],
+    "concatenated": lambda first, second: [first + second],
+    "empty": lambda first, second: [first, b""],
+    "reflected": lambda first, second: [],
 }
 
 
 @pytest.mark.parametrize("attack", ATTACKS)
-async def test_a_record_that_is_not_the_next_ends_the_link_and_nothing_else_happens(
+async def test_tampered_or_reordered_record_closes_the_link_and_delivers_nothing(
     attack: str, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    pair = await shake_hands()
+    pair = await open_link_pair()
     left, right = pair.links
     await left.send([b"one"])
     await left.send([b"two"])
-    one, two = [(await pair.carriers[1].receive_frames())[0] for _ in range(2)]
-    records = list(ATTACKS[attack](one, two))
-    if attack == "reflected":  # what `right` itself has sent
+    first, second = [(await pair.carriers[1].receive_frames())[0] for _ in range(2)]
+    records = list(ATTACKS[attack](first, second))
+    if attack == "reflected":  # send `right` a record that it encrypted itself
         await right.send([b"mine"])
         records = await pair.carriers[0].receive_frames()
     pair.carriers[1].unread(records)
-    for _ in range(2):  # the second call finds the same end and counts nothing
+    for _ in range(2):  # the second call raises the same fault, which is not counted again
         with pytest.raises(LinkClosed) as error:
             await right.receive()
         assert error.value.fault is LinkFault.BAD_RECORD
@@ -302,10 +331,10 @@ async def test_a_record_that_is_not_the_next_ends_the_link_and_nothing_else_happ
         await left.receive()
 
 
-async def test_a_record_of_another_link_between_the_same_two_ends_the_link(
+async def test_record_replayed_from_another_link_between_the_same_peers_closes_the_link(
     autojump_clock: MockClock,
 ) -> None:
-    first, second = await shake_hands(), await shake_hands()
+    first, second = await open_link_pair(), await open_link_pair()
     await first.links[0].send([b"from the first"])
     second.carriers[1].unread(await first.carriers[1].receive_frames())
     with pytest.raises(LinkClosed) as error:
@@ -313,12 +342,12 @@ async def test_a_record_of_another_link_between_the_same_two_ends_the_link(
     assert error.value.fault is LinkFault.BAD_RECORD
 
 
-async def test_a_frame_above_the_limit_ends_the_link_at_its_length(
+async def test_oversized_length_prefix_closes_the_link_before_the_payload_arrives(
     autojump_clock: MockClock,
 ) -> None:
-    pair = await shake_hands()
+    pair = await open_link_pair()
     left, right = pair.links
-    # A peer with the keys of this link, but not its code.
+    # Act as a malicious peer that has the session keys but ignores the limit.
     head = (MESSAGE_BYTES_MAX + 1).to_bytes(4, "big")
     await pair.carriers[0].send_frames([left._sending.encrypt(b"", head)])
     with pytest.raises(LinkClosed) as error:
@@ -327,54 +356,55 @@ async def test_a_frame_above_the_limit_ends_the_link_at_its_length(
     assert pair.right.counters.faults == {LinkFault.OVERSIZED: 1}
 
 
-async def test_empty_frames_are_pings_and_are_not_delivered(autojump_clock: MockClock) -> None:
-    pair = await shake_hands()
+async def test_ping_frames_are_rate_limited_and_not_delivered_to_the_reader(
+    autojump_clock: MockClock,
+) -> None:
+    pair = await open_link_pair()
     left, right = pair.links
     stream = join_frames([b""] * 1000 + [b"x"] + [b""] * 1000)
     await pair.carriers[0].send_frames([left._sending.encrypt(b"", stream)])
     start = trio.current_time()
     assert await right.receive() == [b"x"]
-    assert trio.current_time() - start >= 2, "who sends so many waits"
+    assert trio.current_time() - start >= 2, "a flood of pings must be rate-limited"
 
 
 @pytest.mark.parametrize("empty", [True, False])
-async def test_short_records_that_end_no_frame_cost_as_much_as_pings(
+async def test_tiny_records_that_complete_no_frame_are_rate_limited_like_pings(
     autojump_clock: MockClock, *, empty: bool
 ) -> None:
-    pair = await shake_hands()
+    pair = await open_link_pair()
     left, right = pair.links
     stream = join_frames([bytes(1_000)])
-    pieces = [*[b""] * 1_003, stream] if empty else [bytes((byte,)) for byte in stream]
-    await pair.carriers[0].send_frames([left._sending.encrypt(b"", piece) for piece in pieces])
+    records = [*[b""] * 1_003, stream] if empty else [bytes((byte,)) for byte in stream]
+    await pair.carriers[0].send_frames([left._sending.encrypt(b"", piece) for piece in records])
     start = trio.current_time()
     assert await right.receive() == [bytes(1_000)]
     assert trio.current_time() - start >= 1
 
 
-async def test_keys_are_renewed_on_both_sides_at_the_same_record(
+async def test_both_ends_of_a_link_rekey_at_the_same_record(
     autojump_clock: MockClock,
 ) -> None:
-    left, right = (await shake_hands()).links
+    left, right = (await open_link_pair()).links
     left._sending.nonce = right._receiving.nonce = REKEY_RECORDS - 2
     before = left._sending._cipher
-    for word in (b"a", b"b", b"c", b"d"):
-        await left.send([word])
-        assert await right.receive() == [word]
+    for frame in (b"a", b"b", b"c", b"d"):
+        await left.send([frame])
+        assert await right.receive() == [frame]
     assert left._sending._cipher is not before
     assert left._sending.nonce == REKEY_RECORDS + 2
 
 
-class Listener:
-    """Reads a link to its end and keeps the fault."""
+class LinkReader:
+    """Reads a link until it closes, and records the fault and the time."""
 
     def __init__(self, link: Link) -> None:
-        """Read this link once started."""
         self.link = link
         self.fault: LinkFault | None = None
         self.ended_at = 0.0
 
     async def run(self) -> None:
-        """Read until the link ends."""
+        """Read and discard frames until the link closes."""
         try:
             while True:
                 await self.link.receive()
@@ -383,33 +413,35 @@ class Listener:
             self.ended_at = trio.current_time()
 
 
-async def test_a_silent_peer_ends_the_link_and_a_pinging_one_does_not(
+async def test_link_stays_open_while_the_peer_pings_and_times_out_when_it_stops(
     autojump_clock: MockClock,
 ) -> None:
-    left, right = map(Listener, (await shake_hands()).links)
+    left, right = map(LinkReader, (await open_link_pair()).links)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(left.run)
         nursery.start_soon(right.run)
         nursery.start_soon(left.link.keep_alive)
-        with trio.move_on_after(10 * SILENCE_SECONDS):
+        with trio.move_on_after(10 * IDLE_TIMEOUT_SECONDS):
             await right.link.keep_alive()
         assert left.fault is right.fault is None
-        silent_since = trio.current_time()  # from here on only `left` pings
-    assert left.fault is LinkFault.SILENT
+        silent_since = trio.current_time()  # from now on, only `left` sends pings
+    assert left.fault is LinkFault.IDLE_TIMEOUT
     assert right.fault is LinkFault.CLOSED
-    # The last ping of `right` may be a whole interval old.
+    # The last ping from `right` may be up to one ping interval old.
     waited = left.ended_at - silent_since
     assert (
-        SILENCE_SECONDS - PING_SECONDS - WATCH_SECONDS <= waited <= SILENCE_SECONDS + WATCH_SECONDS
+        IDLE_TIMEOUT_SECONDS - PING_SECONDS - TIMEOUT_POLL_SECONDS
+        <= waited
+        <= IDLE_TIMEOUT_SECONDS + TIMEOUT_POLL_SECONDS
     )
 
 
-async def test_a_peer_that_takes_nothing_ends_the_link_although_it_pings(
+async def test_link_closes_as_stalled_when_the_peer_pings_but_never_reads(
     autojump_clock: MockClock,
 ) -> None:
-    pair = await shake_hands()
+    pair = await open_link_pair()
     left, right = pair.links
-    listener, faults = Listener(left), []
+    reader, faults = LinkReader(left), []
 
     async def flood() -> None:
         try:
@@ -418,62 +450,66 @@ async def test_a_peer_that_takes_nothing_ends_the_link_although_it_pings(
         except LinkClosed as error:
             faults.append(error.fault)
 
-    async def ping() -> None:  # as `keep_alive` does, but it never reads
-        while left._ended is None:
+    async def ping() -> None:  # like `keep_alive`, on an end that never reads
+        while left._close_reason is None:
             await right._write([b""])
             await trio.sleep(PING_SECONDS)
 
     start = trio.current_time()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(listener.run)
+        nursery.start_soon(reader.run)
         nursery.start_soon(ping)
         nursery.start_soon(flood)
         await left.keep_alive()
-        assert STALL_SECONDS <= trio.current_time() - start <= STALL_SECONDS + WATCH_SECONDS
+        assert (
+            WRITE_TIMEOUT_SECONDS
+            <= trio.current_time() - start
+            <= WRITE_TIMEOUT_SECONDS + TIMEOUT_POLL_SECONDS
+        )
     assert faults == [LinkFault.STALLED]
-    assert listener.fault is LinkFault.STALLED
+    assert reader.fault is LinkFault.STALLED
     assert pair.left.counters.faults == {LinkFault.STALLED: 1}
 
 
-async def test_a_long_frame_on_a_slow_road_is_neither_silence_nor_a_stall(
+async def test_large_frame_on_a_slow_connection_triggers_no_idle_or_stall_timeout(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     send_frames = MemoryCarrier.send_frames
 
-    async def slowly(carrier: MemoryCarrier, frames: Sequence[bytes]) -> None:
+    async def send_slowly(carrier: MemoryCarrier, frames: Sequence[bytes]) -> None:
         for frame in frames:
             await trio.sleep(len(frame) / 4_000)
             await send_frames(carrier, [frame])
 
-    pair = await shake_hands()
-    monkeypatch.setattr(MemoryCarrier, "send_frames", slowly)
+    pair = await open_link_pair()
+    monkeypatch.setattr(MemoryCarrier, "send_frames", send_slowly)
     left, right = pair.links
     async with trio.open_nursery() as nursery:
         nursery.start_soon(left.keep_alive)
         nursery.start_soon(right.keep_alive)
         nursery.start_soon(left.send, [bytes(MESSAGE_BYTES_MAX)])
-        nursery.start_soon(Listener(left).run)
+        nursery.start_soon(LinkReader(left).run)
         assert await receive(right, 1) == [bytes(MESSAGE_BYTES_MAX)]
-        assert trio.current_time() > 5 * STALL_SECONDS
+        assert trio.current_time() > 5 * WRITE_TIMEOUT_SECONDS
         nursery.cancel_scope.cancel()
 
 
-async def test_a_link_that_only_pings_into_a_full_buffer_ends_too(
+async def test_link_times_out_when_its_pings_block_on_a_full_send_buffer(
     autojump_clock: MockClock,
 ) -> None:
-    pair = await shake_hands()
+    pair = await open_link_pair()
     left, _ = pair.links
-    listener = Listener(left)
-    for _ in range(64):  # as many writes as a carrier in memory holds
+    reader = LinkReader(left)
+    for _ in range(64):  # fill the in-memory carrier's buffer
         await left.send([b"x"])
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(listener.run)
+        nursery.start_soon(reader.run)
         await left.keep_alive()
-    assert listener.fault in {LinkFault.SILENT, LinkFault.STALLED}
+    assert reader.fault in {LinkFault.IDLE_TIMEOUT, LinkFault.STALLED}
 
 
-async def test_a_cancelled_send_ends_the_link_for_both(autojump_clock: MockClock) -> None:
-    pair = await shake_hands()
+async def test_cancelling_a_send_closes_the_link_at_both_ends(autojump_clock: MockClock) -> None:
+    pair = await open_link_pair()
     left, right = pair.links
     with trio.move_on_after(1):
         while True:
@@ -481,26 +517,30 @@ async def test_a_cancelled_send_ends_the_link_for_both(autojump_clock: MockClock
     with pytest.raises(LinkClosed) as error:
         await left.send([b"y"])
     assert error.value.fault is LinkFault.LOCAL
-    right_end = Listener(right)
-    await right_end.run()
-    assert right_end.fault is LinkFault.CLOSED
+    right_reader = LinkReader(right)
+    await right_reader.run()
+    assert right_reader.fault is LinkFault.CLOSED
 
 
-async def test_closing_ends_a_waiting_receive_on_both_sides(autojump_clock: MockClock) -> None:
-    pair: LinkPair = await shake_hands()
-    listeners = [Listener(link) for link in pair.links]
+async def test_closing_a_link_interrupts_pending_receives_at_both_ends(
+    autojump_clock: MockClock,
+) -> None:
+    pair: LinkPair = await open_link_pair()
+    readers = [LinkReader(link) for link in pair.links]
     async with trio.open_nursery() as nursery:
-        for listener in listeners:
-            nursery.start_soon(listener.run)
+        for reader in readers:
+            nursery.start_soon(reader.run)
         await trio.testing.wait_all_tasks_blocked()
         await pair.links[0].aclose()
-        await pair.links[0].aclose()  # a second time changes nothing
-    assert [listener.fault for listener in listeners] == [LinkFault.LOCAL, LinkFault.CLOSED]
+        await pair.links[0].aclose()  # closing twice has no further effect
+    assert [reader.fault for reader in readers] == [LinkFault.LOCAL, LinkFault.CLOSED]
     assert pair.left.counters.faults == {LinkFault.LOCAL: 1}
 
 
-async def test_what_arrived_before_the_end_is_delivered(autojump_clock: MockClock) -> None:
-    left, right = (await shake_hands()).links
+async def test_frames_sent_before_a_link_closes_are_still_delivered(
+    autojump_clock: MockClock,
+) -> None:
+    left, right = (await open_link_pair()).links
     await left.send([b"last words"])
     await left.aclose()
     assert await right.receive() == [b"last words"]
@@ -508,16 +548,18 @@ async def test_what_arrived_before_the_end_is_delivered(autojump_clock: MockCloc
         await right.receive()
 
 
-def test_a_refusal_says_who_and_why_in_one_line(caplog: pytest.LogCaptureFixture) -> None:
+def test_rejected_handshake_logs_one_line_with_the_peer_and_the_reason(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     caplog.set_level(logging.INFO)
 
     async def main() -> None:
-        await shake_hands(
-            End(credentials(STRANGER)),
-            End(credentials(B), roster=only(A.identity.public_key)),
+        await open_link_pair(
+            LinkEnd(credentials(STRANGER)),
+            LinkEnd(credentials(B), roster=accept_only(A.identity.public_key)),
         )
 
     trio.run(main, clock=MockClock(autojump_threshold=0))
     (line,) = [record.getMessage() for record in caplog.records]
-    who = STRANGER.identity.public_key[:8].hex()
-    assert re.fullmatch(rf"link refused peer=\S+ reason={LinkFault.STRANGER}: {who}", line)
+    peer_id = STRANGER.identity.public_key[:8].hex()
+    assert re.fullmatch(rf"link refused peer=\S+ reason={LinkFault.NOT_ON_ROSTER}: {peer_id}", line)

@@ -1,4 +1,4 @@
-"""PROTOCOL 14 over loopback sockets: what a door admits, what it closes, and that it stays open."""
+"""`LinkListener` and `dial` over loopback TCP: admission, limits and attacks (PROTOCOL 14)."""
 
 import itertools
 import logging
@@ -11,8 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from tests.transport.links import STRANGER, TABLE, A, B, anybody, credentials
-from transport import endpoint as roads
+from tests.transport.links import STRANGER, TABLE, A, B, accept_any, credentials
+from transport import endpoint
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
 from transport.endpoint import HALF_OPEN_PER_NETWORK_MAX, LinkListener, dial
 from transport.framing import join_frames
@@ -20,29 +20,29 @@ from transport.link import Link
 from transport.stream_carrier import StreamCarrier
 
 SECONDS_MAX = 10
-HERE = Address("127.0.0.1", 0)
+LOOPBACK = Address("127.0.0.1", 0)
 
 
 async def echo(link: Link) -> None:
-    """Answer every batch with itself."""
+    """Send every received batch of frames back."""
     while True:
         await link.send(await link.receive())
 
 
 @asynccontextmanager
-async def door(
+async def running_listener(
     handler: Callable[[Link], Awaitable[None]] = echo,
     *,
-    roster: Callable[[bytes], bool] = anybody,
+    roster: Callable[[bytes], bool] = accept_any,
     is_member: Callable[[bytes], bool] = lambda _: False,
 ) -> AsyncIterator[tuple[Address, Counters]]:
-    """Run a door of B on a free port; afterwards check that it still lets A in."""
+    """Run B's listener on a free port. On exit, check that it still accepts a link from A."""
     counters = Counters()
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
                 LinkListener(credentials(B), TABLE, roster, counters, handler, is_member).serve,
-                HERE,
+                LOOPBACK,
             )
             yield address, counters
             link = await connect(address)
@@ -53,11 +53,11 @@ async def door(
 
 
 async def connect(address: Address) -> Link:
-    """Dial as A."""
-    return await dial(address, credentials(A), TABLE, anybody, Counters())
+    """Open a link to `address` with A's credentials."""
+    return await dial(address, credentials(A), TABLE, accept_any, Counters())
 
 
-async def end_of(stream: trio.SocketStream) -> None:
+async def wait_closed(stream: trio.SocketStream) -> None:
     """Read until the other end closes."""
     try:
         while await stream.receive_some():
@@ -66,41 +66,46 @@ async def end_of(stream: trio.SocketStream) -> None:
         pass
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    """Let the other tasks run until something that they do is done."""
-    while not condition():  # noqa: ASYNC110  (what it waits for are counters)
+async def wait_until(condition: Callable[[], bool]) -> None:
+    """Poll until `condition` is true."""
+    while not condition():  # noqa: ASYNC110  (counters have no event to wait on)
         await trio.sleep(0.001)
 
 
-async def refusal(address: Address, prologue: bytes = TABLE, keys: object = None) -> LinkFault:
-    """Dial, and return how the link ends."""
-    shown = credentials(STRANGER if keys is None else A)
+async def dial_fault(address: Address, prologue: bytes = TABLE, keys: object = None) -> LinkFault:
+    """Dial `address`, and return the fault with which the link is refused or closed.
+
+    The dialer uses A's identity if `keys` is given, and otherwise an unknown identity.
+    """
+    identity = credentials(STRANGER if keys is None else A)
     try:
-        link = await dial(address, shown, prologue, anybody, Counters())
+        link = await dial(address, identity, prologue, accept_any, Counters())
         await link.receive()
     except (LinkRefused, LinkClosed) as error:
         return error.fault
-    raise AssertionError("a link that should have been refused")
+    raise AssertionError("the link was not refused")
 
 
 @pytest.mark.parametrize("host", ["a..b", "a" * 64])
-async def test_a_name_that_no_computer_can_have_is_one_that_does_not_answer(host: str) -> None:
-    assert await refusal(Address(host, 1)) is LinkFault.CUT
+async def test_dialing_a_malformed_host_name_fails_like_an_unreachable_host(host: str) -> None:
+    assert await dial_fault(Address(host, 1)) is LinkFault.BROKEN
 
 
-async def test_a_stranger_is_closed_counted_and_named(caplog: pytest.LogCaptureFixture) -> None:
-    async with door(roster=A.identity.public_key.__eq__) as (address, counters):
-        assert await refusal(address) in {LinkFault.CLOSED, LinkFault.CUT}
-        assert counters.faults == {LinkFault.STRANGER: 1}
-        assert f"reason={LinkFault.STRANGER}" in caplog.text
+async def test_listener_closes_counts_and_logs_a_link_from_an_unknown_identity(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with running_listener(roster=A.identity.public_key.__eq__) as (address, counters):
+        assert await dial_fault(address) in {LinkFault.CLOSED, LinkFault.BROKEN}
+        assert counters.faults == {LinkFault.NOT_ON_ROSTER: 1}
+        assert f"reason={LinkFault.NOT_ON_ROSTER}" in caplog.text
         assert STRANGER.identity.public_key[:8].hex() in caplog.text
 
 
-async def test_a_member_of_another_table_is_refused_by_both_sides() -> None:
-    async with door() as (address, counters):
-        assert await refusal(address, b"another chain id", A) is LinkFault.HANDSHAKE
-        await until(lambda: bool(counters.faults))
-        assert set(counters.faults) <= {LinkFault.CLOSED, LinkFault.CUT}
+async def test_handshake_with_a_different_chain_id_fails_at_both_ends() -> None:
+    async with running_listener() as (address, counters):
+        assert await dial_fault(address, b"another chain id", A) is LinkFault.HANDSHAKE
+        await wait_until(lambda: bool(counters.faults))
+        assert set(counters.faults) <= {LinkFault.CLOSED, LinkFault.BROKEN}
 
 
 @pytest.mark.parametrize(
@@ -115,77 +120,85 @@ async def test_a_member_of_another_table_is_refused_by_both_sides() -> None:
         (join_frames([b"x" * 65_535]), LinkFault.HANDSHAKE),
     ],
 )
-async def test_what_is_no_handshake_is_closed_at_once(first: bytes, fault: LinkFault) -> None:
-    async with door() as (address, counters):
+async def test_listener_immediately_closes_a_connection_that_sends_an_invalid_handshake(
+    first: bytes, fault: LinkFault
+) -> None:
+    async with running_listener() as (address, counters):
         stream = await trio.open_tcp_stream(*address)
         await stream.send_all(first)
-        await end_of(stream)
+        await wait_closed(stream)
         assert counters.faults == {fault: 1}
         await stream.aclose()
 
 
-async def test_a_connection_that_ends_inside_the_handshake_is_counted() -> None:
-    async with door() as (address, counters):
+async def test_connection_closed_during_the_handshake_is_counted_as_a_fault() -> None:
+    async with running_listener() as (address, counters):
         stream = await trio.open_tcp_stream(*address)
         await stream.aclose()
-        await until(lambda: counters.faults[LinkFault.CLOSED] == 1)
+        await wait_until(lambda: counters.faults[LinkFault.CLOSED] == 1)
         stream = await trio.open_tcp_stream(*address)
         await stream.send_all(b"\0\0\0\x20only the beginning")
         await stream.aclose()
-        await until(lambda: counters.faults[LinkFault.CUT] == 1)
+        await wait_until(lambda: counters.faults[LinkFault.BROKEN] == 1)
         assert counters.opened == 0
 
 
-async def test_the_oldest_silent_connection_of_a_network_makes_room_for_a_newer_one(
+async def test_oldest_idle_connection_is_evicted_at_the_per_subnet_handshake_limit(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async with door() as (address, counters):
+    async with running_listener() as (address, counters):
         first = await trio.open_tcp_stream(*address)
-        await first.send_all(b"\0")  # who has begun to speak outlasts the silent ones
-        waiting = [
+        await first.send_all(b"\0")  # a connection that has sent data is evicted after idle ones
+        idle_streams = [
             await trio.open_tcp_stream(*address) for _ in range(HALF_OPEN_PER_NETWORK_MAX - 1)
         ]
         await trio.testing.wait_all_tasks_blocked(0.02)
         assert not counters.faults
-        for oldest in waiting[:3]:
-            waiting.append(await trio.open_tcp_stream(*address))
-            await end_of(oldest)
-            await until(lambda: counters.faults.total() + HALF_OPEN_PER_NETWORK_MAX > len(waiting))
+        for oldest in idle_streams[:3]:
+            idle_streams.append(await trio.open_tcp_stream(*address))
+            await wait_closed(oldest)
+            await wait_until(
+                lambda: counters.faults.total() + HALF_OPEN_PER_NETWORK_MAX > len(idle_streams)
+            )
         assert counters.faults == {LinkFault.TOO_MANY: 3}
         assert f"reason={LinkFault.TOO_MANY}" in caplog.text
-        for stream in (first, *waiting):
+        for stream in (first, *idle_streams):
             await stream.aclose()
-        await until(lambda: counters.faults.total() == 1 + len(waiting))
+        await wait_until(lambda: counters.faults.total() == 1 + len(idle_streams))
 
 
-async def knock(address: Address, first: bytes, host: str) -> None:
-    """Connect again whenever a connection ends, as fast as that goes."""
+async def reconnect_forever(address: Address, first: bytes, host: str) -> None:
+    """Connect from `host`, send `first`, and reconnect as soon as the connection closes."""
     while True:
         async with await trio.open_tcp_stream(*address, local_address=host) as stream:
             with suppress(trio.BrokenResourceError):
                 await stream.send_all(first)
-                await end_of(stream)
+                await wait_closed(stream)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("first", "host", "was_here"),
+    ("first", "host", "is_returning"),
     [
         (b"", "127.0.0.1", False),
         (b"", "127.0.0.1", True),
         (join_frames([bytes(range(32))]), "127.0.0.9", True),
     ],
-    ids=["silent", "silent, and the member was here", "speaking, from next door"],
+    ids=["idle", "idle, returning member", "sending, same subnet"],
 )
-async def test_a_member_gets_in_at_once_past_sixty_who_knock_again_and_again(
-    first: bytes, host: str, was_here: bool
+async def test_member_connects_while_sixty_attackers_flood_the_listener(
+    first: bytes, host: str, is_returning: bool
 ) -> None:
     is_member = A.identity.public_key.__eq__
-    async with door(is_member=is_member) as (address, counters), trio.open_nursery() as nursery:
-        if was_here:
+    async with (
+        running_listener(is_member=is_member) as (address, counters),
+        trio.open_nursery() as nursery,
+    ):
+        if is_returning:
             await (await connect(address)).aclose()
         for _ in range(60):
-            nursery.start_soon(knock, address, first, host)
-        await until(lambda: counters.faults[LinkFault.TOO_MANY] > 50)
+            nursery.start_soon(reconnect_forever, address, first, host)
+        await wait_until(lambda: counters.faults[LinkFault.TOO_MANY] > 50)
         for _ in range(2):
             link = await connect(address)
             await link.send([b"me"])
@@ -194,32 +207,32 @@ async def test_a_member_gets_in_at_once_past_sixty_who_knock_again_and_again(
         nursery.cancel_scope.cancel()
 
 
-async def test_half_open_handshakes_of_all_networks_together_are_bounded(
+async def test_unfinished_handshakes_are_limited_across_all_subnets(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(roads, "HALF_OPEN_MAX", 5)
-    async with door() as (address, counters):
+    monkeypatch.setattr(endpoint, "HALF_OPEN_MAX", 5)
+    async with running_listener() as (address, counters):
         streams = [
             await trio.open_tcp_stream(*address, local_address=f"127.0.{i}.1") for i in range(6)
         ]
-        await until(lambda: counters.faults == {LinkFault.TOO_MANY: 1})
+        await wait_until(lambda: counters.faults == {LinkFault.TOO_MANY: 1})
         for stream in streams:
             await stream.aclose()
-        await until(lambda: counters.faults.total() == len(streams))
+        await wait_until(lambda: counters.faults.total() == len(streams))
 
 
-async def test_open_links_of_guests_are_bounded_and_members_find_a_place(
+async def test_non_member_links_are_limited_and_members_can_still_connect(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(roads, "GUESTS_MAX", 2)
-    async with door(is_member=A.identity.public_key.__eq__) as (address, counters):
+    monkeypatch.setattr(endpoint, "NON_MEMBER_LINKS_MAX", 2)
+    async with running_listener(is_member=A.identity.public_key.__eq__) as (address, counters):
         guests = [
-            await dial(address, credentials(STRANGER), TABLE, anybody, Counters()) for _ in "ab"
+            await dial(address, credentials(STRANGER), TABLE, accept_any, Counters()) for _ in "ab"
         ]
-        for link in guests:  # open at the other end as well
+        for link in guests:  # make sure that the listener has opened each link too
             await link.send([b"x"])
             await link.receive()
-        assert await refusal(address) in {LinkFault.CLOSED, LinkFault.CUT}
+        assert await dial_fault(address) in {LinkFault.CLOSED, LinkFault.BROKEN}
         assert counters.faults == {LinkFault.TOO_MANY: 1}
         members = [await connect(address) for _ in range(3)]
         for link in members:
@@ -229,37 +242,38 @@ async def test_open_links_of_guests_are_bounded_and_members_find_a_place(
             await link.aclose()
 
 
-async def test_who_comes_in_and_says_nothing_makes_room_for_the_next(
+async def test_idle_non_member_link_is_evicted_to_make_room_for_a_new_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(roads, "GUESTS_MAX", 2)
-    async with door() as (address, _):
+    monkeypatch.setattr(endpoint, "NON_MEMBER_LINKS_MAX", 2)
+    async with running_listener() as (address, _):
         links: list[Link] = []
         for _ in range(4):
             links += [
-                await dial(address, credentials(STRANGER), TABLE, anybody, Counters()) for _ in "ab"
+                await dial(address, credentials(STRANGER), TABLE, accept_any, Counters())
+                for _ in "ab"
             ]
             await links[-1].send([b"x"])
             assert await links[-1].receive() == [b"x"]
             await links[-1].aclose()
-        for mute in links:
-            await mute.aclose()
+        for idle_link in links:
+            await idle_link.aclose()
 
 
 @pytest.mark.parametrize(
     ("sent", "reset", "fault"),
     [
         (b"", False, LinkFault.CLOSED),
-        (b"", True, LinkFault.CUT),
-        ((1000).to_bytes(4, "big") + b"a part of it", False, LinkFault.CUT),
-        ((1000).to_bytes(4, "big") + b"a part of it", True, LinkFault.CUT),
+        (b"", True, LinkFault.BROKEN),
+        ((1000).to_bytes(4, "big") + b"a part of it", False, LinkFault.BROKEN),
+        ((1000).to_bytes(4, "big") + b"a part of it", True, LinkFault.BROKEN),
     ],
 )
-async def test_only_an_end_between_frames_is_a_clean_one(
+async def test_close_is_clean_only_at_a_frame_boundary_and_without_a_tcp_reset(
     sent: bytes, reset: bool, fault: LinkFault, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
-    async with door() as (address, counters):
+    async with running_listener() as (address, counters):
         link = await connect(address)
         await link.send([b"x"])
         await link.receive()
@@ -272,153 +286,158 @@ async def test_only_an_end_between_frames_is_a_clean_one(
             linger = struct.pack("ii", 1, 0)
             stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
         await stream.aclose()
-        await until(lambda: bool(counters.faults))
+        await wait_until(lambda: bool(counters.faults))
         assert counters.faults == {fault: 1}
         assert counters.frames_received == 1
         assert f"reason={fault}" in caplog.text
 
 
 Tamper = Callable[[list[bytes]], list[bytes]]
-"""Takes the carrier's frames of the dialler so far and returns what goes on instead of the last."""
+"""Maps the dialer's frames so far to the frames that are forwarded in place of the last one."""
 
 
 async def relay(
     stream: trio.SocketStream, target: Address, tamper: Tamper, nursery: trio.Nursery
 ) -> None:
-    """Carry one connection to `target`, every frame of the dialler through `tamper`."""
-    onward = await trio.open_tcp_stream(*target)
+    """Proxy one connection to `target`, passing each of the dialer's frames through `tamper`."""
+    upstream = await trio.open_tcp_stream(*target)
 
-    async def back() -> None:
+    async def forward_replies() -> None:
         try:
-            while data := await onward.receive_some():
+            while data := await upstream.receive_some():
                 await stream.send_all(data)
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             pass
         await trio.aclose_forcefully(stream)
 
-    nursery.start_soon(back)
+    nursery.start_soon(forward_replies)
     seen: list[bytes] = []
-    incoming = StreamCarrier(stream, "dialler")
+    incoming = StreamCarrier(stream, "dialer")
     try:
         while True:
             for frame in await incoming.receive_frames():
                 seen.append(frame)
-                await onward.send_all(join_frames(tamper(seen)))
+                await upstream.send_all(join_frames(tamper(seen)))
     except (LinkClosed, trio.BrokenResourceError):
-        await trio.aclose_forcefully(onward)
+        await trio.aclose_forcefully(upstream)
 
 
-def later(change: Callable[[list[bytes]], list[bytes]]) -> Tamper:
-    """Leave the two handshake messages and the first record alone."""
+def mid_stream(change: Callable[[list[bytes]], list[bytes]]) -> Tamper:
+    """Apply `change` only after the dialer's two handshake messages and its first record."""
     return lambda seen: seen[-1:] if len(seen) <= 3 else change(seen)
 
 
-def flip(frame: bytes, at: int) -> bytes:
-    """Return the frame with one bit changed."""
-    return frame[:at] + bytes((frame[at] ^ 0x80,)) + frame[at + 1 :]
+def flip(frame: bytes, offset: int) -> bytes:
+    """Return `frame` with one bit flipped in the byte at `offset`."""
+    return frame[:offset] + bytes((frame[offset] ^ 0x80,)) + frame[offset + 1 :]
 
 
 @pytest.mark.parametrize(
     ("tamper", "fault"),
     [
-        (later(lambda seen: [seen[-1], seen[-1]]), LinkFault.BAD_RECORD),
-        (later(lambda seen: [seen[2]]), LinkFault.BAD_RECORD),
-        (later(lambda seen: [flip(seen[-1], 0)]), LinkFault.BAD_RECORD),
-        (later(lambda seen: [flip(seen[-1], len(seen[-1]) - 1)]), LinkFault.BAD_RECORD),
-        (later(lambda seen: [] if len(seen) == 4 else [seen[4], seen[3]]), LinkFault.BAD_RECORD),
-        (later(lambda seen: [] if len(seen) == 4 else [seen[4]]), LinkFault.BAD_RECORD),
-        (later(lambda seen: [seen[-1][:-1]]), LinkFault.BAD_RECORD),
-        (later(lambda seen: [b""]), LinkFault.BAD_RECORD),
+        (mid_stream(lambda seen: [seen[-1], seen[-1]]), LinkFault.BAD_RECORD),
+        (mid_stream(lambda seen: [seen[2]]), LinkFault.BAD_RECORD),
+        (mid_stream(lambda seen: [flip(seen[-1], 0)]), LinkFault.BAD_RECORD),
+        (mid_stream(lambda seen: [flip(seen[-1], len(seen[-1]) - 1)]), LinkFault.BAD_RECORD),
+        (
+            mid_stream(lambda seen: [] if len(seen) == 4 else [seen[4], seen[3]]),
+            LinkFault.BAD_RECORD,
+        ),
+        (mid_stream(lambda seen: [] if len(seen) == 4 else [seen[4]]), LinkFault.BAD_RECORD),
+        (mid_stream(lambda seen: [seen[-1][:-1]]), LinkFault.BAD_RECORD),
+        (mid_stream(lambda seen: [b""]), LinkFault.BAD_RECORD),
         (lambda seen: [flip(seen[-1], 5)] if len(seen) == 2 else seen[-1:], LinkFault.HANDSHAKE),
         (lambda seen: [seen[0]], LinkFault.HANDSHAKE),
         (lambda seen: [seen[-1], seen[-1]], LinkFault.HANDSHAKE),
     ],
     ids=[
-        "record doubled", "older record again", "first bit", "last bit", "records swapped",
-        "record lost", "record cut", "record emptied", "third message altered",
-        "first message as third", "first message doubled",
+        "record duplicated", "old record replayed", "first bit", "last bit", "records swapped",
+        "record lost", "record truncated", "record emptied", "third message altered",
+        "first message as third", "first message duplicated",
     ],
 )  # fmt: skip
-async def test_a_relay_that_alters_the_stream_is_noticed_at_once(
+async def test_tampering_by_a_man_in_the_middle_closes_the_link_immediately(
     tamper: Tamper, fault: LinkFault
 ) -> None:
-    got: list[bytes] = []
+    received: list[bytes] = []
 
     async def handler(link: Link) -> None:
         while True:
             frames = await link.receive()
-            got.extend(frames)
+            received.extend(frames)
             await link.send(frames)
 
-    async with door(handler) as (address, counters), trio.open_nursery() as nursery:
+    async with running_listener(handler) as (address, counters), trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        between = Address(*listener.socket.getsockname())
+        proxy_address = Address(*listener.socket.getsockname())
         nursery.start_soon(
             trio.serve_listeners, lambda s: relay(s, address, tamper, nursery), [listener]
         )
         try:
-            link = await connect(between)
-            for word in (b"first", b"second", b"third"):
-                await link.send([word])
-                if word == b"first":
-                    assert await link.receive() == [word]
+            link = await connect(proxy_address)
+            for frame in (b"first", b"second", b"third"):
+                await link.send([frame])
+                if frame == b"first":
+                    assert await link.receive() == [frame]
             await link.receive()
             await link.receive()
-            raise AssertionError("an altered stream went through")
+            raise AssertionError("the tampered stream was accepted")
         except (LinkClosed, LinkRefused):
             pass
-        await until(lambda: counters.faults[fault] == 1)
-        assert got in ([], [b"first"], [b"first", b"second"])
+        await wait_until(lambda: counters.faults[fault] == 1)
+        assert received in ([], [b"first"], [b"first", b"second"])
         nursery.cancel_scope.cancel()
 
 
-async def test_a_failing_handler_ends_its_link_only(caplog: pytest.LogCaptureFixture) -> None:
+async def test_exception_in_a_link_handler_closes_only_that_link(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async def handler(link: Link) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.keep_alive)
             for frame in await link.receive():
                 if frame == b"crash":
-                    raise RuntimeError("the handler's own fault")
+                    raise RuntimeError("bug in the handler")
                 await link.send([frame])
             await link.receive()
 
-    async with door(handler) as (address, counters):
+    async with running_listener(handler) as (address, counters):
         good = await connect(address)
         bad = await connect(address)
         await bad.send([b"crash"])
         with pytest.raises(LinkClosed):
             await bad.receive()
         assert counters.faults[LinkFault.CRASHED] == 1
-        assert "the handler's own fault" in caplog.text
+        assert "bug in the handler" in caplog.text
         await good.send([b"hello"])
         assert await good.receive() == [b"hello"]
-        await good.aclose()  # its handler ends by LinkClosed in a group: no crash
-        await until(lambda: counters.faults[LinkFault.CLOSED] == 1)
+        await good.aclose()  # LinkClosed inside an exception group does not count as a crash
+        await wait_until(lambda: counters.faults[LinkFault.CLOSED] == 1)
         assert counters.faults[LinkFault.CRASHED] == 1
 
 
-async def test_a_cancelled_dial_leaves_no_connection() -> None:
+async def test_cancelling_a_dial_closes_its_tcp_connection() -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = Address(*listener.socket.getsockname())
     with trio.fail_after(SECONDS_MAX):
         with trio.move_on_after(0.05):
             await connect(address)
         stream = await listener.accept()
-        await end_of(stream)
+        await wait_closed(stream)
         await stream.aclose()
     await listener.aclose()
 
 
-async def test_a_dial_that_nobody_answers_says_where() -> None:
+async def test_error_for_a_refused_connection_names_the_dialed_address() -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = Address(*listener.socket.getsockname())
     await listener.aclose()
     with pytest.raises(LinkRefused, match=rf"127\.0\.0\.1:{address.port}") as error:
         await connect(address)
-    assert error.value.fault is LinkFault.CUT
+    assert error.value.fault is LinkFault.BROKEN
 
 
-async def test_ipv6_is_served_and_its_half_open_handshakes_are_counted_by_64() -> None:
+async def test_listener_accepts_ipv6_and_groups_addresses_by_64_bit_prefix() -> None:
     try:
         (listener,) = await trio.open_tcp_listeners(0, host="::1")
     except OSError:
@@ -426,47 +445,47 @@ async def test_ipv6_is_served_and_its_half_open_handshakes_are_counted_by_64() -
     await listener.aclose()
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
-            served = LinkListener(credentials(B), TABLE, anybody, Counters(), echo)
-            (address, *_) = await nursery.start(served.serve, Address("::1", 0))
+            link_listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
+            (address, *_) = await nursery.start(link_listener.serve, Address("::1", 0))
             link = await connect(address)
             await link.send([b"x"])
             assert await link.receive() == [b"x"]
             await link.aclose()
             nursery.cancel_scope.cancel()
-    assert roads._network("2001:db8::1") == roads._network("2001:db8::ffff:2")
-    assert roads._network("2001:db8::1") != roads._network("2001:db8:0:1::1")
-    assert roads._network("10.0.0.1") == roads._network("10.0.0.254")
-    assert roads._network("fe80::1%eth0") == roads._network("fe80::2")
+    assert endpoint._network_prefix("2001:db8::1") == endpoint._network_prefix("2001:db8::ffff:2")
+    assert endpoint._network_prefix("2001:db8::1") != endpoint._network_prefix("2001:db8:0:1::1")
+    assert endpoint._network_prefix("10.0.0.1") == endpoint._network_prefix("10.0.0.254")
+    assert endpoint._network_prefix("fe80::1%eth0") == endpoint._network_prefix("fe80::2")
 
 
-async def test_what_cannot_be_sent_at_once_goes_first_with_the_next_send() -> None:
-    async with link_that_is_read_late() as (link, read):
+async def test_frames_buffered_by_send_nowait_precede_those_of_the_next_send() -> None:
+    async with link_with_paused_reader() as (link, read):
         frames = [b"%d " % i + bytes(10_000) for i in range(2_000)]
-        taken = 0
-        while link.send_nowait(frames[taken : taken + 3]):
-            taken += 3
-        taken += 3
-        assert 0 < taken < len(frames)
+        accepted = 0
+        while link.send_nowait(frames[accepted : accepted + 3]):
+            accepted += 3
+        accepted += 3
+        assert 0 < accepted < len(frames)
         assert link.is_sending
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(link.send, frames[taken:])
+            nursery.start_soon(link.send, frames[accepted:])
             assert await read(len(frames)) == frames
         assert not link.is_sending
         assert link.send_nowait([b"at once"])
         assert await read(1) == [b"at once"]
 
 
-async def test_a_part_that_was_not_sent_at_once_needs_nothing_more_to_go_out() -> None:
-    async with link_that_is_read_late() as (link, read):
+async def test_empty_send_flushes_the_frames_buffered_by_send_nowait() -> None:
+    async with link_with_paused_reader() as (link, read):
         frames = [bytes([i % 256]) * 10_000 for i in range(2_000)]
-        taken = next(i for i, frame in enumerate(frames, 1) if not link.send_nowait([frame]))
+        accepted = next(i for i, frame in enumerate(frames, 1) if not link.send_nowait([frame]))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.send, [])
-            assert await read(taken) == frames[:taken]
+            assert await read(accepted) == frames[:accepted]
 
 
-async def test_sending_at_once_on_a_link_that_has_ended_leaves_it_to_send_to_say_so() -> None:
-    async with link_that_is_read_late() as (link, _):
+async def test_send_nowait_on_a_closed_link_returns_false_and_the_next_send_raises() -> None:
+    async with link_with_paused_reader() as (link, _):
         await link.aclose()
         assert not link.send_nowait([b"x"])
         with pytest.raises(LinkClosed) as error:
@@ -474,25 +493,28 @@ async def test_sending_at_once_on_a_link_that_has_ended_leaves_it_to_send_to_say
         assert error.value.fault == LinkFault.LOCAL
 
 
-async def test_a_connection_that_broke_is_named_after_a_send_at_once() -> None:
-    async with link_that_is_read_late() as (link, read):
+async def test_connection_loss_during_send_nowait_is_raised_by_the_next_send() -> None:
+    async with link_with_paused_reader() as (link, read):
         await read(-1)
         while link.send_nowait([bytes(60_000)]):
             await trio.lowlevel.checkpoint()
         with pytest.raises(LinkClosed) as error:
             await link.send([])
-        assert error.value.fault in {LinkFault.CUT, LinkFault.CLOSED}
+        assert error.value.fault in {LinkFault.BROKEN, LinkFault.CLOSED}
 
 
 @asynccontextmanager
-async def link_that_is_read_late() -> AsyncIterator[
+async def link_with_paused_reader() -> AsyncIterator[
     tuple[Link, Callable[[int], Awaitable[list[bytes]]]]
 ]:
-    """Open a link to a door that reads only when asked: a number of frames, or -1 to close."""
+    """Yield a link, and a function that reads from its other end on demand.
+
+    `read(n)` returns at least `n` frames. `read(-1)` closes the other end instead.
+    """
     opened: list[Link] = []
     arrived = trio.Event()
 
-    async def keep(link: Link) -> None:
+    async def hold_link(link: Link) -> None:
         opened.append(link)
         arrived.set()
         await trio.sleep_forever()
@@ -510,7 +532,8 @@ async def link_that_is_read_late() -> AsyncIterator[
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
-                LinkListener(credentials(B), TABLE, anybody, Counters(), keep).serve, HERE
+                LinkListener(credentials(B), TABLE, accept_any, Counters(), hold_link).serve,
+                LOOPBACK,
             )
             link = await connect(address)
             yield link, read
@@ -518,19 +541,19 @@ async def link_that_is_read_late() -> AsyncIterator[
             nursery.cancel_scope.cancel()
 
 
-async def test_who_begins_to_listen_while_it_is_dialled_is_linked_over_tcp(
+async def test_dial_retries_tcp_when_the_peer_starts_listening_during_the_dial(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     dials = itertools.count()
 
-    async def late(host: str, port: int) -> trio.SocketStream:
-        if next(dials) == 0:  # as it is just before the other end listens
+    async def refuse_first_dial(host: str, port: int) -> trio.SocketStream:
+        if next(dials) == 0:  # the peer is not listening yet
             raise ConnectionRefusedError
         return await open_stream(host, port)
 
     open_stream = trio.open_tcp_stream
-    async with door() as (address, _):
-        monkeypatch.setattr(trio, "open_tcp_stream", late)
+    async with running_listener() as (address, _):
+        monkeypatch.setattr(trio, "open_tcp_stream", refuse_first_dial)
         link = await connect(address)
-        assert link.road.name == "tcp"
+        assert link.path.name == "tcp"
         await link.aclose()

@@ -1,4 +1,4 @@
-"""What wakes an owner, and what becomes of a socket that a link has lent it."""
+"""Tests for `Wakeup`: deadlines, explicit wakeups, and reading a link's socket directly."""
 
 import os
 from collections.abc import AsyncIterator, Callable
@@ -10,91 +10,101 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from transport.base import LinkClosed, LinkFault
 from transport.stream_carrier import StreamCarrier
-from transport.wakeup import CAN_WATCH, Wakeup
+from transport.wakeup import HAS_EPOLL, Wakeup
 
-watching = pytest.mark.skipif(not CAN_WATCH, reason="here each link reads for itself")
+needs_direct_reads = pytest.mark.skipif(
+    not HAS_EPOLL, reason="this platform does not support direct socket reads"
+)
 
 
 @asynccontextmanager
-async def lent(
-    bell: Wakeup, take: Callable[[list[bytes]], bool], ends: list[object]
+async def directly_read_carrier(
+    wakeup: Wakeup, on_frames: Callable[[list[bytes]], bool], outcomes: list[object]
 ) -> AsyncIterator[tuple[StreamCarrier, StreamCarrier]]:
-    """Yield a carrier that is lent to a bell, and its other end; `ends` gets how the lending ended."""
+    """Yield a carrier whose socket `wakeup` reads directly, and the carrier at the other end.
 
-    async def lend() -> None:
+    `on_frames` receives the frames and returns True to keep reading directly. When direct reading
+    ends, `outcomes` receives None, the link fault or the exception type.
+    """
+
+    async def run_direct_read() -> None:
         try:
-            await here.lend(bell, take)
-            ends.append(None)
+            await local.read_directly(wakeup, on_frames)
+            outcomes.append(None)
         except (LinkClosed, ZeroDivisionError) as error:
-            ends.append(error.fault if isinstance(error, LinkClosed) else type(error))
+            outcomes.append(error.fault if isinstance(error, LinkClosed) else type(error))
 
     left, right = trio.socket.socketpair()
-    here, there = (StreamCarrier(trio.SocketStream(one), "") for one in (left, right))
+    local, remote = (StreamCarrier(trio.SocketStream(sock), "") for sock in (left, right))
     with left, right, trio.fail_after(20):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(lend)
+            nursery.start_soon(run_direct_read)
             await wait_all_tasks_blocked()
-            yield here, there
+            yield local, remote
             await wait_all_tasks_blocked()
             nursery.cancel_scope.cancel()
 
 
-async def test_it_rings_in_time_also_when_the_time_was_moved(autojump_clock: MockClock) -> None:
-    bell = Wakeup()
+async def test_wakeup_fires_on_time_after_its_deadline_is_moved_earlier_or_later(
+    autojump_clock: MockClock,
+) -> None:
+    wakeup = Wakeup()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(bell.run_timer)
-        for first_ms, then_ms in ((5_000, 1_000), (1_010, 3_000)):
+        nursery.start_soon(wakeup.run_timer)
+        for first_ms, second_ms in ((5_000, 1_000), (1_010, 3_000)):
             with trio.move_on_after(0.001):
-                await bell.wait(first_ms)
-            await bell.wait(then_ms)
-            assert trio.current_time() == pytest.approx(then_ms / 1000)
+                await wakeup.wait(first_ms)
+            await wakeup.wait(second_ms)
+            assert trio.current_time() == pytest.approx(second_ms / 1000)
         nursery.cancel_scope.cancel()
 
 
-@watching
-async def test_who_waits_reads_a_lent_socket_until_the_link_wants_it_back() -> None:
-    bell, taken, ends = Wakeup(), list[bytes](), list[object]()
+@needs_direct_reads
+async def test_wakeup_reads_a_socket_directly_until_the_callback_returns_false() -> None:
+    wakeup, received, outcomes = Wakeup(), list[bytes](), list[object]()
 
-    def take(frames: list[bytes]) -> bool:
-        taken.extend(frames)
-        return len(taken) < 2
+    def on_frames(frames: list[bytes]) -> bool:
+        received.extend(frames)
+        return len(received) < 2
 
-    async with lent(bell, take, ends) as (here, there):
+    async with directly_read_carrier(wakeup, on_frames, outcomes) as (local, remote):
         for frame in (b"one", b"two"):
-            await there.send_frames([frame])
-            await bell.wait(None)
-        await there.send_frames([b"three"])
-        bell.look()
-        assert (taken, await here.receive_frames()) == ([b"one", b"two"], [b"three"])
-    assert ends == [None]
+            await remote.send_frames([frame])
+            await wakeup.wait(None)
+        await remote.send_frames([b"three"])
+        wakeup.poll()
+        assert (received, await local.receive_frames()) == ([b"one", b"two"], [b"three"])
+    assert outcomes == [None]
 
 
-@watching
-async def test_it_can_be_rung_while_sockets_are_watched() -> None:
-    bell, ends = Wakeup(), list[object]()
-    async with lent(bell, bool, ends):
+@needs_direct_reads
+async def test_wakeup_can_be_triggered_explicitly_while_it_watches_sockets() -> None:
+    wakeup, outcomes = Wakeup(), list[object]()
+    async with directly_read_carrier(wakeup, bool, outcomes):
         for _ in range(2):
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(bell.wait, None)
+                nursery.start_soon(wakeup.wait, None)
                 await wait_all_tasks_blocked()
-                bell.ring()
-                bell.ring()
-    assert ends == []
+                wakeup.wake()
+                wakeup.wake()
+    assert outcomes == []
 
 
-@watching
-@pytest.mark.parametrize("end", [None, LinkFault.CLOSED, ZeroDivisionError])
-async def test_whatever_ends_a_link_is_its_own_affair_and_leaves_no_file_open(end: object) -> None:
-    bell, ends, files = Wakeup(), list[object](), set(os.listdir("/dev/fd"))  # noqa: PTH208
+@needs_direct_reads
+@pytest.mark.parametrize("outcome", [None, LinkFault.CLOSED, ZeroDivisionError])
+async def test_direct_read_failure_goes_to_the_link_task_and_leaks_no_file_descriptor(
+    outcome: object,
+) -> None:
+    wakeup, outcomes, open_files = Wakeup(), list[object](), set(os.listdir("/dev/fd"))  # noqa: PTH208
     async with (
-        lent(bell, lambda _: bool(1 // 0), ends) as (here, there),
+        directly_read_carrier(wakeup, lambda _: bool(1 // 0), outcomes) as (local, remote),
         trio.open_nursery() as nursery,
     ):
-        nursery.start_soon(bell.wait, None)
+        nursery.start_soon(wakeup.wait, None)
         await wait_all_tasks_blocked()
-        if end is ZeroDivisionError:
-            await there.send_frames([b"fatal"])
+        if outcome is ZeroDivisionError:
+            await remote.send_frames([b"fatal"])
         else:
-            await (here if end is None else there).aclose()
-    assert ends == [end]
-    assert len(os.listdir("/dev/fd")) <= len(files)  # noqa: PTH208
+            await (local if outcome is None else remote).aclose()
+    assert outcomes == [outcome]
+    assert len(os.listdir("/dev/fd")) <= len(open_files)  # noqa: PTH208

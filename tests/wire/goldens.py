@@ -1,7 +1,7 @@
-"""One real example of everything that crosses a link, is signed, or is hashed.
+"""Golden examples of every message, signed payload and hashed object in the protocol.
 
-All of it comes from four fixed master secrets, so it is the same on every machine. Numbers differ
-from each other where they can, so that two fields which change places show.
+All examples derive from four fixed master secrets, so they are identical on every machine. Fields
+have distinct values where possible, so that swapping two fields changes the encoding.
 """
 
 from dataclasses import dataclass
@@ -51,8 +51,8 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.validators import Validators, bitmap
 from consensus.vss.dealing import AckPayload, Dealing, ack_payload
-from consensus.vss.reveal import RevealPayload, SecretName, name_secrets
-from netsim.cluster.genesis import agreed_table, member_keys
+from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
+from netsim.cluster.genesis import build_signed_table, member_keys
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -108,32 +108,32 @@ StructType: TypeAlias = type[msgspec.Struct]
 
 @dataclass(frozen=True)
 class Golden:
-    """One example: its bytes, the CDDL rule for them, and the schema that reads them.
+    """One example: its encoding, its CDDL rule, and the schema that decodes it.
 
-    A frame carries its message number before the body; an envelope has no schema of its own.
+    `frame_type` is set for examples that are sent as frames. `schema` is None for signed envelopes.
     """
 
     name: str
     rule: str
     body: bytes
     schema: StructType | None
-    number: FrameType | LobbyFrameType | None = None
+    frame_type: FrameType | LobbyFrameType | None = None
 
     @property
     def frame(self) -> bytes:
-        """The bytes that go on a link."""
-        assert self.number is not None, f"{self.name} is no message"
-        return bytes((self.number,)) + self.body
+        """The frame as sent on a link: the frame type byte followed by the body."""
+        assert self.frame_type is not None, f"{self.name} is not a frame"
+        return bytes((self.frame_type,)) + self.body
 
 
-class World:
-    """A table of four in its first blocks."""
+class ExampleTable:
+    """A four-member table with fixed keys, from which the examples are built."""
 
     def __init__(self) -> None:
-        """Make keys, terms, a dealing, and a block."""
+        """Create the keys, the table descriptor, a dealing and a block."""
         self.keys = member_keys(digest("golden", bytes((i,))) for i in range(SEATS))
-        self.params = encode((1, 5_000, 100_000))  # the game gives them a meaning, not the wire
-        self.table = agreed_table(
+        self.params = encode((1, 5_000, 100_000))  # only the game interprets these bytes
+        self.table = build_signed_table(
             self.keys,
             self.params,
             name="Friday",
@@ -141,17 +141,23 @@ class World:
             nicknames=NAMES,
             addresses=ADDRESSES,
         )
-        self.terms, self.chain_id = self.table.descriptor, self.table.chain_id
-        self.members = self.terms.members
+        self.descriptor, self.chain_id = self.table.descriptor, self.table.chain_id
+        self.members = self.descriptor.members
         self.lobby_id = lobby_id_of(
-            self.members[0].identity, self.terms.name, self.terms.nonce, SEATS, self.params
+            self.members[0].identity,
+            self.descriptor.name,
+            self.descriptor.nonce,
+            SEATS,
+            self.params,
         )
         self.join = Join(bytes(range(100, 116)), self.members[1], ADDRESSES[1])
         self.announcement = PeerAddrs(1_800_000_000_456, ADDRESSES[1], "192.0.2.2:7777")
-        self.said = sign_envelope(
+        self.signed_announcement = sign_envelope(
             self.keys[1].identity, Domain.PEER_ADDRS, self.chain_id, encode(self.announcement)
         )
-        self.contact = AddressEntry(self.members[1].identity, NAMES[1], ADDRESSES[1], self.said)
+        self.contact = AddressEntry(
+            self.members[1].identity, NAMES[1], ADDRESSES[1], self.signed_announcement
+        )
         self.dealing = Dealing(
             self.chain_id, EPOCH, 2, 3, t=3, n=SEATS, entropy=digest("golden", b"entropy")
         )
@@ -180,31 +186,31 @@ class World:
         self.block = block_hash(encode(self.header))
 
     def sign(self, member: int, domain: Domain, payload: bytes) -> bytes:
-        """Return the envelope that a member makes: actions with its identity, the rest as voter."""
+        """Return a signed envelope. Actions use the identity key, all else the consensus key."""
         keys = self.keys[member]
         signer = keys.identity if domain is Domain.ACTION else keys.consensus
         return sign_envelope(signer, domain, self.chain_id, payload)
 
-    def vote(self, member: int, kind: VoteKind, view: int, about: bytes) -> bytes:
+    def vote(self, member: int, kind: VoteKind, view: int, block_digest: bytes) -> bytes:
         """Return a signed vote."""
-        return self.sign(member, Domain.VOTE, vote_payload(kind, EPOCH, view, about))
+        return self.sign(member, Domain.VOTE, vote_payload(kind, EPOCH, view, block_digest))
 
-    def certificate(self, kind: VoteKind, view: int, about: Digest) -> Certificate:
-        """Return a quorum's certificate."""
-        votes = [parse_envelope(self.vote(i, kind, view, about)) for i in QUORUM]
+    def certificate(self, kind: VoteKind, view: int, block_digest: Digest) -> Certificate:
+        """Return a certificate signed by the validators in `QUORUM`."""
+        votes = [parse_envelope(self.vote(i, kind, view, block_digest)) for i in QUORUM]
         signatures = tuple(vote.signature for vote in votes)
-        return Certificate(kind, EPOCH, view, about, bitmap(QUORUM, SEATS), signatures)
+        return Certificate(kind, EPOCH, view, block_digest, bitmap(QUORUM, SEATS), signatures)
 
     def final(self) -> FinalHeader:
-        """Return what shows the block final."""
+        """Return the finality proof of the example block."""
         certificate = self.certificate(VoteKind.FINALIZE, VIEW, Digest(self.block))
         return FinalHeader(encode(self.header), (b"a header",), encode(certificate))
 
-    def step(self) -> bytes:
-        """Return an encoded step over the block, as if it sealed an epoch."""
+    def epoch_change(self) -> bytes:
+        """Return an encoded `EpochChange` in which the example block ends its epoch."""
         header, tail = self.header, digest("golden", bytes((20,)))
         certificate = self.certificate(VoteKind.FINALIZE, VIEW, Digest(self.block))
-        step = EpochChange(
+        change = EpochChange(
             view=header.view,
             height=header.height,
             time_ms=header.time_ms,
@@ -212,28 +218,28 @@ class World:
             parent_hash=header.parent_hash,
             body_hash=header.body_hash,
             state_root=header.state_root,
-            voters=tuple(digest("golden", bytes((21 + i,))) for i in range(4)),
-            receipts=2,
+            validator_keys=tuple(digest("golden", bytes((21 + i,))) for i in range(4)),
+            receipt_count=2,
             path=(digest("golden", bytes((25,))),),
             tails=(Tail(header.view + 1, header.time_ms + 7, tail),),
             signers=certificate.signers,
             signatures=certificate.signatures,
         )
-        return encode(step)
+        return encode(change)
 
     def bundle(self) -> Bundle:
-        """Return a proof with each of its parts once, of made-up leaves."""
+        """Return a proof bundle with one part of each kind, and dummy Merkle leaves."""
         path = tuple(digest("golden", bytes((40 + i,))) for i in range(5))
         leaf, final = Leaf(3, 1, b"leaf", path[:2]), self.final()
         members = MemberLeaves(path[0], (path[1], path[2], path[3], path[4]), (leaf,))
         game = GamePart(final, StateRoots(*path), leaf, (b"seat", b""))
         roll = RollPart(game, b"chain", leaf, final, leaf, leaf)
         bet = OperationPart(final, 4, 2, leaf, leaf, (members,))
-        step = decode_as(self.step(), EpochChange)
-        return Bundle(self.terms, self.table.accepts, (step,), (bet,), 3, (roll,), (game,))
+        change = decode_as(self.epoch_change(), EpochChange)
+        return Bundle(self.descriptor, self.table.accepts, (change,), (bet,), 3, (roll,), (game,))
 
     def chunk(self) -> StateChunk:
-        """Return two accounts of a state with their paths."""
+        """Return a state sync chunk with two accounts and their Merkle paths."""
         chain, members, accounts, sessions, beacon = (
             digest("golden", bytes((30 + i,))) for i in range(5)
         )
@@ -245,23 +251,23 @@ class World:
         return self.sign(2, Domain.DEAL, encode(self.dealing.header))
 
     def two_dealings(self) -> bytes:
-        """Return the proof that the dealer signed two headers of the batch."""
+        """Return evidence that the dealer signed two different headers for one batch."""
         other = msgspec.structs.replace(self.dealing.header, root=digest("golden", b"deal root"))
         return build_evidence(Domain.DEAL, self.deal(), self.sign(2, Domain.DEAL, encode(other)))
 
     def ack(self, member: int) -> bytes:
-        """Return a holder's signed ack of the dealing."""
+        """Return a share holder's signed acknowledgment of the dealing."""
         return self.sign(member, Domain.ACK, ack_payload(self.dealing.header))
 
     def deal_certificate(self) -> DealCertificate:
-        """Return what makes the dealing part of the chain."""
+        """Return the certificate with which a block includes the dealing."""
         signatures = tuple(parse_envelope(self.ack(i)).signature for i in QUORUM)
-        ackers, nobody = bitmap(QUORUM, SEATS), bitmap((), SEATS)
-        return DealCertificate(CERTIFICATE_KIND, self.deal(), ackers, signatures, nobody, b"")
+        ackers, empty = bitmap(QUORUM, SEATS), bitmap((), SEATS)
+        return DealCertificate(CERTIFICATE_KIND, self.deal(), ackers, signatures, empty, b"")
 
     def settle(self) -> bytes:
-        """Return a settle of roll 6 with the openings of two secrets of the dealing."""
-        paths = self.dealing.part(0)
+        """Return the encoded `Settle` item for roll 6, which opens two secrets of the dealing."""
+        paths = self.dealing.shares_for(0)
         openings = [
             Opening(
                 bitmap(QUORUM, SEATS),
@@ -274,17 +280,17 @@ class World:
         return encode_settle(6, openings)
 
     def validators(self) -> Validators:
-        """Return the voters as proofs of fault need them."""
+        """Return the validator set, for verifying evidence."""
         keys = tuple(PublicKey(member.consensus_key) for member in self.members)
         return Validators(keys, self.chain_id)
 
-    def secrets(self) -> tuple[SecretName, ...]:
-        """Return what the shares of the reveal are of: the dealing, another, the dealing."""
+    def secrets(self) -> tuple[SecretId, ...]:
+        """Return the three secrets of a reveal. The first and last are from the example dealing."""
         root, other = self.dealing.header.root, digest("golden", b"deal root")
-        return SecretName(2, 3, 0, root), SecretName(1, 4, 9, other), SecretName(2, 3, 1, root)
+        return SecretId(2, 3, 0, root), SecretId(1, 4, 9, other), SecretId(2, 3, 1, root)
 
     def false_share(self) -> bytes:
-        """Return the proof that member 1 revealed a share that it was not dealt."""
+        """Return evidence that member 1 revealed a share that it was not dealt."""
         signed = self.sign(
             1,
             Domain.REVEAL,
@@ -292,21 +298,21 @@ class World:
                 msgspec.structs.replace(self.reveal(1)[0], shares=(self.dealing.shares[1][1],) * 3)
             ),
         )
-        path = self.dealing.part(1).path(0)
+        path = self.dealing.shares_for(1).path(0)
         return build_false_share(signed, self.secrets(), 0, self.dealing.leaves[1][0], path)
 
     def reveal(self, member: int) -> tuple[RevealPayload, bytes]:
-        """Return what a holder reveals for roll 6, and that signed."""
+        """Return a share holder's reveal for roll 6, as a payload and as a signed envelope."""
         shares = (self.dealing.shares[member][0], b"", self.dealing.shares[member][1])
-        name = name_secrets(self.secrets())
+        name = secrets_digest(self.secrets())
         payload = RevealPayload(EPOCH, 6, digest("golden", b"close"), name, shares)
         return payload, self.sign(member, Domain.REVEAL, encode(payload))
 
 
 @cache
-def world() -> World:
-    """Return the one world."""
-    return World()
+def example_table() -> ExampleTable:
+    """Return the shared `ExampleTable`."""
+    return ExampleTable()
 
 
 OPERATIONS = (
@@ -333,87 +339,93 @@ OPERATIONS = (
 
 
 def frames() -> list[Golden]:
-    """Return one message of every kind on a table link."""
-    w = world()
-    everything = w.sign(3, Domain.ACTION, encode(ActionBody(10, OPERATIONS)))
-    sealed = w.dealing.seal(1, w.members[1].dealing_key, w.deal())
-    assert sealed is not None
+    """Return an example of each frame type that table members exchange."""
+    example = example_table()
+    action = example.sign(3, Domain.ACTION, encode(ActionBody(10, OPERATIONS)))
+    deal_message = example.dealing.encrypt_for(1, example.members[1].dealing_key, example.deal())
+    assert deal_message is not None
     proposal = Proposal(
-        encode(w.header), encode(w.body), w.vote(2, VoteKind.NOTARIZE, VIEW, w.block)
+        encode(example.header),
+        encode(example.body),
+        example.vote(2, VoteKind.NOTARIZE, VIEW, example.block),
     )
-    final = w.certificate(VoteKind.FINALIZE, VIEW, Digest(w.block))
+    final = example.certificate(VoteKind.FINALIZE, VIEW, Digest(example.block))
     status = Status(1, EPOCH, VIEW, HEIGHT, VIEW - 2, digest("golden", b"parent"), 1_799, 1_798)
     path = tuple(digest("golden", bytes((i,))) for i in range(3))
-    _, reveal = w.reveal(1)
+    _, reveal = example.reveal(1)
     messages: dict[FrameType, msgspec.Struct | bytes] = {
-        FrameType.VOTE: w.vote(1, VoteKind.NOTARIZE, VIEW, w.block),
-        FrameType.ACTION: everything,
-        FrameType.DEAL: sealed,
-        FrameType.ACK: w.ack(1),
+        FrameType.VOTE: example.vote(1, VoteKind.NOTARIZE, VIEW, example.block),
+        FrameType.ACTION: action,
+        FrameType.DEAL: deal_message,
+        FrameType.ACK: example.ack(1),
         FrameType.REVEAL: reveal,
         FrameType.PROPOSAL: proposal,
         FrameType.DRAFT: Draft(proposal.header, proposal.body),
         FrameType.CERTIFICATE: final,
         FrameType.STATUS: status,
         FrameType.GET_CERT: GetCert(EPOCH, VIEW),
-        FrameType.GET_BLOCKS: GetBlocks(w.block, 128, 1),
+        FrameType.GET_BLOCKS: GetBlocks(example.block, 128, 1),
         FrameType.BLOCKS: Blocks(
-            w.block, ((encode(w.header), encode(w.body)), (b"header", b"")), (final,)
+            example.block,
+            ((encode(example.header), encode(example.body)), (b"header", b"")),
+            (final,),
         ),
         FrameType.GET_REVEAL: GetReveal(EPOCH, 6, 1),
         FrameType.HAVE: Have((digest("golden", b"one"), digest("golden", b"two"))),
-        FrameType.SYSTEM_ITEMS: SystemItems((encode(w.deal_certificate()), w.settle())),
+        FrameType.SYSTEM_ITEMS: SystemItems((encode(example.deal_certificate()), example.settle())),
         FrameType.REVEAL_PATHS: RevealPaths(reveal, (path, (), path[:1])),
-        FrameType.GET_STATE: GetState(w.block, 2, 17),
-        FrameType.STATE_CHUNK: w.chunk(),
+        FrameType.GET_STATE: GetState(example.block, 2, 17),
+        FrameType.STATE_CHUNK: example.chunk(),
         FrameType.GET_ANCHOR: GetAnchor(3),
-        FrameType.ANCHOR: Anchor(3, (w.step(),), w.block, encode(w.final())),
+        FrameType.ANCHOR: Anchor(
+            3, (example.epoch_change(),), example.block, encode(example.final())
+        ),
     }
-    return [_message(number, message) for number, message in messages.items()]
+    return [_message(frame_type, message) for frame_type, message in messages.items()]
 
 
 def lobby_frames() -> list[Golden]:
-    """Return one message of every kind on a lobby link."""
-    w = world()
+    """Return an example of each frame type used in the lobby."""
+    example = example_table()
     messages: dict[LobbyFrameType, msgspec.Struct | bytes] = {
-        LobbyFrameType.JOIN: sign_join(w.keys[1], w.lobby_id, w.join),
-        LobbyFrameType.ACCEPT: w.table.accepts[1],
-        LobbyFrameType.DESCRIPTOR: w.terms,
+        LobbyFrameType.JOIN: sign_join(example.keys[1], example.lobby_id, example.join),
+        LobbyFrameType.ACCEPT: example.table.accepts[1],
+        LobbyFrameType.DESCRIPTOR: example.descriptor,
         LobbyFrameType.ROOM: RoomMessage(SEATS, (*NAMES[:2], NAMES[3])),
         LobbyFrameType.REFUSED: LobbyRefusal("the table is full: 4 of 4 seats are taken"),
-        LobbyFrameType.TABLE: TableMessage(w.chain_id, w.table.accepts, ADDRESSES),
-        LobbyFrameType.SAVED: Saved(w.chain_id),
+        LobbyFrameType.TABLE: TableMessage(example.chain_id, example.table.accepts, ADDRESSES),
+        LobbyFrameType.SAVED: Saved(example.chain_id),
         LobbyFrameType.WAITING: AwaitingApproval(1, 3),
         LobbyFrameType.CONTACTS: Contacts(
-            2, 0, (w.contact, msgspec.structs.replace(w.contact, said=b""))
+            2, 0, (example.contact, msgspec.structs.replace(example.contact, announcement=b""))
         ),
     }
-    return [_message(number, message) for number, message in messages.items()]
+    return [_message(frame_type, message) for frame_type, message in messages.items()]
 
 
 def payloads() -> list[Golden]:
-    """Return everything that a signature covers, as the payload of an envelope."""
-    w = world()
+    """Return an example of each payload that is signed in an envelope."""
+    example = example_table()
     records: dict[str, msgspec.Struct] = {
-        "vote-payload": VotePayload(VoteKind.NOTARIZE, EPOCH, VIEW, w.block),
+        "vote-payload": VotePayload(VoteKind.NOTARIZE, EPOCH, VIEW, example.block),
         "vote-payload nullify": VotePayload(VoteKind.NULLIFY, EPOCH, VIEW, NO_DIGEST),
-        "vote-payload finalize": VotePayload(VoteKind.FINALIZE, 2**63 - 1, 2**32, w.block),
+        "vote-payload finalize": VotePayload(VoteKind.FINALIZE, 2**63 - 1, 2**32, example.block),
         "action-payload": ActionBody(10, OPERATIONS),
-        "deal-payload": w.dealing.header,
-        "ack-payload": AckPayload(EPOCH, 2, 3, digest("deal", encode(w.dealing.header))),
-        "reveal-payload": w.reveal(1)[0],
-        "join-payload": w.join,
-        "accept-payload": Accept(w.chain_id),
-        "peer-addrs-payload": w.announcement,
+        "deal-payload": example.dealing.header,
+        "ack-payload": AckPayload(EPOCH, 2, 3, digest("deal", encode(example.dealing.header))),
+        "reveal-payload": example.reveal(1)[0],
+        "join-payload": example.join,
+        "accept-payload": Accept(example.chain_id),
+        "peer-addrs-payload": example.announcement,
     }
     return [_record(name, record) for name, record in records.items()]
 
 
 def objects() -> list[Golden]:
-    """Return what is hashed, stored in blocks, or handed from person to person."""
-    w = world()
+    """Return examples of the objects that are hashed, stored in blocks or shared between users."""
+    example = example_table()
     proof = RollProof(
-        w.chain_id,
+        example.chain_id,
         EPOCH,
         6,
         digest("golden", b"close"),
@@ -421,42 +433,53 @@ def objects() -> list[Golden]:
     )
     evidence = build_evidence(
         Domain.VOTE,
-        w.vote(3, VoteKind.FINALIZE, VIEW, w.block),
-        w.vote(3, VoteKind.NULLIFY, VIEW, NO_DIGEST),
+        example.vote(3, VoteKind.FINALIZE, VIEW, example.block),
+        example.vote(3, VoteKind.NULLIFY, VIEW, NO_DIGEST),
     )
-    invite = Invite(1, w.lobby_id, w.members[0].identity, w.join.secret, ADDRESSES[1], 0)
+    invite = Invite(
+        1, example.lobby_id, example.members[0].identity, example.join.secret, ADDRESSES[1], 0
+    )
     records: dict[str, msgspec.Struct] = {
-        "header": w.header,
-        "body": w.body,
+        "header": example.header,
+        "body": example.body,
         "body genesis": Body(b"", (), (), ()),
-        "certificate nullify": w.certificate(VoteKind.NULLIFY, VIEW, NO_DIGEST),
-        "deal-certificate": w.deal_certificate(),
+        "certificate nullify": example.certificate(VoteKind.NULLIFY, VIEW, NO_DIGEST),
+        "deal-certificate": example.deal_certificate(),
         "roll-proof": proof,
         "invite": invite,
-        "final-header": w.final(),
-        "epoch-step": decode_as(w.step(), EpochChange),
-        "bundle": w.bundle(),
+        "final-header": example.final(),
+        "epoch-step": decode_as(example.epoch_change(), EpochChange),
+        "bundle": example.bundle(),
         "action-receipts": ActionReceipts(
-            player=2, seq=9, index=70, start=64, receipts=(DONE, Receipt(ReceiptCode.RACK, (12, 7)))
+            player=2,
+            seq=9,
+            index=70,
+            start=64,
+            receipts=(DONE, Receipt(ReceiptCode.NOT_ENOUGH_CHIPS, (12, 7))),
         ),
         "invite to a running table": Invite(
-            2, w.chain_id, w.members[1].identity, w.join.secret, ADDRESSES[1], 1_800_086_400
+            2,
+            example.chain_id,
+            example.members[1].identity,
+            example.join.secret,
+            ADDRESSES[1],
+            1_800_086_400,
         ),
     }
     encoded = [
-        Golden("settle", "settle", w.settle(), Settle),
+        Golden("settle", "settle", example.settle(), Settle),
         Golden("evidence", "evidence", evidence, Evidence),
-        Golden("evidence two dealings", "evidence", w.two_dealings(), Evidence),
-        Golden("false-share", "false-share", w.false_share(), FalseShare),
+        Golden("evidence two dealings", "evidence", example.two_dealings(), Evidence),
+        Golden("false-share", "false-share", example.false_share(), FalseShare),
     ]
     return [*(_record(name, record) for name, record in records.items()), *encoded]
 
 
-def _message(number: FrameType | LobbyFrameType, message: msgspec.Struct | bytes) -> Golden:
-    name = number.name.lower().replace("_", "-")
+def _message(frame_type: FrameType | LobbyFrameType, message: msgspec.Struct | bytes) -> Golden:
+    name = frame_type.name.lower().replace("_", "-")
     if isinstance(message, bytes):
-        return Golden(name, "envelope", message, None, number)
-    return Golden(name, name, encode(message), type(message), number)
+        return Golden(name, "envelope", message, None, frame_type)
+    return Golden(name, name, encode(message), type(message), frame_type)
 
 
 def _record(name: str, record: msgspec.Struct) -> Golden:

@@ -1,7 +1,7 @@
-"""PROTOCOL 3, 6, 15: the bytes of everything that crosses a link, pinned, described, and attacked.
+"""Wire format tests: golden files, the CDDL schema, bit flips and fuzzing (PROTOCOL 3, 6, 15).
 
-The golden files change with `pytest tests/wire --rewrite` only. A changed one is a protocol change:
-nodes before and after it do not understand each other.
+Only `pytest tests/wire --rewrite` changes the golden files. A changed file is a protocol change:
+nodes built before and after it cannot communicate.
 """
 
 import hashlib
@@ -30,8 +30,8 @@ from consensus.crypto.signing import (
 from consensus.encoding import DecodeError, decode, decode_as, digest, encode
 from consensus.evidence import verify_evidence
 from consensus.protocol.messages import (
-    ENVELOPES,
-    RECORDS,
+    ENVELOPE_TYPES,
+    RECORD_TYPES,
     Body,
     Certificate,
     DealMessage,
@@ -45,75 +45,84 @@ from consensus.protocol.messages import (
     parse_frame,
     vote_payload,
 )
-from consensus.vss.dealing import DealHeader, header_hash, open_box
+from consensus.vss.dealing import DealHeader, decrypt_box, header_hash
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite, parse_invite
 from node.network.lobby_messages import LobbyFrameType, TableMessage
 from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.mempool import ActionBody
-from node.storage.keystore import check_link
-from node.storage.table_file import is_accepted_by, open_join
-from tests.wire.goldens import EPOCH, GROUPS, Golden, World, all_goldens, world
+from node.storage.keystore import verify_link_signature
+from node.storage.table_file import is_accepted_by, verify_join
+from tests.wire.goldens import EPOCH, GROUPS, ExampleTable, Golden, all_goldens, example_table
 
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests/data/wire"
 CDDL = (ROOT / "docs/bitcraps.cddl").read_text(encoding="utf-8")
-WITHOUT_FORM = {FrameType.PEER_ADDRS, FrameType.DESCRIPTOR, FrameType.JOIN, FrameType.ACCEPT}
-"""Numbers that no frame for the replica may have: of the lobby, or of the links alone."""
+NON_REPLICA_FRAME_TYPES = {
+    FrameType.PEER_ADDRS,
+    FrameType.DESCRIPTOR,
+    FrameType.JOIN,
+    FrameType.ACCEPT,
+}
+"""Frame types that the lobby or the network layer handles, and that a replica must reject."""
 ABBREVIATED_BYTES = 72
-"""Longer byte strings stand as their SHA-256 beside the vector, which has them in full."""
+"""Longer byte strings are shown as a SHA-256 in a vector's `value`. Its `hex` is complete."""
 
 GOLDENS = {golden.name: golden for golden in all_goldens()}
-FRAMES = {name: golden for name, golden in GOLDENS.items() if isinstance(golden.number, FrameType)}
+FRAMES = {
+    name: golden for name, golden in GOLDENS.items() if isinstance(golden.frame_type, FrameType)
+}
 LOBBY = {
-    name: golden for name, golden in GOLDENS.items() if isinstance(golden.number, LobbyFrameType)
+    name: golden
+    for name, golden in GOLDENS.items()
+    if isinstance(golden.frame_type, LobbyFrameType)
 }
 
 
-def plain(value: object) -> Any:
-    """Return a decoded value as JSON holds it, field names with it."""
+def to_json(value: object) -> Any:
+    """Convert a decoded value to JSON data, including the field names."""
     match value:
         case msgspec.Struct():
-            fields = {name: plain(getattr(value, name)) for name in value.__struct_fields__}
+            fields = {name: to_json(getattr(value, name)) for name in value.__struct_fields__}
             tag = value.__struct_config__.tag
             return fields if tag is None else {type(value).__name__: fields}
         case bytes() if len(value) > ABBREVIATED_BYTES:
-            return f"{len(value)} bytes, sha256 {digest_of(value)}"
+            return f"{len(value)} bytes, sha256 {sha256_hex(value)}"
         case bytes():
             return f"h'{value.hex()}'"
         case tuple():
-            return [plain(item) for item in value]
+            return [to_json(item) for item in value]
         case _:
             return value
 
 
-def digest_of(data: bytes) -> str:
-    """Return the plain SHA-256, which any tool computes."""
+def sha256_hex(data: bytes) -> str:
+    """Return the untagged SHA-256 in hex, which standard tools can reproduce."""
     return hashlib.sha256(data).hexdigest()
 
 
-def read(golden: Golden, body: bytes) -> object:
-    """Decode a body as its schema says, or as an envelope."""
+def decode_golden(golden: Golden, body: bytes) -> object:
+    """Decode `body` with the example's schema, or as an envelope if it has no schema."""
     if golden.schema is None:
         return parse_envelope(body)
     return decode_as(body, golden.schema)
 
 
 def describe(golden: Golden) -> dict[str, Any]:
-    """Return what the file holds of one vector."""
-    value: object = read(golden, golden.body)
+    """Return the golden file entry for one example."""
+    value: object = decode_golden(golden, golden.body)
     if golden.schema is None:
         envelope = parse_envelope(golden.body)
         fields = ("kid", "payload", "signature")
-        shown = {field: plain(getattr(envelope, field)) for field in fields}
+        summary = {field: to_json(getattr(envelope, field)) for field in fields}
     else:
-        shown = plain(value)
-    data = golden.body if golden.number is None else golden.frame
-    return {"name": golden.name, "rule": golden.rule, "hex": data.hex(), "value": shown}
+        summary = to_json(value)
+    data = golden.body if golden.frame_type is None else golden.frame
+    return {"name": golden.name, "rule": golden.rule, "hex": data.hex(), "value": summary}
 
 
 @pytest.mark.parametrize("group", GROUPS)
-def test_the_bytes_are_those_of_the_golden_file(group: str, rewrite: bool) -> None:
+def test_wire_encodings_match_the_golden_files(group: str, rewrite: bool) -> None:
     path = DATA / f"{group}.json"
     described = {"vectors": [describe(golden) for golden in GROUPS[group]()]}
     text = json.dumps(described, indent=1, ensure_ascii=False) + "\n"
@@ -124,84 +133,91 @@ def test_the_bytes_are_those_of_the_golden_file(group: str, rewrite: bool) -> No
 
 
 @pytest.mark.parametrize("name", GOLDENS)
-def test_a_golden_decodes_and_encodes_to_itself(name: str) -> None:
+def test_golden_example_round_trips_through_decoding_and_encoding(name: str) -> None:
     golden = GOLDENS[name]
-    value = read(golden, golden.body)
+    value = decode_golden(golden, golden.body)
     if golden.schema is not None:
         assert encode(value) == golden.body
-    if isinstance(golden.number, FrameType):
-        number, message = parse_frame(golden.frame)
-        assert number is golden.number
+    if isinstance(golden.frame_type, FrameType):
+        frame_type, message = parse_frame(golden.frame)
+        assert frame_type is golden.frame_type
         assert message == value
 
 
 # Completeness.
 
 
-def test_every_number_has_a_vector() -> None:
-    assert {golden.number for golden in FRAMES.values()} == set(FrameType) - WITHOUT_FORM
-    assert {golden.number for golden in LOBBY.values()} == set(LobbyFrameType)
-    assert {*RECORDS, *ENVELOPES} == set(FrameType) - WITHOUT_FORM
+def test_every_frame_type_has_a_golden_example() -> None:
+    assert {golden.frame_type for golden in FRAMES.values()} == set(
+        FrameType
+    ) - NON_REPLICA_FRAME_TYPES
+    assert {golden.frame_type for golden in LOBBY.values()} == set(LobbyFrameType)
+    assert {*RECORD_TYPES, *ENVELOPE_TYPES} == set(FrameType) - NON_REPLICA_FRAME_TYPES
 
 
-def test_every_domain_of_an_envelope_has_a_vector_of_its_payload() -> None:
-    named = {golden.rule.removesuffix("-payload") for golden in all_goldens()}
+def test_every_signature_domain_has_a_golden_payload() -> None:
+    payload_names = {golden.rule.removesuffix("-payload") for golden in all_goldens()}
     envelopes = set(Domain) - {Domain.PEER_ADDRS, Domain.LINK}
-    assert {domain.name.lower() for domain in envelopes} <= named
+    assert {domain.name.lower() for domain in envelopes} <= payload_names
 
 
-def test_the_golden_action_has_every_operation() -> None:
+def test_golden_action_contains_every_operation_type() -> None:
     operations = decode_as(GOLDENS["action-payload"].body, ActionBody).operations
     (_, field) = msgspec.inspect.type_info(ActionBody).fields  # type: ignore[attr-defined]
     union = field.type.type.item_type if hasattr(field.type, "type") else field.type.item_type
     assert {type(operation) for operation in operations} == {kind.cls for kind in union.types}
 
 
-@pytest.mark.parametrize("number", sorted(WITHOUT_FORM))
-def test_a_number_without_a_form_is_refused_on_a_table_link(number: FrameType) -> None:
+@pytest.mark.parametrize("frame_type", sorted(NON_REPLICA_FRAME_TYPES))
+def test_lobby_and_network_frame_types_are_rejected_by_the_replica_frame_parser(
+    frame_type: FrameType,
+) -> None:
     for golden in (*FRAMES.values(), *LOBBY.values()):
-        with pytest.raises(DecodeError, match="does not belong on a table link"):
-            parse_frame(bytes((number,)) + golden.body)
+        with pytest.raises(DecodeError, match="is not allowed on a table link"):
+            parse_frame(bytes((frame_type,)) + golden.body)
 
 
-def test_the_protocol_document_lists_every_number_with_its_rule() -> None:
+def test_protocol_document_lists_every_frame_type_with_its_number() -> None:
     text = (ROOT / "docs/protocol.md").read_text(encoding="utf-8")
     listed = dict(re.findall(r"^\| (\d+) \| `([A-Z_]+)` \|", text, re.MULTILINE))
-    numbers = {str(number.value): number.name for number in (*FrameType, *LobbyFrameType)}
+    numbers = {
+        str(frame_type.value): frame_type.name for frame_type in (*FrameType, *LobbyFrameType)
+    }
     assert listed == numbers
 
 
-# The description in CDDL.
+# The CDDL schema.
 
 
-def validator(rule: str) -> Callable[[bytes], None]:
-    """Return what raises when an encoding is not of this rule."""
+def cddl_validator(rule: str) -> Callable[[bytes], None]:
+    """Return a function that raises if CBOR data does not match the CDDL rule."""
     pycddl = pytest.importorskip("pycddl")
     schema = pycddl.Schema(f"start = {rule}\n{CDDL}")
     validate: Callable[[bytes], None] = schema.validate_cbor
     return validate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", GOLDENS)
-def test_a_golden_is_what_its_cddl_rule_describes(name: str) -> None:
+def test_cddl_rule_accepts_its_golden_example_and_rejects_altered_fields(name: str) -> None:
     golden = GOLDENS[name]
-    validate = validator(golden.rule)
+    validate = cddl_validator(golden.rule)
     validate(golden.body)
-    if golden.rule == "envelope":  # a map inside: not a value that `decode` takes
+    if golden.rule == "envelope":  # envelopes contain a map, which `decode` rejects
         return
     fields = decode(golden.body)
     assert isinstance(fields, list)
-    wrong: list[object] = [[1.5, *fields[1:]], [*fields[:-1], -1]]
-    # The validator does not count the fields of an array that has one, or nothing but arrays.
-    if len(fields) > 1 and not all(isinstance(one, tuple | list) for one in fields):
-        wrong += [[*fields, 0], fields[:-1]]
-    for other in wrong:
+    invalid_values: list[object] = [[1.5, *fields[1:]], [*fields[:-1], -1]]
+    # pycddl does not check the length of an array that has one field or only array fields.
+    if len(fields) > 1 and not all(isinstance(field, tuple | list) for field in fields):
+        invalid_values += [[*fields, 0], fields[:-1]]
+    for other in invalid_values:
         with pytest.raises(Exception, match="validating"):
             validate(cbor2.dumps(other))
 
 
-def edges(kind: msgspec.inspect.Type) -> list[object]:
-    """Return values of a field at and just beyond its limits."""
+def boundary_values(kind: msgspec.inspect.Type) -> list[object]:
+    """Return values at, just below and just above each limit of a field."""
     if isinstance(kind, msgspec.inspect.Metadata):
         kind = kind.type
     if isinstance(kind, msgspec.inspect.IntType):
@@ -213,18 +229,19 @@ def edges(kind: msgspec.inspect.Type) -> list[object]:
     return []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name, golden in GOLDENS.items() if golden.schema])
-def test_schema_and_cddl_rule_draw_the_same_line_for_numbers_and_lengths(name: str) -> None:
+def test_python_schema_and_cddl_rule_agree_on_integer_and_length_limits(name: str) -> None:
     golden = GOLDENS[name]
-    validate = validator(golden.rule)
-    refusal: type[Exception] = pytest.importorskip("pycddl").ValidationError
+    validate = cddl_validator(golden.rule)
+    validation_error: type[Exception] = pytest.importorskip("pycddl").ValidationError
     fields = decode(golden.body)
     described = msgspec.inspect.type_info(golden.schema)
     assert isinstance(fields, list)
     assert isinstance(described, msgspec.inspect.StructType)
-    for at, field in enumerate(described.fields):
-        for value in edges(field.type):
-            data = cbor2.dumps([*fields[:at], value, *fields[at + 1 :]])
+    for index, field in enumerate(described.fields):
+        for value in boundary_values(field.type):
+            data = cbor2.dumps([*fields[:index], value, *fields[index + 1 :]])
             try:
                 msgspec.convert(cbor2.loads(data), golden.schema, strict=True)
                 by_schema = True
@@ -233,13 +250,13 @@ def test_schema_and_cddl_rule_draw_the_same_line_for_numbers_and_lengths(name: s
             try:
                 validate(data)
                 by_rule = True
-            except refusal:
+            except validation_error:
                 by_rule = False
-            shown = value if isinstance(value, int) else f"{len(str(value))} bytes"
-            assert by_rule == by_schema, f"{field.name} = {shown}"
+            summary = value if isinstance(value, int) else f"{len(str(value))} bytes"
+            assert by_rule == by_schema, f"{field.name} = {summary}"
 
 
-def test_every_rule_for_a_message_is_there_and_no_field_is_called_like_a_rule() -> None:
+def test_cddl_has_no_missing_or_unused_rule_and_no_field_named_like_a_rule() -> None:
     code = re.sub(r";.*", "", CDDL)
     rules = set(re.findall(r"^([a-z][a-z0-9-]*) =", code, re.MULTILINE))
     fields = set(re.findall(r"([a-z][a-z0-9-]*):", code))
@@ -250,105 +267,116 @@ def test_every_rule_for_a_message_is_there_and_no_field_is_called_like_a_rule() 
         assert len(uses) > 1, f"nothing uses {rule}"
 
 
-# One flipped bit.
+# Bit flips.
 
 
 HEAD_BYTES = 100
 LONG_BYTES = 1_000
 
 
-def flips(data: bytes) -> Iterator[bytes]:
-    """Yield the data with each single bit of its head changed in turn, then one of each byte; of
-    very long data, of both ends and of every eleventh byte between.
+def bit_flips(data: bytes) -> Iterator[bytes]:
+    """Yield copies of `data` with one bit flipped.
+
+    Every bit of the first `HEAD_BYTES` bytes is flipped, and one bit of each later byte. More than
+    `LONG_BYTES` away from both ends, only every eleventh byte is changed.
     """
-    for at in range(len(data)):
-        if LONG_BYTES <= at < len(data) - LONG_BYTES and at % 11:
+    for index in range(len(data)):
+        if LONG_BYTES <= index < len(data) - LONG_BYTES and index % 11:
             continue
-        for bit in range(8) if at < HEAD_BYTES else (at % 8,):
+        for bit in range(8) if index < HEAD_BYTES else (index % 8,):
             flipped = bytearray(data)
-            flipped[at] ^= 1 << bit
+            flipped[index] ^= 1 << bit
             yield bytes(flipped)
 
 
-def by_kid(w: World, kid: bytes) -> PublicKey | None:
-    """Return the key of a member by its id, as a roster does."""
-    for member in w.members:
+def find_key(example: ExampleTable, kid: bytes) -> PublicKey | None:
+    """Return the member key with the key ID `kid`, or None."""
+    for member in example.members:
         for key in (member.identity, member.consensus_key):
             if key_id(key) == kid:
                 return PublicKey(key)
     return None
 
 
-def is_signed(w: World, domain: Domain, data: bytes) -> bool:
-    """Say whether an envelope holds: well-formed, by a member, for this purpose on this chain."""
+def is_signed(example: ExampleTable, domain: Domain, data: bytes) -> bool:
+    """Return True if a member signed this envelope for this domain and chain."""
     envelope = parse_envelope(data)
-    key = by_kid(w, envelope.kid)
-    return key is not None and verify_envelope(verify, key, domain, w.chain_id, envelope)
+    key = find_key(example, envelope.kid)
+    return key is not None and verify_envelope(verify, key, domain, example.chain_id, envelope)
 
 
-def is_certified(w: World, certificate: Certificate) -> bool:
-    """Say whether a certificate holds: every named signer signed the rebuilt payload."""
+def is_valid_certificate(example: ExampleTable, certificate: Certificate) -> bool:
+    """Return True if every signer that the certificate lists signed its vote payload."""
     bits = int.from_bytes(certificate.signers, "little")
     signers = [i for i in range(8 * len(certificate.signers)) if bits >> i & 1]
-    if len(signers) != len(certificate.signatures) or max(signers, default=0) >= len(w.members):
+    if len(signers) != len(certificate.signatures) or max(signers, default=0) >= len(
+        example.members
+    ):
         return False
     payload = vote_payload(
         certificate.kind, certificate.epoch, certificate.view, certificate.digest
     )
     for signer, signature in zip(signers, certificate.signatures, strict=True):
-        key = PublicKey(w.members[signer].consensus_key)
-        if not verify(key, signed_bytes(key_id(key), Domain.VOTE, w.chain_id, payload), signature):
+        key = PublicKey(example.members[signer].consensus_key)
+        if not verify(
+            key, signed_bytes(key_id(key), Domain.VOTE, example.chain_id, payload), signature
+        ):
             return False
     return True
 
 
-def is_proposed(w: World, proposal: Proposal) -> bool:
-    """Say whether a proposal holds: the leader's vote names the header, the header the body."""
+def is_valid_proposal(example: ExampleTable, proposal: Proposal) -> bool:
+    """Return True if the proposal's signed vote matches its header, and the header its body."""
     header = decode_as(proposal.header, Header)
     if body_hash(decode_as(proposal.body, Body)) != header.body_hash:
         return False
-    about = block_hash(proposal.header)
-    expected = vote_payload(1, header.epoch, header.view, about)
+    block_digest = block_hash(proposal.header)
+    expected = vote_payload(1, header.epoch, header.view, block_digest)
     return parse_envelope(proposal.vote).payload == expected and is_signed(
-        w, Domain.VOTE, proposal.vote
+        example, Domain.VOTE, proposal.vote
     )
 
 
-def is_dealt(w: World, message: DealMessage) -> bool:
-    """Say whether a deal holds: its header is signed and its box opens under it."""
+def is_valid_deal(example: ExampleTable, message: DealMessage) -> bool:
+    """Return True if the deal's header is signed and member 1 can decrypt its shares."""
     name = header_hash(parse_envelope(message.deal).payload)
     decode_as(parse_envelope(message.deal).payload, DealHeader)
     return (
-        is_signed(w, Domain.DEAL, message.deal)
-        and open_box(message, name, w.keys[1].dealing_secret) is not None
+        is_signed(example, Domain.DEAL, message.deal)
+        and decrypt_box(message, name, example.keys[1].dealing_secret) is not None
     )
 
 
-def is_authentic(w: World, golden: Golden, data: bytes) -> bool:
-    """Say whether a frame or object is accepted as what the golden one is; may refuse by raising."""
-    if golden.number is not None and data[0] != golden.number:
-        # Another number: the envelope must not serve as that message either.
-        return data[0] in set(Domain) and is_signed(w, Domain(data[0]), data[1:])
-    body = data if golden.number is None else data[1:]
+def is_authentic(example: ExampleTable, golden: Golden, data: bytes) -> bool:
+    """Return True if `data` passes the signature checks for the example's type.
+
+    Malformed data may raise `DecodeError` or `ValueError` instead.
+    """
+    if golden.frame_type is not None and data[0] != golden.frame_type:
+        # The frame type changed. The envelope must not verify in that type's domain either.
+        return data[0] in set(Domain) and is_signed(example, Domain(data[0]), data[1:])
+    body = data if golden.frame_type is None else data[1:]
     match golden.name:
         case "vote" | "action" | "ack" | "reveal":
-            return is_signed(w, Domain[golden.name.upper()], body)
+            return is_signed(example, Domain[golden.name.upper()], body)
         case "join":
-            return open_join(w.lobby_id, body) == w.join
+            return verify_join(example.lobby_id, body) == example.join
         case "accept":
-            return is_accepted_by(w.members[1], w.terms, body)
+            return is_accepted_by(example.members[1], example.descriptor, body)
         case "deal":
-            return is_dealt(w, decode_as(body, DealMessage))
+            return is_valid_deal(example, decode_as(body, DealMessage))
         case "proposal":
-            return is_proposed(w, decode_as(body, Proposal))
+            return is_valid_proposal(example, decode_as(body, Proposal))
         case "certificate" | "certificate nullify":
-            return is_certified(w, decode_as(body, Certificate))
+            return is_valid_certificate(example, decode_as(body, Certificate))
         case "evidence" | "evidence two dealings" | "false-share":
             return not isinstance(
-                verify_evidence(body, w.validators(), w.chain_id, EPOCH, verify), str
+                verify_evidence(body, example.validators(), example.chain_id, EPOCH, verify), str
             )
         case "descriptor":
-            return is_accepted_by(w.members[1], decode_as(body, Descriptor), w.table.accepts[1])
+            return is_accepted_by(
+                example.members[1], decode_as(body, Descriptor), example.table.accepts[1]
+            )
         case _:
             raise AssertionError(f"{golden.name} is not signed")
 
@@ -359,134 +387,139 @@ SIGNED = (
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SIGNED)
-def test_every_flipped_bit_of_a_signed_message_is_noticed(name: str) -> None:
-    w, golden = world(), GOLDENS[name]
-    data = golden.body if golden.number is None else golden.frame
-    assert is_authentic(w, golden, data)
-    for flipped in flips(data):
+def test_flipped_bit_in_a_signed_message_fails_verification(name: str) -> None:
+    example, golden = example_table(), GOLDENS[name]
+    data = golden.body if golden.frame_type is None else golden.frame
+    assert is_authentic(example, golden, data)
+    for flipped in bit_flips(data):
         try:
-            accepted = is_authentic(w, golden, flipped)
+            accepted = is_authentic(example, golden, flipped)
         except (DecodeError, ValueError):
             continue
         assert not accepted, flipped.hex()
 
 
 @pytest.mark.parametrize("name", [name for name in GOLDENS if name not in SIGNED])
-def test_every_flipped_bit_of_another_message_is_refused_or_says_something_else(name: str) -> None:
+def test_flipped_bit_in_an_unsigned_message_is_rejected_or_changes_its_value(name: str) -> None:
     golden = GOLDENS[name]
-    same = read(golden, golden.body)
-    for flipped in flips(golden.body):
+    original = decode_golden(golden, golden.body)
+    for flipped in bit_flips(golden.body):
         try:
-            value = read(golden, flipped)
+            value = decode_golden(golden, flipped)
         except DecodeError:
             continue
-        assert value != same
+        assert value != original
         assert encode(value) == flipped
 
 
-def test_every_flipped_bit_of_a_frame_is_refused_or_is_another_frame() -> None:
+def test_frame_with_a_flipped_bit_is_rejected_or_re_encodes_to_the_same_bytes() -> None:
     for golden in FRAMES.values():
-        for flipped in flips(golden.frame[:400]):
+        for flipped in bit_flips(golden.frame[:400]):
             data = flipped + golden.frame[400:]
             try:
-                number, message = parse_frame(data)
+                frame_type, message = parse_frame(data)
             except DecodeError:
                 continue
-            if number in RECORDS:
-                assert isinstance(message, RECORDS[number])
-                assert frame(number, message) == data
+            if frame_type in RECORD_TYPES:
+                assert isinstance(message, RECORD_TYPES[frame_type])
+                assert frame(frame_type, message) == data
 
 
-def test_consents_of_a_table_message_hold_for_these_terms_only() -> None:
-    w = world()
+def test_each_acceptance_in_a_table_message_verifies_only_for_its_own_member() -> None:
+    example = example_table()
     message = decode_as(GOLDENS["table"].body, TableMessage)
-    for index, (member, accept) in enumerate(zip(w.members, message.accepts, strict=True)):
-        assert is_accepted_by(member, w.terms, accept)
-        assert not is_accepted_by(w.members[index - 1], w.terms, accept)
-    assert message.chain_id == chain_id_of(w.terms)
+    for index, (member, accept) in enumerate(zip(example.members, message.accepts, strict=True)):
+        assert is_accepted_by(member, example.descriptor, accept)
+        assert not is_accepted_by(example.members[index - 1], example.descriptor, accept)
+    assert message.chain_id == chain_id_of(example.descriptor)
 
 
-def test_a_reveal_with_paths_carries_the_signed_reveal() -> None:
+def test_reveal_paths_message_contains_the_signed_reveal() -> None:
     carried = decode_as(GOLDENS["reveal-paths"].body, RevealPaths).reveal
     assert carried == GOLDENS["reveal"].body
-    assert is_signed(world(), Domain.REVEAL, carried)
+    assert is_signed(example_table(), Domain.REVEAL, carried)
 
 
-def test_a_link_signature_covers_what_the_document_says_and_is_no_envelopes() -> None:
-    keys, handshake_hash = world().keys[0], digest("golden", b"handshake")
+def test_link_signature_covers_the_specified_bytes_and_differs_from_envelopes() -> None:
+    keys, handshake_hash = example_table().keys[0], digest("golden", b"handshake")
     signature = keys.sign_link(handshake_hash)
     covered = b"bitcraps/1\x09" + handshake_hash
     assert verify(keys.identity.public_key, covered, signature)
-    assert check_link(keys.identity.public_key, handshake_hash, signature)
-    assert not check_link(world().keys[1].identity.public_key, handshake_hash, signature)
+    assert verify_link_signature(keys.identity.public_key, handshake_hash, signature)
+    assert not verify_link_signature(
+        example_table().keys[1].identity.public_key, handshake_hash, signature
+    )
     kid = key_id(keys.identity.public_key)
-    assert signed_bytes(kid, Domain.LINK, world().chain_id, b"")[:1] != covered[:1]
+    assert signed_bytes(kid, Domain.LINK, example_table().chain_id, b"")[:1] != covered[:1]
 
 
-def test_every_altered_character_of_an_invite_is_noticed() -> None:
+def test_invite_with_any_altered_character_is_rejected() -> None:
     invite = decode_as(GOLDENS["invite"].body, Invite)
     text = format_invite(invite)
     assert parse_invite(text) == invite
-    for at in range(len(text)):
-        for other in sorted({"Z", "b", "0", "-"} - {text[at]}):  # no prefix in capitals
+    for index in range(len(text)):
+        # "Z" cannot just uppercase a letter of the prefix, which would be accepted.
+        for other in sorted({"Z", "b", "0", "-"} - {text[index]}):
             with pytest.raises(OperatorError):
-                parse_invite(text[:at] + other + text[at + 1 :])
+                parse_invite(text[:index] + other + text[index + 1 :])
 
 
-def test_a_seed_is_the_hash_of_its_proof_as_the_document_says() -> None:
+def test_dice_seed_is_the_tagged_sha256_of_the_roll_proof() -> None:
     golden = GOLDENS["roll-proof"]
-    assert isinstance(read(golden, golden.body), RollProof)
-    assert recompute_seed(golden.body).hex() == digest_of(b"\x04roll" + golden.body)
+    assert isinstance(decode_golden(golden, golden.body), RollProof)
+    assert recompute_seed(golden.body).hex() == sha256_hex(b"\x04roll" + golden.body)
     assert recompute_seed(golden.body) == digest("roll", golden.body)
 
 
-# Arbitrary bytes.
+# Fuzzing.
 
 
-def mutate(chance: random.Random, data: bytes, others: list[bytes]) -> bytes:
-    """Return the data with one to three things wrong with it."""
+def mutate(rng: random.Random, data: bytes, others: list[bytes]) -> bytes:
+    """Return `data` with one to three random corruptions, some spliced in from `others`."""
     out = bytearray(data)
-    for _ in range(chance.randrange(1, 4)):
-        at = chance.randrange(len(out) + 1)
-        match chance.randrange(6):
+    for _ in range(rng.randrange(1, 4)):
+        index = rng.randrange(len(out) + 1)
+        match rng.randrange(6):
             case 0:
-                out[at : at + 1] = bytes((chance.randrange(256),))
+                out[index : index + 1] = bytes((rng.randrange(256),))
             case 1:
-                out[at:at] = chance.randbytes(chance.randrange(1, 9))
+                out[index:index] = rng.randbytes(rng.randrange(1, 9))
             case 2:
-                del out[at : at + chance.randrange(1, 9)]
+                del out[index : index + rng.randrange(1, 9)]
             case 3:
-                other = chance.choice(others)
-                begin = chance.randrange(len(other))
-                out[at:at] = other[begin : begin + chance.randrange(1, 200)]
+                other = rng.choice(others)
+                begin = rng.randrange(len(other))
+                out[index:index] = other[begin : begin + rng.randrange(1, 200)]
             case 4:
-                out[at : at + 2] = chance.choice(HEADS)
+                out[index : index + 2] = rng.choice(CBOR_HEADS)
             case _:
-                del out[at:]
+                del out[index:]
     return bytes(out)
 
 
-HEADS = [bytes.fromhex(text) for text in (
+CBOR_HEADS = [bytes.fromhex(text) for text in (
     "00", "17", "1818", "1bffffffffffffffff", "20", "40", "5f", "60", "80", "9f", "a0", "bf", "c2",
     "d81c", "d818", "f4", "f6", "f7", "f93c00", "fb7ff0000000000000", "ff", "9a00100000",
     "5a00100000", "81818181818181818181",
 )]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-def test_no_mutated_frame_raises_anything_but_a_decode_error(seed: int) -> None:
-    chance = random.Random(seed)
+def test_fuzzed_frames_raise_no_exception_other_than_decode_error(seed: int) -> None:
+    rng = random.Random(seed)
     frames = [golden.frame for golden in FRAMES.values() if len(golden.frame) < 2_000]
-    passed = 0
+    parsed = 0
     for _ in range(15_000):
-        data = mutate(chance, chance.choice(frames), frames)
+        data = mutate(rng, rng.choice(frames), frames)
         try:
-            number, message = parse_frame(data)
+            frame_type, message = parse_frame(data)
         except DecodeError:
             continue
-        passed += 1
-        if number in RECORDS:
-            assert isinstance(message, RECORDS[number])
-            assert frame(number, message) == data
-    assert passed > 100  # so the mutations are not all refused at the first byte
+        parsed += 1
+        if frame_type in RECORD_TYPES:
+            assert isinstance(message, RECORD_TYPES[frame_type])
+            assert frame(frame_type, message) == data
+    assert parsed > 100  # some mutated frames must get past the first checks

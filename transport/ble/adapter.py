@@ -1,8 +1,8 @@
-"""Both roles of Bluetooth Low Energy: who calls, and who is called (PROTOCOL 14.4).
+"""Bluetooth LE adapter in the central and peripheral roles (PROTOCOL 14.4).
 
-Every system lets a program call (`bleak`). To be called takes a service of this computer's own, which
-Linux alone offers (`bluez.py`): there each caller has a characteristic to itself, for what is said
-on one reaches all who listen to it.
+The central role (scanning and dialing) works on every platform through `bleak`. The peripheral role
+needs a local GATT server, which is available only on Linux (`bluez.py`). Each central gets its own
+characteristic there, because a notification reaches all subscribers of a characteristic.
 """
 
 import asyncio
@@ -26,57 +26,63 @@ from bleak.exc import (
 from transport.base import LinkFault, LinkRefused
 from transport.ble.asyncio_bridge import AsyncioThread, BleConnection, ChunkStream, drop_connection
 from transport.ble.gatt import (
-    ABOUT_UUID,
+    CONNECTIONS_MAX,
     LINK_UUIDS,
-    PLACE_UUID,
-    PLACES,
-    SERVE_AGAIN_SECONDS,
+    REGISTER_INTERVAL_SECONDS,
+    SLOT_UUID,
+    TABLE_INFO_UUID,
     ConnectedCentrals,
-    Server,
+    GattServer,
 )
 
 log = logging.getLogger(__name__)
-NAME_PREFIX = "b9ac6e05-8d1c-4f0e-"
-"""Of the UUIDs under which nodes are near; a node chooses the other half."""
-ABOUT_BYTES_MAX = 512
-"""No characteristic holds more."""
-LOOK_SECONDS = 5
-CONNECT_SECONDS = 10
-ASKED_MAX = 16
-"""So many are asked what they tell: who pretends to be more is not to be believed."""
+SERVICE_UUID_PREFIX = "b9ac6e05-8d1c-4f0e-"
+"""First half of every service UUID that a node advertises. The node chooses the second half."""
+TABLE_INFO_BYTES_MAX = 512
+"""Maximum size of a characteristic value."""
+SCAN_SECONDS = 5
+CONNECT_TIMEOUT_SECONDS = 10
+QUERIED_DEVICES_MAX = 16
+"""Maximum number of devices queried in one scan, because an attacker can fake many."""
 
 
-_TO_DO = {
-    Reason.NO_BLUETOOTH: "this computer has none: plug an adapter in",
-    Reason.NO_BLE_CENTRAL_ROLE: "this computer's is too old: plug in an adapter for Low Energy",
-    Reason.POWERED_OFF: "it is off: switch it on in the system's settings",
+_UNAVAILABLE_MESSAGES = {
+    Reason.NO_BLUETOOTH: "no adapter was found; plug in a Bluetooth adapter",
+    Reason.NO_BLE_CENTRAL_ROLE: "the adapter is too old; plug in a Bluetooth Low Energy adapter",
+    Reason.POWERED_OFF: "the adapter is off; turn on Bluetooth in the system settings",
 }
-_ALLOW = "the system does not let this program: allow it in the settings"
+_PERMISSION_MESSAGE = (
+    "permission denied; allow this program to use Bluetooth in the system settings"
+)
 
 
 class NoBluetoothError(Exception):
-    """This computer's Bluetooth cannot be used; the text says what to do."""
+    """Bluetooth is unavailable on this computer. The message explains how to fix that."""
 
 
 @dataclass(frozen=True, slots=True)
 class DiscoveredDevice:
-    """Who was seen, and how the system calls it."""
+    """Device found by a scan: its advertised service UUID and its `bleak` handle."""
 
-    name: str
+    service_uuid: str
     device: BLEDevice
 
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """Another Bluetooth than this computer's own; None for what it has not."""
+    """Platform-specific parts of the Bluetooth stack, which tests can replace.
+
+    None selects the `bleak` default for `scanner` and `client`. If `server` is None, the peripheral
+    role is unavailable.
+    """
 
     scanner: type[BaseBleakScanner] | None
     client: type[BaseBleakClient] | None
-    server: Server | None
+    server: GattServer | None
 
 
 def system_backend() -> Backend:
-    """Return this computer's own Bluetooth."""
+    """Return the backend for this computer's Bluetooth stack."""
     if sys.platform != "linux":
         return Backend(None, None, None)
     from transport.ble.bluez import BluezServer
@@ -85,153 +91,189 @@ def system_backend() -> Backend:
 
 
 class Bluetooth:
-    """This computer's Bluetooth, for tasks of trio."""
+    """Bluetooth LE adapter with a trio interface for scanning, dialing and advertising."""
 
     def __init__(self, thread: AsyncioThread, backend: Backend | None = None) -> None:
-        """Use the system's own, unless there is a `backend`."""
+        """Use `backend`, or this computer's Bluetooth stack if it is None."""
         self._thread = thread
         self._backend = backend or system_backend()
-        self._lines = set[BleConnection]()
-        self.about = b""
-        """What everybody is told who looks round, at most `ABOUT_BYTES_MAX`."""
-        self._turn = trio.Lock()  # an adapter does one thing at a time
+        self._connections = set[BleConnection]()
+        self.table_info = b""
+        """Public table information for scanning devices, at most `TABLE_INFO_BYTES_MAX` bytes."""
+        self._adapter_lock = trio.Lock()  # An adapter performs one operation at a time.
 
     async def check(self) -> None:
-        """Look whether it can be used; raises `NoBluetoothError`."""
+        """Check that Bluetooth is usable by starting a scan.
+
+        Raises:
+            NoBluetoothError: The adapter is missing, too old, turned off or not accessible.
+        """
         await self._thread.call(self._check())
 
     async def _check(self) -> None:
         try:
-            async with asyncio.timeout(CONNECT_SECONDS), self._scanner([PLACE_UUID]):
+            async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS), self._scanner([SLOT_UUID]):
                 pass
         except BleakBluetoothNotAvailableError as error:
-            raise NoBluetoothError(_TO_DO.get(error.reason, _ALLOW)) from error
-        except Exception as error:  # bleak hands on whatever each system raises
+            raise NoBluetoothError(
+                _UNAVAILABLE_MESSAGES.get(error.reason, _PERMISSION_MESSAGE)
+            ) from error
+        except Exception as error:  # bleak passes on platform-specific exceptions.
             hint = "; on Linux install and start bluez" if sys.platform == "linux" else ""
-            raise NoBluetoothError(f"the system does not answer ({error}){hint}") from error
+            raise NoBluetoothError(
+                f"the Bluetooth service does not respond ({error}){hint}"
+            ) from error
 
-    def _scanner(self, names: Collection[str]) -> BleakScanner:
-        return BleakScanner(service_uuids=[*names], backend=self._backend.scanner)
+    def _scanner(self, service_uuids: Collection[str]) -> BleakScanner:
+        return BleakScanner(service_uuids=[*service_uuids], backend=self._backend.scanner)
 
-    async def look(self, names: Collection[str]) -> DiscoveredDevice | None:
-        """Look for up to 5 s until one of these names is near; None also if that fails."""
-        async with self._turn:
-            return await self._thread.call(self._look(names))
+    async def find_device(self, service_uuids: Collection[str]) -> DiscoveredDevice | None:
+        """Scan for up to 5 s and return the first device that advertises one of `service_uuids`.
 
-    async def _look(self, names: Collection[str]) -> DiscoveredDevice | None:
+        Returns None if no such device is found or the scan fails.
+        """
+        async with self._adapter_lock:
+            return await self._thread.call(self._find_device(service_uuids))
+
+    async def _find_device(self, service_uuids: Collection[str]) -> DiscoveredDevice | None:
         try:
-            async with asyncio.timeout(LOOK_SECONDS), self._scanner(names) as scanner:
-                async for device, seen in scanner.advertisement_data():
-                    for name in seen.service_uuids:
-                        if name in names:
-                            return DiscoveredDevice(name, device)
+            async with asyncio.timeout(SCAN_SECONDS), self._scanner(service_uuids) as scanner:
+                async for device, advertisement in scanner.advertisement_data():
+                    for service_uuid in advertisement.service_uuids:
+                        if service_uuid in service_uuids:
+                            return DiscoveredDevice(service_uuid, device)
         except TimeoutError:
             pass
-        except Exception as error:  # bleak hands on whatever each system raises
-            log.warning("bluetooth does not look round reason=%r", error, exc_info=True)
+        except Exception as error:  # bleak passes on platform-specific exceptions.
+            log.warning("bluetooth scan failed reason=%r", error, exc_info=True)
         return None
 
     async def scan_tables(self) -> list[bytes]:
-        """Return what those near by tell everybody, after 5 s and some more for each."""
-        async with self._turn:
-            return await self._thread.call(self._look_round())
+        """Scan for BitCraps nodes in range and return the table information of each.
 
-    async def _look_round(self) -> list[bytes]:
-        there = dict[str, DiscoveredDevice]()
+        The scan takes 5 s. Reading from each device then takes up to 10 s.
+        """
+        async with self._adapter_lock:
+            return await self._thread.call(self._scan_tables())
+
+    async def _scan_tables(self) -> list[bytes]:
+        devices = dict[str, DiscoveredDevice]()
         with suppress(TimeoutError):
-            async with asyncio.timeout(LOOK_SECONDS), self._scanner(()) as scanner:
-                async for device, seen in scanner.advertisement_data():
-                    for name in seen.service_uuids:
-                        if name.startswith(NAME_PREFIX) and len(there) < ASKED_MAX:
-                            there[name] = DiscoveredDevice(name, device)
-        told = []
-        for found in there.values():
-            client = self._client(found)
+            async with asyncio.timeout(SCAN_SECONDS), self._scanner(()) as scanner:
+                async for device, advertisement in scanner.advertisement_data():
+                    for service_uuid in advertisement.service_uuids:
+                        if (
+                            service_uuid.startswith(SERVICE_UUID_PREFIX)
+                            and len(devices) < QUERIED_DEVICES_MAX
+                        ):
+                            devices[service_uuid] = DiscoveredDevice(service_uuid, device)
+        table_infos = []
+        for discovered in devices.values():
+            client = self._client(discovered)
             try:
-                async with asyncio.timeout(CONNECT_SECONDS), client:
-                    told.append(bytes(await client.read_gatt_char(ABOUT_UUID)))
-            except Exception:  # it may be gone, or never was one of ours
-                log.debug("nothing heard by bluetooth name=%s", found.name, exc_info=True)
-        return told
+                async with asyncio.timeout(CONNECT_TIMEOUT_SECONDS), client:
+                    table_infos.append(bytes(await client.read_gatt_char(TABLE_INFO_UUID)))
+            except Exception:  # The device is out of range, or is not a BitCraps node.
+                log.debug(
+                    "cannot read table information over bluetooth service=%s",
+                    discovered.service_uuid,
+                    exc_info=True,
+                )
+        return table_infos
 
     def _client(
-        self, found: DiscoveredDevice, on_end: Callable[[BleakClient], None] | None = None
+        self,
+        discovered: DiscoveredDevice,
+        on_disconnect: Callable[[BleakClient], None] | None = None,
     ) -> BleakClient:
         return BleakClient(
-            found.device, on_end, [found.name], backend=self._backend.client,
-            winrt={"use_cached_services": False},  # a device has others at its next table
-        )  # fmt: skip
+            discovered.device,
+            on_disconnect,
+            [discovered.service_uuid],
+            backend=self._backend.client,
+            winrt={"use_cached_services": False},  # A device's services change with each table.
+        )
 
-    async def connect(self, found: DiscoveredDevice) -> ChunkStream:
-        """Connect with somebody who was found; raises `LinkRefused`."""
-        async with self._turn:
-            return ChunkStream(await self._thread.call(self._reach(found)))
+    async def connect(self, discovered: DiscoveredDevice) -> ChunkStream:
+        """Connect to a device that was found by a scan, and return a byte stream to it.
 
-    async def _reach(self, found: DiscoveredDevice) -> BleConnection:
+        Raises:
+            LinkRefused: The connection failed or timed out, or the device has no free slot.
+        """
+        async with self._adapter_lock:
+            return ChunkStream(await self._thread.call(self._connect_or_refuse(discovered)))
+
+    async def _connect_or_refuse(self, discovered: DiscoveredDevice) -> BleConnection:
         try:
-            return await self._connect(found)
-        except Exception as error:  # bleak hands on whatever each system raises
-            raise LinkRefused(LinkFault.CUT, f"bluetooth: {error!r}") from error
+            return await self._connect(discovered)
+        except Exception as error:  # bleak passes on platform-specific exceptions.
+            raise LinkRefused(LinkFault.BROKEN, f"bluetooth: {error!r}") from error
 
-    async def _connect(self, found: DiscoveredDevice) -> BleConnection:
-        line: BleConnection | None = None
+    async def _connect(self, discovered: DiscoveredDevice) -> BleConnection:
+        connection: BleConnection | None = None
 
-        def on_end(_: BleakClient) -> None:
-            if line is not None:
-                line.end()
+        def on_disconnect(_: BleakClient) -> None:
+            if connection is not None:
+                connection.close()
 
-        client = self._client(found, on_end)
-        async with AsyncExitStack() as undo, asyncio.timeout(CONNECT_SECONDS):
-            undo.push_async_callback(
-                drop_connection, self._lines, found.device.address, client.disconnect
+        client = self._client(discovered, on_disconnect)
+        async with AsyncExitStack() as cleanup, asyncio.timeout(CONNECT_TIMEOUT_SECONDS):
+            cleanup.push_async_callback(
+                drop_connection, self._connections, discovered.device.address, client.disconnect
             )
             await client.connect()
-            place = await client.read_gatt_char(PLACE_UUID)
-            if not place:
-                raise ConnectionRefusedError("it has no place left")
-            link = client.services.get_characteristic(LINK_UUIDS[place[0]])
-            if link is None:
-                raise ConnectionRefusedError("it has no such place")
-            line = BleConnection(
+            slot = await client.read_gatt_char(SLOT_UUID)
+            if not slot:
+                raise ConnectionRefusedError("peripheral has no free connection slot")
+            characteristic = client.services.get_characteristic(LINK_UUIDS[slot[0]])
+            if characteristic is None:
+                raise ConnectionRefusedError(
+                    "peripheral has no characteristic for the assigned slot"
+                )
+            connection = BleConnection(
                 self._thread,
-                self._lines,
-                found.device.address,
-                link.max_write_without_response_size,
-                partial(client.write_gatt_char, link, response=False),
+                self._connections,
+                discovered.device.address,
+                characteristic.max_write_without_response_size,
+                partial(client.write_gatt_char, characteristic, response=False),
                 client.disconnect,
             )
-            undo.callback(line.end)
-            await client.start_notify(link, lambda _, chunk: line.hear(chunk))
-            undo.pop_all()
-        return line
+            cleanup.callback(connection.close)
+            await client.start_notify(characteristic, lambda _, chunk: connection.receive(chunk))
+            cleanup.pop_all()
+        return connection
 
-    async def answer(self, name: str, admit: Callable[[ChunkStream], None]) -> None:
-        """Be near under a name and admit who calls, until cancelled, where the system allows that."""
+    async def advertise(self, service_uuid: str, on_accept: Callable[[ChunkStream], None]) -> None:
+        """Advertise `service_uuid` and pass incoming streams to `on_accept` until cancelled.
+
+        If the platform does not support the peripheral role, this logs a message and waits forever.
+        """
         server = self._backend.server
         if server is None:
-            log.info("nobody can call this computer by bluetooth: its system does not allow that")
+            log.info("cannot accept bluetooth connections: this platform has no peripheral role")
             await trio.sleep_forever()
             return
-        arriving, arrived = trio.open_memory_channel[BleConnection](PLACES)
+        accept_sender, accept_receiver = trio.open_memory_channel[BleConnection](CONNECTIONS_MAX)
 
-        def hand_on(line: BleConnection) -> None:
+        def enqueue(connection: BleConnection) -> None:
             try:
-                arriving.send_nowait(line)
-            except (trio.WouldBlock, trio.BrokenResourceError):  # nobody answers here any more
-                line.end_within(0)
+                accept_sender.send_nowait(connection)
+            # The accept queue is full or closed.
+            except (trio.WouldBlock, trio.BrokenResourceError):
+                connection.close_after(0)
 
         async def serve() -> None:
-            callers = ConnectedCentrals(
-                self._thread, self._lines, server, hand_on, lambda: self.about
+            centrals = ConnectedCentrals(
+                self._thread, self._connections, server, enqueue, lambda: self.table_info
             )
             while True:
                 try:
-                    await self._thread.call(server.serve(name, callers))
-                except Exception as error:  # the adapter may be off for a while
-                    log.warning("nobody can call by bluetooth reason=%r", error, exc_info=True)
-                await trio.sleep(SERVE_AGAIN_SECONDS)
+                    await self._thread.call(server.serve(service_uuid, centrals))
+                except Exception as error:  # The adapter may be off temporarily, so retry.
+                    log.warning("bluetooth advertising failed reason=%r", error, exc_info=True)
+                await trio.sleep(REGISTER_INTERVAL_SECONDS)
 
-        async with trio.open_nursery() as nursery, arrived:
+        async with trio.open_nursery() as nursery, accept_receiver:
             nursery.start_soon(serve)
-            async for line in arrived:
-                admit(ChunkStream(line))
+            async for connection in accept_receiver:
+                on_accept(ChunkStream(connection))

@@ -1,6 +1,7 @@
-"""Bluetooth beside trio: its connections live in a thread of asyncio's, and neither side waits for the other.
+"""Bridge between trio and the asyncio-based Bluetooth libraries (PROTOCOL 14.4).
 
-What passes between them are chunks, in queues that have a bound each way (PROTOCOL 14.4).
+Bluetooth connections run in a separate asyncio thread. The two threads exchange chunks through a
+bounded queue in each direction, so neither blocks on the other.
 """
 
 import asyncio
@@ -20,23 +21,23 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 QUEUE_CHUNKS_MAX = 4 * WINDOW_CHUNKS
-"""An honest end has no more under way, answers included, in either direction."""
+"""Queue limit per direction. An honest peer never has more chunks in flight, ACKs included."""
 LINGER_SECONDS = 2
-"""So long after it was closed a stream still sends what was written."""
-HANG_UP_SECONDS = 2
-"""The system has so long to end a connection before it is left to itself."""
+"""A closed stream keeps sending its buffered data for up to this long."""
+DISCONNECT_TIMEOUT_SECONDS = 2
+"""How long to wait for the operating system to disconnect a device."""
 
 
 class AsyncioThread:
-    """Where coroutines of asyncio run for tasks of trio."""
+    """Handle to an asyncio event loop in another thread, on which trio tasks run coroutines."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, token: trio.lowlevel.TrioToken) -> None:
-        """Made by `asyncio_thread` only."""
+        """Wrap a running event loop. Use `asyncio_thread` to create an instance."""
         self.loop, self.token = loop, token
 
-    async def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine there and return its result, or raise what it raises."""
-        future = asyncio.run_coroutine_threadsafe(work, self.loop)
+    async def call(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Run `coroutine` in the asyncio thread and return its result or raise its exception."""
+        future = asyncio.run_coroutine_threadsafe(coroutine, self.loop)
         done = trio.Event()
         future.add_done_callback(lambda _: self.token.run_sync_soon(done.set))
         try:
@@ -48,7 +49,7 @@ class AsyncioThread:
 
 @asynccontextmanager
 async def asyncio_thread() -> AsyncIterator[AsyncioThread]:
-    """Keep a thread of asyncio's; what still runs there in the end is cancelled."""
+    """Run an asyncio event loop in a worker thread. Its remaining tasks are cancelled on exit."""
 
     async def run(task_status: "trio.TaskStatus[tuple[AsyncioThread, asyncio.Event]]") -> None:
         token = trio.lowlevel.current_trio_token()
@@ -61,215 +62,225 @@ async def asyncio_thread() -> AsyncIterator[AsyncioThread]:
 
         await trio.to_thread.run_sync(asyncio.run, main())
 
-    problem: Exception | None = None
+    body_error: Exception | None = None
     async with trio.open_nursery() as nursery:
         thread, stop = await nursery.start(run)
         try:
             yield thread
-        except Exception as error:  # noqa: BLE001  (a nursery would hand it on in a group)
-            problem = error
+        except Exception as error:  # noqa: BLE001  (avoids an ExceptionGroup)
+            body_error = error
         finally:
             thread.loop.call_soon_threadsafe(stop.set)
-    if problem is not None:
-        raise problem
+    if body_error is not None:
+        raise body_error
 
 
 async def drop_connection(
-    lines: "Collection[BleConnection]", remote: str, disconnect: Callable[[], Awaitable[object]]
+    connections: "Collection[BleConnection]",
+    remote: str,
+    disconnect: Callable[[], Awaitable[object]],
 ) -> None:
-    """End a connection with a device, unless one of the lines that are left leads there.
+    """Disconnect the device `remote`, unless one of `connections` still uses it.
 
-    Two who call each other at once have two lines and, on Linux, one connection below them.
+    On Linux, two nodes that dial each other at the same time get two `BleConnection` objects that
+    share one physical connection.
     """
-    if any(_device(line.remote) == _device(remote) for line in lines):
+    if any(_mac_address(connection.remote) == _mac_address(remote) for connection in connections):
         return
-    with suppress(Exception):  # it may be gone already
-        async with asyncio.timeout(HANG_UP_SECONDS):
+    with suppress(Exception):  # The device may already be disconnected.
+        async with asyncio.timeout(DISCONNECT_TIMEOUT_SECONDS):
             await disconnect()
 
 
-def _device(remote: str) -> str:
-    """Return a device's address, which BlueZ has in the end of a path as well."""
+def _mac_address(remote: str) -> str:
+    """Return the MAC address in `remote`, which is a MAC address or a BlueZ object path."""
     return remote[-17:].replace("_", ":")
 
 
 class BleConnection:
-    """One connection to another device, as both threads see it."""
+    """Bluetooth LE connection to one device, shared by the asyncio and trio threads."""
 
-    def __init__(  # noqa: PLR0917  (where it lives, what it is, and what the system can do with it)
+    def __init__(  # noqa: PLR0917  (owner, peer and platform callbacks)
         self,
         thread: AsyncioThread,
-        lines: "set[BleConnection]",
+        connections: "set[BleConnection]",
         remote: str,
         chunk_bytes: int,
         write: Callable[[bytes], Awaitable[None]],
         drop_connection: Callable[[], Awaitable[None]],
     ) -> None:
-        """Begin, in asyncio's thread, and be one of `lines` until it is over.
+        """Start the connection's task. Must be called in the asyncio thread.
 
-        `write` and `drop_connection` are the system's.
+        Args:
+            thread: The asyncio thread.
+            connections: The adapter's connections. This one is in the set until it closes.
+            remote: The device's MAC address or BlueZ object path.
+            chunk_bytes: The maximum chunk size on this connection.
+            write: Platform function that sends one chunk.
+            drop_connection: Platform function that disconnects the device.
         """
         self.remote, self.chunk_bytes = remote, chunk_bytes
-        self.arrived: deque[bytes] = deque()
-        self.is_over = False
-        self.on_news: Callable[[], None] = lambda: None
-        """Called in trio's thread when something has arrived, or the connection is over."""
-        self._thread, self._lines = thread, lines
-        self._write, self._hang_up = write, drop_connection
+        self.incoming: deque[bytes] = deque()
+        self.is_closed = False
+        self.on_change: Callable[[], None] = lambda: None
+        """Called in the trio thread when a chunk has arrived or the connection has closed."""
+        self._thread, self._connections = thread, connections
+        self._write, self._disconnect = write, drop_connection
         self._outgoing: asyncio.Queue[bytes] = asyncio.Queue(QUEUE_CHUNKS_MAX)
-        self._ended = asyncio.Event()
+        self._close_requested = asyncio.Event()
         self._task = thread.loop.create_task(self._run())
-        lines.add(self)
+        connections.add(self)
 
-    # Asyncio's thread.
+    # Methods that run in the asyncio thread.
 
-    def hear(self, chunk: bytes | bytearray) -> None:
-        """Take a chunk of the other end."""
-        if len(self.arrived) >= QUEUE_CHUNKS_MAX:
-            self.end()  # it does not wait for answers
+    def receive(self, chunk: bytes | bytearray) -> None:
+        """Queue a chunk from the peer for the trio thread."""
+        if len(self.incoming) >= QUEUE_CHUNKS_MAX:
+            self.close()  # The peer ignores flow control.
             return
-        self.arrived.append(bytes(chunk))
-        self._tell()
+        self.incoming.append(bytes(chunk))
+        self._notify_trio()
 
-    def end(self) -> None:
-        """Hang up, or take note that the other end has."""
-        self._ended.set()
+    def close(self) -> None:
+        """Close the connection. Also called when the peer has disconnected."""
+        self._close_requested.set()
 
-    def _tell(self) -> None:
-        self._thread.token.run_sync_soon(self._hand_on, idempotent=True)
+    def _notify_trio(self) -> None:
+        self._thread.token.run_sync_soon(self._call_on_change, idempotent=True)
 
-    async def _pump(self) -> None:
+    async def _write_loop(self) -> None:
         try:
             while True:
                 await self._write(await self._outgoing.get())
-        except Exception:  # every system's Bluetooth has errors of its own, with one meaning
-            log.debug("bluetooth connection broke remote=%s", self.remote, exc_info=True)
-            self.end()
+        except Exception:  # Each platform raises different errors for a broken connection.
+            log.debug("bluetooth write failed remote=%s", self.remote, exc_info=True)
+            self.close()
 
     async def _run(self) -> None:
-        pump = self._thread.loop.create_task(self._pump())
+        writer = self._thread.loop.create_task(self._write_loop())
         try:
-            await self._ended.wait()
+            await self._close_requested.wait()
         finally:
-            pump.cancel()
-            self.is_over = True
-            self._lines.discard(self)
-            self._tell()
-            await drop_connection(self._lines, self.remote, self._hang_up)
+            writer.cancel()
+            self.is_closed = True
+            self._connections.discard(self)
+            self._notify_trio()
+            await drop_connection(self._connections, self.remote, self._disconnect)
 
-    def _put(self, chunk: bytes) -> None:
+    def _enqueue(self, chunk: bytes) -> None:
         try:
             self._outgoing.put_nowait(chunk)
         except asyncio.QueueFull:
-            self.end()  # it has us answer what it sends, and takes no answers
+            self.close()  # The peer triggers ACKs faster than it accepts them.
 
-    # Trio's thread.
+    # Methods that run in the trio thread.
 
-    def _hand_on(self) -> None:
-        self.on_news()
+    def _call_on_change(self) -> None:
+        self.on_change()
 
     def send(self, chunk: bytes) -> None:
-        """Send a chunk behind those before."""
-        with suppress(RuntimeError):  # the thread has ended, and all connections with it
-            self._thread.loop.call_soon_threadsafe(self._put, chunk)
+        """Queue `chunk` for sending by the asyncio thread."""
+        # The asyncio thread has stopped, which closed all connections.
+        with suppress(RuntimeError):
+            self._thread.loop.call_soon_threadsafe(self._enqueue, chunk)
 
-    def end_within(self, seconds: float) -> None:
-        """Hang up after so long, if the other end has not until then."""
+    def close_after(self, seconds: float) -> None:
+        """Close the connection after `seconds`, unless the peer closes it first."""
         loop = self._thread.loop
         with suppress(RuntimeError):
-            loop.call_soon_threadsafe(loop.call_later, seconds, self.end)
+            loop.call_soon_threadsafe(loop.call_later, seconds, self.close)
 
 
 class ChunkStream(trio.abc.AsyncResource):
-    """A stream of bytes over one line."""
+    """Byte stream for trio tasks over one Bluetooth LE connection."""
 
-    road = PathInfo("bluetooth")
-    """What it is like is not known: nothing is answered at once."""
-    unheard = 0.0
-    """The radio itself finds out when the other end is gone."""
+    path = PathInfo("bluetooth")
+    """Round-trip time and loss are unknown, because chunks are not acknowledged immediately."""
+    idle_seconds = 0.0
+    """Always 0, because the Bluetooth link layer detects a lost peer itself."""
 
-    def __init__(self, line: BleConnection) -> None:
-        """Take over the line."""
-        self.remote = line.remote
-        self._line = line
-        self._chunks = ChunkProtocol(line.chunk_bytes)
-        self._problem = ""
+    def __init__(self, connection: BleConnection) -> None:
+        """Take ownership of `connection`."""
+        self.remote = connection.remote
+        self._connection = connection
+        self._chunks = ChunkProtocol(connection.chunk_bytes)
+        self._protocol_error = ""
         self._is_closed = False
         self._changed = trio.Event()
-        line.on_news = self._take_in
-        self._take_in()
+        connection.on_change = self._process_incoming
+        self._process_incoming()
 
-    async def silence(self) -> None:
-        """Wait for ever, for the same reason."""
+    async def wait_unresponsive(self) -> None:
+        """Wait forever, because the Bluetooth link layer detects a lost peer itself."""
         await trio.sleep_forever()
 
     def send_probe(self) -> None:
-        """Leave that to the radio."""
+        """Do nothing, because the Bluetooth link layer checks that the peer is reachable."""
 
     async def receive_some(self) -> bytes:
-        """Wait for bytes and return what arrived; nothing when the other end has hung up."""
+        """Wait for data and return it, or return empty bytes once the peer has disconnected."""
         await trio.lowlevel.checkpoint_if_cancelled()
         while not self._is_closed:
             if data := self._chunks.read():
                 self._transmit()
                 return data
-            if self._problem:
-                raise trio.BrokenResourceError(self._problem)
-            if self._is_over:
+            if self._protocol_error:
+                raise trio.BrokenResourceError(self._protocol_error)
+            if self._has_ended:
                 return b""
             await self._changed.wait()
         raise trio.ClosedResourceError
 
     async def send_all(self, data: bytes) -> None:
-        """Take all, and wait while much of it is still to be sent."""
+        """Queue `data` for sending, then wait while the send buffer is full."""
         await trio.lowlevel.checkpoint_if_cancelled()
-        if not (self._is_closed or self._is_over):
+        if not (self._is_closed or self._has_ended):
             self._chunks.write(data)
             self._transmit()
-        while self._chunks.is_full and not (self._is_closed or self._is_over):
+        while self._chunks.is_full and not (self._is_closed or self._has_ended):
             await self._changed.wait()
         if self._is_closed:
             raise trio.ClosedResourceError
-        if self._is_over:
-            raise trio.BrokenResourceError(self._problem or "the other end has hung up")
+        if self._has_ended:
+            raise trio.BrokenResourceError(self._protocol_error or "peer disconnected")
 
     def send_nowait(self, data: bytes) -> bool:
-        """Take all if none of it would have to wait long; say whether it did."""
-        if self._chunks.is_full or self._is_closed or self._is_over:
+        """Queue `data` and return True, or return False if the stream is full or closed."""
+        if self._chunks.is_full or self._is_closed or self._has_ended:
             return False
         self._chunks.write(data)
         self._transmit()
         return True
 
     async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Close at once; what was written still goes out, for 2 s at most."""
+        """Close without waiting. Buffered data is still sent in the background for up to 2 s."""
         if not self._is_closed:
             self._is_closed = True
             self._chunks.finish()
-            self._line.end_within(0 if self._is_over else LINGER_SECONDS)
-            self._take_in()
+            self._connection.close_after(0 if self._has_ended else LINGER_SECONDS)
+            self._process_incoming()
         await trio.lowlevel.checkpoint()
 
     @property
-    def _is_over(self) -> bool:
-        return self._line.is_over or self._chunks.has_ended
+    def _has_ended(self) -> bool:
+        return self._connection.is_closed or self._chunks.has_ended
 
-    def _take_in(self) -> None:
-        """Look at what has happened, and answer what is to be answered."""
+    def _process_incoming(self) -> None:
+        """Process received chunks, send the chunks that are due, and wake waiting tasks."""
         try:
-            while self._line.arrived and not self._problem:
-                self._chunks.receive(self._line.arrived.popleft())
+            while self._connection.incoming and not self._protocol_error:
+                self._chunks.receive(self._connection.incoming.popleft())
         except ValueError as error:
-            self._problem = str(error)
-            self._line.end_within(0)
+            self._protocol_error = str(error)
+            self._connection.close_after(0)
         if self._is_closed:
             self._chunks.read()
             if self._chunks.has_ended:
-                self._line.end_within(0)
+                self._connection.close_after(0)
         self._transmit()
         self._changed.set()
         self._changed = trio.Event()
 
     def _transmit(self) -> None:
-        for chunk in self._chunks.outgoing():
-            self._line.send(chunk)
+        for chunk in self._chunks.chunks_to_send():
+            self._connection.send(chunk)

@@ -1,7 +1,8 @@
-"""How others can call a Linux computer by Bluetooth: a service of ours at BlueZ, over D-Bus (PROTOCOL 14.4).
+"""GATT server for Linux, registered with BlueZ over D-Bus (PROTOCOL 14.4).
 
-BlueZ asks which objects there are, then calls their methods. A value is notified by saying that the
-property `Value` has changed, and reaches every device that listens to that characteristic.
+BlueZ lists this application's D-Bus objects and then calls their methods. A notification is sent by
+signaling a change of the `Value` property. It reaches every device that has subscribed to the
+characteristic.
 """
 
 import asyncio
@@ -10,27 +11,30 @@ from typing import TYPE_CHECKING, Any
 from dbus_fast import BusType, Message, MessageType, Variant
 from dbus_fast.aio import MessageBus
 
-from transport.ble.gatt import ABOUT_UUID, LINK_UUIDS, PLACE_UUID, SERVE_AGAIN_SECONDS
+from transport.ble.gatt import LINK_UUIDS, REGISTER_INTERVAL_SECONDS, SLOT_UUID, TABLE_INFO_UUID
 
 if TYPE_CHECKING:
     from transport.ble.gatt import ConnectedCentrals
 
 _BLUEZ = "org.bluez"
 _SERVICE, _CHARACTERISTIC = "org.bluez.GattService1", "org.bluez.GattCharacteristic1"
-_GATT_MANAGER, _NEAR_MANAGER = "org.bluez.GattManager1", "org.bluez.LEAdvertisingManager1"
-_NEAR = "org.bluez.LEAdvertisement1"
+_GATT_MANAGER, _ADVERTISING_MANAGER = "org.bluez.GattManager1", "org.bluez.LEAdvertisingManager1"
+_LE_ADVERTISEMENT = "org.bluez.LEAdvertisement1"
 _OBJECTS, _PROPERTIES = "org.freedesktop.DBus.ObjectManager", "org.freedesktop.DBus.Properties"
 _ROOT = "/bitcraps"
 _APPLICATION, _ADVERTISEMENT = f"{_ROOT}/table", f"{_ROOT}/near"
 _SERVICE_PATH = f"{_APPLICATION}/service"
-_ABOUT_PATH, _PLACE_PATH = f"{_SERVICE_PATH}/about", f"{_SERVICE_PATH}/place"
-_LINK_PATHS = tuple(f"{_SERVICE_PATH}/link{place}" for place in range(len(LINK_UUIDS)))
+_TABLE_INFO_PATH, _SLOT_PATH = f"{_SERVICE_PATH}/about", f"{_SERVICE_PATH}/place"
+_LINK_PATHS = tuple(f"{_SERVICE_PATH}/link{slot}" for slot in range(len(LINK_UUIDS)))
 
 Properties = dict[str, Variant]
 
 
-def _objects(name: str) -> dict[str, dict[str, Properties]]:
-    """Return what is below each path, by interface: a service of that name, and who is near."""
+def _dbus_objects(service_uuid: str) -> dict[str, dict[str, Properties]]:
+    """Return the D-Bus objects of the GATT service and its advertisement.
+
+    The result maps each object path to its interfaces, and each interface to its properties.
+    """
 
     def characteristic(uuid: str, *flags: str) -> dict[str, Properties]:
         return {
@@ -46,14 +50,16 @@ def _objects(name: str) -> dict[str, dict[str, Properties]]:
         for path, uuid in zip(_LINK_PATHS, LINK_UUIDS, strict=True)
     }
     return {
-        _SERVICE_PATH: {_SERVICE: {"UUID": Variant("s", name), "Primary": Variant("b", True)}},
-        _ABOUT_PATH: characteristic(ABOUT_UUID, "read"),
-        _PLACE_PATH: characteristic(PLACE_UUID, "read"),
+        _SERVICE_PATH: {
+            _SERVICE: {"UUID": Variant("s", service_uuid), "Primary": Variant("b", True)}
+        },
+        _TABLE_INFO_PATH: characteristic(TABLE_INFO_UUID, "read"),
+        _SLOT_PATH: characteristic(SLOT_UUID, "read"),
         **links,
         _ADVERTISEMENT: {
-            _NEAR: {
+            _LE_ADVERTISEMENT: {
                 "Type": Variant("s", "peripheral"),
-                "ServiceUUIDs": Variant("as", [name]),
+                "ServiceUUIDs": Variant("as", [service_uuid]),
                 "Discoverable": Variant("b", True),
             }
         },
@@ -61,58 +67,58 @@ def _objects(name: str) -> dict[str, dict[str, Properties]]:
 
 
 class BluezServer:
-    """The service of one node at this computer's adapter."""
+    """`GattServer` that publishes one node's service through BlueZ."""
 
     def __init__(self) -> None:
-        """Connect with the first `serve`."""
+        """Create the server. It connects to D-Bus when `serve` is called."""
         self._bus: MessageBus | None = None
 
-    async def serve(self, name: str, callers: "ConnectedCentrals") -> None:
-        """Be seen under a name and hand on what callers do, until cancelled.
+    async def serve(self, service_uuid: str, centrals: "ConnectedCentrals") -> None:
+        """Advertise the service and pass GATT requests to `centrals` until cancelled.
 
         Raises:
-            ConnectionError: There is no BlueZ, or it refuses.
+            ConnectionError: BlueZ is not running, has no suitable adapter or rejects the service.
         """
         bus = self._bus = await MessageBus(bus_type=BusType.SYSTEM).connect()
-        objects = _objects(name)
-        bus.add_message_handler(lambda message: _answer(message, objects, callers))
+        objects = _dbus_objects(service_uuid)
+        bus.add_message_handler(lambda message: _handle_method_call(message, objects, centrals))
         try:
-            while True:  # BlueZ forgets a service when it is started again
-                adapter = await self._adapter()
+            while True:  # Register periodically, because BlueZ loses the service when it restarts.
+                adapter = await self._find_adapter()
                 for interface, method, path in (
                     (_GATT_MANAGER, "RegisterApplication", _APPLICATION),
-                    (_NEAR_MANAGER, "RegisterAdvertisement", _ADVERTISEMENT),
+                    (_ADVERTISING_MANAGER, "RegisterAdvertisement", _ADVERTISEMENT),
                 ):
-                    await self._ask(adapter, interface, method, "oa{sv}", path, {})
-                await asyncio.sleep(SERVE_AGAIN_SECONDS)
+                    await self._call_bluez(adapter, interface, method, "oa{sv}", path, {})
+                await asyncio.sleep(REGISTER_INTERVAL_SECONDS)
         finally:
             bus.disconnect()
 
-    async def say(self, place: int, chunk: bytes) -> None:
-        """Notify whoever listens at a place."""
-        assert self._bus is not None, "it serves"
+    async def notify(self, slot: int, chunk: bytes) -> None:
+        """Send `chunk` as a notification on the link characteristic of `slot`."""
+        assert self._bus is not None, "serve has not been called"
         changed = [_CHARACTERISTIC, {"Value": Variant("ay", chunk)}, []]
-        path = _LINK_PATHS[place]
+        path = _LINK_PATHS[slot]
         await self._bus.send(
             Message.new_signal(path, _PROPERTIES, "PropertiesChanged", "sa{sv}as", changed)
         )
 
     async def drop_connection(self, device: str) -> None:
-        """End the connection with a device, which BlueZ names by a path."""
-        await self._ask(device, "org.bluez.Device1", "Disconnect")
+        """Disconnect the Bluetooth device that has the BlueZ object path `device`."""
+        await self._call_bluez(device, "org.bluez.Device1", "Disconnect")
 
-    async def _adapter(self) -> str:
-        """Return the path of the first adapter that can be called."""
-        (objects,) = await self._ask("/", _OBJECTS, "GetManagedObjects")
+    async def _find_adapter(self) -> str:
+        """Return the object path of the first adapter that supports the peripheral role."""
+        (objects,) = await self._call_bluez("/", _OBJECTS, "GetManagedObjects")
         for path, interfaces in sorted(objects.items()):
-            if _GATT_MANAGER in interfaces and _NEAR_MANAGER in interfaces:
+            if _GATT_MANAGER in interfaces and _ADVERTISING_MANAGER in interfaces:
                 return str(path)
-        raise ConnectionError("no adapter here can be called")
+        raise ConnectionError("no Bluetooth adapter supports the peripheral role")
 
-    async def _ask(
+    async def _call_bluez(
         self, path: str, interface: str, method: str, signature: str = "", *body: object
     ) -> list[Any]:
-        assert self._bus is not None, "it serves"
+        assert self._bus is not None, "serve has not been called"
         reply = await self._bus.call(
             Message(_BLUEZ, path, interface, method, signature=signature, body=[*body])
         )
@@ -123,32 +129,36 @@ class BluezServer:
         return reply.body
 
 
-def _answer(
-    message: Message, objects: dict[str, dict[str, Properties]], callers: "ConnectedCentrals"
+def _handle_method_call(
+    message: Message, objects: dict[str, dict[str, Properties]], centrals: "ConnectedCentrals"
 ) -> Message | None:
-    """Answer what BlueZ asks of our objects, or leave a message to the library."""
+    """Reply to a BlueZ method call on a GATT object, or return None to let dbus-fast handle it."""
     path = message.path or ""
     if message.message_type is not MessageType.METHOD_CALL or not path.startswith(_ROOT):
         return None
     match message.member:
         case "GetManagedObjects":
-            below = {at: what for at, what in objects.items() if at.startswith(f"{path}/")}
-            return Message.new_method_return(message, "a{oa{sa{sv}}}", [below])
+            children = {
+                child_path: interfaces
+                for child_path, interfaces in objects.items()
+                if child_path.startswith(f"{path}/")
+            }
+            return Message.new_method_return(message, "a{oa{sa{sv}}}", [children])
         case "GetAll":
             properties = objects.get(path, {}).get(message.body[0], {})
             return Message.new_method_return(message, "a{sv}", [properties])
-        case "ReadValue" if path == _ABOUT_PATH:
+        case "ReadValue" if path == _TABLE_INFO_PATH:
             offset = message.body[0].get("offset", Variant("q", 0)).value
-            return Message.new_method_return(message, "ay", [callers.about()[offset:]])
+            return Message.new_method_return(message, "ay", [centrals.table_info()[offset:]])
         case "ReadValue":
             options = message.body[0]
-            place = callers.place_for(options["device"].value, options["mtu"].value)
-            return Message.new_method_return(message, "ay", [place])
+            slot = centrals.assign_slot(options["device"].value, options["mtu"].value)
+            return Message.new_method_return(message, "ay", [slot])
         case "WriteValue":
             value, options = message.body
-            callers.hear(options["device"].value, _LINK_PATHS.index(path), value)
+            centrals.receive(options["device"].value, _LINK_PATHS.index(path), value)
         case "StopNotify":
-            callers.left(_LINK_PATHS.index(path))
+            centrals.release_slot(_LINK_PATHS.index(path))
         case "StartNotify" | "Release":
             pass
         case _:

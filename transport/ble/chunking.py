@@ -1,95 +1,106 @@
-"""A stream of bytes over a Bluetooth connection, which carries small chunks in order (PROTOCOL 14.4).
+"""Split a byte stream into flow-controlled chunks for Bluetooth LE (PROTOCOL 14.4).
 
-Without I/O. The radio repeats what gets lost, but a stack that has too much to hold drops chunks without
-a word. So no more are under way than a reader has room for, and a gap ends the stream.
+This module does no I/O. The Bluetooth link layer delivers packets in order and retransmits lost
+ones, but an overloaded Bluetooth stack drops chunks silently. A sliding window therefore limits the
+number of unread chunks, and a gap in the sequence numbers ends the stream.
 """
 
 CHUNK_BYTES_MAX = 512
-"""No value of an attribute is longer, whatever a connection would carry (Bluetooth Core, 3 F 3.2.9)."""
-HEAD_BYTES = 2
+"""Maximum length of an attribute value at any MTU (Bluetooth Core, Vol 3, Part F, 3.2.9)."""
+HEADER_BYTES = 2
 WINDOW_CHUNKS = 8
-"""What may be under way. Half of it, once read, is worth an answer."""
+"""Maximum number of unacknowledged data chunks. Reading half as many triggers an ACK."""
 BACKLOG_BYTES = 4 << 10
-"""With more than this to send a writer waits: a quarter of a second at what a radio carries."""
-_COUNTS = 256
+"""A writer blocks above this many unsent bytes, about 0.25 s of Bluetooth LE throughput."""
+_SEQUENCE_MODULUS = 256
 
 
 class ChunkProtocol:
-    """One end of a stream."""
+    """One end of a chunked byte stream with sliding-window flow control, without I/O."""
 
     __slots__ = (
-        "_confirmed", "_is_finished", "_ready", "_received", "_room", "_sent", "_taken", "_told",
-        "_unsent", "has_ended",
+        "_acked",
+        "_consumed",
+        "_consumed_reported",
+        "_is_finished",
+        "_payload_bytes",
+        "_ready",
+        "_received",
+        "_sent",
+        "_unsent",
+        "has_ended",
     )  # fmt: skip
 
     def __init__(self, chunk_bytes: int) -> None:
-        """Send chunks of up to `chunk_bytes`, or 512 if that is less."""
-        self._room = min(chunk_bytes, CHUNK_BYTES_MAX) - HEAD_BYTES
-        assert self._room > 0, f"chunks of {chunk_bytes} bytes"
+        """Create an endpoint that sends chunks of up to `chunk_bytes` bytes, capped at 512."""
+        self._payload_bytes = min(chunk_bytes, CHUNK_BYTES_MAX) - HEADER_BYTES
+        assert self._payload_bytes > 0, f"chunk size of {chunk_bytes} bytes leaves no room for data"
         self.has_ended = False
-        """Whether the other end has said all, and closes."""
+        """True once the peer's end-of-stream marker has been received."""
         self._unsent = bytearray()
         self._is_finished = False
-        self._sent = self._confirmed = 0  # chunks with data, as all that follow
+        self._sent = self._acked = 0  # All counters count only chunks that carry data.
         self._ready: list[bytes] = []
-        self._received = self._taken = self._told = 0
+        self._received = self._consumed = self._consumed_reported = 0
 
     @property
     def is_full(self) -> bool:
-        """Whether whoever writes has to wait."""
+        """True if the send buffer is full and the writer must wait."""
         return len(self._unsent) > BACKLOG_BYTES
 
     def write(self, data: bytes) -> None:
-        """Let bytes go out behind those before."""
+        """Append `data` to the send buffer."""
         self._unsent += data
 
     def finish(self) -> None:
-        """Say that nothing follows, behind all that was written."""
+        """Queue an end-of-stream marker after all buffered data."""
         self._is_finished = True
 
     def read(self) -> bytes:
-        """Return all that has arrived, nothing if nothing has."""
+        """Remove and return all received data, or empty bytes if there is none."""
         data = b"".join(self._ready)
         self._ready.clear()
-        self._taken = self._received
+        self._consumed = self._received
         return data
 
-    def outgoing(self) -> list[bytes]:
-        """Return the chunks that are to be sent now."""
-        made = []
-        while self._unsent and self._sent - self._confirmed < WINDOW_CHUNKS:
-            made.append(self._pack(self._unsent[: self._room]))
-            del self._unsent[: self._room]
+    def chunks_to_send(self) -> list[bytes]:
+        """Return the chunks to send now: data within the window, an ACK and the end marker."""
+        chunks = []
+        while self._unsent and self._sent - self._acked < WINDOW_CHUNKS:
+            chunks.append(self._pack(self._unsent[: self._payload_bytes]))
+            del self._unsent[: self._payload_bytes]
             self._sent += 1
-        if self._taken - self._told >= WINDOW_CHUNKS // 2:
-            made.append(self._pack(b""))
+        if self._consumed - self._consumed_reported >= WINDOW_CHUNKS // 2:
+            chunks.append(self._pack(b""))
         if self._is_finished and not self._unsent:
             self._is_finished = False
-            made.append(bytes((self._sent % _COUNTS,)))
-        return made
+            chunks.append(bytes((self._sent % _SEQUENCE_MODULUS,)))
+        return chunks
 
     def _pack(self, data: bytes | bytearray) -> bytes:
-        self._told = self._taken
-        return bytes((self._sent % _COUNTS, self._taken % _COUNTS)) + data
+        self._consumed_reported = self._consumed
+        return bytes((self._sent % _SEQUENCE_MODULUS, self._consumed % _SEQUENCE_MODULUS)) + data
 
     def receive(self, chunk: bytes) -> None:
-        """Take what has arrived.
+        """Process a chunk from the peer.
 
         Raises:
-            ValueError: It cannot be what follows; the stream is of no use any more.
+            ValueError: The chunk violates the protocol. The stream cannot be used afterward.
         """
-        if not chunk or chunk[0] != self._received % _COUNTS:
-            raise ValueError("a chunk got lost on the way, or is none")
-        if len(chunk) < HEAD_BYTES:
+        if not chunk or chunk[0] != self._received % _SEQUENCE_MODULUS:
+            raise ValueError("chunk is empty or out of sequence")
+        if len(chunk) < HEADER_BYTES:
             self.has_ended = True
             return
-        confirmed = (chunk[1] - self._confirmed) % _COUNTS
-        if confirmed > self._sent - self._confirmed:
-            raise ValueError("the other end has read more than was sent")
-        self._confirmed += confirmed
-        if len(chunk) == HEAD_BYTES:
+        newly_acked = (chunk[1] - self._acked) % _SEQUENCE_MODULUS
+        if newly_acked > self._sent - self._acked:
+            raise ValueError("peer acknowledged more chunks than were sent")
+        self._acked += newly_acked
+        if len(chunk) == HEADER_BYTES:
             return
-        if self._received - self._told >= WINDOW_CHUNKS:
-            raise ValueError(f"more than {WINDOW_CHUNKS} chunks came without waiting for an answer")
+        if self._received - self._consumed_reported >= WINDOW_CHUNKS:
+            raise ValueError(
+                f"peer sent more than {WINDOW_CHUNKS} chunks without waiting for an ACK"
+            )
         self._received += 1
-        self._ready.append(chunk[HEAD_BYTES:])
+        self._ready.append(chunk[HEADER_BYTES:])

@@ -7,81 +7,102 @@ from typing import Protocol
 from transport.ble.asyncio_bridge import AsyncioThread, BleConnection
 from transport.ble.chunking import CHUNK_BYTES_MAX
 
-PLACES = 6
-"""Who may be connected here at once; most adapters carry seven, in either role."""
-ABOUT_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0000"
-"""Read by who looks round: what a node tells everybody near by."""
-PLACE_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0100"
-"""Read by a caller: which of the following is its own, as one byte; no byte if all are taken."""
-LINK_UUIDS = tuple(f"b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e02{place:02x}" for place in range(PLACES))
-ATT_HEAD_BYTES = 3
-"""What a write or a notification takes of the connection's unit beside its value."""
-SERVE_AGAIN_SECONDS = 30
+CONNECTIONS_MAX = 6
+"""Maximum number of simultaneous connections. Most adapters support seven in either role."""
+TABLE_INFO_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0000"
+"""Characteristic with the node's public table information, read by scanning devices."""
+SLOT_UUID = "b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e0100"
+"""Characteristic that assigns a central its slot, an index into `LINK_UUIDS`.
+
+The value is one byte, or empty if all slots are taken.
+"""
+LINK_UUIDS = tuple(
+    f"b9ac6e05-8d1c-4f0e-9a51-2d6f7c3e02{slot:02x}" for slot in range(CONNECTIONS_MAX)
+)
+ATT_HEADER_BYTES = 3
+"""ATT header size: a write or notification carries this many bytes less than the MTU."""
+REGISTER_INTERVAL_SECONDS = 30
 
 
-class Server(Protocol):
-    """What a system has to offer for others to call this computer."""
+class GattServer(Protocol):
+    """Platform-specific GATT server that lets Bluetooth centrals connect to this computer."""
 
-    async def serve(self, name: str, callers: "ConnectedCentrals") -> None:
-        """Be seen under a name and hand on what callers do, until cancelled."""
+    async def serve(self, service_uuid: str, centrals: "ConnectedCentrals") -> None:
+        """Advertise the service and pass GATT requests to `centrals` until cancelled."""
         ...
 
-    async def say(self, place: int, chunk: bytes) -> None:
-        """Notify whoever listens at a place."""
+    async def notify(self, slot: int, chunk: bytes) -> None:
+        """Send `chunk` as a notification on the link characteristic of `slot`."""
         ...
 
     async def drop_connection(self, device: str) -> None:
-        """End the connection with a device."""
+        """Disconnect the Bluetooth device `device`."""
         ...
 
 
 class ConnectedCentrals:
-    """Who is connected to this computer, each at a place of its own. All in asyncio's thread."""
+    """Assigns each connected Bluetooth central a slot with its own link characteristic.
+
+    All methods run in the asyncio thread.
+    """
 
     def __init__(
         self,
         thread: AsyncioThread,
-        lines: set[BleConnection],
-        server: Server,
-        admit: Callable[[BleConnection], None],
-        about: Callable[[], bytes],
+        connections: set[BleConnection],
+        server: GattServer,
+        on_accept: Callable[[BleConnection], None],
+        table_info: Callable[[], bytes],
     ) -> None:
-        """Hand each new line to `admit`, which is called in trio's thread.
+        """Create an empty slot table.
 
-        `lines` are all that the adapter has, in both roles.
+        Args:
+            thread: The asyncio thread.
+            connections: All connections of the adapter, as central and as peripheral.
+            server: The GATT server that sends notifications and disconnects devices.
+            on_accept: Called in the trio thread with each new connection.
+            table_info: Returns the value of the `TABLE_INFO_UUID` characteristic.
         """
-        self.about = about
-        """Returns what is read of `ABOUT_UUID`."""
-        self._thread, self._lines = thread, lines
-        self._server, self._admit = server, admit
-        self._places: dict[int, BleConnection] = {}
+        self.table_info = table_info
+        """Returns the value of the `TABLE_INFO_UUID` characteristic."""
+        self._thread, self._connections = thread, connections
+        self._server, self._on_accept = server, on_accept
+        self._slots: dict[int, BleConnection] = {}
 
-    def place_for(self, device: str, unit_bytes: int) -> bytes:
-        """Return what a device reads of `PLACE_UUID`; its connection carries `unit_bytes` at once."""
-        for place, line in list(self._places.items()):
-            if line.is_over or line.remote == device:  # it has connected again
-                self.left(place)
-        free = [place for place in range(PLACES) if place not in self._places]
-        if not free or len(self._lines) >= PLACES:
+    def assign_slot(self, device: str, mtu: int) -> bytes:
+        """Assign a slot to `device` and create its connection, whose ATT MTU is `mtu`.
+
+        Returns:
+            The value of the `SLOT_UUID` characteristic: one byte, or empty if no slot is free.
+        """
+        for slot, connection in list(self._slots.items()):
+            # The connection is closed, or the device has reconnected.
+            if connection.is_closed or connection.remote == device:
+                self.release_slot(slot)
+        free = [slot for slot in range(CONNECTIONS_MAX) if slot not in self._slots]
+        if not free or len(self._connections) >= CONNECTIONS_MAX:
             return b""
-        line = self._places[free[0]] = BleConnection(
+        connection = self._slots[free[0]] = BleConnection(
             self._thread,
-            self._lines,
+            self._connections,
             device,
-            min(unit_bytes - ATT_HEAD_BYTES, CHUNK_BYTES_MAX),
-            partial(self._server.say, free[0]),
+            min(mtu - ATT_HEADER_BYTES, CHUNK_BYTES_MAX),
+            partial(self._server.notify, free[0]),
             partial(self._server.drop_connection, device),
         )
-        self._thread.token.run_sync_soon(self._admit, line)
+        self._thread.token.run_sync_soon(self._on_accept, connection)
         return bytes(free[:1])
 
-    def hear(self, device: str, place: int, chunk: bytes) -> None:
-        """Take what a device has written at a place, if that is its own."""
-        line = self._places.get(place)
-        if line is not None and line.remote == device:
-            line.hear(chunk)
+    def receive(self, device: str, slot: int, chunk: bytes) -> None:
+        """Deliver a chunk that `device` wrote to `slot`.
 
-    def left(self, place: int) -> None:
-        """Take note that nobody listens at a place any more."""
-        if (line := self._places.pop(place, None)) is not None:
-            line.end()
+        Drop it if the slot is not that device's.
+        """
+        connection = self._slots.get(slot)
+        if connection is not None and connection.remote == device:
+            connection.receive(chunk)
+
+    def release_slot(self, slot: int) -> None:
+        """Free `slot` and close its connection, for example when the central unsubscribes."""
+        if (connection := self._slots.pop(slot, None)) is not None:
+            connection.close()

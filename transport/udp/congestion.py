@@ -1,111 +1,145 @@
-"""How fast datagrams may follow each other: round trips, a window, and a pace (PROTOCOL 14.1).
+"""RTT estimation, congestion control and pacing for UDP streams (PROTOCOL 14.1).
 
-A road that gets slower under what is sent has a queue, and who fills it gives way. Loss alone is no
-such sign, for a weak radio loses whatever is sent: it costs less than loss behind a queue, and never
-takes more than what any connection may begin with.
+The main congestion signal is a rising round-trip time (RTT), which indicates a queue on the path.
+Packet loss alone is a weak signal, because a poor wireless link loses packets at any sending rate.
+Loss without queueing therefore shrinks the congestion window less, and never below the initial
+window.
 """
 
 DATAGRAM_BYTES_MAX = 1232
-"""What IPv6 carries everywhere: 1,280 bytes less its own head and that of UDP (RFC 8200, section 5)."""
+"""Maximum UDP payload: the 1,280-byte minimum IPv6 MTU less headers (RFC 8200, section 5)."""
 WINDOW_BYTES_MIN = 2 * DATAGRAM_BYTES_MAX
-WINDOW_BYTES_START = 10 * DATAGRAM_BYTES_MAX
-"""What may go into a network that nothing is known of (RFC 6928)."""
+WINDOW_BYTES_INITIAL = 10 * DATAGRAM_BYTES_MAX
+"""Initial congestion window (RFC 6928)."""
 WINDOW_BYTES_MAX = 2 << 20
-ROUND_TRIP_START = 0.2
-QUEUE_SECONDS = 0.005
-"""If every round trip of some is half longer than the least, and this much, there is a queue."""
-LATELY = 8
-"""So many are looked at, for a radio delays one or another without any queue."""
-LEAST_LASTS_SECONDS = 10
-"""After so long without one as short, the road itself has become longer."""
+INITIAL_RTT_SECONDS = 0.2
+QUEUE_MARGIN_SECONDS = 0.005
+"""The path is queueing if all recent RTT samples exceed 1.5 x the minimum RTT plus this margin."""
+QUEUE_SAMPLES = 8
+"""RTT samples per queueing check. A radio link delays single packets even without a queue."""
+MIN_RTT_LIFETIME_SECONDS = 10
+"""Age at which the minimum RTT expires, because the path itself may have become longer."""
 BURST_SECONDS = 0.01
-"""What may go out at once: what was due while this process did something else."""
+"""The pacer allows a burst of this much sending time, to catch up after a scheduling delay."""
 TICK_SECONDS = 0.001
-"""No timer is finer."""
-WAIT_SECONDS_MIN = 0.03
-WAIT_SECONDS_MAX = 1.0
+"""Timer granularity."""
+RTO_SECONDS_MIN = 0.03
+RTO_SECONDS_MAX = 1.0
 
 
 class CongestionController:
-    """What is known of one road. Times are seconds of any clock that never goes back."""
+    """RTT estimator, congestion window and pacer for one network path.
+
+    All times are seconds on a monotonic clock.
+    """
 
     __slots__ = (
-        "_credit", "_credit_at", "_cut_at", "_grows", "_lately", "_least", "_least_at", "_varies",
-        "flight", "is_queueing", "round_trip", "window",
+        "_credit",
+        "_credit_at",
+        "_in_slow_start",
+        "_min_rtt",
+        "_min_rtt_at",
+        "_recent_rtts",
+        "_reduced_at",
+        "_rtt_variation",
+        "bytes_in_flight",
+        "is_queueing",
+        "smoothed_rtt",
+        "window",
     )  # fmt: skip
 
     def __init__(self, now: float) -> None:
-        """Know nothing."""
-        self.round_trip = 0.0
-        """Smoothed; 0 before the first was measured."""
-        self.window = float(WINDOW_BYTES_START)
-        self.flight = 0
-        """Bytes of datagrams of which nobody knows yet whether they arrived."""
-        self._varies = 0.0
+        """Start in slow start, with the initial window and no RTT sample."""
+        self.smoothed_rtt = 0.0
+        """Smoothed RTT in seconds, or 0 before the first sample."""
+        self.window = float(WINDOW_BYTES_INITIAL)
+        self.bytes_in_flight = 0
+        """Total size of the sent datagrams that are neither acknowledged nor declared lost."""
+        self._rtt_variation = 0.0
         self.is_queueing = False
-        """Whether all that is sent waits somewhere on the way."""
-        self._least, self._least_at = 0.0, now
-        self._lately: list[float] = []
-        self._grows = True
-        self._cut_at = now
-        self._credit, self._credit_at = float(WINDOW_BYTES_START), now
+        """True if the recent RTT samples indicate a standing queue on the path."""
+        self._min_rtt, self._min_rtt_at = 0.0, now
+        self._recent_rtts: list[float] = []
+        self._in_slow_start = True
+        self._reduced_at = now
+        self._credit, self._credit_at = float(WINDOW_BYTES_INITIAL), now
 
     @property
-    def wait(self) -> float:
-        """Seconds after which an answer is overdue."""
-        if not self.round_trip:
-            return ROUND_TRIP_START
-        return min(max(self.round_trip + 4 * self._varies, WAIT_SECONDS_MIN), WAIT_SECONDS_MAX)
+    def rto(self) -> float:
+        """Retransmission timeout in seconds, computed from the smoothed RTT and its variation."""
+        if not self.smoothed_rtt:
+            return INITIAL_RTT_SECONDS
+        return min(
+            max(self.smoothed_rtt + 4 * self._rtt_variation, RTO_SECONDS_MIN), RTO_SECONDS_MAX
+        )
 
-    def measured(self, seconds: float, now: float) -> None:
-        """Take one round trip, without the time for which the other end held its answer."""
-        if not self.round_trip:
-            self.round_trip, self._varies = seconds, seconds / 2
+    def on_rtt_sample(self, rtt: float, now: float) -> None:
+        """Update the RTT estimates with one sample, which must exclude the peer's ACK delay."""
+        if not self.smoothed_rtt:
+            self.smoothed_rtt, self._rtt_variation = rtt, rtt / 2
         else:
-            self._varies += (abs(self.round_trip - seconds) - self._varies) / 4
-            self.round_trip += (seconds - self.round_trip) / 8
-        if not self._least or seconds <= self._least or now > self._least_at + LEAST_LASTS_SECONDS:
-            self._least, self._least_at = seconds, now
-        self._lately.append(seconds)
-        if len(self._lately) == LATELY:
-            self.is_queueing = min(self._lately) > 1.5 * self._least + QUEUE_SECONDS
-            self._lately.clear()
+            self._rtt_variation += (abs(self.smoothed_rtt - rtt) - self._rtt_variation) / 4
+            self.smoothed_rtt += (rtt - self.smoothed_rtt) / 8
+        if (
+            not self._min_rtt
+            or rtt <= self._min_rtt
+            or now > self._min_rtt_at + MIN_RTT_LIFETIME_SECONDS
+        ):
+            self._min_rtt, self._min_rtt_at = rtt, now
+        self._recent_rtts.append(rtt)
+        if len(self._recent_rtts) == QUEUE_SAMPLES:
+            self.is_queueing = min(self._recent_rtts) > 1.5 * self._min_rtt + QUEUE_MARGIN_SECONDS
+            self._recent_rtts.clear()
 
-    def arrived(self, size: int) -> None:
-        """Take note of bytes that arrived: a window that was of use grows, before a queue it shrinks."""
-        was_full = 2 * self.flight >= self.window
-        self.flight -= size
+    def on_acked(self, size: int) -> None:
+        """Record `size` acknowledged bytes and adjust the congestion window.
+
+        The window shrinks while the path is queueing. Otherwise it grows, if at least half of it
+        was in use.
+        """
+        was_in_use = 2 * self.bytes_in_flight >= self.window
+        self.bytes_in_flight -= size
         if self.is_queueing:
-            self._grows = False
-            self.window = max(self.window - size / 8, min(self.window, WINDOW_BYTES_START))
-        elif was_full:
-            more = size if self._grows else size * DATAGRAM_BYTES_MAX / self.window
-            self.window = min(self.window + more, WINDOW_BYTES_MAX)
+            self._in_slow_start = False
+            self.window = max(self.window - size / 8, min(self.window, WINDOW_BYTES_INITIAL))
+        elif was_in_use:
+            increase = size if self._in_slow_start else size * DATAGRAM_BYTES_MAX / self.window
+            self.window = min(self.window + increase, WINDOW_BYTES_MAX)
 
-    def lost(self, size: int, sent_at: float, now: float) -> None:
-        """Take note of bytes that did not arrive. Those of one round trip are one sign."""
-        self.flight -= size
-        if sent_at < self._cut_at:
+    def on_lost(self, size: int, sent_at: float, now: float) -> None:
+        """Record `size` lost bytes and reduce the window, at most once per round trip."""
+        self.bytes_in_flight -= size
+        if sent_at < self._reduced_at:
             return
-        self._cut_at, self._grows = now, False
-        share, least = (0.7, WINDOW_BYTES_MIN) if self.is_queueing else (0.85, WINDOW_BYTES_START)
-        self.window = max(self.window * share, min(self.window, least))
+        self._reduced_at, self._in_slow_start = now, False
+        factor, floor = (
+            (0.7, WINDOW_BYTES_MIN) if self.is_queueing else (0.85, WINDOW_BYTES_INITIAL)
+        )
+        self.window = max(self.window * factor, min(self.window, floor))
 
-    def stalled(self) -> None:
-        """Begin small again: of all that was sent nothing is heard."""
-        self.window, self._grows = float(WINDOW_BYTES_MIN), True
+    def on_persistent_congestion(self) -> None:
+        """Return to slow start with the minimum window, after repeated retransmission timeouts."""
+        self.window, self._in_slow_start = float(WINDOW_BYTES_MIN), True
 
-    def ready_at(self, now: float) -> float | None:
-        """Return when the next datagram may go, at once being `now`; None while the window is full."""
-        if self.flight and self.flight + DATAGRAM_BYTES_MAX > self.window:
+    def next_send_time(self, now: float) -> float | None:
+        """Return the earliest time at which the pacer allows the next datagram.
+
+        Returns:
+            `now` if it may be sent immediately, or None while the congestion window is full.
+        """
+        if self.bytes_in_flight and self.bytes_in_flight + DATAGRAM_BYTES_MAX > self.window:
             return None
-        rate = (2 if self._grows else 1.25) * self.window / (self.round_trip or ROUND_TRIP_START)
-        burst = max(WINDOW_BYTES_START, rate * BURST_SECONDS)
+        rate = (
+            (2 if self._in_slow_start else 1.25)
+            * self.window
+            / (self.smoothed_rtt or INITIAL_RTT_SECONDS)
+        )
+        burst = max(WINDOW_BYTES_INITIAL, rate * BURST_SECONDS)
         self._credit = min(burst, self._credit + rate * (now - self._credit_at))
         self._credit_at = now
         return now if self._credit > 0 else now + TICK_SECONDS - self._credit / rate
 
-    def sent(self, size: int) -> None:
-        """Take note of a datagram that has gone out."""
-        self.flight += size
+    def on_sent(self, size: int) -> None:
+        """Record that a datagram of `size` bytes was sent."""
+        self.bytes_in_flight += size
         self._credit -= size

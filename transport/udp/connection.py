@@ -1,7 +1,8 @@
-"""Streams over UDP: how two ends meet, and go on when an address changes (PROTOCOL 14.1).
+"""UDP connections: stateless handshake, address validation and migration (PROTOCOL 14.1).
 
-Whoever is called remembers nothing of a caller that has not shown that it receives at its address. A
-link that was let in has a socket of its own, so that what strangers send does not crowd it out.
+The listener keeps no state for a client until the client has proven, with a cookie, that it
+receives datagrams at its source address. Each accepted connection gets its own socket, so a flood
+on the listener's socket cannot crowd out its datagrams.
 """
 
 import errno
@@ -15,440 +16,499 @@ from dataclasses import dataclass, field
 
 import trio
 
-from transport.base import PLACE_BYTES, Address, PathInfo, pack_address
-from transport.udp import sockets as wires
+from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address
+from transport.udp import sockets
 from transport.udp.congestion import DATAGRAM_BYTES_MAX
-from transport.udp.reliability import ANSWER_SECONDS, PREFIX_BYTES, ReliableStream
-from transport.udp.sockets import BATCH_DATAGRAMS, Place, UdpSocket
+from transport.udp.reliability import ACK_DELAY_SECONDS, PREFIX_BYTES, ReliableStream
+from transport.udp.sockets import BATCH_DATAGRAMS, SocketAddress, UdpSocket
 
 log = logging.getLogger(__name__)
 
-HELLO, WELCOME, TO_CALLED, TO_CALLER, GONE, WHO, HERE = (bytes((kind,)) for kind in range(1, 8))
-NONCE_BYTES = MARK_BYTES = 8
-WELCOME_BYTES = PREFIX_BYTES + PLACE_BYTES
-"""A welcome says as what its reader is seen. No shorter hello is answered."""
+HELLO, WELCOME, TO_SERVER, TO_CLIENT, RESET, PATH_CHALLENGE, PATH_RESPONSE = (
+    bytes((kind,)) for kind in range(1, 8)
+)
+NONCE_BYTES = COOKIE_BYTES = 8
+WELCOME_BYTES = PREFIX_BYTES + PACKED_ADDRESS_BYTES
+"""Size of a WELCOME, which includes the client's observed address.
+
+Shorter HELLO datagrams are ignored, so the listener cannot be used for amplification.
+"""
 HELLO_SECONDS = 0.15
-"""Between two hellos, until one is answered."""
-KNOCKS_MAX = 10
-"""So many hellos go where nobody has answered yet, for somebody else may have named the place."""
-MARK_SECONDS = 60
-"""A mark serves for the minute in which it was made, and the next."""
-LOOK_SECONDS = 0.5
-"""How often a link looks whether this computer has another address."""
+"""Interval between HELLO retransmissions."""
+HELLO_ATTEMPTS_MAX = 10
+"""Maximum number of unanswered HELLOs to one address, which may belong to a third party."""
+COOKIE_PERIOD_SECONDS = 60
+"""A cookie is valid in the period of this length in which it was issued, and in the next."""
+ADDRESS_POLL_SECONDS = 0.5
+"""Interval at which a stream checks whether the local IP address has changed."""
 LINGER_SECONDS = 5
-"""So long after it was closed a link still sends what was written."""
+"""A closed stream keeps sending its unacknowledged data for up to this long."""
 LINGERING_MAX = 64
-"""Closed streams of callers that still wait to hear that all has arrived."""
-PAUSES = 3
-"""So many times as long as a full batch of datagrams took, no more are read: they are a flood."""
+"""Maximum number of closed streams of a listener that still wait for acknowledgments."""
+FLOOD_PAUSE_FACTOR = 3
+"""Flood protection: after a full batch, the listener pauses for this multiple of its work time."""
 
 
 class DatagramStream(trio.abc.AsyncResource):
-    """A stream of bytes to one other end.
+    """Reliable byte stream to one peer over a UDP socket.
 
-    Whoever reads takes what arrives from the socket itself, as with TCP. A task of its own does what the
-    system would do: it repeats, answers for a reader that is busy, and notices a change of addresses.
+    As with TCP, the reading task takes data from the socket itself. A background task does the work
+    that the kernel does for TCP: it retransmits, sends acknowledgments while the reader is busy,
+    and detects address changes.
     """
 
-    def __init__(  # noqa: PLR0917  (who, by which socket, and where)
+    def __init__(  # noqa: PLR0917  (connection ID, socket, addresses, callbacks)
         self,
         prefix: bytes,
         family: int,
-        remote: Place,
-        wire: UdpSocket,
-        own: Place | None = None,
-        on_over: Callable[[], None] = lambda: None,
-        on_stray: Callable[[bytes, Place], None] = lambda *_: None,
+        remote: SocketAddress,
+        udp_socket: UdpSocket,
+        local: SocketAddress | None = None,
+        on_closed: Callable[[], None] = lambda: None,
+        on_stray: Callable[[bytes, SocketAddress], None] = lambda *_: None,
     ) -> None:
-        """Go on with the id in `prefix`; with `own`, its sockets are on that port.
+        """Create the stream and start its background task.
 
-        `on_stray` takes what comes from the same place and is not for this stream.
+        Args:
+            prefix: The type byte and connection ID that start each outgoing datagram.
+            family: The address family.
+            remote: The peer's address.
+            udp_socket: The socket to use. The stream takes ownership of it.
+            local: The listener's address, if the stream shares the listener's port.
+            on_closed: Called when the background task ends.
+            on_stray: Called with received datagrams that have a different connection ID.
         """
-        self._prefix, self._family, self._wire = prefix, family, wire
-        self._other_kind = TO_CALLER if prefix[:1] == TO_CALLED else TO_CALLED
+        self._prefix, self._family, self._socket = prefix, family, udp_socket
+        self._incoming_kind = TO_CLIENT if prefix[:1] == TO_SERVER else TO_SERVER
         self._remote = self._first_remote = remote
-        self._own, self._on_over, self._on_stray = own, on_over, on_stray
-        self._delivery = ReliableStream(prefix, trio.current_time())
-        self._home = wires.home(family, remote)
+        self._local, self._on_closed, self._on_stray = local, on_closed, on_stray
+        self._reliable = ReliableStream(prefix, trio.current_time())
+        self._local_host = sockets.local_address_for(family, remote)
         self._secret = os.urandom(16)
-        self._is_closed = self._is_broken = self._is_read = False
+        self._is_closed = self._is_broken = self._is_reader_waiting = False
         self._linger_until = 0.0
-        self._moved: Place | None = None
+        self._validated_remote: SocketAddress | None = None
         self._timer = trio.CancelScope()
         self._drained = trio.Event()
-        self._silent = trio.Event()
+        self._unresponsive = trio.Event()
         trio.lowlevel.spawn_system_task(self._run, context=copy_context())
 
     @property
-    def road(self) -> PathInfo:
-        """What it is like, lately."""
-        return PathInfo("udp", self._delivery.pace.round_trip, self._delivery.lost)
+    def path(self) -> PathInfo:
+        """The transport name, smoothed round-trip time and recent loss rate."""
+        return PathInfo("udp", self._reliable.congestion.smoothed_rtt, self._reliable.loss_rate)
 
     @property
-    def unheard(self) -> float:
-        """Seconds since anything came."""
-        return trio.current_time() - self._delivery.heard_at
+    def idle_seconds(self) -> float:
+        """Seconds since the last valid datagram from the peer."""
+        return trio.current_time() - self._reliable.last_received_at
 
-    async def silence(self) -> None:
-        """Wait until the other end does not answer any more, as far as one can tell by now."""
-        while not self._delivery.is_silent(trio.current_time()):
-            self._silent = trio.Event()
-            await self._silent.wait()
+    async def wait_unresponsive(self) -> None:
+        """Wait until the peer's response is overdue by more than packet loss can explain."""
+        while not self._reliable.is_unresponsive(trio.current_time()):
+            self._unresponsive = trio.Event()
+            await self._unresponsive.wait()
 
     def send_probe(self) -> None:
-        """Say at once what was not answered, as on a road of which nothing is known."""
+        """Retransmit unacknowledged data and probe the peer now, as if the path were new."""
         now = trio.current_time()
-        self._delivery.move(now)
+        self._reliable.reset_path(now)
         self._transmit(now)
 
-    # Whoever reads and writes.
+    # Application interface.
 
     async def receive_some(self) -> bytes:
-        """Wait for bytes and return what arrived; nothing at the end of the stream."""
+        """Wait for data and return it, or return empty bytes at the end of the stream."""
         await trio.lowlevel.checkpoint_if_cancelled()
         while not self._is_closed:
-            if data := self._delivery.read(trio.current_time()):
+            if data := self._reliable.read(trio.current_time()):
                 self._set_timer()
                 return data
-            if self._delivery.has_ended:
+            if self._reliable.has_ended:
                 return b""
             if self._is_broken:
-                raise trio.BrokenResourceError("the other end does not answer, or knows nothing")
-            self._is_read = True
+                raise trio.BrokenResourceError("peer timed out or reset the connection")
+            self._is_reader_waiting = True
             try:
-                await self._wire.readable()
+                await self._socket.wait_readable()
             finally:
-                self._is_read = False
-            self._take_in()
+                self._is_reader_waiting = False
+            self._read_socket()
         raise trio.ClosedResourceError
 
     async def send_all(self, data: bytes) -> None:
-        """Take all, and wait while much of it is still to be sent."""
+        """Queue `data` for sending, then wait while the send buffer is full."""
         await trio.lowlevel.checkpoint_if_cancelled()
-        if not self._is_over:
-            self._delivery.write(data)
+        if not self._is_unwritable:
+            self._reliable.write(data)
             self._transmit(trio.current_time())
-        while self._delivery.is_full and not self._is_over:
+        while self._reliable.is_full and not self._is_unwritable:
             self._drained = trio.Event()
             await self._drained.wait()
         if self._is_closed:
             raise trio.ClosedResourceError
-        if self._is_over:
-            raise trio.BrokenResourceError("the other end does not answer, or has closed")
+        if self._is_unwritable:
+            raise trio.BrokenResourceError("peer timed out or closed the connection")
 
     def send_nowait(self, data: bytes) -> bool:
-        """Take all if none of it would have to wait long; say whether it did."""
-        if self._delivery.is_full or self._is_over:
+        """Queue `data` and return True, or return False if the stream is full or closed."""
+        if self._reliable.is_full or self._is_unwritable:
             return False
-        self._delivery.write(data)
+        self._reliable.write(data)
         self._transmit(trio.current_time())
         return True
 
     async def aclose(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Close at once; what was written still goes out, for 5 s at most."""
+        """Close without waiting. Buffered data is still sent in the background for up to 5 s."""
         if not self._is_closed:
             self._is_closed = True
             now = trio.current_time()
             self._linger_until = now + LINGER_SECONDS
-            self._delivery.finish()
+            self._reliable.finish()
             self._transmit(now)
-            self._tell()
+            self._wake_tasks()
         await trio.lowlevel.checkpoint()
 
-    def abandon(self) -> None:
-        """End now, whatever has arrived."""
+    def abort(self) -> None:
+        """End the stream immediately, even if the peer has not acknowledged all data."""
         self._is_broken = True
-        self._tell()
+        self._wake_tasks()
 
     @property
     def is_lingering(self) -> bool:
-        """Whether it was closed, and goes on only to send what was written before."""
+        """True if the stream is closed but still sending its buffered data."""
         return self._is_closed and not self._is_broken
 
     @property
-    def _is_over(self) -> bool:
-        return self._is_closed or self._is_broken or self._delivery.has_ended
+    def _is_unwritable(self) -> bool:
+        return self._is_closed or self._is_broken or self._reliable.has_ended
 
-    # The road.
+    # Network interface.
 
-    def take(self, datagram: bytes, source: Place) -> bytes:
-        """Take a datagram with this stream's id; return what its sender is to be told, if anything."""
+    def process_datagram(self, datagram: bytes, source: SocketAddress) -> bytes:
+        """Process a datagram with this connection ID. Return the reply, or empty bytes for none."""
         kind = datagram[:1]
-        if kind == self._other_kind:
-            self._delivery.receive(datagram, trio.current_time())
+        if kind == self._incoming_kind:
+            self._reliable.receive(datagram, trio.current_time())
             if source != self._remote:
-                return WHO + self._prefix[1:] + self._mark(source)
-        elif kind == GONE:
-            self.abandon()
-        elif kind == WHO:
-            return HERE + datagram[1:]
-        elif kind == HERE and hmac.compare_digest(datagram[PREFIX_BYTES:], self._mark(source)):
-            self._moved = source
-            self._tell()
+                return PATH_CHALLENGE + self._prefix[1:] + self._cookie(source)
+        elif kind == RESET:
+            self.abort()
+        elif kind == PATH_CHALLENGE:
+            return PATH_RESPONSE + datagram[1:]
+        elif kind == PATH_RESPONSE and hmac.compare_digest(
+            datagram[PREFIX_BYTES:], self._cookie(source)
+        ):
+            self._validated_remote = source
+            self._wake_tasks()
         return b""
 
-    def hear(self, datagram: bytes, source: Place) -> bytes:
-        """Do the same with one that came by another socket."""
-        answer = self.take(datagram, source)
-        self._tell()
-        return answer
+    def receive_forwarded(self, datagram: bytes, source: SocketAddress) -> bytes:
+        """Process a datagram that arrived on another socket, and wake this stream's tasks.
 
-    def _mark(self, source: Place) -> bytes:
-        return mark(self._secret, self._prefix[1:], source)
+        Returns:
+            The reply, or empty bytes for none.
+        """
+        reply = self.process_datagram(datagram, source)
+        self._wake_tasks()
+        return reply
 
-    def _take_in(self) -> None:
-        """Take what has arrived, and answer what cannot wait."""
-        for datagram, source in self._wire.receive():
+    def _cookie(self, source: SocketAddress) -> bytes:
+        return address_cookie(self._secret, self._prefix[1:], source)
+
+    def _read_socket(self) -> None:
+        """Process the datagrams queued on the socket, and send any that are now due."""
+        for datagram, source in self._socket.receive():
             if datagram[1:PREFIX_BYTES] != self._prefix[1:]:
                 self._on_stray(datagram, source)
-            elif answer := self.take(datagram, source):
-                self._wire.send(answer, source)
+            elif reply := self.process_datagram(datagram, source):
+                self._socket.send(reply, source)
         now = trio.current_time()
-        if now >= self._delivery.deadline:
+        if now >= self._reliable.deadline:
             self._transmit(now)
         else:
             self._set_timer()
-        if not self._delivery.is_full:
+        if not self._reliable.is_full:
             self._drained.set()
 
     def _transmit(self, now: float) -> None:
-        for datagram in self._delivery.datagrams(now):
-            self._wire.send(datagram, self._remote)
+        for datagram in self._reliable.datagrams_to_send(now):
+            self._socket.send(datagram, self._remote)
         self._set_timer()
 
     def _set_timer(self) -> None:
-        """Let the task of the stream sleep no longer than until the next deadline."""
-        if self._delivery.deadline < self._timer.deadline:  # noqa: PLR1730  (to set it costs more)
-            self._timer.deadline = self._delivery.deadline
+        """Advance the background task's timer if the stream's next deadline is earlier."""
+        if self._reliable.deadline < self._timer.deadline:  # noqa: PLR1730  (setting is costly)
+            self._timer.deadline = self._reliable.deadline
 
-    def _tell(self) -> None:
-        """Wake whoever waits, for something is otherwise now."""
+    def _wake_tasks(self) -> None:
+        """Wake the reader, the writer and the background task after a state change."""
         self._timer.cancel()
         self._drained.set()
-        if self._is_read:
-            self._wire.wake()
+        if self._is_reader_waiting:
+            self._socket.wake()
 
     async def _run(self) -> None:
-        """Do what is due, until both ends have all or one is gone."""
-        look_at = trio.current_time()
+        """Run timers until the stream is closed and flushed, or until the peer is unreachable."""
+        poll_at = trio.current_time()
         try:
             while not self._is_done(now := trio.current_time()):
-                if now >= look_at or self._moved is not None:
-                    look_at = now + LOOK_SECONDS
-                    self._follow(now)
-                wake_at = min(self._delivery.deadline, look_at)
-                if self._delivery.is_silent(now):
-                    self._silent.set()
-                elif now < self._delivery.silent_at:
-                    wake_at = min(wake_at, self._delivery.silent_at)
-                if not self._is_read:
-                    wake_at = min(wake_at, now + ANSWER_SECONDS)
+                if now >= poll_at or self._validated_remote is not None:
+                    poll_at = now + ADDRESS_POLL_SECONDS
+                    self._migrate(now)
+                wake_at = min(self._reliable.deadline, poll_at)
+                if self._reliable.is_unresponsive(now):
+                    self._unresponsive.set()
+                elif now < self._reliable.unresponsive_at:
+                    wake_at = min(wake_at, self._reliable.unresponsive_at)
+                if not self._is_reader_waiting:
+                    wake_at = min(wake_at, now + ACK_DELAY_SECONDS)
                 with trio.CancelScope(deadline=wake_at) as self._timer:
                     await trio.sleep_forever()
-                if self._is_read:
+                if self._is_reader_waiting:
                     self._transmit(trio.current_time())
                 else:
-                    self._take_in()
+                    self._read_socket()
                     if self._is_closed:
-                        self._delivery.read(trio.current_time())
+                        self._reliable.read(trio.current_time())
         except Exception:
-            # Nobody waits for this task: a fault of it ends the stream, and no more (PROTOCOL 14).
-            log.exception("stream failed remote=%s", self._remote[:2])
+            # No task awaits this one, and an error here must end only this stream (PROTOCOL 14).
+            log.exception("UDP stream failed remote=%s", self._remote[:2])
         finally:
-            self.abandon()
-            self._wire.close()
-            self._on_over()
+            self.abort()
+            self._socket.close()
+            self._on_closed()
 
     def _is_done(self, now: float) -> bool:
-        if self._is_broken or self._delivery.over:
+        if self._is_broken or self._reliable.has_timed_out:
             return True
-        has_all = self._delivery.is_confirmed or self._delivery.has_ended
-        return self._is_closed and (has_all or now >= self._linger_until)
+        is_flushed = self._reliable.is_fully_acked or self._reliable.has_ended
+        return self._is_closed and (is_flushed or now >= self._linger_until)
 
-    def _follow(self, now: float) -> None:
-        """Go on from another address, or to one, if either end has moved."""
-        # Whoever called goes back to where it called: that can be reached from elsewhere.
-        reliable = self._first_remote if self._own is None else self._remote
-        home = wires.home(self._family, reliable)
-        if self._moved in {None, self._remote} and home in {"", self._home}:
-            self._moved = None
+    def _migrate(self, now: float) -> None:
+        """Switch to a new path if the local or the remote address has changed."""
+        # A client falls back to the address that it dialed, which is reachable from other networks.
+        fallback = self._first_remote if self._local is None else self._remote
+        local_host = sockets.local_address_for(self._family, fallback)
+        if self._validated_remote in {None, self._remote} and local_host in {"", self._local_host}:
+            self._validated_remote = None
             return
-        self._remote, self._moved = self._moved or reliable, None
-        self._home = home or self._home
-        if self._own is not None:  # a socket for one other end keeps the addresses of its start
-            self._wire.close()
+        self._remote, self._validated_remote = self._validated_remote or fallback, None
+        self._local_host = local_host or self._local_host
+        if self._local is not None:
+            # A connected socket keeps its original addresses, so replace it.
+            self._socket.close()
             try:
-                self._wire = wires.UdpSocket(self._family, self._own, self._remote)
-            except OSError:  # it was to listen at the old address alone
+                self._socket = sockets.UdpSocket(self._family, self._local, self._remote)
+            except OSError:  # The listener was bound to the old local address only.
                 self._is_broken = True
-        log.info("link moved remote=%s home=%s", self._remote[:2], self._home)
-        self._delivery.move(now)
+        log.info("link migrated remote=%s local=%s", self._remote[:2], self._local_host)
+        self._reliable.reset_path(now)
 
 
 async def connect(address: Address) -> DatagramStream:
-    """Call until somebody answers, for 1.5 s: it may be a stranger whose address somebody has named.
+    """Open a UDP stream to `address`.
+
+    HELLO is retransmitted for only 1.5 s, because the address may belong to a third party.
 
     Raises:
-        OSError: There is no such host, or it says that nobody listens there, or nothing.
+        OSError: The host name does not resolve, the port is closed, or there is no response.
     """
-    found = await trio.socket.getaddrinfo(address.host, address.port, type=trio.socket.SOCK_DGRAM)
-    family, place = found[0][0], found[0][4]
-    assert isinstance(place[0], str), "Python knows the family"
-    # As long as any datagram will be: where those do not pass, this one finds no answer.
+    results = await trio.socket.getaddrinfo(address.host, address.port, type=trio.socket.SOCK_DGRAM)
+    family, sockaddr = results[0][0], results[0][4]
+    assert isinstance(sockaddr[0], str), "getaddrinfo returned an unsupported address family"
+    # Pad the HELLO to the maximum size, so that a path with a smaller MTU fails here.
     hello = (HELLO + os.urandom(NONCE_BYTES)).ljust(DATAGRAM_BYTES_MAX, b"\0")
-    with closing(wires.UdpSocket(family, other=place)) as probe:
-        wire = wires.UdpSocket(family)
+    with closing(sockets.UdpSocket(family, remote=sockaddr)) as probe:
+        udp_socket = sockets.UdpSocket(family)
         try:
-            probe.send(hello, place)  # only a socket for one other end is told that nobody is there
+            probe.send(hello, sockaddr)  # Only a connected socket receives ICMP port unreachable.
             probe.receive()
-            for _ in range(KNOCKS_MAX):
+            for _ in range(HELLO_ATTEMPTS_MAX):
                 if probe.refused:
                     break
-                if (prefix := await _call(wire, hello, place)) is not None:
-                    return DatagramStream(prefix, family, place, wire)
+                if (prefix := await _send_hello(udp_socket, hello, sockaddr)) is not None:
+                    return DatagramStream(prefix, family, sockaddr, udp_socket)
                 probe.receive()
         except trio.Cancelled:
-            wire.close()
+            udp_socket.close()
             raise
-        wire.close()
+        udp_socket.close()
         if probe.refused:
-            raise ConnectionRefusedError(errno.ECONNREFUSED, "nobody listens there")
-        raise TimeoutError(errno.ETIMEDOUT, "nobody answers")
+            raise ConnectionRefusedError(errno.ECONNREFUSED, "UDP port is closed")
+        raise TimeoutError(errno.ETIMEDOUT, "no response to UDP handshake")
 
 
-async def _call(wire: UdpSocket, hello: bytes, place: Place) -> bytes | None:
-    """Say hello once; return how datagrams to that place begin, None if no answer came in time."""
-    wire.send(hello, place)
+async def _send_hello(udp_socket: UdpSocket, hello: bytes, sockaddr: SocketAddress) -> bytes | None:
+    """Send one HELLO and wait for the WELCOME.
+
+    Returns:
+        The prefix for the new stream's datagrams, or None on timeout.
+    """
+    udp_socket.send(hello, sockaddr)
     with trio.move_on_after(HELLO_SECONDS):
         while True:
-            await wire.readable()
-            for datagram, _ in wire.receive():
+            await udp_socket.wait_readable()
+            for datagram, _ in udp_socket.receive():
                 if len(datagram) == WELCOME_BYTES and datagram[:9] == WELCOME + hello[1:9]:
-                    return TO_CALLED + datagram[1:PREFIX_BYTES]
+                    return TO_SERVER + datagram[1:PREFIX_BYTES]
     return None
 
 
 @dataclass(slots=True, eq=False)
-class _Knock:
-    """A hello from the porch, which waits for its welcome."""
+class _PendingHello:
+    """HELLO sent from the listener's socket that is waiting for its WELCOME."""
 
     welcome: bytes = b""
     answered: trio.Event = field(default_factory=trio.Event)
 
 
 class UdpListener:
-    """Where callers are met: it keeps nothing of those who have not shown that their address is theirs.
+    """UDP listener that keeps no state for a client until its source address is validated.
 
-    It can call as well. A home router gives a port one outside address for all whom it calls, mostly,
-    and lets in who was called: so two of them meet who both call, each from its porch.
+    It can also dial from its own port, which enables NAT hole punching. Most NATs map a local port
+    to the same external address for all destinations, and accept datagrams from addresses that the
+    port has sent to. Two nodes behind such NATs can connect if both send from their listening
+    ports.
     """
 
-    def __init__(self, bound: Address, admit: Callable[[DatagramStream, Place], None]) -> None:
-        """Take the port, beside TCP's of that number; raises `OSError`."""
+    def __init__(
+        self, bound: Address, on_accept: Callable[[DatagramStream, SocketAddress], None]
+    ) -> None:
+        """Bind the UDP port that has the same number as the TCP listener's port.
+
+        Args:
+            bound: The address of the TCP listener.
+            on_accept: Called with each new incoming stream and its source address.
+
+        Raises:
+            OSError: The port cannot be bound.
+        """
         self.family = trio.socket.AF_INET6 if ":" in bound.host else trio.socket.AF_INET
-        self._own: Place = (bound.host, bound.port)
-        self._wire = wires.UdpSocket(self.family, self._own)
-        self._admit = admit
+        self._local: SocketAddress = (bound.host, bound.port)
+        self._socket = sockets.UdpSocket(self.family, self._local)
+        self._on_accept = on_accept
         self._secret = os.urandom(16)
         self._streams: dict[bytes, DatagramStream] = {}
-        self._knocks: dict[bytes, _Knock] = {}
+        self._pending_hellos: dict[bytes, _PendingHello] = {}
 
     async def serve(self) -> None:
-        """Meet callers until cancelled."""
+        """Answer handshakes and accept streams until cancelled."""
         try:
             while True:
-                await self._wire.readable()
-                began = trio.current_time()
-                arrived = self._wire.receive()
-                for datagram, source in arrived:
-                    self._hear(datagram, source)
-                if len(arrived) == BATCH_DATAGRAMS:
-                    await trio.sleep(PAUSES * (trio.current_time() - began))
+                await self._socket.wait_readable()
+                started_at = trio.current_time()
+                datagrams = self._socket.receive()
+                for datagram, source in datagrams:
+                    self._handle_datagram(datagram, source)
+                if len(datagrams) == BATCH_DATAGRAMS:
+                    await trio.sleep(FLOOD_PAUSE_FACTOR * (trio.current_time() - started_at))
         finally:
-            self._wire.close()
+            self._socket.close()
 
-    async def knock(self, place: Place, size: int = WELCOME_BYTES) -> bytes:
-        """Say hello from here until that is answered, for 1.5 s; return the welcome, or nothing.
+    async def probe(self, address: SocketAddress, size: int = WELCOME_BYTES) -> bytes:
+        """Send HELLO datagrams of `size` bytes to `address` for up to 1.5 s.
 
-        A home router in front of this node lets in what comes from there meanwhile.
+        This also makes a NAT in front of this node accept incoming datagrams from `address`.
+
+        Returns:
+            The WELCOME, which ends with this node's observed address, or empty bytes on timeout.
         """
         nonce = os.urandom(NONCE_BYTES)
-        knock = self._knocks[nonce] = _Knock()
+        pending = self._pending_hellos[nonce] = _PendingHello()
         try:
-            for _ in range(KNOCKS_MAX):
-                self._wire.send((HELLO + nonce).ljust(size, b"\0"), place)
+            for _ in range(HELLO_ATTEMPTS_MAX):
+                self._socket.send((HELLO + nonce).ljust(size, b"\0"), address)
                 with trio.move_on_after(HELLO_SECONDS):
-                    await knock.answered.wait()
+                    await pending.answered.wait()
                     break
         finally:
-            del self._knocks[nonce]
-        return knock.welcome
+            del self._pending_hellos[nonce]
+        return pending.welcome
 
-    async def call(self, place: Place) -> DatagramStream | None:
-        """Begin a stream with somebody who has answered a knock; return None if there is none."""
-        welcome = await self.knock(place, DATAGRAM_BYTES_MAX)
-        return self._begin(TO_CALLED + welcome[1:PREFIX_BYTES], place) if welcome else None
+    async def dial(self, address: SocketAddress) -> DatagramStream | None:
+        """Open a stream from the listening port to an address that has answered a probe.
 
-    def _hear(self, datagram: bytes, source: Place) -> None:
-        if answer := self._answer(datagram, source):
-            self._wire.send(answer, source)
+        Returns:
+            The stream, or None if the peer does not respond or the stream cannot be created.
+        """
+        welcome = await self.probe(address, DATAGRAM_BYTES_MAX)
+        return (
+            self._create_stream(TO_SERVER + welcome[1:PREFIX_BYTES], address) if welcome else None
+        )
 
-    def _answer(self, datagram: bytes, source: Place) -> bytes:
-        """Return what to tell somebody: never more than it said."""
-        kind, own_id = datagram[:1], datagram[1:PREFIX_BYTES]
-        nonce = own_id[:NONCE_BYTES]
+    def _handle_datagram(self, datagram: bytes, source: SocketAddress) -> None:
+        if reply := self._process_datagram(datagram, source):
+            self._socket.send(reply, source)
+
+    def _process_datagram(self, datagram: bytes, source: SocketAddress) -> bytes:
+        """Process a datagram and return the reply, or empty bytes for none.
+
+        A reply is never longer than the request, which prevents amplification attacks.
+        """
+        kind, connection_id = datagram[:1], datagram[1:PREFIX_BYTES]
+        nonce = connection_id[:NONCE_BYTES]
         if kind == HELLO and len(datagram) >= WELCOME_BYTES:
-            return WELCOME + nonce + self._mark(nonce, source, 0) + pack_address(*source[:2])
-        if kind == WELCOME and len(datagram) == WELCOME_BYTES and nonce in self._knocks:
-            self._knocks[nonce].welcome = datagram
-            self._knocks[nonce].answered.set()
+            return WELCOME + nonce + self._cookie(nonce, source, 0) + pack_address(*source[:2])
+        if kind == WELCOME and len(datagram) == WELCOME_BYTES and nonce in self._pending_hellos:
+            self._pending_hellos[nonce].welcome = datagram
+            self._pending_hellos[nonce].answered.set()
             return b""
-        if (stream := self._streams.get(own_id)) is not None:
-            return stream.hear(datagram, source)
-        if kind != TO_CALLED or len(own_id) < NONCE_BYTES + MARK_BYTES:
+        if (stream := self._streams.get(connection_id)) is not None:
+            return stream.receive_forwarded(datagram, source)
+        if kind != TO_SERVER or len(connection_id) < NONCE_BYTES + COOKIE_BYTES:
             return b""
-        shown = own_id[NONCE_BYTES:]
-        if not any(hmac.compare_digest(shown, self._mark(nonce, source, ago)) for ago in (0, 1)):
-            return GONE + own_id
-        self._let_in(datagram, source)
+        cookie = connection_id[NONCE_BYTES:]
+        if not any(hmac.compare_digest(cookie, self._cookie(nonce, source, age)) for age in (0, 1)):
+            return RESET + connection_id
+        self._accept(datagram, source)
         return b""
 
-    def _mark(self, nonce: bytes, source: Place, ago: int) -> bytes:
-        minute = int(trio.current_time() // MARK_SECONDS) - ago
-        return mark(self._secret, nonce + minute.to_bytes(8, "big", signed=True), source)
+    def _cookie(self, nonce: bytes, source: SocketAddress, age: int) -> bytes:
+        period = int(trio.current_time() // COOKIE_PERIOD_SECONDS) - age
+        return address_cookie(self._secret, nonce + period.to_bytes(8, "big", signed=True), source)
 
-    def _let_in(self, datagram: bytes, source: Place) -> None:
-        lingering = [one for one in self._streams.values() if one.is_lingering]
+    def _accept(self, datagram: bytes, source: SocketAddress) -> None:
+        lingering = [candidate for candidate in self._streams.values() if candidate.is_lingering]
         if len(lingering) >= LINGERING_MAX:
-            lingering[0].abandon()
-        if (stream := self._begin(TO_CALLER + datagram[1:PREFIX_BYTES], source)) is not None:
-            stream.hear(datagram, source)
-            self._admit(stream, source)
+            lingering[0].abort()
+        if (
+            stream := self._create_stream(TO_CLIENT + datagram[1:PREFIX_BYTES], source)
+        ) is not None:
+            stream.receive_forwarded(datagram, source)
+            self._on_accept(stream, source)
 
-    def _begin(self, prefix: bytes, other: Place) -> DatagramStream | None:
-        """Return a stream with a socket of its own on this port, None if the system has none left.
+    def _create_stream(self, prefix: bytes, remote: SocketAddress) -> DatagramStream | None:
+        """Create a stream to `remote` with its own connected socket on the listening port.
 
-        Neither is there one if the id is taken: whoever is called may answer with what this end said.
+        Returns:
+            The stream, or None if no socket can be opened or the connection ID is already in use.
+            The latter can happen because a dialed peer may reply with an ID that this listener
+            issued.
         """
-        own_id = prefix[1:]
-        if own_id in self._streams:
+        connection_id = prefix[1:]
+        if connection_id in self._streams:
             return None
         try:
-            wire = wires.UdpSocket(self.family, self._own, other)
+            udp_socket = sockets.UdpSocket(self.family, self._local, remote)
         except OSError as error:
-            log.warning("no socket for a stream place=%s reason=%s", other[:2], error.strerror)
+            log.warning(
+                "cannot open a socket for a UDP stream remote=%s reason=%s",
+                remote[:2],
+                error.strerror,
+            )
             return None
 
-        def forget() -> None:
-            del self._streams[own_id]
+        def unregister() -> None:
+            del self._streams[connection_id]
 
-        stream = self._streams[own_id] = DatagramStream(
-            prefix, self.family, other, wire, self._own, forget, self._hear
+        stream = self._streams[connection_id] = DatagramStream(
+            prefix, self.family, remote, udp_socket, self._local, unregister, self._handle_datagram
         )
         return stream
 
 
-def mark(secret: bytes, about: bytes, place: Place) -> bytes:
-    """Return what only somebody who receives at a place can know."""
-    text = about + f"{place[0]} {place[1]}".encode()
-    return hmac.digest(secret, text, "sha256")[:MARK_BYTES]
+def address_cookie(secret: bytes, context: bytes, address: SocketAddress) -> bytes:
+    """Return an HMAC cookie for `address`. A peer echoes it to prove that it receives there."""
+    message = context + f"{address[0]} {address[1]}".encode()
+    return hmac.digest(secret, message, "sha256")[:COOKIE_BYTES]

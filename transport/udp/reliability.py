@@ -1,8 +1,11 @@
-"""A reliable stream of bytes over datagrams that get lost, doubled and reordered (PROTOCOL 14.1).
+"""Reliable byte stream over lossy, duplicating, reordering datagrams (PROTOCOL 14.1).
 
-Without I/O: datagrams and the time go in, datagrams and the next deadline come out. Each datagram is
-filled up with the bytes before its own that nobody has confirmed yet. So of a table's small messages
-one that is lost is mostly there with the next, a round trip before anybody could ask for it.
+This module does no I/O. The caller supplies received datagrams and the time, and gets back
+datagrams to send and the next deadline.
+
+Spare space in each datagram is filled with the preceding unacknowledged bytes. Most consensus
+messages are small, so a lost one usually arrives with the next datagram, a round trip earlier than
+a retransmission would.
 """
 
 import math
@@ -11,381 +14,450 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from transport.udp.congestion import DATAGRAM_BYTES_MAX, WAIT_SECONDS_MAX, CongestionController
+from transport.udp.congestion import DATAGRAM_BYTES_MAX, RTO_SECONDS_MAX, CongestionController
 from transport.udp.reassembly import ReassemblyBuffer
 
 PREFIX_BYTES = 17
-_HEAD = struct.Struct(">QQIBBQIQB")
-_RUN = struct.Struct(">II")
-_ENDS, _ASKS = 1, 2
-DATA_BYTES_MAX = DATAGRAM_BYTES_MAX - PREFIX_BYTES - _HEAD.size
-ANSWER_SECONDS = 0.01
-"""An answer waits so long for something to go with it."""
-ANSWER_BYTES = 2 * DATA_BYTES_MAX
-"""An answer to so much does not wait."""
-COPY_SECONDS = 0.005
-"""On a road that loses, what was sent last is repeated so soon if nothing follows that carries it."""
+_HEADER = struct.Struct(">QQIBBQIQB")
+_ACK_RANGE = struct.Struct(">II")
+_FLAG_FIN, _FLAG_ACK_REQUEST = 1, 2
+DATA_BYTES_MAX = DATAGRAM_BYTES_MAX - PREFIX_BYTES - _HEADER.size
+ACK_DELAY_SECONDS = 0.01
+"""An acknowledgment is delayed for up to this long, so that it can be sent with data."""
+ACK_THRESHOLD_BYTES = 2 * DATA_BYTES_MAX
+"""Receiving this many bytes triggers an immediate acknowledgment."""
+COPY_INTERVAL_SECONDS = 0.005
+"""Interval between redundant copies of the latest data on a lossy path, if no new data follows."""
 COPIES_MAX = 5
-MISSED = 0.001
-"""Copies are made until no more than this share of messages has to wait for a round trip."""
-GIVE_UP_SECONDS = 15.0
-"""Without any answer for so long, the other end is gone."""
-SILENT_SECONDS = 0.6
-"""A stopped process may be so late with an answer."""
-UNEXPLAINED = 1e-6
-"""An end is silent if losses would explain it no more often than that."""
-MISSED_MIN, MISSED_MAX = 0.1, 0.55
-"""Of questions and answers on a road: any may begin to lose the least, and nobody plays on one that loses
-more than the greatest, which holds where little is known."""
+RESIDUAL_LOSS_TARGET = 0.001
+"""Redundant copies are sent until the chance of losing all of them is at most this value."""
+RESPONSE_TIMEOUT_SECONDS = 15.0
+"""The stream times out when the peer has not responded for this long."""
+UNRESPONSIVE_SECONDS = 0.6
+"""Minimum wait before a peer counts as unresponsive. A paused process may respond this late."""
+FALSE_ALARM_PROBABILITY = 1e-6
+"""A peer counts as unresponsive once packet loss explains its silence with a lower probability."""
+ASSUMED_LOSS_MIN, ASSUMED_LOSS_MAX = 0.1, 0.55
+"""Bounds on the round-trip loss rate that is assumed when detecting an unresponsive peer.
+
+Any path may suddenly start to lose the minimum. A path that loses more than the maximum is unusable
+for play. The maximum is also assumed until enough datagrams have been received for an estimate.
+"""
 BACKLOG_BYTES = 256 << 10
-"""What may wait to be sent, beside one window, before a writer has to."""
+"""A writer blocks when the send buffer exceeds the congestion window by this many bytes."""
 LOSS_MIN = 0.005
-"""A road that loses less is taken for one that loses nothing."""
-STALLED_REPEATS = 3
-"""After so many questions without an answer all that was under way counts as lost."""
-TIMES_MAX = 4096
-"""Datagrams that can be told of at once; a window has fewer."""
-SEEN_NUMBERS = 32
-"""So far back a datagram may be overtaken without being lost; over as many losses are averaged."""
+"""Below this loss rate a path counts as lossless, and no redundant copies are sent."""
+PERSISTENT_CONGESTION_TIMEOUTS = 3
+"""After this many consecutive retransmission timeouts, all data in flight is declared lost."""
+SEND_TIMES_MAX = 4096
+"""Maximum number of send timestamps kept for RTT samples. A full window has fewer datagrams."""
+REORDER_WINDOW = 32
+"""A datagram counts as lost once this many later packet numbers have passed.
+
+The loss rate is averaged over the same number of datagrams.
+"""
 
 
 @dataclass(slots=True, eq=False)
-class _Piece:
-    """Bytes that went out first with one datagram, which had `cost` bytes in all."""
+class _Segment:
+    """Range of stream bytes that was first sent in one datagram.
 
-    begin: int
+    `datagram_bytes` is the size charged to the congestion window, including headers.
+    """
+
+    start: int
     end: int
     sent_at: float
-    cost: int
-    arrived: bool = False
-    missed: bool = False
+    datagram_bytes: int
+    is_acked: bool = False
+    is_lost: bool = False
 
 
 class ReliableStream:
-    """One end of a stream. Times are seconds of any clock that never goes back."""
+    """One end of a reliable byte stream over datagrams, as a state machine without I/O.
+
+    It handles acknowledgments, retransmission and flow control. All times are seconds on a
+    monotonic clock.
+    """
 
     def __init__(self, prefix: bytes, now: float) -> None:
-        """Begin; `prefix` stands before every datagram that goes out."""
-        assert len(prefix) == PREFIX_BYTES, f"a prefix of {len(prefix)} bytes"
-        self.pace = CongestionController(now)
-        self.lost = 0.0
-        """The share of what this end sent lately that did not arrive, as the other one sees it."""
-        self.over = False
-        """Whether the other end has not answered for 15 s."""
+        """Create a stream whose datagrams start with `prefix` (type byte and connection ID)."""
+        assert len(prefix) == PREFIX_BYTES, f"prefix has {len(prefix)} bytes"
+        self.congestion = CongestionController(now)
+        self.loss_rate = 0.0
+        """Fraction of recently sent datagrams that were lost, as reported by the peer."""
+        self.has_timed_out = False
+        """True once the peer has failed to respond for 15 s."""
         self.deadline = math.inf
-        """When `datagrams` has to be called again, if nothing happens before."""
+        """Time at which `datagrams_to_send` must be called next, unless another event comes
+        first.
+        """
         self._prefix = prefix
-        # What goes out: `_stream` are the bytes from `_confirmed` on, those before `_sent` went out.
-        self._stream = bytearray()
-        self._confirmed = self._sent = self._allowed = 0
-        self._pieces: deque[_Piece] = deque()
-        self._missed: deque[_Piece] = deque()
-        self._ends_at = math.inf
+        # Sending state. `_send_buffer` starts at stream offset `_acked_offset`. The bytes before
+        # `_sent_offset` have been sent at least once.
+        self._send_buffer = bytearray()
+        self._acked_offset = self._sent_offset = self._peer_limit = 0
+        self._segments: deque[_Segment] = deque()
+        self._lost_segments: deque[_Segment] = deque()
+        self._fin_offset = math.inf
         self._sent_at = now
-        self._is_owed = False  # whether the other end should say something, and is silent since
-        self._owed_since = self.heard_at = now
-        self._repeats = 0
-        self._number = self._number_heard = 0
-        self._times: deque[tuple[int, float]] = deque()  # of numbers that nobody has told of yet
-        self._question = 0  # the number from which on an answer is wanted, 0 if none is
-        # What comes in.
+        self._awaits_response = False  # True while a response from the peer is expected.
+        self._waiting_since = self.last_received_at = now
+        self._retransmits = 0
+        self._packet_number = self._packet_number_at_receive = 0
+        # Packet number and send time of each unacknowledged datagram.
+        self._send_times: deque[tuple[int, float]] = deque()
+        # A probe is answered when this packet number or a later one is acknowledged. 0 means no
+        # probe.
+        self._probe_number = 0
+        # Receiving state.
         self._incoming = ReassemblyBuffer()
-        self._allowed = self._told_limit = self._incoming.limit
-        self._newest, self._newest_at = 0, now
-        self._last_byte = math.inf
+        self._peer_limit = self._advertised_limit = self._incoming.limit
+        self._largest_received, self._largest_received_at = 0, now
+        self._peer_fin_offset = math.inf
         self._incoming_loss = 0.0
-        self._seen = (1 << SEEN_NUMBERS) - 1  # bit i says whether the newest number less i has come
-        self._unanswered = 0
-        self._answer_at = math.inf
+        # Bit i is set if packet number `_largest_received - i` has been received.
+        self._received_bitmap = (1 << REORDER_WINDOW) - 1
+        self._bytes_since_ack = 0
+        self._ack_at = math.inf
 
-    # Whoever uses the stream.
+    # Application interface.
 
     @property
     def is_full(self) -> bool:
-        """Whether whoever writes has to wait."""
-        return len(self._stream) > self.pace.window + BACKLOG_BYTES
+        """True if the send buffer is full and the writer must wait."""
+        return len(self._send_buffer) > self.congestion.window + BACKLOG_BYTES
 
     @property
-    def is_confirmed(self) -> bool:
-        """Whether the other end has everything."""
-        return not self._stream
+    def is_fully_acked(self) -> bool:
+        """True if the peer has acknowledged all written data."""
+        return not self._send_buffer
 
     @property
     def has_ready(self) -> bool:
-        """Whether `read` has something to say."""
+        """True if in-order data is available to `read`."""
         return self._incoming.has_ready
 
     @property
     def has_ended(self) -> bool:
-        """Whether the other end has said all, and it was read."""
-        return self._incoming.taken >= self._last_byte and not self._incoming.has_ready
+        """True if the peer has finished its stream and all of its data has been read."""
+        return self._incoming.next_offset >= self._peer_fin_offset and not self._incoming.has_ready
 
     @property
-    def silent_at(self) -> float:
-        """Until when the other end has to say something."""
-        return self._owed_since + SILENT_SECONDS if self._is_owed else math.inf
+    def unresponsive_at(self) -> float:
+        """Earliest time at which the peer can count as unresponsive, or infinity."""
+        return self._waiting_since + UNRESPONSIVE_SECONDS if self._awaits_response else math.inf
 
-    def is_silent(self, now: float) -> bool:
-        """Whether the other end should have said something by now, whatever the road loses."""
-        if now < self.silent_at:
+    def is_unresponsive(self, now: float) -> bool:
+        """Return True if a response is overdue and packet loss is unlikely to be the cause."""
+        if now < self.unresponsive_at:
             return False
-        missed = 1 - (1 - self.lost) * (1 - self._incoming_loss)
-        if self._newest < 2 * SEEN_NUMBERS:
-            missed = MISSED_MAX
-        missed = min(max(missed, MISSED_MIN), MISSED_MAX)
-        return missed ** (self._number - self._number_heard) < UNEXPLAINED
+        loss_rate = 1 - (1 - self.loss_rate) * (1 - self._incoming_loss)
+        if self._largest_received < 2 * REORDER_WINDOW:
+            loss_rate = ASSUMED_LOSS_MAX
+        loss_rate = min(max(loss_rate, ASSUMED_LOSS_MIN), ASSUMED_LOSS_MAX)
+        return (
+            loss_rate ** (self._packet_number - self._packet_number_at_receive)
+            < FALSE_ALARM_PROBABILITY
+        )
 
     def write(self, data: bytes) -> None:
-        """Let bytes go out behind those before."""
-        assert self._ends_at is math.inf, "nothing follows the end"
-        self._stream += data
+        """Append `data` to the send buffer."""
+        assert self._fin_offset is math.inf, "write called after finish"
+        self._send_buffer += data
 
     def finish(self) -> None:
-        """Say that nothing follows; a byte of its own tells it, so it arrives like the others."""
-        if self._ends_at is math.inf:
-            self._stream += b"\0"
-            self._ends_at = self._confirmed + len(self._stream)
+        """Mark the end of the outgoing stream.
+
+        The marker occupies one stream byte, so it is acknowledged and retransmitted like data.
+        """
+        if self._fin_offset is math.inf:
+            self._send_buffer += b"\0"
+            self._fin_offset = self._acked_offset + len(self._send_buffer)
 
     def read(self, now: float) -> bytes:
-        """Return all that arrived in order; nothing if that is the end or nothing has."""
+        """Return all in-order data, or empty bytes if there is none or the stream has ended."""
         if not self._incoming.has_ready:
             return b""
         data = self._incoming.read()
-        if self._incoming.limit - self._told_limit > self._incoming.room // 2:
-            self._answer_at = self.deadline = now
-        return data[:-1] if self._incoming.taken >= self._last_byte else data
+        if self._incoming.limit - self._advertised_limit > self._incoming.window // 2:
+            self._ack_at = self.deadline = now
+        return data[:-1] if self._incoming.next_offset >= self._peer_fin_offset else data
 
-    def ask(self) -> None:
-        """Have the other end say something soon, however often it has to be asked."""
-        self._question = self._number + 1
+    def request_ack(self) -> None:
+        """Probe the peer, and repeat the probe until it is acknowledged."""
+        self._probe_number = self._packet_number + 1
 
-    def move(self, now: float) -> None:
-        """Begin anew on another road: what was under way on the old one may be lost."""
-        self._miss(self._pieces, now)
-        self.pace = CongestionController(now)
-        self._repeats = 0
-        self.ask()
+    def reset_path(self, now: float) -> None:
+        """Reset congestion control for a new path, and retransmit all data in flight."""
+        self._mark_lost(self._segments, now)
+        self.congestion = CongestionController(now)
+        self._retransmits = 0
+        self.request_ack()
 
-    # The network and the clock.
+    # Network and timer interface.
 
-    def datagrams(self, now: float) -> Sequence[bytes]:
-        """Return what is to be sent now, and set the next deadline."""
-        made: list[bytes] = []
-        if not self._is_owed:
-            self._owed_since = now
-        if now >= self._repeat_at():
-            if now - self._owed_since >= GIVE_UP_SECONDS:
-                self.over, self.deadline = True, math.inf
+    def datagrams_to_send(self, now: float) -> Sequence[bytes]:
+        """Return the datagrams that are due at `now`, and update `deadline`."""
+        datagrams: list[bytes] = []
+        if not self._awaits_response:
+            self._waiting_since = now
+        if now >= self._retransmit_at():
+            if now - self._waiting_since >= RESPONSE_TIMEOUT_SECONDS:
+                self.has_timed_out, self.deadline = True, math.inf
                 return ()
-            made.append(self._repeat(now))
-        pace_at = math.inf
-        while (span := self._next()) is not None:
-            ready_at = self.pace.ready_at(now)
+            datagrams.append(self._retransmit(now))
+        pacing_at = math.inf
+        while (span := self._next_range()) is not None:
+            ready_at = self.congestion.next_send_time(now)
             if ready_at is None or ready_at > now:
-                pace_at = ready_at or math.inf
+                pacing_at = ready_at or math.inf
                 break
-            made.append(self._send(*span, now))
-        if now >= self._answer_at or self._question > self._number:
-            made.append(self._pack(self._sent, self._sent, now))
-        repeat_at = self._repeat_at()
-        self._is_owed = repeat_at < math.inf
-        self.deadline = min(pace_at, self._answer_at, repeat_at)
-        return made
+            datagrams.append(self._send(*span, now))
+        if now >= self._ack_at or self._probe_number > self._packet_number:
+            datagrams.append(self._pack(self._sent_offset, self._sent_offset, now))
+        retransmit_at = self._retransmit_at()
+        self._awaits_response = retransmit_at < math.inf
+        self.deadline = min(pacing_at, self._ack_at, retransmit_at)
+        return datagrams
 
     def receive(self, datagram: bytes, now: float) -> None:
-        """Take a datagram with this end's id, and forget it if it makes no sense."""
-        if len(datagram) < PREFIX_BYTES + _HEAD.size:
+        """Process a datagram that has this stream's connection ID. Invalid ones are ignored."""
+        if len(datagram) < PREFIX_BYTES + _HEADER.size:
             return
-        number, newest, held_us, loss, flags, taken, room, offset, runs = _HEAD.unpack_from(
-            datagram, PREFIX_BYTES
-        )
-        begin = PREFIX_BYTES + _HEAD.size + runs * _RUN.size
-        if newest > self._number or taken > self._sent or begin > len(datagram):
+        (
+            number,
+            largest_acked,
+            ack_delay_us,
+            loss,
+            flags,
+            acked_offset,
+            window,
+            offset,
+            range_count,
+        ) = _HEADER.unpack_from(datagram, PREFIX_BYTES)
+        data_start = PREFIX_BYTES + _HEADER.size + range_count * _ACK_RANGE.size
+        if (
+            largest_acked > self._packet_number
+            or acked_offset > self._sent_offset
+            or data_start > len(datagram)
+        ):
             return
-        self._owed_since = self.heard_at = now
-        self._number_heard = self._number
-        self.lost = loss / 255
-        self._allowed = max(self._allowed, taken + room)
-        told = [
-            (taken + first, taken + end)
-            for first, end in _RUN.iter_unpack(datagram[PREFIX_BYTES + _HEAD.size : begin])
+        self._waiting_since = self.last_received_at = now
+        self._packet_number_at_receive = self._packet_number
+        self.loss_rate = loss / 255
+        self._peer_limit = max(self._peer_limit, acked_offset + window)
+        ack_ranges = [
+            (acked_offset + first, acked_offset + end)
+            for first, end in _ACK_RANGE.iter_unpack(
+                datagram[PREFIX_BYTES + _HEADER.size : data_start]
+            )
         ]
-        self._take_answer(newest, held_us / 1_000_000, taken, told, now)
-        self._count(number, now)
-        if flags & _ENDS:
-            self._last_byte = offset + len(datagram) - begin
-        if len(datagram) > begin:
-            self._take_data(offset, datagram[begin:], now)
-        elif flags & _ASKS:
-            self._answer_at = now
-        can_go = self._missed or self._sent < min(
-            self._confirmed + len(self._stream), self._allowed
+        self._on_ack(largest_acked, ack_delay_us / 1_000_000, acked_offset, ack_ranges, now)
+        self._record_packet_number(number, now)
+        if flags & _FLAG_FIN:
+            self._peer_fin_offset = offset + len(datagram) - data_start
+        if len(datagram) > data_start:
+            self._on_data(offset, datagram[data_start:], now)
+        elif flags & _FLAG_ACK_REQUEST:
+            self._ack_at = now
+        can_send = self._lost_segments or self._sent_offset < min(
+            self._acked_offset + len(self._send_buffer), self._peer_limit
         )
-        self.deadline = now if can_go else min(self.deadline, self._answer_at)
+        self.deadline = now if can_send else min(self.deadline, self._ack_at)
 
-    def _take_data(self, offset: int, data: bytes, now: float) -> None:
-        is_news = self._incoming.put(offset, data)
-        self._unanswered += len(data)
-        if not is_news or self._incoming.runs or self._unanswered >= ANSWER_BYTES:
-            self._answer_at = now
+    def _on_data(self, offset: int, data: bytes, now: float) -> None:
+        is_new = self._incoming.put(offset, data)
+        self._bytes_since_ack += len(data)
+        if not is_new or self._incoming.ranges or self._bytes_since_ack >= ACK_THRESHOLD_BYTES:
+            self._ack_at = now
         else:
-            self._answer_at = min(self._answer_at, now + ANSWER_SECONDS)
+            self._ack_at = min(self._ack_at, now + ACK_DELAY_SECONDS)
 
-    def _count(self, number: int, now: float) -> None:
-        """Take note of a number; what has not come when 32 later ones have is lost."""
-        newer = number - self._newest
-        if newer <= 0:
-            self._seen |= 1 << -newer if -newer < SEEN_NUMBERS else 0
+    def _record_packet_number(self, number: int, now: float) -> None:
+        """Record a received packet number and update the estimate of the incoming loss rate.
+
+        A datagram counts as lost if it is still missing 32 packet numbers later.
+        """
+        advance = number - self._largest_received
+        if advance <= 0:
+            self._received_bitmap |= 1 << -advance if -advance < REORDER_WINDOW else 0
             return
-        self._newest, self._newest_at = number, now
-        newer = min(newer, 2 * SEEN_NUMBERS)
-        self._seen = self._seen << newer | 1
-        arrived = (self._seen >> SEEN_NUMBERS).bit_count()
-        self._seen &= (1 << SEEN_NUMBERS) - 1
-        kept = (1 - 1 / SEEN_NUMBERS) ** newer
-        self._incoming_loss = self._incoming_loss * kept + (1 - arrived / newer) * (1 - kept)
+        self._largest_received, self._largest_received_at = number, now
+        advance = min(advance, 2 * REORDER_WINDOW)
+        self._received_bitmap = self._received_bitmap << advance | 1
+        received_count = (self._received_bitmap >> REORDER_WINDOW).bit_count()
+        self._received_bitmap &= (1 << REORDER_WINDOW) - 1
+        decay = (1 - 1 / REORDER_WINDOW) ** advance
+        self._incoming_loss = self._incoming_loss * decay + (1 - received_count / advance) * (
+            1 - decay
+        )
 
-    # What was sent.
+    # Acknowledgment processing and loss detection.
 
-    def _take_answer(
-        self, newest: int, held: float, taken: int, runs: Sequence[tuple[int, int]], now: float
+    def _on_ack(
+        self,
+        largest_acked: int,
+        ack_delay: float,
+        acked_offset: int,
+        ranges: Sequence[tuple[int, int]],
+        now: float,
     ) -> None:
-        """Learn what has arrived, and from that what has not."""
+        """Process an acknowledgment: sample the RTT, free acknowledged data and detect losses."""
         sent_at = -math.inf
-        while self._times and self._times[0][0] <= newest:
-            number, sent_at = self._times.popleft()
-            if number == newest:
-                self.pace.measured(max(now - sent_at - held, 0.0), now)
-        if self._question and newest >= self._question:
-            self._question = 0
-        if taken > self._confirmed:
-            del self._stream[: taken - self._confirmed]
-            self._confirmed, self._repeats = taken, 0
-            while self._pieces and self._pieces[0].end <= taken:
-                self._arrive(self._pieces.popleft())
-        if runs:
-            self._compare(runs, sent_at, now)
+        while self._send_times and self._send_times[0][0] <= largest_acked:
+            number, sent_at = self._send_times.popleft()
+            if number == largest_acked:
+                self.congestion.on_rtt_sample(max(now - sent_at - ack_delay, 0.0), now)
+        if self._probe_number and largest_acked >= self._probe_number:
+            self._probe_number = 0
+        if acked_offset > self._acked_offset:
+            del self._send_buffer[: acked_offset - self._acked_offset]
+            self._acked_offset, self._retransmits = acked_offset, 0
+            while self._segments and self._segments[0].end <= acked_offset:
+                self._mark_acked(self._segments.popleft())
+        if ranges:
+            self._on_ack_ranges(ranges, sent_at, now)
 
-    def _arrive(self, piece: _Piece) -> None:
-        if not piece.arrived:
-            piece.arrived = True
-            self.pace.arrived(0 if piece.missed else piece.cost)
+    def _mark_acked(self, segment: _Segment) -> None:
+        if not segment.is_acked:
+            segment.is_acked = True
+            self.congestion.on_acked(0 if segment.is_lost else segment.datagram_bytes)
 
-    def _compare(self, runs: Sequence[tuple[int, int]], newest_at: float, now: float) -> None:
-        """Find the pieces that lie in a run, and those that are missing between them."""
-        overdue_at = newest_at - self.pace.round_trip / 4
-        at, last = 0, runs[-1][1]
-        missed = []
-        for piece in self._pieces:
-            if piece.begin >= last:
+    def _on_ack_ranges(
+        self, ranges: Sequence[tuple[int, int]], largest_acked_sent_at: float, now: float
+    ) -> None:
+        """Acknowledge the segments inside `ranges`, and declare overdue ones in the gaps lost."""
+        overdue_at = largest_acked_sent_at - self.congestion.smoothed_rtt / 4
+        index, last_end = 0, ranges[-1][1]
+        overdue = []
+        for segment in self._segments:
+            if segment.start >= last_end:
                 break
-            while at < len(runs) - 1 and runs[at][1] < piece.end:
-                at += 1
-            if runs[at][0] <= piece.begin and piece.end <= runs[at][1]:
-                self._arrive(piece)
-            elif piece.sent_at < overdue_at:
-                missed.append(piece)
-        self._miss(missed, now)
+            while index < len(ranges) - 1 and ranges[index][1] < segment.end:
+                index += 1
+            if ranges[index][0] <= segment.start and segment.end <= ranges[index][1]:
+                self._mark_acked(segment)
+            elif segment.sent_at < overdue_at:
+                overdue.append(segment)
+        self._mark_lost(overdue, now)
 
-    def _miss(self, pieces: Iterable[_Piece], now: float) -> None:
-        """Let pieces go out again."""
-        for piece in pieces:
-            if not (piece.arrived or piece.missed):
-                piece.missed = True
-                self.pace.lost(piece.cost, piece.sent_at, now)
-                self._missed.append(piece)
+    def _mark_lost(self, segments: Iterable[_Segment], now: float) -> None:
+        """Declare unacknowledged `segments` lost and queue them for retransmission."""
+        for segment in segments:
+            if not (segment.is_acked or segment.is_lost):
+                segment.is_lost = True
+                self.congestion.on_lost(segment.datagram_bytes, segment.sent_at, now)
+                self._lost_segments.append(segment)
 
-    # What goes out.
+    # Datagram construction.
 
-    def _next(self) -> tuple[int, int] | None:
-        """Return the bytes for the next datagram: what was missed, else what is new."""
-        while self._missed and (self._missed[0].arrived or not self._missed[0].missed):
-            self._missed.popleft()
-        if self._missed:
-            piece = self._missed[0]
-            return piece.begin, max(piece.end, min(piece.begin + self._room(), self._sent))
-        written = self._confirmed + len(self._stream)
-        end = min(self._sent + DATA_BYTES_MAX, written, self._allowed)
-        if end <= self._sent:
+    def _next_range(self) -> tuple[int, int] | None:
+        """Return the byte range for the next datagram, or None. Lost data goes before new data."""
+        while self._lost_segments and (
+            self._lost_segments[0].is_acked or not self._lost_segments[0].is_lost
+        ):
+            self._lost_segments.popleft()
+        if self._lost_segments:
+            segment = self._lost_segments[0]
+            return segment.start, max(
+                segment.end, min(segment.start + self._payload_capacity(), self._sent_offset)
+            )
+        written = self._acked_offset + len(self._send_buffer)
+        end = min(self._sent_offset + DATA_BYTES_MAX, written, self._peer_limit)
+        if end <= self._sent_offset:
             return None
-        return min(self._sent, max(self._confirmed, end - self._room())), end
+        return min(self._sent_offset, max(self._acked_offset, end - self._payload_capacity())), end
 
-    def _room(self) -> int:
-        return DATA_BYTES_MAX - _RUN.size * len(self._incoming.runs)
+    def _payload_capacity(self) -> int:
+        return DATA_BYTES_MAX - _ACK_RANGE.size * len(self._incoming.ranges)
 
-    def _send(self, begin: int, end: int, now: float) -> bytes:
-        datagram = self._pack(begin, end, now)
-        cost = len(datagram)
-        self.pace.sent(cost)
-        if end > self._sent:
-            self._pieces.append(_Piece(self._sent, end, now, cost))
-            self._sent = end
-        while self._missed and begin <= self._missed[0].begin and self._missed[0].end <= end:
-            piece = self._missed.popleft()
-            piece.missed, piece.sent_at, piece.cost = False, now, cost
-            cost = 0
+    def _send(self, start: int, end: int, now: float) -> bytes:
+        datagram = self._pack(start, end, now)
+        datagram_bytes = len(datagram)
+        self.congestion.on_sent(datagram_bytes)
+        if end > self._sent_offset:
+            self._segments.append(_Segment(self._sent_offset, end, now, datagram_bytes))
+            self._sent_offset = end
+        while (
+            self._lost_segments
+            and start <= self._lost_segments[0].start
+            and self._lost_segments[0].end <= end
+        ):
+            segment = self._lost_segments.popleft()
+            segment.is_lost, segment.sent_at, segment.datagram_bytes = False, now, datagram_bytes
+            datagram_bytes = 0
         self._sent_at = now
         return datagram
 
-    def _repeat_at(self) -> float:
-        """Return when it is time to send again what was sent, or to ask again."""
-        is_asked = 0 < self._question <= self._number
-        is_held_up = self._stream and self._allowed <= self._sent
-        if not (self._sent > self._confirmed or is_asked or is_held_up):
+    def _retransmit_at(self) -> float:
+        """Return the time of the next redundant copy, retransmission or probe, or infinity."""
+        is_probing = 0 < self._probe_number <= self._packet_number
+        is_blocked = self._send_buffer and self._peer_limit <= self._sent_offset
+        if not (self._sent_offset > self._acked_offset or is_probing or is_blocked):
             return math.inf
-        copies = self._copies()
-        if self._repeats < copies:
-            return self._sent_at + COPY_SECONDS
-        times = 1 << min((self._repeats - copies) // 2, 6)
-        return self._sent_at + ANSWER_SECONDS + min(times * self.pace.wait, WAIT_SECONDS_MAX)
-
-    def _copies(self) -> int:
-        """Return how often what was sent last is repeated before an answer could be here."""
-        is_little = self._sent - self._confirmed <= DATA_BYTES_MAX
-        if self.lost < LOSS_MIN or not is_little or self.pace.is_queueing:
-            return 0
-        return min(math.ceil(math.log(MISSED) / math.log(min(self.lost, 0.9))) - 1, COPIES_MAX)
-
-    def _repeat(self, now: float) -> bytes:
-        self._repeats += 1
-        if self._sent == self._confirmed:
-            self.ask()
-        elif self._repeats == self._copies() + STALLED_REPEATS:
-            self._miss(self._pieces, now)
-            self.pace.stalled()
-        self._sent_at = now
-        end = min(self._sent, self._confirmed + self._room())
-        return self._pack(self._confirmed, end, now)
-
-    def _pack(self, begin: int, end: int, now: float) -> bytes:
-        """Make a datagram with these bytes and with all that is to be answered, as far as it fits."""
-        self._number += 1
-        self._times.append((self._number, now))
-        if len(self._times) > TIMES_MAX:
-            self._times.popleft()
-        incoming = self._incoming
-        runs = incoming.runs
-        told = runs[: (DATA_BYTES_MAX - (end - begin)) // _RUN.size]
-        if len(told) == len(runs):
-            self._answer_at, self._unanswered = math.inf, 0
-        self._told_limit = incoming.limit
-        head = _HEAD.pack(
-            self._number,
-            self._newest,
-            min(int((now - self._newest_at) * 1_000_000), 0xFFFFFFFF),
-            int(self._incoming_loss * 255),
-            (_ENDS if begin < end == self._ends_at else 0) | (_ASKS if self._question else 0),
-            incoming.taken,
-            incoming.limit - incoming.taken,
-            begin,
-            len(told),
+        copies = self._redundant_copies()
+        if self._retransmits < copies:
+            return self._sent_at + COPY_INTERVAL_SECONDS
+        backoff = 1 << min((self._retransmits - copies) // 2, 6)
+        return (
+            self._sent_at + ACK_DELAY_SECONDS + min(backoff * self.congestion.rto, RTO_SECONDS_MAX)
         )
-        at = self._confirmed
+
+    def _redundant_copies(self) -> int:
+        """Return how many redundant copies of the latest data to send before an ACK is due."""
+        fits_one_datagram = self._sent_offset - self._acked_offset <= DATA_BYTES_MAX
+        if self.loss_rate < LOSS_MIN or not fits_one_datagram or self.congestion.is_queueing:
+            return 0
+        return min(
+            math.ceil(math.log(RESIDUAL_LOSS_TARGET) / math.log(min(self.loss_rate, 0.9))) - 1,
+            COPIES_MAX,
+        )
+
+    def _retransmit(self, now: float) -> bytes:
+        self._retransmits += 1
+        if self._sent_offset == self._acked_offset:
+            self.request_ack()
+        elif self._retransmits == self._redundant_copies() + PERSISTENT_CONGESTION_TIMEOUTS:
+            self._mark_lost(self._segments, now)
+            self.congestion.on_persistent_congestion()
+        self._sent_at = now
+        end = min(self._sent_offset, self._acked_offset + self._payload_capacity())
+        return self._pack(self._acked_offset, end, now)
+
+    def _pack(self, start: int, end: int, now: float) -> bytes:
+        """Build a datagram with stream bytes `start` to `end` and as many ACK ranges as fit."""
+        self._packet_number += 1
+        self._send_times.append((self._packet_number, now))
+        if len(self._send_times) > SEND_TIMES_MAX:
+            self._send_times.popleft()
+        incoming = self._incoming
+        ranges = incoming.ranges
+        ack_ranges = ranges[: (DATA_BYTES_MAX - (end - start)) // _ACK_RANGE.size]
+        if len(ack_ranges) == len(ranges):
+            self._ack_at, self._bytes_since_ack = math.inf, 0
+        self._advertised_limit = incoming.limit
+        header = _HEADER.pack(
+            self._packet_number,
+            self._largest_received,
+            min(int((now - self._largest_received_at) * 1_000_000), 0xFFFFFFFF),
+            int(self._incoming_loss * 255),
+            (_FLAG_FIN if start < end == self._fin_offset else 0)
+            | (_FLAG_ACK_REQUEST if self._probe_number else 0),
+            incoming.next_offset,
+            incoming.limit - incoming.next_offset,
+            start,
+            len(ack_ranges),
+        )
+        base = self._acked_offset
         return b"".join(
             (
                 self._prefix,
-                head,
-                *(_RUN.pack(first - incoming.taken, last - incoming.taken) for first, last in told),
-                self._stream[begin - at : end - at],
+                header,
+                *(
+                    _ACK_RANGE.pack(first - incoming.next_offset, last - incoming.next_offset)
+                    for first, last in ack_ranges
+                ),
+                self._send_buffer[start - base : end - base],
             )
         )

@@ -1,4 +1,7 @@
-"""UDP sockets that never wait: what cannot go out now is lost, as it may be anywhere on the way."""
+"""Non-blocking UDP sockets.
+
+A datagram that cannot be sent immediately is dropped, just as the network might drop it.
+"""
 
 import socket
 from contextlib import suppress
@@ -7,74 +10,94 @@ import trio
 
 from transport.udp.congestion import DATAGRAM_BYTES_MAX
 
-Place = tuple[str, int] | tuple[str, int, int, int]
-"""Where a datagram comes from or goes, as the system writes it."""
+SocketAddress = tuple[str, int] | tuple[str, int, int, int]
+"""IPv4 or IPv6 address tuple, in the form used by the `socket` module."""
 BATCH_DATAGRAMS = 64
-BUFFER_BYTES = 4 << 20
-"""Asked of the system for what arrives while this process does something else; it may give less."""
+RECEIVE_BUFFER_BYTES = 4 << 20
+"""Requested kernel receive buffer, for datagrams that arrive while this process is busy.
+
+The kernel may grant less.
+"""
 
 
 class UdpSocket:
-    """One socket, by itself on a free port, or on a given one and for one other end alone."""
+    """Non-blocking UDP socket, optionally bound to a shared port and connected to one peer."""
 
-    def __init__(self, family: int, own: Place | None = None, other: Place | None = None) -> None:
-        """Take `own`, beside others for whom it is `other` that counts; raises `OSError`."""
+    def __init__(
+        self, family: int, local: SocketAddress | None = None, remote: SocketAddress | None = None
+    ) -> None:
+        """Open the socket.
+
+        Args:
+            family: The address family.
+            local: The address to bind with `SO_REUSEPORT`, or None for an ephemeral port.
+            remote: The peer to connect to. The kernel then delivers that peer's datagrams to this
+                socket, and not to others on the same port.
+
+        Raises:
+            OSError: The socket cannot be created, bound or connected.
+        """
         self._socket = socket.socket(family, socket.SOCK_DGRAM)
-        self._is_for_one = other is not None
+        self._is_connected = remote is not None
         self.refused = False
-        """Whether the computer at the other end has said that nobody listens there."""
+        """True once the remote host has reported that the port is closed (ICMP port
+        unreachable).
+        """
         try:
             self._socket.setblocking(False)
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
-            if own is not None:
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+            if local is not None:
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
                 if family == socket.AF_INET6:
                     self._socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-                self._socket.bind(own)
-            if other is not None:
-                self._socket.connect(other)
+                self._socket.bind(local)
+            if remote is not None:
+                self._socket.connect(remote)
         except OSError:
             self._socket.close()
             raise
 
-    async def readable(self) -> None:
-        """Wait until something has arrived, or `wake` or `close` is called."""
+    async def wait_readable(self) -> None:
+        """Wait until a datagram arrives, or until `wake` or `close` is called."""
         with suppress(trio.ClosedResourceError):
             await trio.lowlevel.wait_readable(self._socket)
 
     def wake(self) -> None:
-        """Let whoever waits look round."""
+        """Interrupt a pending `wait_readable` call."""
         trio.lowlevel.notify_closing(self._socket)
 
-    def receive(self) -> list[tuple[bytes, Place]]:
-        """Return what has arrived, up to 64 datagrams; longer ones than ours are cut."""
-        arrived = []
+    def receive(self) -> list[tuple[bytes, SocketAddress]]:
+        """Return up to 64 received datagrams with their source addresses, without blocking.
+
+        Oversized datagrams are truncated to `DATAGRAM_BYTES_MAX + 1` bytes.
+        """
+        datagrams = []
         try:
             for _ in range(BATCH_DATAGRAMS):
-                arrived.append(self._socket.recvfrom(DATAGRAM_BYTES_MAX + 1))  # noqa: PERF401
+                datagrams.append(self._socket.recvfrom(DATAGRAM_BYTES_MAX + 1))  # noqa: PERF401
         except ConnectionRefusedError:
             self.refused = True
         except OSError:
-            pass  # nothing is left, or the road has trouble that datagrams may have
-        return arrived
+            pass  # No datagram is left, or a transient network error occurred.
+        return datagrams
 
-    def send(self, datagram: bytes, to: Place) -> None:
-        """Send if that goes at once."""
+    def send(self, datagram: bytes, destination: SocketAddress) -> None:
+        """Send `datagram`, or drop it if the call would block or fails."""
         with suppress(OSError):
-            if self._is_for_one:
+            if self._is_connected:
                 self._socket.send(datagram)
             else:
-                self._socket.sendto(datagram, to)
+                self._socket.sendto(datagram, destination)
 
     def close(self) -> None:
-        """Give the port back."""
+        """Close the socket and interrupt a pending `wait_readable` call."""
         self.wake()
         self._socket.close()
 
 
-def home(family: int, to: Place) -> str:
-    """Return the address that this computer has towards another by now, "" if it is in no network."""
+def local_address_for(family: int, destination: SocketAddress) -> str:
+    """Return the local IP address currently used to reach `destination`, or "" if none."""
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
-        probe.connect(to)
+        probe.connect(destination)
         return str(probe.getsockname()[0])
     return ""

@@ -1,4 +1,4 @@
-"""Ways to bet at craps. Every stake pays exactly, and odds keep within 3-4-5 times the flat bet."""
+"""Craps strategies. Every bet pays in whole chips, and odds stay within 3-4-5x."""
 
 from node.client.strategies.moves import Doubler, Move, is_up, unless_up
 from node.game.craps.board import POINT
@@ -6,11 +6,11 @@ from node.views.table import TableView
 
 FLAT = 10
 ODDS = 20
-TO_THROW = "pass 10"
-DOUBLED_MOST = 320
-"""Six losses running end a martingale."""
-_LAID = {4: 20, 10: 20, 5: 30, 9: 30, 6: 24, 8: 24}
-"""What a don't bettor lays: their points pay 1:2, 2:3 and 5:6 of it exactly (R18)."""
+SHOOTER_BET = "pass 10"
+MARTINGALE_BET_MAX = 320
+"""Largest martingale bet. The progression restarts after six losses in a row."""
+_LAY_ODDS = {4: 20, 10: 20, 5: 30, 9: 30, 6: 24, 8: 24}
+"""Lay odds by point, chosen so that 1:2, 2:3 and 5:6 pay in whole chips (R18)."""
 
 
 def _point(view: TableView) -> int:
@@ -18,61 +18,61 @@ def _point(view: TableView) -> int:
 
 
 def bet_pass(view: TableView) -> tuple[Move, ...]:
-    """Pass line on the come-out, then odds."""
+    """Bet the pass line on the come-out, then take odds."""
     if not _point(view):
         return unless_up(view, f"pass {FLAT}")
     return unless_up(view, f"odds {ODDS}") if is_up(view, "pass") else ()
 
 
 def bet_place(view: TableView) -> tuple[Move, ...]:
-    """Six and eight once a point is on."""
+    """Place the 6 and 8 once a point is established."""
     return unless_up(view, "place 6 12", "place 8 12") if _point(view) else ()
 
 
 def bet_dont(view: TableView) -> tuple[Move, ...]:
-    """Don't pass, then a lay against its point."""
+    """Bet don't pass on the come-out, then lay odds against the point."""
     point = _point(view)
     if not point:
         return unless_up(view, f"dont {FLAT}")
-    return unless_up(view, f"lay {_LAID[point]}") if is_up(view, "dont") else ()
+    return unless_up(view, f"lay {_LAY_ODDS[point]}") if is_up(view, "dont") else ()
 
 
 def bet_field(view: TableView) -> tuple[Move, ...]:
-    """Field on every roll, and the hard six and eight for as long as they stand."""
+    """Bet the field on every roll, and keep the hard 6 and hard 8 up."""
     return unless_up(view, "field 5", "hard 6 5", "hard 8 5")
 
 
 def bet_come(view: TableView) -> tuple[Move, ...]:
-    """Pass, then a come bet on every roll while a point is on, with odds behind what has moved."""
+    """Bet the pass line, then come on every roll while a point is on, all with odds."""
     if not _point(view):
         return unless_up(view, f"pass {FLAT}")
-    moved = [bet.name.split()[1] for bet in view.own.bets if bet.name.startswith("come ")]
-    behind = unless_up(view, *(f"odds {number} {ODDS}" for number in moved))
-    return (*bet_pass(view), *unless_up(view, f"come {FLAT}"), *behind)
+    come_points = [bet.name.split()[1] for bet in view.own.bets if bet.name.startswith("come ")]
+    odds_bets = unless_up(view, *(f"odds {number} {ODDS}" for number in come_points))
+    return (*bet_pass(view), *unless_up(view, f"come {FLAT}"), *odds_bets)
 
 
 def bet_cross(view: TableView) -> tuple[Move, ...]:
-    """Iron cross: with a point on, every total but seven wins something."""
+    """Bet the iron cross, which wins on every total except 7 while a point is on."""
     if not _point(view):
         return ()
     return unless_up(view, "field 10", "place 5 10", "place 6 12", "place 8 12")
 
 
 def bet_hedge(view: TableView) -> tuple[Move, ...]:
-    """Pass line, and any craps on the come-out against the craps that it would lose to."""
+    """Bet the pass line on the come-out, hedged with an any-craps bet."""
     if _point(view):
         return ()
     return unless_up(view, f"pass {FLAT}", "anycraps 2")
 
 
 class Martingale:
-    """Pass line, doubled after each loss."""
+    """Strategy that bets the pass line and doubles the bet after each loss."""
 
     def __init__(self) -> None:
-        """Begin anew."""
-        self._doubler = Doubler("pass", FLAT, DOUBLED_MOST)
+        """Start the progression at the base bet."""
+        self._doubler = Doubler("pass", FLAT, MARTINGALE_BET_MAX)
 
     def __call__(self, view: TableView) -> tuple[Move, ...]:
-        """Return the next pass bet on a come-out."""
+        """Return the next pass line bet on a come-out roll, and no moves while a point is on."""
         lines = self._doubler(view)
         return () if _point(view) else lines

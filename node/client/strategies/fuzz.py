@@ -1,4 +1,4 @@
-"""Testers for any game: one does at random what the rules allow, the other what they refuse."""
+"""Fuzzing strategies for any game: one makes random legal moves, the other illegal ones."""
 
 import random
 
@@ -20,39 +20,42 @@ from node.game.rules import BetKey, GameRules
 from node.views.table import TableView
 
 MOVES_MAX = 4
-"""What one of them does before a roll."""
+"""Maximum number of moves that a fuzzing strategy makes before one roll."""
 TRIES = 20
 UNITS_MAX = 3
-_RACK_PART = 20
-"""One bet takes at most this part of the rack, so that a sitting lasts."""
+_STACK_DIVISOR = 20
+"""A bet is at most the stack divided by this, so that the chips last for a session."""
 _NO_SESSION = 1_023
 _NO_KIND = 255
 
 
-class _Chance:
-    """What both know: the bets of the table with the stakes that pay exactly, and the dice."""
+class _RandomStrategy:
+    """Base of the fuzzing strategies: a seeded generator and each bet's exactly paying unit."""
 
     def __init__(self, rules: GameRules, seed: int) -> None:
-        """Guess from this seed on."""
+        """Seed the generator and read the game's bet catalog."""
         self._rules = rules
         self._random = random.Random(seed)  # noqa: S311  (bets, not dice)
-        self._units = {key: bet.stake for offer in rules.offers() for key, bet in offer.bets}
+        self._units = {key: bet.stake for offer in rules.bet_catalog() for key, bet in offer.bets}
 
     def _pick(self) -> tuple[BetKey, int]:
         return self._random.choice(list(self._units.items()))
 
 
-class Legal(_Chance):
-    """Bets, takes down and calls whatever the rules allow now; the bank may still refuse."""
+class RandomLegal(_RandomStrategy):
+    """Strategy that randomly places, takes down and calls bets, as far as the rules allow.
+
+    The table can still reject a bet that the bank cannot cover.
+    """
 
     def __call__(self, view: TableView) -> tuple[Move, ...]:
-        """Return up to four moves, none of which is about a bet of another."""
-        done: dict[BetKey, Operation] = {}
+        """Return up to four random legal moves, each on a different bet."""
+        moves: dict[BetKey, Operation] = {}
         for _ in range(self._random.randint(1, MOVES_MAX)):
             key, move = self._bet(view) if self._random.random() < 0.8 else self._change(view)
             if move is not None:
-                done.setdefault(key, move)
-        return tuple(done.values())
+                moves.setdefault(key, move)
+        return tuple(moves.values())
 
     def _bet(self, view: TableView) -> tuple[BetKey, Operation | None]:
         key = BetKey(0, 0)
@@ -60,7 +63,7 @@ class Legal(_Chance):
             key, unit = self._pick()
             chips = unit * self._random.randint(1, UNITS_MAX)
             refusal = self._rules.check_bet(view.board, view.own_bets, key, chips)
-            if refusal is None and chips <= view.own.rack // _RACK_PART:
+            if refusal is None and chips <= view.own.rack // _STACK_DIVISOR:
                 return key, PlaceBet(view.session, *key, chips)
         return key, None
 
@@ -72,19 +75,19 @@ class Legal(_Chance):
         working = self._random.randint(0, 2)
         if rules.check_working(view.board, bets, key, working) is None:
             return key, Working(view.session, *key, working)
-        free = rules.check_reduce(view.board, bets, key, bets[key].stake) is None
-        return key, TakeDown(view.session, *key) if free else None
+        is_removable = rules.check_reduce(view.board, bets, key, bets[key].stake) is None
+        return key, TakeDown(view.session, *key) if is_removable else None
 
 
-class Illegal(_Chance):
-    """Asks for what must be refused, whatever the bank holds: every move of it changes nothing."""
+class RandomIllegal(_RandomStrategy):
+    """Strategy whose every operation must be rejected, regardless of the bank's balance."""
 
     def __call__(self, view: TableView) -> tuple[Move, ...]:
-        """Return up to four operations, each of which the table must refuse."""
+        """Return up to four operations, each of which the table must reject."""
         count = self._random.randint(1, MOVES_MAX)
-        return tuple(self._random.choice(self._wrong(view)) for _ in range(count))
+        return tuple(self._random.choice(self._illegal_moves(view)) for _ in range(count))
 
-    def _wrong(self, view: TableView) -> list[Operation]:
+    def _illegal_moves(self, view: TableView) -> list[Operation]:
         key, unit = self._pick()
         session, kind, number = view.session, key.kind, key.number
         moves: list[Operation] = [
@@ -99,7 +102,7 @@ class Illegal(_Chance):
         ]
         if view.own.seated:
             moves.append(Sit(session))
-        if view.thrower != view.me:
+        if view.shooter != view.me:
             moves += [Roll(session), PassDice(session)]
         bet = view.own_bets.get(key)
         if bet is None:

@@ -1,4 +1,4 @@
-"""What a strategy answers with, and what it looks for in a view."""
+"""Types and helpers shared by the betting strategies."""
 
 from collections.abc import Callable
 from typing import TypeAlias
@@ -7,44 +7,44 @@ from node.game.operations import Operation
 from node.views.table import TableView
 
 Move: TypeAlias = str | Operation
-"""A line as a player types it, or the operation itself."""
+"""A terminal command such as `pass 10`, or an operation."""
 Strategy: TypeAlias = Callable[[TableView], tuple[Move, ...]]
 
 
 def is_up(view: TableView, name: str) -> bool:
-    """Say whether the own bet of this name lies on the layout."""
+    """Return True if the player has a bet with this name on the layout."""
     return any(bet.name == name for bet in view.own.bets)
 
 
 def unless_up(view: TableView, *lines: str) -> tuple[str, ...]:
-    """Return the lines, each `BET CHIPS`, whose bets do not lie there already."""
+    """Filter `BET CHIPS` commands down to those whose bet is not already on the layout."""
     return tuple(line for line in lines if not is_up(view, line.rpartition(" ")[0]))
 
 
 class Doubler:
-    """Follows one bet: what to stake on it after so many losses running."""
+    """Martingale progression for one bet: doubles the stake after a loss, resets after a win."""
 
-    def __init__(self, bet: str, stake: int, most: int) -> None:
-        """Begin with `stake` and double it up to `most`, then begin anew."""
+    def __init__(self, bet: str, stake: int, maximum: int) -> None:
+        """Start at `stake`, and return to it when doubling would exceed `maximum`."""
         self._bet = bet
-        self._first = stake
-        self._most = most
+        self._base_stake = stake
+        self._maximum = maximum
         self._stake = stake
-        self._seen = 0
+        self._last_roll = 0
 
     def __call__(self, view: TableView) -> tuple[Move, ...]:
-        """Return the line that bets the next stake, nothing while the bet is up."""
-        for roll in view.last:
-            if roll.number > self._seen:
-                for paid in roll.paid:
+        """Return the command for the next bet of the progression, or none while the bet is up."""
+        for roll in view.recent_rolls:
+            if roll.number > self._last_roll:
+                for paid in roll.payouts:
                     if paid.player == view.me and paid.name == self._bet:
-                        self._count(paid.chips)
-        self._seen = max(self._seen, view.rolls)
+                        self._record_result(paid.chips)
+        self._last_roll = max(self._last_roll, view.rolls)
         return unless_up(view, f"{self._bet} {self._stake}")
 
-    def _count(self, chips: int) -> None:
+    def _record_result(self, chips: int) -> None:
         if chips > 0:
-            self._stake = self._first
+            self._stake = self._base_stake
         elif chips < 0:
             doubled = 2 * self._stake
-            self._stake = doubled if doubled <= self._most else self._first
+            self._stake = doubled if doubled <= self._maximum else self._base_stake

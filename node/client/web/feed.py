@@ -1,7 +1,7 @@
-"""The table at a node as pages draw it, for all who look at it there.
+"""Table state for the web UI: one connection to the node, shared by all viewers.
 
-One connection serves them all, and is made again however often the node goes and comes back. Each looks
-with eyes of their own: the player of the node, and guests by their keys.
+The feed reconnects whenever the node restarts. Each viewer gets the table from their own seat. A
+guest is identified by an identity key, and the owner (the player who runs the node) by `b""`.
 """
 
 from collections.abc import AsyncGenerator, Callable
@@ -15,46 +15,54 @@ import trio
 
 from node.errors import OperatorError
 from node.game.craps.board import POINT
-from node.game.craps.felt import prints
+from node.game.craps.felt import box_labels
 from node.game.craps.rules import CrapsRules
-from node.game.felt import Box, boxes, prints_of
+from node.game.felt import BettingArea, boxes, static_box_labels
 from node.game.receipts import BlockResult
 from node.game.rules import Bet, BetKey, Board, GameRules
-from node.replica.effects import Played
-from node.replica.replica import REST_MS
+from node.replica.effects import BlockExecuted
+from node.replica.replica import DEFER_MS_MAX
 from node.runtime.control import NodeAccess
 from node.runtime.control_socket import open_control
 from node.runtime.events import VIEW_EVENTS
-from node.runtime.inspection import RollFacts
-from node.runtime.runtime import QUIET_SECONDS
+from node.runtime.inspection import SettledRoll
+from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
 from node.views.table import TableView
 
-FRAME_SECONDS = 0.2
-"""So long a bet waits for others on the way to the browsers; a roll does not."""
+BATCH_SECONDS = 0.2
+"""Longest time for which updates are batched before they are sent. A roll is sent immediately."""
 HEARTBEAT_SECONDS = 5
-"""After so long without news a line is sent all the same: a browser can tell silence from an end."""
+"""Interval between heartbeats on an idle event stream, so that a browser can detect a dead one."""
 RETRY_SECONDS = 1
-"""Before the node is looked for again."""
+"""Delay before reconnecting to the node."""
 RESULTS_KEPT = 64
-"""Final blocks of which a page may still ask what they did."""
-RESULT_SECONDS = 1
-"""For so long who asks for a block of this moment waits to hear of it."""
-STORED_TRIES = round(2 * sum(QUIET_SECONDS) * 1_000 / REST_MS)
-"""To read a final block from the store, `REST_MS` apart: twice as long as a busy node takes to bring it there."""
-ROLLS_SHOWN = 24
-"""Past rolls that a page has at hand."""
+"""Number of recent final blocks for which a browser can request a proof."""
+RESULT_TIMEOUT_SECONDS = 1
+"""How long a proof request waits for the result of a block that has not reached the feed yet."""
+STORE_RETRIES = round(2 * sum(CHECKPOINT_WAITS_SECONDS) * 1_000 / DEFER_MS_MAX)
+"""Retries when reading a final block from the store. Together they last twice as long as a busy
+node can take to write the block.
+"""
+RECENT_ROLLS = 24
+"""Number of recent rolls sent to a browser."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TablePage:
-    """All that a page draws. `game` is what the table plays, `proof` what shows its newest roll and that it is final.
+class PageState:
+    """Everything that the web UI needs to draw the table for one viewer.
 
-    `point` is the number under the puck, 0 while it is off and in a game without one.
-
-    `host` is the name of the node's player, `chain` the table's id in hexadecimal, which every
-    signature names. `lost` is why the node does not answer just now, and then the rest is as it was
-    last seen. `entrance` is what guests type, empty while there is no door for them; `full` says that all its places
-    are taken.
+    Attributes:
+        host: The name of the player who runs the node.
+        chain: The table id in hexadecimal. Every signature covers it.
+        view: The table from the viewer's seat.
+        game: The name of the game played at the table.
+        point: The point, or 0 if the puck is off or the game has no puck.
+        betting_areas: Each bet on the layout, with its limits or the reason why it is closed.
+        guest_address: The address of this node's guest server, or "" if it is not running.
+        full: True if all guest seats are taken.
+        node_error: Why the node is unreachable, or "". If set, the other fields are the last known
+            values.
+        proof: Proof of the latest roll and of the finality of its block.
     """
 
     host: str
@@ -62,59 +70,73 @@ class TablePage:
     view: TableView
     game: str
     point: int
-    boxes: tuple[Box, ...]
-    entrance: str = ""
+    betting_areas: tuple[BettingArea, ...]
+    guest_address: str = ""
     full: bool = False
-    lost: str = ""
+    node_error: str = ""
     proof: "BlockReply | None" = None
 
 
 @lru_cache(maxsize=64)
-def felt_of(rules: GameRules, board: Board, own: tuple[tuple[BetKey, Bet], ...]) -> tuple[Box, ...]:
-    """Return all that a seat with these bets could bet now, or why it can't; many look at the same."""
-    bets = dict(own)
-    printed = prints(rules, board, bets) if isinstance(rules, CrapsRules) else prints_of(rules)
-    return tuple(boxes(rules, board, bets, printed))
+def betting_areas_for(
+    rules: GameRules, board: Board, own_bets: tuple[tuple[BetKey, Bet], ...]
+) -> tuple[BettingArea, ...]:
+    """Return the betting areas for a seat with these bets.
+
+    The result is cached because many viewers have the same board and bets.
+    """
+    bets = dict(own_bets)
+    labels = (
+        box_labels(rules, board, bets)
+        if isinstance(rules, CrapsRules)
+        else static_box_labels(rules)
+    )
+    return tuple(boxes(rules, board, bets, labels))
 
 
-def change(page: TablePage, shown: TablePage | None) -> bytes:
-    """Return as JSON what is new on a page, field by field, and of its view as well."""
-    if shown is None:
-        return msgspec.json.encode(page)
-    news = _changed(page, shown)
-    if "view" in news:
-        news["view"] = _changed(page.view, shown.view)
-    return msgspec.json.encode(news)
+def encode_update(state: PageState, previous: PageState | None) -> bytes:
+    """Return as JSON the fields of `state` and of its view that differ from `previous`."""
+    if previous is None:
+        return msgspec.json.encode(state)
+    changes = _changed_fields(state, previous)
+    if "view" in changes:
+        changes["view"] = _changed_fields(state.view, previous.view)
+    return msgspec.json.encode(changes)
 
 
-def _changed(new: TablePage | TableView, old: TablePage | TableView) -> dict[str, object]:
+def _changed_fields(new: PageState | TableView, old: PageState | TableView) -> dict[str, object]:
     names = new.__dataclass_fields__
     return {name: getattr(new, name) for name in names if getattr(new, name) != getattr(old, name)}
 
 
 ProveBlock = Callable[[BlockResult], tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]]
-"""Returns the parts of a `BlockReply` from the node's store; raises `OperatorError`."""
+"""Reads the proofs for a `BlockReply` from the node's store. Raises `OperatorError` on failure."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlockReply:
-    """What shows what the final block at this height did, trusting nobody, in hexadecimal.
+    """Proof of a final block's results that can be verified without trusting the node.
 
-    `terms` is the `descriptor` of the table, `steps` has an `epoch-step` over each seal, and `block` is
-    `[final-header, [leaf, ...]]` with all leaves under its receipts root (`docs/bitcraps.cddl`). `rolls`
-    are those that it settled.
+    Binary values are in hexadecimal. `docs/bitcraps.cddl` defines their formats.
+
+    Attributes:
+        height: The height of the block.
+        descriptor: The table's `descriptor`, whose hash is the table id.
+        epoch_steps: One `epoch-step` for each completed epoch.
+        block: `[final-header, [leaf, ...]]`, with all leaves under the block's receipts root.
+        rolls: The rolls that the block settled.
     """
 
     height: int
-    terms: str
-    steps: tuple[str, ...]
+    descriptor: str
+    epoch_steps: tuple[str, ...]
     block: str
     rolls: tuple["RollReply", ...]
 
 
 @dataclass(frozen=True, slots=True)
 class RollReply:
-    """A settled roll of the game with this serial number; `proof` is in hexadecimal."""
+    """A settled roll with its proof in hexadecimal. `session` is the game's serial number."""
 
     session: int
     number: int
@@ -123,203 +145,226 @@ class RollReply:
     proof: str
 
 
-FindRoll = Callable[[int, int | None], RollFacts]
-"""Reads a settled roll from the node's store by its number and the serial number of its game, None for the
-newest; raises `OperatorError` if there is none."""
+FindRoll = Callable[[int, int | None], SettledRoll]
+"""Reads a settled roll from the node's store, given its number and the game's serial number (None
+for the latest game). Raises `OperatorError` if there is no such roll.
+"""
 
 
 class TableFeed:
-    """See the module's text. Whoever looks is named by an identity key, the node's player by none."""
+    """Subscribes to a node's events and produces each viewer's `PageState` updates."""
 
     def __init__(
         self,
-        folder: Path,
+        data_dir: Path,
         rules: GameRules,
         chain_id: bytes,
         prove_block: ProveBlock,
         find_roll: FindRoll,
     ) -> None:
-        """Show the table of the node that runs on a folder, whether it runs already or not."""
+        """Create a feed for the node in `data_dir`. The node need not be running yet."""
         self.rules = rules
         self.chain_id = chain_id
         self.host = ""
-        """The name of the node's player, once it is known."""
-        self.entrance = ""
+        """The name of the player who runs the node, or "" before the first connection."""
+        self.guest_address = ""
         self._is_full = False
-        self._folder = folder
+        self._data_dir = data_dir
         self._node: NodeAccess | None = None
-        self._why = "the node does not answer yet"
-        self._news = trio.Event()
-        self._rest = trio.CancelScope()
+        self._node_error = "the node is not responding yet"
+        self._updated = trio.Event()
+        self._update_timer = trio.CancelScope()
         self._view: TableView | None = None
         self._prove_block = prove_block
         self._find_roll = find_roll
         self._proof: BlockReply | None = None
         self._results: dict[int, BlockResult] = {}
-        self._heard = trio.Event()
+        self._result_added = trio.Event()
 
     @property
     def node(self) -> NodeAccess:
-        """The node; raises `OperatorError` while it does not answer."""
+        """The connection to the node. Raises `OperatorError` while the node is unreachable."""
         if self._node is None:
-            raise OperatorError(self._why)
+            raise OperatorError(self._node_error)
         return self._node
 
     async def run(self) -> None:
-        """Keep the connection until cancelled."""
+        """Keep the feed connected to the node until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._show)
+            nursery.start_soon(self._publish_updates)
             while True:
                 try:
-                    await self._follow()
+                    await self._watch_node()
                 except OperatorError as error:
-                    self._node, self._why = None, str(error)
-                    self._tell()
+                    self._node, self._node_error = None, str(error)
+                    self._schedule_update()
                 await trio.sleep(RETRY_SECONDS)
 
-    async def _follow(self) -> None:
-        """Hear what happens at the node; raises `OperatorError` when it is gone."""
+    async def _watch_node(self) -> None:
+        """Connect and process the node's events. Raises `OperatorError` on disconnection."""
         async with (
-            await open_control(self._folder) as node,
-            node.watch(*VIEW_EVENTS, Played) as events,
+            await open_control(self._data_dir) as node,
+            node.watch(*VIEW_EVENTS, BlockExecuted) as events,
         ):
             self.host = (await node.view()).own.name
-            if self.entrance:
-                await node.open_door(self.entrance)
+            if self.guest_address:
+                await node.set_guest_address(self.guest_address)
             self._node = node
-            self._tell()
+            self._schedule_update()
             while True:
                 match await events.receive():
-                    case Played(result=result):
-                        self._remember(result)
+                    case BlockExecuted(result=result):
+                        self._add_result(result)
                     case _:
-                        self._tell()
+                        self._schedule_update()
 
-    async def _show(self) -> None:
-        """Look at the table when it is time, once for all who look on, and wake them together."""
+    async def _publish_updates(self) -> None:
+        """Fetch one shared view whenever an update is due, then wake all subscribers."""
         while True:
-            with self._rest:
+            with self._update_timer:
                 await trio.sleep_forever()
-            known, self._view = self._view, None
-            is_seen = self._news.statistics().tasks_waiting > 0
-            if is_seen:
-                await self._prove_newest()
-            # What happens until here is in the view, and nobody has to look again for it.
-            self._rest = trio.CancelScope(deadline=trio.current_time() + HEARTBEAT_SECONDS)
-            if is_seen:
-                with suppress(OperatorError):  # whoever looks then finds out why
-                    self._view = await self._ask(known)
-            self._news.set()
-            self._news = trio.Event()
+            previous, self._view = self._view, None
+            has_subscribers = self._updated.statistics().tasks_waiting > 0
+            if has_subscribers:
+                await self._prove_latest_roll()
+            # The view fetched below covers all earlier events, so the timer is reset first.
+            self._update_timer = trio.CancelScope(deadline=trio.current_time() + HEARTBEAT_SECONDS)
+            if has_subscribers:
+                with suppress(OperatorError):  # Each subscriber gets the error when it retries.
+                    self._view = await self._fetch_view(previous)
+            self._updated.set()
+            self._updated = trio.Event()
 
-    async def open_door(self, entrance: str) -> None:
-        """Say where guests come in, also to the other members; raises `OperatorError`."""
-        self.show_entrance(entrance)
+    async def announce_guest_address(self, address: str) -> None:
+        """Publish the guest server's address to the viewers and to the other members.
+
+        Raises:
+            OperatorError: The request to the node failed.
+        """
+        self.set_guest_address(address)
         if self._node is not None:
-            await self._node.open_door(entrance)
+            await self._node.set_guest_address(address)
 
-    def show_entrance(self, entrance: str) -> None:
-        """Say where guests come in."""
-        self.entrance = entrance
-        self._tell()
+    def set_guest_address(self, address: str) -> None:
+        """Publish the guest server's address to this feed's viewers only."""
+        self.guest_address = address
+        self._schedule_update()
 
-    def show_places(self, free: int) -> None:
-        """Say how many more guests could come in."""
+    def set_free_seats(self, free: int) -> None:
+        """Record the number of free guest seats and schedule an update."""
         self._is_full = free <= 0
-        self._tell()
+        self._schedule_update()
 
-    def _tell(self, seconds: float = FRAME_SECONDS) -> None:
-        """Let all who look on see what is new, so many seconds from now at the latest."""
-        self._rest.deadline = min(self._rest.deadline, trio.current_time() + seconds)
+    def _schedule_update(self, seconds: float = BATCH_SECONDS) -> None:
+        """Schedule an update for all subscribers at most `seconds` from now."""
+        self._update_timer.deadline = min(
+            self._update_timer.deadline, trio.current_time() + seconds
+        )
 
-    def _remember(self, result: BlockResult) -> None:
+    def _add_result(self, result: BlockResult) -> None:
         self._results[result.height] = result
         if len(self._results) > RESULTS_KEPT:
             del self._results[min(self._results)]
         if result.rolls:
-            self._tell(0)
-        self._heard.set()
-        self._heard = trio.Event()
+            self._schedule_update(0)
+        self._result_added.set()
+        self._result_added = trio.Event()
 
     async def prove(self, height: int) -> BlockReply:
-        """Return what shows what a final block did; raises `OperatorError`."""
-        with trio.move_on_after(RESULT_SECONDS):
+        """Return the proof of a recent final block. Raises `OperatorError` if unavailable."""
+        with trio.move_on_after(RESULT_TIMEOUT_SECONDS):
             while height > max(self._results, default=0):
-                await self._heard.wait()
+                await self._result_added.wait()
         if height not in self._results:
-            raise OperatorError(f"what block {height} did is not at hand")
+            raise OperatorError(
+                f"no proof is available for block {height}: only the latest {RESULTS_KEPT} "
+                "final blocks can be proven"
+            )
         result = self._results[height]
-        terms, steps, block, proofs = await self._prove_stored(result)
+        descriptor, steps, block, proofs = await self._prove_stored(result)
         rolls = tuple(
             RollReply(roll.serial, roll.number, height, roll.dice, proof.hex())
             for roll, proof in zip(result.rolls, proofs, strict=True)
         )
         return BlockReply(
-            height, terms.hex(), tuple(step.hex() for step in steps), block.hex(), rolls
+            height, descriptor.hex(), tuple(step.hex() for step in steps), block.hex(), rolls
         )
 
     async def _prove_stored(
         self, result: BlockResult
     ) -> tuple[bytes, tuple[bytes, ...], bytes, tuple[bytes, ...]]:
-        """Ask again for a moment: that a block is final is stored after it was told (PROTOCOL 9.1)."""
-        for _ in range(STORED_TRIES):
+        """Read a block's proofs from the store, with retries.
+
+        The node reports that a block is final before it stores that fact (PROTOCOL 9.1).
+        """
+        for _ in range(STORE_RETRIES):
             with suppress(OperatorError):
                 return await trio.to_thread.run_sync(self._prove_block, result)
-            await trio.sleep(REST_MS / 1000)
+            await trio.sleep(DEFER_MS_MAX / 1000)
         return await trio.to_thread.run_sync(self._prove_block, result)
 
     async def roll(self, number: int, serial: int | None = None) -> RollReply:
-        """Return a settled roll; raises `OperatorError`."""
+        """Return a settled roll. Raises `OperatorError` if the store does not have it."""
         roll = await trio.to_thread.run_sync(self._find_roll, number, serial)
         return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
 
-    async def _prove_newest(self) -> None:
-        """Have at hand what shows the newest roll, if the node can; else a page has to ask."""
-        newest = next((one for one in reversed(self._results.values()) if one.rolls), None)
+    async def _prove_latest_roll(self) -> None:
+        """Cache the latest roll's proof for the next update. On failure, browsers request it."""
+        newest = next((result for result in reversed(self._results.values()) if result.rolls), None)
         if newest is not None and (self._proof is None or self._proof.height != newest.height):
             with suppress(OperatorError):
                 self._proof = await self.prove(newest.height)
 
-    async def _ask(self, shown: TableView | None, member: bytes = b"") -> TableView:
-        """Return the table from the node, which needs not tell all rolls to whom this was shown last."""
-        since = max(0, shown.rolls - ROLLS_SHOWN) if shown else 0
+    async def _fetch_view(self, previous: TableView | None, member: bytes = b"") -> TableView:
+        """Fetch a member's view from the node, with at most `RECENT_ROLLS` rolls."""
+        since = max(0, previous.rolls - RECENT_ROLLS) if previous else 0
         view = await self.node.view(since=since, member=member)
-        return replace(view, last=view.last[-ROLLS_SHOWN:])
+        return replace(view, recent_rolls=view.recent_rolls[-RECENT_ROLLS:])
 
-    async def look(self, member: bytes = b"", shown: TableView | None = None) -> TablePage:
-        """Return the table as somebody sees it to whom this was shown last; raises `OperatorError`.
+    async def page_state(self, member: bytes = b"", previous: TableView | None = None) -> PageState:
+        """Return the current state for one viewer.
 
-        While there is one game, all members who look on share a view.
+        While at most one game is open, subscribers who are members share a cached view.
+
+        Args:
+            member: A guest's identity key, or `b""` for the owner.
+            previous: The view last sent to this viewer, if any.
+
+        Raises:
+            OperatorError: The node is unreachable.
         """
         view = self._view
-        if shown is None or shown.me < 0 or view is None or len(view.games) > 1:
-            view = await self._ask(shown, member)
+        if previous is None or previous.me < 0 or view is None or len(view.games) > 1:
+            view = await self._fetch_view(previous, member)
         elif member:
-            seq = view.players[shown.me].seq
-            view = replace(view, me=shown.me, seq=seq, asking=(), pending=())
+            seq = view.players[previous.me].seq
+            view = replace(view, me=previous.me, seq=seq, join_requests=(), pending=())
         board = view.board or self.rules.opening_board()
-        return TablePage(
+        return PageState(
             host=self.host,
             chain=self.chain_id.hex(),
             view=view,
             game=self.rules.name,
             point=board[POINT] if isinstance(self.rules, CrapsRules) else 0,
-            boxes=felt_of(self.rules, board, tuple(view.own_bets.items())),
-            entrance=self.entrance,
+            betting_areas=betting_areas_for(self.rules, board, tuple(view.own_bets.items())),
+            guest_address=self.guest_address,
             full=self._is_full,
             proof=self._proof,
         )
 
     async def events(self, member: bytes = b"") -> AsyncGenerator[bytes, None]:
-        """Yield the table, and whenever it changes, what is new since; what came between is passed over."""
-        shown: TablePage | None = None
-        page: TablePage | None
+        """Yield the full state as JSON, then the changed fields after each update.
+
+        A slow consumer skips intermediate states. An empty value is a heartbeat.
+        """
+        previous: PageState | None = None
+        state: PageState | None
         while True:
-            news = self._news
+            updated = self._updated
             try:
-                page = await self.look(member, shown.view if shown else None)
+                state = await self.page_state(member, previous.view if previous else None)
             except OperatorError as error:
-                page = replace(shown, lost=str(error)) if shown else None
-            yield b"" if page is None or page == shown else change(page, shown)
-            shown = page
-            await news.wait()
+                state = replace(previous, node_error=str(error)) if previous else None
+            yield b"" if state is None or state == previous else encode_update(state, previous)
+            previous = state
+            await updated.wait()

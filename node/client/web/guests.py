@@ -1,14 +1,16 @@
-"""The door for guests: people with a phone and without a node, who take a seat of their own.
+"""Guest server: lets players who have a browser but no node take their own seat.
 
-A guest's key is made in the browser and never leaves it. What comes in here is signed by the guest, and
-the node can only pass it on or not (PROTOCOL 11.8). Of its own it signs one thing for a guest: that it
-lets them in, as its player could (PROTOCOL 13.3). The door is a listener of its own for the local network,
-and there is none until somebody opens it.
+A guest's key is generated in the browser and is never sent to a node. The guest signs every action,
+so the node can only forward or drop it (PROTOCOL 11.8). The only thing that the node signs for a
+guest is the approval of the join request (PROTOCOL 13.3). The guest server is a separate listener
+for the local network, and runs only after the owner enables it.
 
-Members tell each other of their doors (PROTOCOL 14). When the node that served a page is gone, the page stays
-and asks at another door: so the key stays where it is, and no other node's program gets to see it. What a page
-may reach is fixed when it is loaded. So it asks from within a frame, which it loads anew when there is news.
-Its policy names addresses. CSP 3 speaks of names alone there, yet Chromium, Firefox 157 and WebKitGTK 2.48 take them.
+Members exchange their guest server addresses (PROTOCOL 14). If the node that served a page goes
+down, the page stays loaded and sends its requests to another guest server. No other node's scripts
+ever get access to the key. A document's Content Security Policy is fixed at load time, so the page
+sends these requests from an iframe, which it reloads when the addresses change. The iframe's policy
+lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox 157 and WebKitGTK
+2.48 accept addresses.
 """
 
 import ipaddress
@@ -22,164 +24,183 @@ import trio
 from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, HttpServer, Request, Response
-from node.client.web.routes import Site, sentence
+from node.client.web.routes import BaseServer, error_response
 from node.errors import OperatorError
-from node.replica.membership import Admit, open_newcomer
+from node.replica.membership import Admit, verify_join_request
 
 PORTS = range(7777, 7877)
-"""The first is easy to type, the next free one is taken instead. Then it is the same after every restart:
-browsers keep what is theirs by address, and phones that look for the table look there."""
+"""Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
+because browser storage is tied to the origin and open pages reconnect to that port.
+"""
 RETRY_SECONDS = 1
-"""Before a port that something else has is tried again."""
+"""Delay between attempts to bind the saved port while it is in use."""
 KEY_BYTES = 32
-NOBODY = bytes(KEY_BYTES)
-"""With whose eyes somebody looks who has no key yet: no member can have this one."""
+ANONYMOUS = bytes(KEY_BYTES)
+"""Viewer key for a request without a valid key. No member can have this key."""
 
 
-class GuestServer(Site):
-    """Lets guests in, shows each the table, and passes on what they sign."""
+class GuestServer(BaseServer):
+    """HTTP server that admits guests, shows them the table and forwards their actions."""
 
     def __init__(
         self,
         feed: TableFeed,
         find_host: Callable[[], str],
         port_file: Path,
-        tell: Callable[[str], None],
+        notify: Callable[[str], None],
     ) -> None:
-        """Begin closed; `find_host` says where guests reach this computer, `port_file` keeps the port.
+        """Create the server without listening yet.
 
-        The feed is for guests alone, so that whatever they do, the node hears its player. `tell` is for
-        what that player has to know.
+        Args:
+            feed: A feed used only for guests, so that they cannot block the owner's connection to
+                the node.
+            find_host: Returns the IP address at which guests can reach this computer.
+            port_file: The file in which the port is saved across restarts.
+            notify: Displays a message to the owner.
         """
         super().__init__(feed)
         self._find_host = find_host
         self._port_file = port_file
-        self._tell = tell
+        self._notify = notify
         self._port = 0
-        self._places = 0
+        self._seats = 0
         self._guests: set[bytes] = set()
-        self._turn = trio.CapacityLimiter(1)
+        self._slow_request_limiter = trio.CapacityLimiter(1)
 
-    async def open(self, places: int, nursery: trio.Nursery) -> str:
-        """Have places for so many guests, served in `nursery`; return the address that they type.
+    async def open(self, seats: int, nursery: trio.Nursery) -> str:
+        """Start serving in `nursery` if necessary, and allow up to `seats` guests.
+
+        Returns:
+            The `host:port` address for guests.
 
         Raises:
-            OperatorError: Nobody could reach this computer.
+            OperatorError: This computer has no network address, or no port is available.
         """
         host = self._find_host()
         if not self._port:
-            known = self._known_port()
-            listener = await _listen((known,) if known else PORTS)
+            saved_port = self._saved_port()
+            listener = await _listen((saved_port,) if saved_port else PORTS)
             if listener is not None:
                 self._port = listener.socket.getsockname()[1]
                 self._port_file.write_text(f"{self._port}\n")
-            elif known:
-                self._port = known
+            elif saved_port:
+                self._port = saved_port
             else:
-                raise OperatorError("this computer lets no program listen for guests")
+                raise OperatorError(
+                    f"cannot listen for guests on any port from {PORTS[0]} to {PORTS[-1]}"
+                )
             nursery.start_soon(self.feed.run)
             nursery.start_soon(self._serve, listener)
-        self._places = places
-        self._count()
-        await self.feed.open_door(f"{host}:{self._port}")
-        return self.feed.entrance
+        self._seats = seats
+        self._update_free_seats()
+        await self.feed.announce_guest_address(f"{host}:{self._port}")
+        return self.feed.guest_address
 
-    def _known_port(self) -> int:
-        """Return the port of earlier starts, 0 if there is none."""
+    def _saved_port(self) -> int:
+        """Return the port saved by an earlier run, or 0 if there is none."""
         with suppress(OSError, ValueError):
             port = int(self._port_file.read_text())
             return port if 0 < port < 1 << 16 else 0
         return 0
 
     async def _serve(self, listener: trio.SocketListener | None) -> None:
-        """Answer guests, as soon as nothing else has their port."""
+        """Serve guests. If `listener` is None, first wait until the saved port is free."""
         if listener is None:
-            self._tell(
-                f"Something else has port {self._port}, where your guests' phones look for the table: "
-                "they are let in as soon as it is free."
+            self._notify(
+                f"Port {self._port} is in use by another program. Your guests' phones "
+                "connect to that port, so they can join as soon as it is free."
             )
         while listener is None:
             await trio.sleep(RETRY_SECONDS)
             listener = await _listen((self._port,))
-        server = HttpServer(self.answer, now_ms=lambda: round(trio.current_time() * 1000))
+        server = HttpServer(self.handle_request, now_ms=lambda: round(trio.current_time() * 1000))
         await trio.serve_listeners(server.handle, [listener])
 
-    def is_named(self, host: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Any address in figures: only a name could be bound to this computer by somebody else."""
+    def is_valid_host(self, host: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Accept any IP address with this server's port. DNS rebinding requires a host name."""
         name, _, port = host.rpartition(":")
         try:
             return port == str(self._port) and bool(ipaddress.ip_address(name.strip("[]")))
         except ValueError:
             return False
 
-    async def welcomes(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """A page that another member of the table serves: its guests go on here when that one is gone."""
+    async def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Accept pages from any member's guest server, so that their guests can fail over."""
         try:
-            return origin in await self._neighbours()
+            return origin in await self._guest_origins()
         except OperatorError:
             return False
 
-    async def _neighbours(self) -> tuple[str, ...]:
-        """Return where else guests of this table come in, as browsers name it; raises `OperatorError`."""
-        return tuple(f"http://{door}" for _, door in (await self.feed.node.view()).doors)
+    async def _guest_origins(self) -> tuple[str, ...]:
+        """Return the origins of the table's guest servers. Raises `OperatorError` on failure."""
+        return tuple(
+            f"http://{address}" for _, address in (await self.feed.node.view()).guest_servers
+        )
 
-    def viewer(self, request: Request) -> bytes | None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Whoever names a key, for a table has no secrets among those who play; never the node's player."""
+    def viewer_key(self, request: Request) -> bytes | None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return the key in the `as` parameter, or `ANONYMOUS`; never the owner's empty key.
+
+        The key is not authenticated, because players at a table have no private state.
+        """
         try:
             key = bytes.fromhex(parse_qs(request.query).get("as", [""])[0])
         except ValueError:
-            return NOBODY
-        return key if len(key) == KEY_BYTES else NOBODY
+            return ANONYMOUS
+        return key if len(key) == KEY_BYTES else ANONYMOUS
 
-    async def perform(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, request: Request, path: Sequence[str], viewer: bytes
+    async def route(  # type: ignore[explicit-override]  # typing.override is 3.12
+        self, request: Request, path: Sequence[str], viewer_key: bytes
     ) -> Response | EventStream:
-        """What a guest may do beside looking: hand in what it has signed."""
+        """Handle the guest routes: signed join requests, signed actions and the failover frame."""
         match request.method, path:
             case "POST", ["join"]:
-                return await self._let_in(request.body)
+                return await self._admit(request.body)
             case "POST", ["actions"]:
-                return self.answered(await self.feed.node.relay(request.body))
-            case "GET", ["neighbours"]:
-                policy = f"default-src 'none'; connect-src {' '.join(await self._neighbours())}; "
-                framed = ("Content-Security-Policy", f"{policy}frame-ancestors 'self'")
-                return Response(200, kind="text/html; charset=utf-8", headers=(framed,))
+                return self.results_response(await self.feed.node.relay(request.body))
+            case "GET", ["failover-frame"]:
+                policy = (
+                    f"default-src 'none'; connect-src {' '.join(await self._guest_origins())}; "
+                )
+                csp_header = ("Content-Security-Policy", f"{policy}frame-ancestors 'self'")
+                return Response(200, content_type="text/html; charset=utf-8", headers=(csp_header,))
             case "GET", ["table"]:
-                return await super().perform(request, path, viewer)
+                return await super().route(request, path, viewer_key)
             case _:
-                # Each may take a second of this computer, and half of the time stays with the node.
-                async with self._turn:
-                    begun = trio.current_time()
-                    answer = await super().perform(request, path, viewer)
-                    await trio.sleep(trio.current_time() - begun)
-                    return answer
+                # These requests can take a second of CPU each. Run one at a time and then pause for
+                # equally long, which leaves half of the time to the node.
+                async with self._slow_request_limiter:
+                    started = trio.current_time()
+                    response = await super().route(request, path, viewer_key)
+                    await trio.sleep(trio.current_time() - started)
+                    return response
 
-    async def _let_in(self, join: bytes) -> Response:
-        """Say yes to a newcomer for this node, while there are places."""
-        newcomer = open_newcomer(join, self.feed.chain_id, verify)
-        if newcomer is None or not newcomer.guest:  # others may vote: the player lets them in
-            return sentence(400, "this is no request to join this table as a guest")
+    async def _admit(self, join: bytes) -> Response:
+        """Approve a guest's join request on behalf of this node, if a guest seat is free."""
+        newcomer = verify_join_request(join, self.feed.chain_id, verify)
+        # A member who is not a guest could vote, so the owner must approve that request.
+        if newcomer is None or not newcomer.guest:
+            return error_response(400, "the body is not a valid guest join request for this table")
         if newcomer.identity in self._guests:
-            return self.answered(())  # the node has said so, and says it once
-        if len(self._guests) >= self._places:
-            return sentence(403, f"all places are taken: ask {self.feed.host} for one more")
+            return self.results_response(())  # Already approved; the node approves only once.
+        if len(self._guests) >= self._seats:
+            return error_response(403, f"the table is full: ask {self.feed.host} to add a seat")
         self._guests.add(newcomer.identity)
-        self._count()
+        self._update_free_seats()
         answers = await self.feed.node.submit((Admit(join),))
         if answers[0].receipt.code:
             self._guests.discard(newcomer.identity)
-            self._count()
-        return self.answered(answers)
+            self._update_free_seats()
+        return self.results_response(answers)
 
-    def _count(self) -> None:
-        """Let who looks on know whether there is a place."""
-        self.feed.show_places(self._places - len(self._guests))
+    def _update_free_seats(self) -> None:
+        """Report the number of free guest seats to the feed."""
+        self.feed.set_free_seats(self._seats - len(self._guests))
 
 
 async def _listen(ports: Sequence[int]) -> trio.SocketListener | None:
-    """Listen on every interface, at the first of these ports that is free."""
+    """Listen on all interfaces at the first free port. Return None if none is free."""
     for port in ports:
         with suppress(OSError):
-            (listener,) = await trio.open_tcp_listeners(port, host="0.0.0.0")  # noqa: S104  (that is what it is for)
+            (listener,) = await trio.open_tcp_listeners(port, host="0.0.0.0")  # noqa: S104  (guests connect from the LAN)
             return listener
     return None

@@ -1,7 +1,8 @@
-"""HTTP/1.1 for a page and its few users: h11 says what the bytes mean, trio moves them.
+"""Small HTTP/1.1 server for the web UI, built on h11 and trio.
 
-One request at a time on a connection, answered whole or by a stream of events. Everything that a
-stranger can make long, slow or many has a bound here, so that whoever answers requests needs none.
+Each connection handles one request at a time. The reply is a complete response or a stream of
+server-sent events. This module limits the size, duration and rate of requests and the number of
+connections, so handlers need no such limits.
 """
 
 import logging
@@ -19,36 +20,37 @@ from node.replica.rate_limit import TokenBucket
 log = logging.getLogger(__name__)
 
 HEAD_BYTES_MAX = 16 << 10
-"""A request's first line and headers."""
+"""Maximum size of the request line and headers."""
 BODY_BYTES_MAX = 64 << 10
 CONNECTIONS_MAX = 128
 CONNECTIONS_PER_ADDRESS = 48
-"""A browser opens up to six for each page, and a household of eight shares an address."""
-REQUEST_SECONDS = 10
-"""From the first byte of a request to its last, so that nobody holds a place by being slow."""
-IDLE_SECONDS = 60
-WRITE_SECONDS = 10
-"""A browser that takes nothing for so long is gone."""
+"""A browser opens up to six connections per page, and eight people may share an IP address."""
+REQUEST_TIMEOUT_SECONDS = 10
+"""Time allowed from a request's first byte to its last, so slow clients cannot hold connections."""
+IDLE_TIMEOUT_SECONDS = 60
+WRITE_TIMEOUT_SECONDS = 10
+"""A client that does not accept a write within this time is disconnected."""
 REQUESTS_PER_SECOND = 50
-"""Of one address in the long run: four people who tap as fast as they can."""
+"""Sustained rate per IP address: enough for four people tapping as fast as they can."""
 REQUESTS_BURST = 200
 ADDRESSES_MAX = 1_024
-"""Addresses whose rate is remembered; the one that was silent longest gives way."""
+"""Number of IP addresses with a rate limiter. The least recently used one is evicted."""
 _READ_BYTES = 16 << 10
 
-SECURITY = (
+SECURITY_HEADERS = (
     ("X-Content-Type-Options", "nosniff"),
     ("Referrer-Policy", "no-referrer"),
     ("Cross-Origin-Resource-Policy", "same-origin"),
     (
         "Content-Security-Policy",
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
-        "frame-src 'self'; "
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+        "connect-src 'self'; frame-src 'self'; "
         "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     ),
 )
-"""With every answer that says nothing else: no script and no style but the page's own, from nowhere else,
-in no frame."""
+"""Default headers of every response. They allow only same-origin scripts and styles, and forbid
+framing.
+"""
 
 
 Headers: TypeAlias = tuple[tuple[str, str], ...]
@@ -56,7 +58,7 @@ Headers: TypeAlias = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """One request. Names of headers are in lower case; `query` is what stands behind the `?`."""
+    """An HTTP request. Header names are lowercase; `query` is the part after the `?`."""
 
     method: str
     path: str
@@ -67,17 +69,17 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """A whole answer."""
+    """An HTTP response with a complete body."""
 
     status: int
     body: bytes = b""
-    kind: str = "text/plain; charset=utf-8"
+    content_type: str = "text/plain; charset=utf-8"
     headers: Headers = ()
 
 
 @dataclass(frozen=True, slots=True)
 class EventStream:
-    """An answer without an end: server-sent events (HTML standard 9.2), each a line of JSON."""
+    """A streaming response of server-sent events (HTML standard 9.2), each a line of JSON."""
 
     events: AsyncGenerator[bytes, None] = field(repr=False)
     headers: Headers = ()
@@ -87,38 +89,38 @@ Handler = Callable[[Request], Awaitable[Response | EventStream]]
 
 
 class HttpServer:
-    """Serves connections side by side; a bad one ends itself only."""
+    """Serves HTTP connections concurrently. A failure ends only the affected connection."""
 
     def __init__(self, handler: Handler, *, now_ms: Callable[[], int]) -> None:
-        """Answer by `handler`, which must not raise; `now_ms` is a monotonic clock."""
+        """Create the server. `handler` must not raise; `now_ms` is a monotonic clock."""
         self._handler = handler
         self._now_ms = now_ms
-        self._open: Counter[str] = Counter()
+        self._connection_counts: Counter[str] = Counter()
         self._rates: dict[str, TokenBucket] = {}
 
     async def handle(self, stream: trio.SocketStream) -> None:
-        """Serve one connection to its end."""
+        """Serve one connection until it closes, or close it if a connection limit is reached."""
         try:
             address = str(stream.socket.getpeername()[0])
         except OSError:
-            return  # it is gone
+            return  # The client has already disconnected.
         async with stream:
-            if self._open.total() >= CONNECTIONS_MAX or (
-                self._open[address] >= CONNECTIONS_PER_ADDRESS
+            if self._connection_counts.total() >= CONNECTIONS_MAX or (
+                self._connection_counts[address] >= CONNECTIONS_PER_ADDRESS
             ):
                 return
-            self._open[address] += 1
+            self._connection_counts[address] += 1
             try:
                 await _Connection(stream, self._handler, self._bucket(address), self._now_ms).run()
             except (trio.BrokenResourceError, trio.ClosedResourceError):
-                pass  # the browser went away
+                pass  # The client disconnected.
             except Exception:
-                # A page must not end the node that it looks at.
-                log.exception("page request failed")
+                # A failed request must not crash the node.
+                log.exception("web request failed")
             finally:
-                self._open[address] -= 1
-                if not self._open[address]:
-                    del self._open[address]
+                self._connection_counts[address] -= 1
+                if not self._connection_counts[address]:
+                    del self._connection_counts[address]
 
     def _bucket(self, address: str) -> TokenBucket:
         bucket = self._rates.pop(address, None) or TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
@@ -129,7 +131,7 @@ class HttpServer:
 
 
 class _Connection:
-    """One connection: requests one after the other, each read whole before it is answered."""
+    """One HTTP connection. Each request is read completely before it is handled."""
 
     def __init__(
         self,
@@ -150,38 +152,40 @@ class _Connection:
                 request = await self._next_request()
             except h11.RemoteProtocolError as error:
                 if self._http.our_state in {h11.IDLE, h11.SEND_RESPONSE}:
-                    await self._answer(Response(error.error_status_hint, b"not understood\n"))
+                    await self._send_response(
+                        Response(error.error_status_hint, b"malformed request\n")
+                    )
                 return
             if request is None:
                 return
             if wait_ms := self._rate.take(1, self._now_ms()):
-                seconds = ("Retry-After", str(-(-wait_ms // 1000)))
-                answer: Response | EventStream = Response(
-                    429, b"too many requests\n", headers=(seconds,)
+                retry_after = ("Retry-After", str(-(-wait_ms // 1000)))
+                response: Response | EventStream = Response(
+                    429, b"too many requests\n", headers=(retry_after,)
                 )
             elif isinstance(request, Response):
-                answer = request
+                response = request
             else:
-                answer = await self._handler(request)
-            if isinstance(answer, EventStream):
-                await self._stream_events(answer)
+                response = await self._handler(request)
+            if isinstance(response, EventStream):
+                await self._stream_events(response)
                 return
-            await self._answer(answer)
+            await self._send_response(response)
             if self._http.our_state is not h11.DONE or self._http.their_state is not h11.DONE:
                 return
             self._http.start_next_cycle()
 
     async def _next_request(self) -> Request | Response | None:
-        """Return the next request, the answer to one that is refused, or None at the end."""
-        with trio.move_on_after(IDLE_SECONDS) as patience:
-            head = await self._next_event(patience)
+        """Return the next request, a 413 response if it is too large, or None to disconnect."""
+        with trio.move_on_after(IDLE_TIMEOUT_SECONDS) as timeout:
+            head = await self._next_event(timeout)
             if not isinstance(head, h11.Request):
                 return None
             body = bytearray()
-            while isinstance(data := await self._next_event(patience), h11.Data):
+            while isinstance(data := await self._next_event(timeout), h11.Data):
                 body += data.data
                 if len(body) > BODY_BYTES_MAX:
-                    return Response(413, f"at most {BODY_BYTES_MAX} bytes\n".encode())
+                    return Response(413, f"request body exceeds {BODY_BYTES_MAX} bytes\n".encode())
             if not isinstance(data, h11.EndOfMessage):
                 return None
             path, _, query = head.target.decode("ascii").partition("?")
@@ -194,62 +198,64 @@ class _Connection:
             )  # fmt: skip
         return None
 
-    async def _next_event(self, patience: trio.CancelScope) -> object:
+    async def _next_event(self, scope: trio.CancelScope) -> object:
         while (event := self._http.next_event()) is h11.NEED_DATA:
             if self._http.they_are_waiting_for_100_continue:
-                go_on = h11.InformationalResponse(status_code=100, headers=[])
-                await self._send(self._http.send(go_on))
+                interim = h11.InformationalResponse(status_code=100, headers=[])
+                await self._send(self._http.send(interim))
             data = await self._stream.receive_some(_READ_BYTES)
-            begun = trio.current_time() + REQUEST_SECONDS
-            patience.deadline = min(patience.deadline, begun)
+            request_deadline = trio.current_time() + REQUEST_TIMEOUT_SECONDS
+            scope.deadline = min(scope.deadline, request_deadline)
             self._http.receive_data(data)
         return event
 
-    async def _answer(self, answer: Response) -> None:
+    async def _send_response(self, response: Response) -> None:
         headers = [
-            ("Content-Type", answer.kind),
-            ("Content-Length", str(len(answer.body))),
+            ("Content-Type", response.content_type),
+            ("Content-Length", str(len(response.body))),
             ("Cache-Control", "no-store"),
-            *_secured(answer.headers),
+            *_with_security_headers(response.headers),
         ]
-        head = h11.Response(status_code=answer.status, headers=headers)
+        head = h11.Response(status_code=response.status, headers=headers)
         parts = [self._http.send(head)]
-        if answer.body:
-            parts.append(self._http.send(h11.Data(data=answer.body)))
+        if response.body:
+            parts.append(self._http.send(h11.Data(data=response.body)))
         parts.append(self._http.send(h11.EndOfMessage()))
         await self._send(b"".join(part or b"" for part in parts))
 
-    async def _stream_events(self, answer: EventStream) -> None:
-        """Send events until the browser goes, which its side of the connection tells."""
+    async def _stream_events(self, response: EventStream) -> None:
+        """Send events until the stream ends or the client disconnects."""
         headers = [
             ("Content-Type", "text/event-stream"),
             ("Cache-Control", "no-store"),
             ("Connection", "close"),
-            *_secured(answer.headers),
+            *_with_security_headers(response.headers),
         ]
         await self._send(self._http.send(h11.Response(status_code=200, headers=headers)))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._end_with_browser, nursery.cancel_scope)
-            async with aclosing(answer.events) as stream:
+            nursery.start_soon(self._cancel_on_disconnect, nursery.cancel_scope)
+            async with aclosing(response.events) as stream:
                 async for event in stream:
                     data = h11.Data(data=b"data: " + event + b"\n\n" if event else b":\n\n")
                     await self._send(self._http.send(data))
             nursery.cancel_scope.cancel()
 
-    async def _end_with_browser(self, scope: trio.CancelScope) -> None:
-        """Whatever comes behind a request for a stream ends it: a browser sends nothing."""
+    async def _cancel_on_disconnect(self, scope: trio.CancelScope) -> None:
+        """Cancel `scope` on EOF or on any data. A browser sends nothing after a stream request."""
         with suppress(trio.BrokenResourceError):
             await self._stream.receive_some(1)
         scope.cancel()
 
     async def _send(self, data: bytes | None) -> None:
-        with trio.move_on_after(WRITE_SECONDS) as patience:
+        with trio.move_on_after(WRITE_TIMEOUT_SECONDS) as timeout:
             await self._stream.send_all(data or b"")
-        if patience.cancelled_caught:
-            raise trio.BrokenResourceError("the browser takes nothing")
+        if timeout.cancelled_caught:
+            raise trio.BrokenResourceError(
+                f"write to the client timed out after {WRITE_TIMEOUT_SECONDS} s"
+            )
 
 
-def _secured(headers: Headers) -> Headers:
-    """Return the headers of an answer with those of `SECURITY` that it does not set itself."""
-    own = {name for name, _ in headers}
-    return (*(one for one in SECURITY if one[0] not in own), *headers)
+def _with_security_headers(headers: Headers) -> Headers:
+    """Return `headers` plus each of the `SECURITY_HEADERS` that they do not override."""
+    overridden = {name for name, _ in headers}
+    return (*(header for header in SECURITY_HEADERS if header[0] not in overridden), *headers)

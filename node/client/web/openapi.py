@@ -1,58 +1,58 @@
-"""What the page may ask of a node, as an OpenAPI document: written from the types that are served."""
+"""Generates the OpenAPI document of the owner's HTTP API from the served types."""
 
 from typing import Any
 
 import msgspec
 
-from node.client.web.feed import BlockReply, RollReply, TablePage
-from node.client.web.routes import API, Answered, CostReply
+from node.client.web.feed import BlockReply, PageState, RollReply
+from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
 from node.runtime.control import InviteReply
 
 _TYPES = (
-    TablePage,
+    PageState,
     Operations,
-    tuple[Answered, ...],
+    tuple[OperationResult, ...],
     InviteReply,
     GuestsReply,
-    CostReply,
+    OddsReply,
     RollReply,
     BlockReply,
 )
 
 
-class Problem(msgspec.Struct, frozen=True):
-    """Why there is no answer, in one sentence for a player."""
+class ErrorReply(msgspec.Struct, frozen=True):
+    """The body of an error response. `error` is a message that can be shown to a player."""
 
     error: str
 
 
 def openapi() -> dict[str, Any]:
-    """Return the document; its schemas are those by which requests are read and answers written."""
+    """Return the OpenAPI document, with schemas derived from the request and reply types."""
     schemas, components = msgspec.json.schema_components(
-        (*_TYPES, Problem), ref_template="#/components/schemas/{name}"
+        (*_TYPES, ErrorReply), ref_template="#/components/schemas/{name}"
     )
-    table, operations, answers, invite, entrance, cost, roll, block, problem = schemas
+    table, operations, results, invite, guests, odds, roll, block, error = schemas
     bet = {"name": "bet", "in": "query", "required": True, "schema": {"type": "string"}}
     number = {"name": "number", "in": "path", "required": True, "schema": {"type": "integer"}}
 
     height = {**number, "name": "height"}
     game = {**number, "name": "game", "in": "query", "required": False}
 
-    def answered(about: str, schema: object, **rest: object) -> dict[str, object]:
-        wrong = {"description": "Why not.", "content": _json(problem)}
+    def endpoint(summary: str, schema: object, **extra: object) -> dict[str, object]:
+        failure = {"description": "The request failed.", "content": _json_content(error)}
         return {
-            "summary": about,
+            "summary": summary,
             "responses": {
-                "200": {"description": about, "content": _json(schema)},
-                "default": wrong,
+                "200": {"description": summary, "content": _json_content(schema)},
+                "default": failure,
             },
-            **rest,
+            **extra,
         }
 
     return {
         "openapi": "3.1.0",
-        "info": {"title": "BitCraps: the page of a seat", "version": "1"},
+        "info": {"title": "BitCraps web API", "version": "1"},
         "servers": [{"url": API}],
         "components": {
             "schemas": components,
@@ -61,29 +61,35 @@ def openapi() -> dict[str, Any]:
         "security": [{"secret": []}],
         "paths": {
             "/table": {
-                "get": answered("The table now; as events, that and then what changes.", table)
-            },
-            "/operations": {
-                "post": answered(
-                    "Submit operations; answered when each is final or refused.",
-                    answers,
-                    requestBody={"required": True, "content": _json(operations)},
+                "get": endpoint(
+                    "Get the table state, or stream it and its changes as events.", table
                 )
             },
-            "/invite": {"post": answered("An invite for one person.", invite)},
-            "/guests": {"post": answered("Let guests in by their browsers; say where.", entrance)},
-            "/odds": {"get": answered("What a bet costs in the long run.", cost, parameters=[bet])},
+            "/operations": {
+                "post": endpoint(
+                    "Submit operations and wait until each is final or refused.",
+                    results,
+                    requestBody={"required": True, "content": _json_content(operations)},
+                )
+            },
+            "/invite": {"post": endpoint("Create a single-use invite.", invite)},
+            "/guests": {"post": endpoint("Start the guest server and get its address.", guests)},
+            "/odds": {
+                "get": endpoint("Get a bet's house edge and win rate.", odds, parameters=[bet])
+            },
             "/rolls/{number}": {
-                "get": answered("A roll with its proof.", roll, parameters=[number, game])
+                "get": endpoint(
+                    "Get a settled roll with its proof.", roll, parameters=[number, game]
+                )
             },
             "/blocks/{height}": {
-                "get": answered(
-                    "What proves what one of the newest blocks did.", block, parameters=[height]
+                "get": endpoint(
+                    "Get the proof of a recent final block's results.", block, parameters=[height]
                 )
             },
         },
     }
 
 
-def _json(schema: object) -> dict[str, object]:
+def _json_content(schema: object) -> dict[str, object]:
     return {"application/json": {"schema": schema}}

@@ -1,7 +1,7 @@
-"""What every page server answers alike: the files of the page, the table, its rolls and odds.
+"""Routes shared by the owner's server and the guest server: files, table, proofs and odds.
 
-Whoever asks has to name this server and to be a page of its own, or one that it `welcomes`: a name that was
-bound to this address (DNS rebinding) and another site's script get nothing.
+Every request must have an accepted Host header, which prevents DNS rebinding. It must also be
+same-origin or come from an allowed origin, which keeps out other sites' scripts.
 """
 
 from abc import ABC, abstractmethod
@@ -21,14 +21,14 @@ import trio
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, Request, Response
 from node.errors import OperatorError
-from node.game.odds import figures_of
+from node.game.odds import entry_statistics
 from node.game.receipts import describe
-from node.replica.effects import Answer
+from node.replica.effects import SubmissionResult
 
 API = "/api/v1"
 PROOFS_KEPT = 32
-"""Answers that are at hand for whoever asks next."""
-_KINDS = {
+"""Number of proof responses that are cached."""
+_CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",
@@ -37,10 +37,11 @@ _KINDS = {
 
 
 @dataclass(frozen=True, slots=True)
-class Answered:
-    """What became of an operation: it is final in block `height`, or `refused` says why not.
+class OperationResult:
+    """The result of an operation: final in block `height`, or refused with a reason.
 
-    Both: the block took it and refused it. Refused at height 0 it is in no block, and never will be.
+    `refused` is empty on success. If both fields are set, the block included the operation and
+    refused it. An operation that is refused at height 0 is in no block and never will be.
     """
 
     height: int
@@ -48,154 +49,167 @@ class Answered:
 
 
 @dataclass(frozen=True, slots=True)
-class CostReply:
-    """What a bet costs for each chip in the long run, and how often it wins, in per cent."""
+class OddsReply:
+    """A bet's house edge and its probability of winning, both in percent."""
 
     bet: str
     edge_percent: str
     wins_percent: str
 
 
-class Site(ABC):
-    """See the module's text. Who may ask, and for what else, is up to those that derive from it."""
+class BaseServer(ABC):
+    """Base class of the web servers. Subclasses add access control and further routes."""
 
     def __init__(self, feed: TableFeed) -> None:
-        """Answer about the table of a feed."""
+        """Serve the table that `feed` follows."""
         self.feed = feed
         self._files = dict(_read_files())
-        self._costs: dict[str, CostReply] = {}
-        self._proofs: dict[str, Response] = {}
+        self._odds_cache: dict[str, OddsReply] = {}
+        self._proof_cache: dict[str, Response] = {}
 
     @abstractmethod
-    def is_named(self, host: str) -> bool:
-        """Say whether a Host header names this server."""
+    def is_valid_host(self, host: str) -> bool:
+        """Return True if `host`, the value of a Host header, refers to this server."""
 
     @abstractmethod
-    def viewer(self, request: Request) -> bytes | None:
-        """Return with whose eyes who asks may look, as `TableFeed` has it; None for a stranger."""
+    def viewer_key(self, request: Request) -> bytes | None:
+        """Return the viewer's key (`b""` for the owner), or None if unauthorized."""
 
     @abstractmethod
-    async def welcomes(self, origin: str) -> bool:
-        """Say whether a page of another server may ask here, by its Origin header."""
+    async def allows_origin(self, origin: str) -> bool:
+        """Return True if pages from `origin` may make cross-origin API requests."""
 
-    async def answer(self, request: Request) -> Response | EventStream:
-        """Answer a request; never raises."""
+    async def handle_request(self, request: Request) -> Response | EventStream:
+        """Check the Host and Origin headers, then serve a file or an API route. Never raises."""
         host = request.headers["host"]
-        if not self.is_named(host):
-            return Response(421, b"this server has another name\n")
+        if not self.is_valid_host(host):
+            return Response(421, b"the Host header does not match this server\n")
         is_api = request.path.startswith(f"{API}/")
         origin = request.headers.get("origin", "")
         if origin in {"", f"http://{host}"}:
-            return await self._answer(request) if is_api else self._file(request)
-        if not (is_api and await self.welcomes(origin)):
-            return Response(403, b"no other page may ask here\n")
-        answer = await self._answer(request)
-        return replace(answer, headers=(("Access-Control-Allow-Origin", origin),))
+            return await self._handle_api(request) if is_api else self._serve_file(request)
+        if not (is_api and await self.allows_origin(origin)):
+            return Response(403, b"requests from this origin are not allowed\n")
+        response = await self._handle_api(request)
+        return replace(response, headers=(("Access-Control-Allow-Origin", origin),))
 
-    async def _answer(self, request: Request) -> Response | EventStream:
-        viewer = self.viewer(request)
-        if viewer is None:
-            return sentence(401, "this address is of an earlier start: open the newest one")
+    async def _handle_api(self, request: Request) -> Response | EventStream:
+        viewer_key = self.viewer_key(request)
+        if viewer_key is None:
+            return error_response(
+                401, "this link has expired: open the new link shown in the terminal"
+            )
         try:
-            return await self.perform(
-                request, request.path.removeprefix(API).split("/")[1:], viewer
+            return await self.route(
+                request, request.path.removeprefix(API).split("/")[1:], viewer_key
             )
         except OperatorError as error:
-            return sentence(503, str(error))
+            return error_response(503, str(error))
 
-    def _file(self, request: Request) -> Response:
+    def _serve_file(self, request: Request) -> Response:
         if request.method not in {"GET", "HEAD"}:
             return Response(405, headers=(("Allow", "GET"),))
-        if request.path == "/guests.svg" and self.feed.entrance:
-            return Response(200, _drawn(code_of(self.feed.entrance)), _KINDS[".svg"])
-        return self._files.get(request.path) or Response(404, b"there is no such page\n")
+        if request.path == "/guests.svg" and self.feed.guest_address:
+            return Response(200, _to_svg(qr_code(self.feed.guest_address)), _CONTENT_TYPES[".svg"])
+        return self._files.get(request.path) or Response(404, b"not found\n")
 
-    async def perform(
-        self, request: Request, path: Sequence[str], viewer: bytes
+    async def route(
+        self, request: Request, path: Sequence[str], viewer_key: bytes
     ) -> Response | EventStream:
-        """Answer what is below the API's address; raises `OperatorError`."""
+        """Handle an API request. `path` holds the segments after `/api/v1`.
+
+        Raises:
+            OperatorError: The node is unreachable, or cannot supply the requested data.
+        """
         match request.method, path:
             case "GET", ["table"]:
                 if "text/event-stream" in request.headers.get("accept", ""):
-                    return EventStream(self.feed.events(viewer))
-                return as_json(await self.feed.look(viewer))
+                    return EventStream(self.feed.events(viewer_key))
+                return json_response(await self.feed.page_state(viewer_key))
             case "GET", ["odds"]:
-                name = _asked(request, "bet")
-                return await trio.to_thread.run_sync(self._odds, name)
+                name = _query_parameter(request, "bet")
+                return await trio.to_thread.run_sync(self._odds_response, name)
             case "GET", ["rolls", number] if number.isascii() and number.isdigit():
-                game = _asked(request, "game")
+                game = _query_parameter(request, "game")
                 if not (game.isascii() and game.isdigit()):
-                    return as_json(await self.feed.roll(int(number[:9])))
+                    return json_response(await self.feed.roll(int(number[:9])))
                 find = partial(self.feed.roll, int(number[:9]), int(game[:18]))
-                return await self._once(f"{number} {game}", find)
+                return await self._cached_proof(f"{number} {game}", find)
             case "GET", ["blocks", height] if height.isascii() and height.isdigit():
-                return await self._once(height, partial(self.feed.prove, int(height[:15])))
+                return await self._cached_proof(height, partial(self.feed.prove, int(height[:15])))
             case _:
-                what = f"{request.method} {request.path[:80]}"
-                return sentence(404, f"nothing answers to {what!r} here")
+                target = f"{request.method} {request.path[:80]}"
+                return error_response(404, f"no such route: {target!r}")
 
-    async def _once(self, name: str, make: Callable[[], Awaitable[object]]) -> Response:
-        """Answer with a proof, which stays as it is: every page asks for that of the newest roll."""
-        if name not in self._proofs:
-            self._proofs[name] = as_json(await make())
-            if len(self._proofs) > PROOFS_KEPT:
-                del self._proofs[next(iter(self._proofs))]
-        return self._proofs[name]
+    async def _cached_proof(self, key: str, build: Callable[[], Awaitable[object]]) -> Response:
+        """Return a cached proof response, calling `build` on a cache miss.
 
-    def answered(self, answers: Sequence[Answer]) -> Response:
-        """Tell what became of operations."""
+        Proofs never change, and every page requests the one for the latest roll.
+        """
+        if key not in self._proof_cache:
+            self._proof_cache[key] = json_response(await build())
+            if len(self._proof_cache) > PROOFS_KEPT:
+                del self._proof_cache[next(iter(self._proof_cache))]
+        return self._proof_cache[key]
+
+    def results_response(self, answers: Sequence[SubmissionResult]) -> Response:
+        """Return a JSON response with an `OperationResult` for each submitted operation."""
         rules = self.feed.rules
-        return as_json(
+        return json_response(
             [
-                Answered(one.height, describe(one.receipt, rules) if one.receipt.code else "")
-                for one in answers
+                OperationResult(
+                    answer.height, describe(answer.receipt, rules) if answer.receipt.code else ""
+                )
+                for answer in answers
             ]
         )
 
-    def _odds(self, name: str) -> Response:
-        """Work out what a bet costs in the long run; a bet on a whole hand takes a second."""
+    def _odds_response(self, name: str) -> Response:
+        """Return a bet's odds. Computing them can take a second for bets on a whole hand."""
         rules = self.feed.rules
-        offer = next((one for one in rules.offers() if one.name == name), None)
+        offer = next(
+            (candidate for candidate in rules.bet_catalog() if candidate.name == name), None
+        )
         if offer is None:
-            return sentence(404, f"there is no bet {name[:40]!r}")
-        if name not in self._costs:
-            found = figures_of(rules, offer)
-            self._costs[name] = CostReply(name, _percent(found.edge), _percent(found.win))
-        return as_json(self._costs[name])
+            return error_response(404, f"unknown bet {name[:40]!r}")
+        if name not in self._odds_cache:
+            figures = entry_statistics(rules, offer)
+            self._odds_cache[name] = OddsReply(name, _percent(figures.edge), _percent(figures.win))
+        return json_response(self._odds_cache[name])
 
 
-def _asked(request: Request, name: str) -> str:
+def _query_parameter(request: Request, name: str) -> str:
     return parse_qs(request.query).get(name, [""])[0]
 
 
-def code_of(address: str) -> segno.QRCode:
-    """Return what a phone scans to open an address; in capitals it is the smallest."""
+def qr_code(address: str) -> segno.QRCode:
+    """Return a QR code for the URL of `address`. Uppercase gives the smallest code."""
     return segno.make_qr(f"HTTP://{address.upper()}")
 
 
-def _drawn(code: segno.QRCode) -> bytes:
-    drawing = BytesIO()
-    code.save(drawing, kind="svg", xmldecl=False, border=2, omitsize=True)
-    return drawing.getvalue()
+def _to_svg(code: segno.QRCode) -> bytes:
+    buffer = BytesIO()
+    code.save(buffer, kind="svg", xmldecl=False, border=2, omitsize=True)
+    return buffer.getvalue()
 
 
-def _percent(part: Fraction) -> str:
-    return f"{float(part) * 100:.2f}"
+def _percent(fraction: Fraction) -> str:
+    return f"{float(fraction) * 100:.2f}"
 
 
-def as_json(value: object, status: int = 200) -> Response:
-    """Return an answer that holds a value."""
+def json_response(value: object, status: int = 200) -> Response:
+    """Return a response with `value` encoded as JSON."""
     return Response(status, msgspec.json.encode(value), "application/json")
 
 
-def sentence(status: int, text: str) -> Response:
-    """Answer what cannot be done with the sentence why."""
-    return as_json({"error": text}, status)
+def error_response(status: int, text: str) -> Response:
+    """Return a JSON response of the form `{"error": text}`."""
+    return json_response({"error": text}, status)
 
 
 def _read_files() -> Iterator[tuple[str, Response]]:
-    """Yield the files of the page by the path that a browser asks for."""
+    """Yield the URL path and the response for each static file."""
     for file in (resources.files("node.client.web") / "static").iterdir():
-        kind = _KINDS[PurePosixPath(file.name).suffix]
+        content_type = _CONTENT_TYPES[PurePosixPath(file.name).suffix]
         path = "/" if file.name == "index.html" else f"/{file.name}"
-        yield path, Response(200, file.read_bytes(), kind)
+        yield path, Response(200, file.read_bytes(), content_type)

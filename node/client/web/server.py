@@ -1,8 +1,9 @@
-"""The page of the seat at a node, for its player alone.
+"""Web server for the node's owner, the player who runs it.
 
-It listens on loopback and asks for the secret of this start, which stands in the address that
-`bitcraps` prints, behind the `#`, so that no browser ever sends it anywhere by itself. What a page may
-ask of the node is what a terminal may, over the same control socket. `docs/api.md` lists it.
+The server listens on loopback and requires a bearer token that is generated at startup. The token
+is in the fragment of the URL that `bitcraps` prints, so browsers never send it automatically. The
+web UI uses the same control socket as the terminal and has the same permissions. `docs/api.md`
+lists the routes.
 """
 
 import secrets
@@ -17,88 +18,90 @@ import trio
 from node.client.web.feed import TableFeed
 from node.client.web.guests import GuestServer
 from node.client.web.http import EventStream, HttpServer, Request, Response
-from node.client.web.routes import Site, as_json, sentence
+from node.client.web.routes import BaseServer, error_response, json_response
 from node.replica.mempool import AnyOperation
 from node.runtime.control import InviteReply
 
 OPERATIONS_MAX = 64
-"""Of one tap: more than any layout that is repeated has bets."""
-GUESTS_USUAL = 16
-"""Places for guests when the door is opened on the page."""
+"""Maximum operations per request: more than the number of bets in any repeated layout."""
+DEFAULT_GUEST_SEATS = 16
+"""Number of guest seats when the guest server is started from the web UI."""
 
 Operations = Annotated[
     tuple[AnyOperation, ...], msgspec.Meta(min_length=1, max_length=OPERATIONS_MAX)
 ]
-_read_operations = msgspec.json.Decoder(Operations).decode
+_decode_operations = msgspec.json.Decoder(Operations).decode
 
 
 @dataclass(frozen=True, slots=True)
 class GuestsReply:
-    """Where guests come in: what they type."""
+    """The `host:port` address that guests open in their browsers."""
 
-    entrance: str
+    guest_address: str
 
 
-class PageServer(Site):
-    """Serves the page of one seat, and opens the door for guests."""
+class OwnerServer(BaseServer):
+    """Serves the web UI for the owner's seat, and starts the guest server on request."""
 
-    def __init__(self, feed: TableFeed, door: GuestServer) -> None:
-        """Serve the seat of the node of a feed; the door is closed."""
+    def __init__(self, feed: TableFeed, guest_server: GuestServer) -> None:
+        """Create the server for the node that `feed` follows. `guest_server` is not started."""
         super().__init__(feed)
         self._secret = secrets.token_urlsafe(16)
         self._hosts: frozenset[str] = frozenset()
-        self._door = door
+        self._guest_server = guest_server
         self._nursery: trio.Nursery | None = None
 
     async def run(self, task_status: "trio.TaskStatus[str]" = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled; started with the address of the page."""
+        """Serve until cancelled. Reports the page's URL, with its token, to `task_status`."""
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         port = listener.socket.getsockname()[1]
         self._hosts = frozenset({f"127.0.0.1:{port}", f"localhost:{port}"})
-        server = HttpServer(self.answer, now_ms=lambda: round(trio.current_time() * 1000))
+        server = HttpServer(self.handle_request, now_ms=lambda: round(trio.current_time() * 1000))
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self.feed.run)
             nursery.start_soon(partial(trio.serve_listeners, server.handle, [listener]))
             task_status.started(f"http://127.0.0.1:{port}/#{self._secret}")
 
-    async def admit_guests(self, places: int) -> str:
-        """Open the door for so many guests; return the address that they type.
+    async def start_guest_server(self, seats: int) -> str:
+        """Start the guest server with room for `seats` guests, and return its address.
 
         Raises:
-            OperatorError: Nobody could reach this computer.
+            OperatorError: This computer has no network address, or no port is available.
         """
-        assert self._nursery is not None, "the page is served"
-        self.feed.show_entrance(await self._door.open(places, self._nursery))
-        return self.feed.entrance
+        assert self._nursery is not None, "run() must be started first"
+        self.feed.set_guest_address(await self._guest_server.open(seats, self._nursery))
+        return self.feed.guest_address
 
-    def is_named(self, host: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Loopback by its names."""
+    def is_valid_host(self, host: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Accept only `127.0.0.1` and `localhost` with this server's port."""
         return host in self._hosts
 
-    async def welcomes(self, _origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """No other page has any business with the player's seat."""
+    async def allows_origin(self, _origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Reject all cross-origin requests: no other site may use the owner's seat."""
         return False
 
-    def viewer(self, request: Request) -> bytes | None:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """The player of the node, who knows the secret."""
-        given = request.headers.get("authorization", "").removeprefix("Bearer ")
-        return b"" if secrets.compare_digest(given.encode(), self._secret.encode()) else None
+    def viewer_key(self, request: Request) -> bytes | None:  # type: ignore[explicit-override]  # typing.override is 3.12
+        """Return the owner's key, `b""`, if the request has the bearer token, otherwise None."""
+        token = request.headers.get("authorization", "").removeprefix("Bearer ")
+        return b"" if secrets.compare_digest(token.encode(), self._secret.encode()) else None
 
-    async def perform(  # type: ignore[explicit-override]  # typing.override is 3.12
-        self, request: Request, path: Sequence[str], viewer: bytes
+    async def route(  # type: ignore[explicit-override]  # typing.override is 3.12
+        self, request: Request, path: Sequence[str], viewer_key: bytes
     ) -> Response | EventStream:
-        """What a player may do beside looking."""
+        """Handle the owner's routes: operations, invites and starting the guest server."""
         match request.method, path:
             case "POST", ["operations"]:
                 try:
-                    operations = _read_operations(request.body)
+                    operations = _decode_operations(request.body)
                 except msgspec.DecodeError as error:
-                    return sentence(400, f"the operations cannot be read: {error}")
-                return self.answered(await self.feed.node.submit(operations))
+                    return error_response(400, f"invalid operations: {error}")
+                return self.results_response(await self.feed.node.submit(operations))
             case "POST", ["invite"]:
-                return as_json(InviteReply(await self.feed.node.invite()))
+                return json_response(InviteReply(await self.feed.node.invite()))
             case "POST", ["guests"]:
-                return as_json(GuestsReply(await self.admit_guests(GUESTS_USUAL)))
+                return json_response(
+                    GuestsReply(await self.start_guest_server(DEFAULT_GUEST_SEATS))
+                )
             case _:
-                return await super().perform(request, path, viewer)
+                return await super().route(request, path, viewer_key)

@@ -1,1 +1,1 @@
-"""Craps: its bets, pays, board, dice and words, as one `GameRules` (rules R1 to R31)."""
+"""Craps as a `GameRules` implementation. R1 to R31 cite the rules in `docs/craps.md`."""

@@ -1,27 +1,38 @@
-"""The bets of a table as the analyser takes them up: where each begins, and what it can see."""
+"""The list of craps bets for the odds analyzer, and the board state that each depends on."""
 
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Protocol
 
-from node.game.craps import bet_names as words
+from node.game.craps import bet_names
 from node.game.craps.bets import ALL_KEYS, CrapsBet, bet_key
-from node.game.craps.board import MADE, OPENING, POINT, SEEN, SIZE, project_board, sight
+from node.game.craps.board import (
+    OPENING,
+    POINT,
+    POINTS_MADE,
+    SIZE,
+    TIMES_ROLLED,
+    board_caps,
+    project_board,
+)
 from node.game.craps.params import CrapsParams
-from node.game.craps.vig import VIG_KINDS, exact_vig_unit, least_worthwhile
-from node.game.rules import Bet, BetKey, Bets, Board, Exposure, Offer, Refusal
+from node.game.craps.vig import VIG_KINDS, exact_vig_unit, minimum_stake_for_vig
+from node.game.rules import Bet, BetKey, Bets, Board, CatalogEntry, Exposure, Refusal
 
-BOXED = (CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD)
-"""Kinds whose bets are made without a number and move to one."""
-_SAME_ODDS = (CrapsBet.COME_ODDS, CrapsBet.DONT_COME_ODDS, CrapsBet.PUT_ODDS)
-"""Odds that have their row as the odds on the puck, which pay the same."""
-_TWINS = {CrapsBet.PASS_ODDS: CrapsBet.COME_ODDS, CrapsBet.DONT_PASS_ODDS: CrapsBet.DONT_COME_ODDS}
-_FOLDED = (CrapsBet.FIRE, CrapsBet.REPLAY, CrapsBet.ALL)
-"""Kinds to which 4 and 10 are as good as 10 and 4, and so on: they only count different ones."""
+TRAVELING_KINDS = (CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD)
+"""Bets that are made without a number, and that a roll then moves to one."""
+_DUPLICATE_ODDS = (CrapsBet.COME_ODDS, CrapsBet.DONT_COME_ODDS, CrapsBet.PUT_ODDS)
+"""Odds that get no catalog entry, because they pay the same as pass and don't pass odds."""
+_NUMBERED_ODDS = {
+    CrapsBet.PASS_ODDS: CrapsBet.COME_ODDS,
+    CrapsBet.DONT_PASS_ODDS: CrapsBet.DONT_COME_ODDS,
+}
+_SYMMETRIC_KINDS = (CrapsBet.FIRE, CrapsBet.REPLAY, CrapsBet.ALL)
+"""Bets that do not distinguish between mirrored numbers, such as 4 and 10."""
 
 
 class _Rules(Protocol):
-    """What is asked of the rules here."""
+    """The part of `CrapsRules` that this module uses."""
 
     @property
     def params(self) -> CrapsParams: ...
@@ -35,66 +46,73 @@ class _Rules(Protocol):
     ) -> Refusal | None: ...
 
 
-def offers(rules: _Rules) -> Iterator[Offer]:
-    """Yield every bet that a table takes, called on where it may be, and words for several."""
+def catalog_entries(rules: _Rules) -> Iterator[CatalogEntry]:
+    """Yield a catalog entry for each bet that the table offers, and for combination bets.
+
+    Bets that can be called on or off are called on.
+    """
     params = rules.params
     for key, kind in ALL_KEYS.items():
-        if not params.takes(key) or (key.number and kind in BOXED) or kind in _SAME_ODDS:
+        if (
+            not params.allows(key)
+            or (key.number and kind in TRAVELING_KINDS)
+            or kind in _DUPLICATE_ODDS
+        ):
             continue
-        for board, name in _starts(params, key):
-            bet = _least_bet(rules, board, key)
-            pays = words.pays_text(params, key, board[POINT])
-            yield Offer(name, pays, words.rule_text(key), board, ((key, bet),))
-    for name, parts in words.SPLITS.items():
-        if name != "hornhigh" and all(params.takes(key) for key in parts):
+        for board, name in _starting_boards(params, key):
+            bet = _minimum_bet(rules, board, key)
+            pays = bet_names.pays_text(params, key, board[POINT])
+            yield CatalogEntry(name, pays, bet_names.rule_text(key), board, ((key, bet),))
+    for name, parts in bet_names.COMBINATIONS.items():
+        if name != "hornhigh" and all(params.allows(key) for key in parts):
             bets = tuple((key, Bet(1, 0)) for key in parts)
-            yield Offer(name, "as its parts", words.split_text(parts), OPENING, bets)
+            yield CatalogEntry(name, "per part", bet_names.split_text(parts), OPENING, bets)
 
 
-def _least_bet(rules: _Rules, board: Board, key: BetKey) -> Bet:
+def _minimum_bet(rules: _Rules, board: Board, key: BetKey) -> Bet:
     stake = rules.exposure(board, key, 0).unit
     if key.kind in VIG_KINDS:
         unit = exact_vig_unit(key, stake)
-        stake = -(-least_worthwhile(rules.params, key, stake) // unit) * unit
-    called = 1 if rules.check_working(board, {key: Bet(stake, 0)}, key, 1) is None else 0
-    return Bet(stake, 0, called, rules.vig(key, stake))
+        stake = -(-minimum_stake_for_vig(rules.params, key, stake) // unit) * unit
+    working = 1 if rules.check_working(board, {key: Bet(stake, 0)}, key, 1) is None else 0
+    return Bet(stake, 0, working, rules.vig(key, stake))
 
 
-def _starts(params: CrapsParams, key: BetKey) -> Iterator[tuple[Board, str]]:
-    """Yield each board that a bet's row starts on, with the row's name.
+def _starting_boards(params: CrapsParams, key: BetKey) -> Iterator[tuple[Board, str]]:
+    """Yield the starting board and the name of each catalog entry for a bet.
 
-    Odds behind a line bet are on the puck, so they have a row for each point, named as the odds on
-    a come bet.
+    Pass and don't pass odds depend on the point, so they have one entry per point. These entries
+    use the names of the equivalent come and don't come odds.
     """
-    twin = _TWINS.get(ALL_KEYS[key])
-    if twin is None:
-        yield OPENING, words.bet_name(key)
+    numbered_kind = _NUMBERED_ODDS.get(ALL_KEYS[key])
+    if numbered_kind is None:
+        yield OPENING, bet_names.bet_name(key)
     else:
         for point in params.points:
-            yield (point, 1, *OPENING[2:]), words.bet_name(bet_key(twin, point))
+            yield (point, 1, *OPENING[2:]), bet_names.bet_name(bet_key(numbered_kind, point))
 
 
-def seen(board: Board, keys: Sequence[BetKey]) -> Board:
-    """Return one board for all that look the same to these bets."""
-    board = project_board(board, _sight_of(tuple(keys)))
+def visible_board(board: Board, keys: Sequence[BetKey]) -> Board:
+    """Return a canonical board that keeps only the state the bets in `keys` depend on."""
+    board = project_board(board, _combined_caps(tuple(keys)))
     kind = keys[0].kind if keys else 0
-    if kind in _FOLDED and all(key.kind == kind for key in keys):
-        return _folded(board)
+    if kind in _SYMMETRIC_KINDS and all(key.kind == kind for key in keys):
+        return _fold_mirrored(board)
     return board
 
 
 @lru_cache(maxsize=1_024)
-def _sight_of(keys: tuple[BetKey, ...]) -> Board:
-    return tuple(map(max, *((0,) * SIZE, (0,) * SIZE), *map(sight, keys)))
+def _combined_caps(keys: tuple[BetKey, ...]) -> Board:
+    return tuple(map(max, *((0,) * SIZE, (0,) * SIZE), *map(board_caps, keys)))
 
 
-def _folded(board: Board) -> Board:
-    """Return the board with the greater count of each pair of mirrored numbers first.
+def _fold_mirrored(board: Board) -> Board:
+    """Return the board with the larger count of each pair of mirrored numbers first.
 
-    A number and its mirror image around 7 are equally likely, so this is the same board to a bet
-    that does not ask which is which.
+    A number n and its mirror 14 - n are equally likely. Swapping their counts therefore gives an
+    equivalent board for a bet that treats both alike.
     """
-    point, made, marks = board[POINT], list(board[MADE]), list(board[SEEN])
+    point, made, roll_counts = board[POINT], list(board[POINTS_MADE]), list(board[TIMES_ROLLED])
     for low in range(len(made) // 2):
         high, number = len(made) - 1 - low, low + 4
         if made[low] < made[high]:
@@ -102,8 +120,14 @@ def _folded(board: Board) -> Board:
             point = 14 - point if point in {number, 14 - number} else point
         elif made[low] == made[high] and point == 14 - number:
             point = number
-    for low in range(len(marks) // 2):
-        high = len(marks) - 1 - low
-        if marks[low] < marks[high]:
-            marks[low], marks[high] = marks[high], marks[low]
-    return (point, *board[1 : MADE.start], *made, *board[MADE.stop : SEEN.start], *marks)
+    for low in range(len(roll_counts) // 2):
+        high = len(roll_counts) - 1 - low
+        if roll_counts[low] < roll_counts[high]:
+            roll_counts[low], roll_counts[high] = roll_counts[high], roll_counts[low]
+    return (
+        point,
+        *board[1 : POINTS_MADE.start],
+        *made,
+        *board[POINTS_MADE.stop : TIMES_ROLLED.start],
+        *roll_counts,
+    )

@@ -1,17 +1,17 @@
-"""What players say at a craps table, taken apart: which bet, on which numbers, for how many chips.
+"""Parse a bet typed in casino language into a bet name, numbers and an amount.
 
-Whoever stood at a table for years says `12 each on the 6 and 8`, `five dollar yo` or `horn high
-ace-deuce 5`: one word for the bet, numbers and chips in any order, and words that change nothing.
-Any other word is named, for nothing is left out in silence.
+Experienced players type bets such as `12 each on the 6 and 8`, `five dollar yo` or `horn high
+ace-deuce 5`. A phrase has one bet keyword, numbers and an amount in any order, and filler words.
+Any other word is reported as an error, so that no input is silently ignored.
 """
 
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
-from node.game.parsing import no_chips, whole_number
+from node.game.parsing import invalid_amount_message, parse_amount
 
-_SAYINGS: Mapping[str, str] = MappingProxyType(
+_ALIASES: Mapping[str, str] = MappingProxyType(
     {
         "pass line": "pass", "passline": "pass", "line": "pass",
         "dont pass": "dont", "dont pass line": "dont", "dontpass": "dont", "dont come": "dontcome",
@@ -28,127 +28,139 @@ _SAYINGS: Mapping[str, str] = MappingProxyType(
         "lay odds": "lay", "dont odds": "lay", "dont pass odds": "lay", "dont come odds": "layodds",
         "pass odds": "odds", "pass line odds": "odds", "come odds": "odds", "put odds": "putodds",
         "behind": "odds", "full": "max", "maximum": "max", "double": "press",
-        "two way": "tip", "2 way": "tip", "dealer": "tip", "dealers": "tip", "boys": "tip", "toke": "tip",
+        "two way": "tip", "2 way": "tip", "dealer": "tip", "dealers": "tip",
+        "boys": "tip", "toke": "tip",
     }
 )  # fmt: skip
-"""What else a bet is called, in up to three words."""
+"""Maps alternative bet names of up to three words to their keyword."""
 _ARTICLES = ("the", "a", "an", "my", "me", "please")
 _CHIPS = ("chip", "chips", "dollar", "dollars", "buck", "bucks")
 _BEFORE_CHIPS = ("for", "by", "to")
 _AFTER_CHIPS = (*_CHIPS, "each", "apiece", "more", "on")
 _FILLERS = (
-    *_BEFORE_CHIPS, *_AFTER_CHIPS, "and", "&", "in", "it", "of", "with", "at", "bet", "bets", "take", "give",
+    *_BEFORE_CHIPS, *_AFTER_CHIPS, "and", "&", "in", "it", "of", "with", "at",
+    "bet", "bets", "take", "give",
 )  # fmt: skip
-"""Words that change nothing, but for what the number beside them is."""
+"""Words that are ignored, except that some mark the number next to them as the amount."""
 _AND = ("and", "&")
-_FIGURES: Mapping[str, int] = MappingProxyType(
+_NUMBER_WORDS: Mapping[str, int] = MappingProxyType(
     {
         "two": 2, "three": 3, "four": 4, "five": 5, "six": 6, "eight": 8, "nine": 9, "ten": 10,
         "aces": 2, "acedeuce": 3, "any7": 7, "yo": 11, "boxcars": 12, "nickel": 5, "quarter": 25,
     }
 )  # fmt: skip
-_TIP = "there are no dealers here to bet for or to tip: `yo 5` is all yours"
+_NO_DEALERS_MESSAGE = "there are no dealers here to tip: bet `yo 5` for yourself"
 
 
 class Phrase(NamedTuple):
-    """A line taken apart. `word` is that of a bet, "" where only numbers are named.
+    """A parsed bet phrase.
 
-    `each`: the chips are for every part. `most`: as many as the rules take. `up_to`: with what lies
-    there already.
+    Attributes:
+        word: The bet keyword, or "" if the phrase has only numbers.
+        numbers: The numbers to bet on.
+        chips: The amount, or None if the phrase has none.
+        each: True if the amount is for each part of the bet.
+        is_max: True if the player asked for the maximum allowed.
+        up_to: True if the amount is the new total, including the chips already on the bet.
     """
 
     word: str
     numbers: tuple[int, ...] = ()
     chips: int | None = None
     each: bool = False
-    most: bool = False
+    is_max: bool = False
     up_to: bool = False
 
 
-def joined(typed: Sequence[str]) -> list[str]:
-    """Return typed words without articles, each way to call a bet as its one word."""
-    words = [word.replace("'", "") for word in typed if word not in _ARTICLES]
-    said = []
+def normalize_tokens(raw_tokens: Sequence[str]) -> list[str]:
+    """Drop articles and apostrophes, and replace each alternative bet name by its keyword."""
+    words = [word.replace("'", "") for word in raw_tokens if word not in _ARTICLES]
+    tokens = []
     while words:
         for count in (3, 2, 1):
-            known = _SAYINGS.get(" ".join(words[:count]))
-            if known or count == 1:
-                said.append(known or words[0])
+            keyword = _ALIASES.get(" ".join(words[:count]))
+            if keyword or count == 1:
+                tokens.append(keyword or words[0])
                 del words[:count]
                 break
-    return said
+    return tokens
 
 
-def hear(said: Sequence[str], bets: Mapping[str, int], *, with_chips: bool = True) -> Phrase | str:
-    """Return what `joined` words say, or which of them means nothing.
+def parse_phrase(
+    tokens: Sequence[str], bets: Mapping[str, int], *, with_chips: bool = True
+) -> Phrase | str:
+    """Parse normalized tokens into a `Phrase`, or return an error message.
 
-    `bets` are the words of bets with how many numbers each needs; what is more is chips, the last
-    number or one before the word, if they are expected and no other word marks them.
+    Args:
+        tokens: The result of `normalize_tokens`.
+        bets: The bet keywords, each with the count of numbers that it requires.
+        with_chips: Whether to expect an amount. If nothing marks the amount, a surplus number is
+            used: one before the keyword, or else the last one.
     """
-    if "tip" in said:
-        return _TIP
-    at = _place_of_bet(said, bets)
-    word = said[at] if at >= 0 else ""
+    if "tip" in tokens:
+        return _NO_DEALERS_MESSAGE
+    keyword_index = _keyword_index(tokens, bets)
+    word = tokens[keyword_index] if keyword_index >= 0 else ""
     chips: int | None = None
     numbers: dict[int, int] = {}
-    for place, one in enumerate(said):
-        before, after = said[place - 1] if place else "", "".join(said[place + 1 : place + 2])
-        value = _FIGURES.get(one, whole_number(one))
-        if one in {"dollar", "buck"} and _number(before) is None:
-            value, after = 1, one
-        if place == at or (value is None and _is_idle(one, word)):
+    for index, token in enumerate(tokens):
+        before, after = tokens[index - 1] if index else "", "".join(tokens[index + 1 : index + 2])
+        value = _NUMBER_WORDS.get(token, parse_amount(token))
+        if token in {"dollar", "buck"} and _number(before) is None:
+            value, after = 1, token
+        if index == keyword_index or (value is None and _is_filler(token, word)):
             continue
         if value is None:
-            return _unknown(one, word, bets)
-        if one.startswith("$") or before in _BEFORE_CHIPS or after in _AFTER_CHIPS:
+            return _unknown_word_message(token, word, bets)
+        if token.startswith("$") or before in _BEFORE_CHIPS or after in _AFTER_CHIPS:
             if chips is not None:
-                return f"{' '.join(said)!r} says twice how many chips"
+                return f"{' '.join(tokens)!r} has more than one amount"
             chips = value
         else:
-            numbers[place] = value
-    if with_chips and word and chips is None and "max" not in said and len(numbers) > bets[word]:
+            numbers[index] = value
+    if with_chips and word and chips is None and "max" not in tokens and len(numbers) > bets[word]:
         first, last = min(numbers), max(numbers)
-        if first < at:
+        if first < keyword_index:
             chips = numbers.pop(first)
-        elif said[last - 1] not in _AND:
+        elif tokens[last - 1] not in _AND:
             chips = numbers.pop(last)
-    each = "each" in said or "apiece" in said
-    return Phrase(word, tuple(numbers.values()), chips, each, "max" in said, "to" in said)
+    each = "each" in tokens or "apiece" in tokens
+    return Phrase(word, tuple(numbers.values()), chips, each, "max" in tokens, "to" in tokens)
 
 
 def _number(word: str) -> int | None:
-    return _FIGURES.get(word, whole_number(word))
+    return _NUMBER_WORDS.get(word, parse_amount(word))
 
 
-def _place_of_bet(said: Sequence[str], bets: Mapping[str, int]) -> int:
-    """Return where the word of the bet stands, -1 if only numbers are named.
+def _keyword_index(tokens: Sequence[str], bets: Mapping[str, int]) -> int:
+    """Return the index of the bet keyword in `tokens`, or -1 if there is none.
 
-    `put` and `place` also begin what is another bet: `put 10 on the field`, `put 12 on the 6`.
+    `put` and `place` can also be ordinary verbs, as in `put 10 on the field` or `put 12 on the 6`.
     """
-    places = [place for place, word in enumerate(said) if word in bets]
-    for place in places:
-        if said[place] in {"odds", "layodds", "putodds"}:
-            return place
-    if (places and said[places[0]] == "put" and "on" in said) or (
-        len(places) > 1 and said[places[0]] == "place"
+    indices = [index for index, word in enumerate(tokens) if word in bets]
+    for index in indices:
+        if tokens[index] in {"odds", "layodds", "putodds"}:
+            return index
+    if (indices and tokens[indices[0]] == "put" and "on" in tokens) or (
+        len(indices) > 1 and tokens[indices[0]] == "place"
     ):
-        places = places[1:]
-    return places[0] if places else -1
+        indices = indices[1:]
+    return indices[0] if indices else -1
 
 
-def _is_idle(word: str, bet: str) -> bool:
-    """Say whether a word beside that of the bet changes nothing: `odds on my come 6`."""
+def _is_filler(word: str, bet: str) -> bool:
+    """Return True if `word` can be ignored next to `bet`, like `come` in `odds on come 6`."""
     flat = ("pass", "come", "dont", "dontcome") if bet in {"odds", "layodds"} else ()
     return word in _FILLERS or word in {"max", "place", "put", *flat}
 
 
-def _unknown(word: str, bet: str, bets: Mapping[str, int]) -> str:
+def _unknown_word_message(word: str, bet: str, bets: Mapping[str, int]) -> str:
     if any(letter.isdigit() for letter in word):
-        return no_chips(word)
+        return invalid_amount_message(word)
     if word in bets:
-        return f"{bet!r} and {word!r} are two bets: type one a line"
+        return f"{bet!r} and {word!r} are two bets: type one per line"
     return (
-        f"{word!r} means nothing beside {bet!r}"
+        f"{word!r} doesn't go with {bet!r}"
         if bet
-        else f"{word!r} is no bet; `help` lists them"
+        else f"{word!r} is not a bet; `help` lists the bets"
     )

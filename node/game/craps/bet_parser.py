@@ -1,17 +1,18 @@
-"""What players call out, as bets: `place 6 12`, and with a look at the table `press 6`, `max odds`.
+"""Turn typed craps commands, such as `place 6 12`, `press 6` or `max odds`, into bets.
 
-Whether the rules take a bet is not asked here, except for an example of what they would take now.
+Some commands depend on the board and on the player's current bets. The caller validates the
+resulting bets; this module consults the rules only to choose default amounts and suggestions.
 """
 
 from collections.abc import Sequence
 from typing import Protocol
 
-from node.game.craps.bet_grammar import Phrase, hear, joined
+from node.game.craps.bet_grammar import Phrase, normalize_tokens, parse_phrase
 from node.game.craps.bet_names import (
     GROUPS,
-    NUMBERED,
+    NUMBERED_BETS,
     NUMBERS_NEEDED,
-    PLAIN,
+    SINGLE_WORD_BETS,
     SPREADS,
     bet_name,
     kinds_by_word,
@@ -31,82 +32,87 @@ from node.game.craps.board import POINT
 from node.game.craps.params import CrapsParams
 from node.game.craps.payouts import PLACE
 from node.game.dice import SIDES
-from node.game.parsing import STAKES, example_of, taken_stake
+from node.game.parsing import EXAMPLE_STAKES, example_command, first_accepted_stake
 from node.game.rules import BetKey, Bets, Board, GameRules
 
-Wanted = Sequence[tuple[BetKey, int]] | str
-"""Bets with their chips, or the sentence why there are none."""
+ParseResult = Sequence[tuple[BetKey, int]] | str
+"""A list of (bet key, chips) pairs, or an error message."""
 
-_OWN_NUMBER = (
-    CrapsBet.PLACE, CrapsBet.BUY, CrapsBet.LAY, CrapsBet.PLACE_LOSE, CrapsBet.BIG, CrapsBet.HARD, CrapsBet.YES,
-    CrapsBet.NO, CrapsBet.HORN, CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.PUT,
+_BARE_NUMBER_KINDS = (
+    CrapsBet.PLACE, CrapsBet.BUY, CrapsBet.LAY, CrapsBet.PLACE_LOSE, CrapsBet.BIG,
+    CrapsBet.HARD, CrapsBet.YES, CrapsBet.NO, CrapsBet.HORN,
+    CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.PUT,
 )  # fmt: skip
-"""What `the 6` is of all that may lie on it, the first that does."""
+"""The kinds of bets that a bare number, as in `the 6`, can refer to, in order of preference."""
 
 
-class CalledRules(GameRules, Protocol):
-    """The rules of craps, as they are asked here."""
+class ParserRules(GameRules, Protocol):
+    """The `GameRules` interface plus the craps-specific members that the parser uses."""
 
     @property
     def params(self) -> CrapsParams:
-        """The house options."""
+        """The table's house options."""
         ...
 
-    def most_odds(self, board: Board, bets: Bets, key: BetKey) -> int:
-        """Return the most odds that the flat bet before `key` carries now."""
+    def max_odds(self, board: Board, bets: Bets, key: BetKey) -> int:
+        """Return the maximum total odds that the flat bet of `key` allows now."""
         ...
 
 
-def parse_bet(rules: CalledRules, typed: Sequence[str], board: Board, bets: Bets) -> Wanted:
-    """Return the bets that typed words ask for, or the sentence why they mean none.
+def parse_bet(rules: ParserRules, tokens: Sequence[str], board: Board, bets: Bets) -> ParseResult:
+    """Parse a tokenized bet command into (key, chips) pairs, or return an error message.
 
-    Several numbers are several bets of so many chips each. A bet in the centre without chips is for
-    the least that the table takes.
+    A command with several numbers bets the amount on each. A center bet without an amount is made
+    for the table minimum.
     """
-    said = joined(typed)
-    if not said:
-        return f"{' '.join(typed)!r} is no bet; `help` lists them"
-    if said[0] == "press":
-        return _pressed(rules, said[1:], board, bets)
-    phrase = hear(said, NUMBERS_NEEDED)
+    normalized = normalize_tokens(tokens)
+    if not normalized:
+        return f"{' '.join(tokens)!r} is not a bet; `help` lists the bets"
+    if normalized[0] == "press":
+        return _parse_press(rules, normalized[1:], board, bets)
+    phrase = parse_phrase(normalized, NUMBERS_NEEDED)
     if isinstance(phrase, str):
         return phrase
-    if phrase.most:
-        return _most_odds(rules, phrase, board, bets)
+    if phrase.is_max:
+        return _parse_max_odds(rules, phrase, board, bets)
     if phrase.word in SPREADS:
-        return _spread(rules, phrase, board, bets)
+        return _parse_spread(rules, phrase, board, bets)
     if phrase.word in GROUPS:
         keys = GROUPS[phrase.word]
         if phrase.word == "hornhigh":
             if len(phrase.numbers) != 1 or phrase.numbers[0] not in HORN_NUMBERS:
-                return "`hornhigh 12 5` doubles the 12; it can be 2, 3, 11 or 12"
+                return "horn high needs one high number (2, 3, 11 or 12), as in `hornhigh 12 5`"
             keys = (*keys, bet_key(CrapsBet.HORN, phrase.numbers[0]))
         elif phrase.numbers:
-            return f"{phrase.word!r} has no number: `{phrase.word} {len(keys)}` is a chip on each"
+            return f"{phrase.word!r} takes no number: `{phrase.word} {len(keys)}` bets 1 chip each"
     else:
-        keys = tuple(_keys(rules.params, phrase, board, bets))
+        keys = tuple(_phrase_keys(rules.params, phrase, board, bets))
     is_clear = phrase.word or phrase.chips is not None
     if not keys or not is_clear or any(key not in ALL_KEYS for key in keys):
         word = phrase.word or "place"
-        example = example_of(rules, board, bets, word) or example_of(rules, board, bets)
-        return f"{' '.join(typed)!r} is no bet" + (example and f"; you could type `{example}`")
-    if closed := [key for key in keys if not rules.params.takes(key)]:
-        return f"{bet_name(closed[0])} is not taken at this table"
-    return _staked(rules, phrase, keys, board, bets)
+        example = example_command(rules, board, bets, word) or example_command(rules, board, bets)
+        return f"{' '.join(tokens)!r} is not a bet" + (example and f"; you could type `{example}`")
+    if closed := [key for key in keys if not rules.params.allows(key)]:
+        return f"{bet_name(closed[0])} is not offered at this table"
+    return _assign_stakes(rules, phrase, keys, board, bets)
 
 
-def _keys(params: CrapsParams, phrase: Phrase, board: Board, bets: Bets) -> Sequence[BetKey]:
-    """Return the bets of a word and its numbers; they may be none that there are."""
+def _phrase_keys(params: CrapsParams, phrase: Phrase, board: Board, bets: Bets) -> Sequence[BetKey]:
+    """Return the bet keys for a phrase's keyword and numbers. The keys may be invalid."""
     word, numbers = phrase.word, phrase.numbers
     if not word:
-        return [_on_number(params, number) for number in numbers]
+        return [_bare_number_key(params, number) for number in numbers]
     if word == "hop":
         return _hop(numbers)
     if word == "odds":
-        return [_odds(number, board, bets) for number in numbers or (0,)]
+        return [_odds_key(number, board, bets) for number in numbers or (0,)]
     if numbers:
-        return [bet_key(NUMBERED[word], number) for number in numbers] if word in NUMBERED else []
-    return [PLAIN[word]] if word in PLAIN else []
+        return (
+            [bet_key(NUMBERED_BETS[word], number) for number in numbers]
+            if word in NUMBERED_BETS
+            else []
+        )
+    return [SINGLE_WORD_BETS[word]] if word in SINGLE_WORD_BETS else []
 
 
 def _hop(dice: Sequence[int]) -> list[BetKey]:
@@ -115,19 +121,19 @@ def _hop(dice: Sequence[int]) -> list[BetKey]:
     return [bet_key(CrapsBet.HOP, min(dice) * 10 + max(dice))]
 
 
-def _on_number(params: CrapsParams, number: int) -> BetKey:
-    """Return what chips on a bare number are: `12 on the 6`, `5 on 11`."""
+def _bare_number_key(params: CrapsParams, number: int) -> BetKey:
+    """Return the bet meant by a bare number, as in `12 on the 6` or `5 on 11`."""
     if number == 7:
         return bet_key(CrapsBet.ANY_SEVEN)
     kind = CrapsBet.PLACE if number in params.points else CrapsBet.HORN
     return bet_key(kind, number)
 
 
-def _odds(number: int, board: Board, bets: Bets) -> BetKey:
-    """Return the odds behind the flat bet that the seat has on a number (0: on the puck)."""
+def _odds_key(number: int, board: Board, bets: Bets) -> BetKey:
+    """Return the odds key that matches the seat's flat bet on `number` (0 for the point)."""
     line = (CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS)
-    boxed = (CrapsBet.COME_ODDS, CrapsBet.PUT_ODDS, CrapsBet.DONT_COME_ODDS)
-    for kind in boxed if number else line:
+    numbered = (CrapsBet.COME_ODDS, CrapsBet.PUT_ODDS, CrapsBet.DONT_COME_ODDS)
+    for kind in numbered if number else line:
         if bet_key(FLAT_OF[kind], number) in bets:
             return bet_key(kind, number)
     if number and number == board[POINT]:
@@ -136,42 +142,45 @@ def _odds(number: int, board: Board, bets: Bets) -> BetKey:
                 return bet_key(kind)
     if number and bet_key(CrapsBet.DONT_COME) in bets and bet_key(CrapsBet.COME) not in bets:
         return bet_key(CrapsBet.DONT_COME_ODDS, number)
-    return bet_key(boxed[0] if number else line[0], number)
+    return bet_key(numbered[0] if number else line[0], number)
 
 
-def _staked(
-    rules: CalledRules, phrase: Phrase, keys: Sequence[BetKey], board: Board, bets: Bets
-) -> Wanted:
-    """Put the chips of a phrase on its bets: all of them on each, or in parts (R27)."""
+def _assign_stakes(
+    rules: ParserRules, phrase: Phrase, keys: Sequence[BetKey], board: Board, bets: Bets
+) -> ParseResult:
+    """Assign a phrase's amount to its bets: in full to each, or split among them (R27)."""
     chips, count = phrase.chips, len(keys)
     name = " ".join((phrase.word or "place", *map(str, phrase.numbers)))
     is_split = phrase.word in GROUPS
     if chips is None:
-        if any(LIMIT_CLASSES.get(ALL_KEYS[key]) != LimitClass.CENTRE for key in keys):
-            if stake := taken_stake(rules, board, bets, keys):
+        if any(LIMIT_CLASSES.get(ALL_KEYS[key]) != LimitClass.CENTER for key in keys):
+            if stake := first_accepted_stake(rules, board, bets, keys):
                 return f"{name} for how many chips? Type `{name} {stake}`"
-            refusal = rules.check_bet(board, bets, keys[0], STAKES[0])
-            return f"{name!r} needs chips" if refusal is None else rules.describe(refusal)
-        chips = taken_stake(rules, board, bets, keys, sorted(STAKES)) or 1
+            refusal = rules.check_bet(board, bets, keys[0], EXAMPLE_STAKES[0])
+            return f"{name!r} needs an amount" if refusal is None else rules.describe(refusal)
+        chips = first_accepted_stake(rules, board, bets, keys, sorted(EXAMPLE_STAKES)) or 1
     elif is_split and not phrase.each:
-        whole, rest = chips // count, chips % count
-        if rest or not whole:
-            nearest = [str(n * count) for n in (whole, whole + 1) if n]
+        per_part, remainder = chips // count, chips % count
+        if remainder or not per_part:
+            nearest = [str(n * count) for n in (per_part, per_part + 1) if n]
             return f"{chips} chips do not split into {count} parts; try {' or '.join(nearest)}"
-        chips = whole
+        chips = per_part
     amounts = dict.fromkeys(keys, 0)
     for key in keys:
         amounts[key] += chips
     return list(amounts.items())
 
 
-def _spread(rules: CalledRules, phrase: Phrase, board: Board, bets: Bets) -> Wanted:
-    """Place several numbers, with or without the point: 5 chips on 4, 5, 9 and 10 for 6 on 6 and 8."""
+def _parse_spread(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets) -> ParseResult:
+    """Parse `across`, `inside` or `outside` into place bets, with or without the point.
+
+    One unit is 5 chips on 4, 5, 9 and 10, and 6 chips on 6 and 8.
+    """
     word, chips, point = phrase.word, phrase.chips, board[POINT]
     units = {number: PLACE[number].per for number in SPREADS[word]}
-    whole = sum(units.values())
+    unit_total = sum(units.values())
     if phrase.numbers or chips is None:
-        taken = (
+        accepted_multiples = (
             times
             for times in (1, 2, 5, 10, 20, 100)
             if not any(
@@ -179,54 +188,63 @@ def _spread(rules: CalledRules, phrase: Phrase, board: Board, bets: Bets) -> Wan
                 for number, unit in units.items()
             )
         )
-        return f"{word} for how many chips? Type `{word} {whole * next(taken, 1)}`"
+        return (
+            f"{word} for how many chips? Type `{word} {unit_total * next(accepted_multiples, 1)}`"
+        )
     if phrase.each:
-        chips = whole * max(chips // 5 if chips % 5 == 0 else chips // 6, 1)
-    for part in (units, {number: unit for number, unit in units.items() if number != point}):
-        times, rest = divmod(chips, sum(part.values()))
-        if times and not rest:
-            return [(bet_key(CrapsBet.PLACE, n), unit * times) for n, unit in part.items()]
-    without = f", or `{word} {whole - units[point]}` without the {point}" if point in units else ""
-    below = max(chips // whole, 1) * whole
-    return f"{chips} chips do not go {word} in whole units: try `{word} {below}`{without}"
+        chips = unit_total * max(chips // 5 if chips % 5 == 0 else chips // 6, 1)
+    for selection in (units, {number: unit for number, unit in units.items() if number != point}):
+        times, remainder = divmod(chips, sum(selection.values()))
+        if times and not remainder:
+            return [(bet_key(CrapsBet.PLACE, n), unit * times) for n, unit in selection.items()]
+    without = (
+        f", or `{word} {unit_total - units[point]}` without the {point}" if point in units else ""
+    )
+    below = max(chips // unit_total, 1) * unit_total
+    return f"{chips} chips do not split evenly {word}: try `{word} {below}`{without}"
 
 
-def _most_odds(rules: CalledRules, phrase: Phrase, board: Board, bets: Bets) -> Wanted:
-    """Return as many odds as the flat bets carry: the line's, else those of all numbers (R18)."""
+def _parse_max_odds(rules: ParserRules, phrase: Phrase, board: Board, bets: Bets) -> ParseResult:
+    """Return the bets that raise the player's odds to the maximum (R18).
+
+    Without a number, this applies to the line bet, or else to every flat bet on a number.
+    """
     is_laid = phrase.word in {"lay", "layodds"}
-    if is_laid:  # of what a player has on both sides
+    if is_laid:  # If the player bets both sides, consider only the don't side.
         bets = {
             key: bet for key, bet in bets.items() if ODDS_OF.get(key.kind, key.kind) in LAID_ODDS
         }
     if phrase.numbers:
-        keys = [_odds(number, board, bets) for number in phrase.numbers]
+        keys = [_odds_key(number, board, bets) for number in phrase.numbers]
     else:
         flats = [key for key in bets if key.kind in ODDS_OF]
         keys = [bet_key(ODDS_OF[key.kind], key.number) for key in flats]
-        keys = [key for key in keys if rules.most_odds(board, bets, key)]
-        none = PLAIN["lay"] if is_laid else _odds(0, board, bets)
-        keys = [key for key in keys if not key.number][:1] or keys or [none]
-    if strange := [key for key in keys if key not in ALL_KEYS]:
-        return f"there are no odds on {strange[0].number}"
-    wanted = [(key, rules.most_odds(board, bets, key), bets.get(key)) for key in keys]
-    more = [(key, most - (bet.stake if bet else 0)) for key, most, bet in wanted]
-    if any(chips > 0 for _, chips in more):
-        return [(key, chips) for key, chips in more if chips > 0]
-    if any(most for _, most, _ in wanted):
-        return "your odds are as many as your bet carries"
+        keys = [key for key in keys if rules.max_odds(board, bets, key)]
+        fallback = SINGLE_WORD_BETS["lay"] if is_laid else _odds_key(0, board, bets)
+        keys = [key for key in keys if not key.number][:1] or keys or [fallback]
+    if invalid := [key for key in keys if key not in ALL_KEYS]:
+        return f"there are no odds on {invalid[0].number}"
+    limits = [(key, rules.max_odds(board, bets, key), bets.get(key)) for key in keys]
+    raises = [(key, maximum - (bet.stake if bet else 0)) for key, maximum, bet in limits]
+    if any(chips > 0 for _, chips in raises):
+        return [(key, chips) for key, chips in raises if chips > 0]
+    if any(maximum for _, maximum, _ in limits):
+        return "you already have max odds"
     refusal = rules.check_bet(board, bets, keys[0], 1)
-    return "this table takes no odds" if refusal is None else rules.describe(refusal)
+    return "this table does not offer odds" if refusal is None else rules.describe(refusal)
 
 
-def _pressed(rules: CalledRules, said: Sequence[str], board: Board, bets: Bets) -> Wanted:
-    """Return what presses bets that are up: as much again, or so many chips more."""
-    phrase = hear(said, NUMBERS_NEEDED)
+def _parse_press(
+    rules: ParserRules, tokens: Sequence[str], board: Board, bets: Bets
+) -> ParseResult:
+    """Parse `press`: double existing bets, or raise them by or to a given amount."""
+    phrase = parse_phrase(tokens, NUMBERS_NEEDED)
     if isinstance(phrase, str):
         return phrase
-    keys, chips = _own(phrase, bets), phrase.chips
+    keys, chips = _matching_keys(phrase, bets), phrase.chips
     if not keys and chips is None and len(phrase.numbers) > 1:
         *numbers, chips = phrase.numbers
-        keys = _own(phrase._replace(numbers=tuple(numbers)), bets)
+        keys = _matching_keys(phrase._replace(numbers=tuple(numbers)), bets)
     if not phrase.word and not phrase.numbers:
         keys = [
             key for key, bet in bets.items() if not rules.check_bet(board, bets, key, bet.stake)
@@ -235,40 +253,42 @@ def _pressed(rules: CalledRules, said: Sequence[str], board: Board, bets: Bets) 
             names = " or ".join(f"`press {bet_name(key)}`" for key in keys[:3])
             return f"press which bet? Type {names}"
     if not keys:
-        there = [_on_number(rules.params, number) for number in phrase.numbers[:1]]
-        stake = taken_stake(rules, board, bets, there) if there else 0
-        example = f"{bet_name(there[0])} {stake}" if stake else example_of(rules, board, bets)
+        suggested = [_bare_number_key(rules.params, number) for number in phrase.numbers[:1]]
+        stake = first_accepted_stake(rules, board, bets, suggested) if suggested else 0
+        example = (
+            f"{bet_name(suggested[0])} {stake}" if stake else example_command(rules, board, bets)
+        )
         return f"you have no bet there to press; you could type `{example}`"
-    more = [(key, bets[key].stake if chips is None else chips) for key in keys]
+    raises = [(key, bets[key].stake if chips is None else chips) for key in keys]
     if phrase.up_to:
-        more = [(key, amount - bets[key].stake) for key, amount in more]
-    if short := [key for key, amount in more if amount <= 0]:
-        return f"{bet_name(short[0])} has {bets[short[0]].stake} chips already"
-    return more
+        raises = [(key, amount - bets[key].stake) for key, amount in raises]
+    if not_raised := [key for key, amount in raises if amount <= 0]:
+        return f"{bet_name(not_raised[0])} already has {bets[not_raised[0]].stake} chips"
+    return raises
 
 
-def own_bets(typed: Sequence[str], bets: Bets) -> Sequence[BetKey]:
-    """Return which of these bets typed words speak of: `the 6`, `hard ways`, `place 6 and 8`."""
-    phrase = hear(joined(typed), NUMBERS_NEEDED, with_chips=False)
-    return [] if isinstance(phrase, str) else _own(phrase, bets)
+def match_bets(tokens: Sequence[str], bets: Bets) -> Sequence[BetKey]:
+    """Return the keys in `bets` that tokens such as `the 6` or `hard ways` refer to."""
+    phrase = parse_phrase(normalize_tokens(tokens), NUMBERS_NEEDED, with_chips=False)
+    return [] if isinstance(phrase, str) else _matching_keys(phrase, bets)
 
 
-def _own(phrase: Phrase, bets: Bets) -> list[BetKey]:
+def _matching_keys(phrase: Phrase, bets: Bets) -> list[BetKey]:
     word, numbers = phrase.word, phrase.numbers
     if not word:
-        lying = ([bet_key(kind, n) for kind in _OWN_NUMBER] for n in numbers)
-        first = [next(filter(bets.__contains__, keys), None) for keys in lying]
+        candidates = ([bet_key(kind, n) for kind in _BARE_NUMBER_KINDS] for n in numbers)
+        first = [next(filter(bets.__contains__, keys), None) for keys in candidates]
         return [] if None in first else [key for key in first if key is not None]
     if word == "hop" and numbers:
         return [key for key in _hop(numbers) if key in bets]
     if word in GROUPS or word in SPREADS:
         spread = (bet_key(CrapsBet.PLACE, number) for number in SPREADS.get(word, ()))
         return [key for key in (*GROUPS.get(word, ()), *spread) if key in bets]
-    if word in PLAIN and PLAIN[word] in bets and not numbers:
-        return [PLAIN[word]]
+    if word in SINGLE_WORD_BETS and SINGLE_WORD_BETS[word] in bets and not numbers:
+        return [SINGLE_WORD_BETS[word]]
     kinds = tuple(FLAT_OF) if word == "odds" else kinds_by_word().get(word, ())
-    own = [key for key in bets if key.kind in kinds]
+    of_kind = [key for key in bets if key.kind in kinds]
     if not numbers:
-        return [key for key in own if not key.number] or own
-    found = [key for number in numbers for key in own if key.number == number]
-    return found if len(found) >= len(numbers) else []
+        return [key for key in of_kind if not key.number] or of_kind
+    matches = [key for number in numbers for key in of_kind if key.number == number]
+    return matches if len(matches) >= len(numbers) else []

@@ -1,8 +1,8 @@
-"""Every bet of the table: its number on the wire, the class of its limits, what belongs to what.
+"""The kinds of craps bets: their wire numbers, limit classes and valid bet keys.
 
-A bet is a `BetKey(kind, number)`. The number is the one that the bet is about; 0 where there is
-none. A come or don't come bet lies under number 0 in its box and under its number once it moved; a
-hop is about a pair and has the lower die in the tens.
+A bet is identified by `BetKey(kind, number)`, where the number is 0 if the bet has none. A come or
+don't come bet has number 0 in the come box, and takes its number when it travels. A hop's number is
+10 * the lower die + the higher die.
 """
 
 from collections.abc import Mapping
@@ -14,7 +14,7 @@ from node.game.rules import BetKey
 
 
 class CrapsBet(IntEnum):
-    """The kinds of bets, as they stand on the wire."""
+    """The kinds of craps bets, with their wire numbers."""
 
     PASS = 1
     DONT_PASS = 2
@@ -36,7 +36,7 @@ class CrapsBet(IntEnum):
     ANY_SEVEN = 18
     ANY_CRAPS = 19
     HORN = 20
-    """One number of the horn: aces 2, ace-deuce 3, yo 11, boxcars 12."""
+    """A single horn number: aces (2), ace-deuce (3), yo (11) or boxcars (12)."""
     HOP = 21
     NEXT = 22
     YES = 23
@@ -55,12 +55,12 @@ class CrapsBet(IntEnum):
 
 
 class LimitClass(IntEnum):
-    """Bets with limits in common (R10); odds are limited by their flat bet instead."""
+    """A group of bets that share stake limits (R10). Odds are limited by their flat bet."""
 
     LINE = 0
     NUMBER = 1
     FIELD = 2
-    CENTRE = 3
+    CENTER = 3
     FEATURE = 4
 
 
@@ -82,33 +82,59 @@ FLAT_OF: Mapping[CrapsBet, CrapsBet] = MappingProxyType(
         CrapsBet.PUT_ODDS: CrapsBet.PUT,
     }
 )
-"""Which flat bet, on the same number, each kind of odds stands behind (R17)."""
+"""The flat bet that each kind of odds requires, on the same number (R17)."""
 ODDS_OF: Mapping[int, CrapsBet] = MappingProxyType({flat: odds for odds, flat in FLAT_OF.items()})
 LAID_ODDS = (CrapsBet.DONT_PASS_ODDS, CrapsBet.DONT_COME_ODDS)
-"""Odds against the number: the limit is on what they win (R18)."""
+"""Odds laid against a number. Their limit applies to the amount they can win (R18)."""
 
 LIMIT_CLASSES: Mapping[CrapsBet, LimitClass] = MappingProxyType(
     {
-        **dict.fromkeys((CrapsBet.PASS, CrapsBet.DONT_PASS, CrapsBet.COME, CrapsBet.DONT_COME), LimitClass.LINE),
+        **dict.fromkeys(
+            (CrapsBet.PASS, CrapsBet.DONT_PASS, CrapsBet.COME, CrapsBet.DONT_COME), LimitClass.LINE
+        ),
         CrapsBet.PUT: LimitClass.LINE,
         **dict.fromkeys(
-            (CrapsBet.PLACE, CrapsBet.PLACE_LOSE, CrapsBet.BUY, CrapsBet.LAY, CrapsBet.BIG, CrapsBet.YES, CrapsBet.NO),
+            (
+                CrapsBet.PLACE,
+                CrapsBet.PLACE_LOSE,
+                CrapsBet.BUY,
+                CrapsBet.LAY,
+                CrapsBet.BIG,
+                CrapsBet.YES,
+                CrapsBet.NO,
+            ),
             LimitClass.NUMBER,
         ),
         CrapsBet.FIELD: LimitClass.FIELD,
         **dict.fromkeys(
-            (CrapsBet.HARD, CrapsBet.ANY_SEVEN, CrapsBet.ANY_CRAPS, CrapsBet.HORN, CrapsBet.HOP, CrapsBet.NEXT),
-            LimitClass.CENTRE,
+            (
+                CrapsBet.HARD,
+                CrapsBet.ANY_SEVEN,
+                CrapsBet.ANY_CRAPS,
+                CrapsBet.HORN,
+                CrapsBet.HOP,
+                CrapsBet.NEXT,
+            ),
+            LimitClass.CENTER,
         ),
         **dict.fromkeys(
             (
-                CrapsBet.REPEAT, CrapsBet.FIRE, CrapsBet.SMALL, CrapsBet.TALL, CrapsBet.ALL, CrapsBet.MUGGSY,
-                CrapsBet.HOT_ROLLER, CrapsBet.TWICE_HARD, CrapsBet.RIDE_LINE, CrapsBet.REPLAY, CrapsBet.DOUBLES,
+                CrapsBet.REPEAT,
+                CrapsBet.FIRE,
+                CrapsBet.SMALL,
+                CrapsBet.TALL,
+                CrapsBet.ALL,
+                CrapsBet.MUGGSY,
+                CrapsBet.HOT_ROLLER,
+                CrapsBet.TWICE_HARD,
+                CrapsBet.RIDE_LINE,
+                CrapsBet.REPLAY,
+                CrapsBet.DOUBLES,
             ),
             LimitClass.FEATURE,
         ),
     }
-)  # fmt: skip
+)
 
 KIND_NAMES: Mapping[int, str] = MappingProxyType(
     {
@@ -176,11 +202,11 @@ _NUMBERS: Mapping[CrapsBet, tuple[int, ...]] = MappingProxyType(
 
 
 def bet_key(kind: CrapsBet, number: int = 0) -> BetKey:
-    """Return the key of a bet, in plain integers as everywhere outside of this game."""
+    """Return a `BetKey` of plain integers, the form that code outside craps expects."""
     return BetKey(kind.value, number)
 
 
 ALL_KEYS: Mapping[BetKey, CrapsBet] = MappingProxyType(
     {bet_key(kind, number): kind for kind in CrapsBet for number in _NUMBERS.get(kind, (0,))}
 )
-"""Every bet that any table knows, in key order."""
+"""The kind of every valid bet key under any house options, in key order."""

@@ -1,8 +1,9 @@
-"""The public board of craps: the puck, and what has happened that a bet may still ask for.
+"""The craps board: the puck, and the counters that side bets depend on.
 
-The board counts; no bet remembers anything. Each bet that looks at a count can be made only while
-that count is zero (a new hand, or the roll after a seven), so the board's count is the bet's. All
-counts stop where the last bet stops looking, so that there are finitely many boards.
+The board is a tuple of integers, indexed by the constants below. Bets store no progress of their
+own. A bet that uses a counter can be made only while that counter is zero (in a new hand, or right
+after a seven), so the board's counter is also the bet's progress. Each counter saturates at the
+highest value that any bet uses, which keeps the number of boards finite.
 """
 
 from node.game.craps.bets import CRAPLESS_POINTS, POINTS, SMALL_NUMBERS, TALL_NUMBERS, CrapsBet
@@ -12,108 +13,109 @@ from node.game.dice import SIDES
 from node.game.rules import BetKey, Board
 
 POINT = 0
-"""The number under the puck; 0: the puck is off (R1)."""
-OLD = 1
-"""1 once the hand has rolled: a new shooter's first come-out is over (R28)."""
+"""The current point, or 0 if the puck is off (R1)."""
+HAND_STARTED = 1
+"""1 after the first roll of the shooter's hand (R28)."""
 WINS = 2
-"""Pass line wins in the hand."""
-MADE = slice(3, 9)
-"""How often 4, 5, 6, 8, 9 and 10 were made as points in the hand."""
+"""The number of pass line wins in this hand."""
+POINTS_MADE = slice(3, 9)
+"""How often each of 4, 5, 6, 8, 9 and 10 was made as the point in this hand."""
 ROLLS = 9
-"""Rolls since the last seven."""
+"""The number of rolls since the last seven."""
 DOUBLES = 10
-"""Doubles since the last seven: bit n-1 stands for n-n."""
-SEEN = slice(11, 21)
-"""How often each number but seven fell since the last seven."""
+"""Bitmask of the doubles rolled since the last seven: bit n-1 is the double n-n."""
+TIMES_ROLLED = slice(11, 21)
+"""How often each total other than 7 was rolled since the last seven."""
 SIZE = 21
 
 OPENING: Board = (0,) * SIZE
 _WINS_MAX = max(RIDE_LINE)
 _ROLLS_MAX = max(HOT_ROLLER)
-_MOST = (
+_COUNTER_MAX = (
     *(0, 0, _WINS_MAX),
     *[REPLAY_TIMES] * len(POINTS),
     *(_ROLLS_MAX, 0),
     *(REPEAT_TIMES[number] for number in CRAPLESS_POINTS),
 )
-"""Where each count of the board stops; 0 for what is no count."""
-_DOUBLE = tuple(1 << low - 1 if low == high else 0 for low, high in PAIRS)
-"""The bit of each outcome in `DOUBLES`."""
+"""The value at which each counter saturates; 0 for entries that are not counters."""
+_DOUBLE_BITS = tuple(1 << low - 1 if low == high else 0 for low, high in PAIRS)
+"""The `DOUBLES` bit of each outcome, or 0 if it is not a double."""
 _AFTER_SEVEN = (0,) * (SIZE - ROLLS)
-_MADE_AT = {number: index for index, number in enumerate(POINTS)}
-_SEEN_AT = {number: index for index, number in enumerate(CRAPLESS_POINTS)}
+_POINT_INDEX = {number: index for index, number in enumerate(POINTS)}
+_TOTAL_INDEX = {number: index for index, number in enumerate(CRAPLESS_POINTS)}
 
 
 def advance(board: Board, outcome: int, points: tuple[int, ...]) -> tuple[Board, bool]:
-    """Return the board after an outcome, and whether it was a seven-out (R3, R4).
+    """Return the board after an outcome, and True if it was a seven-out (R3, R4).
 
-    `points` are the numbers that a come-out roll can make the point.
+    `points` are the totals that set a point on a come-out roll.
     """
     point, total = board[POINT], SUMS[outcome]
     if total == 7:
         if point:
             return OPENING, True
-        return (0, 1, min(board[WINS] + 1, _WINS_MAX), *board[MADE], *_AFTER_SEVEN), False
+        return (0, 1, min(board[WINS] + 1, _WINS_MAX), *board[POINTS_MADE], *_AFTER_SEVEN), False
     after = list(board)
-    after[OLD] = 1
+    after[HAND_STARTED] = 1
     if point == total:
         after[POINT] = 0
-        _count(after, WINS)
-        if total in _MADE_AT:
-            _count(after, MADE.start + _MADE_AT[total])
+        _increment(after, WINS)
+        if total in _POINT_INDEX:
+            _increment(after, POINTS_MADE.start + _POINT_INDEX[total])
     elif not point:
         if total in points:
             after[POINT] = total
         elif total == 11:
-            _count(after, WINS)
-    _count(after, ROLLS)
-    _count(after, SEEN.start + _SEEN_AT[total])
-    after[DOUBLES] |= _DOUBLE[outcome]
+            _increment(after, WINS)
+    _increment(after, ROLLS)
+    _increment(after, TIMES_ROLLED.start + _TOTAL_INDEX[total])
+    after[DOUBLES] |= _DOUBLE_BITS[outcome]
     return tuple(after), False
 
 
-def _count(board: list[int], place: int) -> None:
-    if board[place] < _MOST[place]:
-        board[place] += 1
+def _increment(board: list[int], index: int) -> None:
+    if board[index] < _COUNTER_MAX[index]:
+        board[index] += 1
 
 
 def times_made(board: Board, number: int) -> int:
-    """Return how often a number was made as the point in this hand."""
-    return board[MADE][_MADE_AT[number]] if number in _MADE_AT else 0
+    """Return how often `number` was made as the point in this hand."""
+    return board[POINTS_MADE][_POINT_INDEX[number]] if number in _POINT_INDEX else 0
 
 
 def different_points(board: Board) -> int:
     """Return how many different points were made in this hand."""
-    return sum(map(bool, board[MADE]))
+    return sum(map(bool, board[POINTS_MADE]))
 
 
-def times_seen(board: Board, number: int) -> int:
-    """Return how often a number fell since the last seven."""
-    return board[SEEN][_SEEN_AT[number]]
+def times_rolled(board: Board, number: int) -> int:
+    """Return how often `number` was rolled since the last seven."""
+    return board[TIMES_ROLLED][_TOTAL_INDEX[number]]
 
 
-def all_seen(board: Board, numbers: tuple[int, ...]) -> bool:
-    """Say whether every one of the numbers fell since the last seven."""
-    return all(times_seen(board, number) for number in numbers)
+def all_rolled(board: Board, numbers: tuple[int, ...]) -> bool:
+    """Return True if each of `numbers` was rolled since the last seven."""
+    return all(times_rolled(board, number) for number in numbers)
 
 
 def different_doubles(board: Board) -> int:
-    """Return how many different doubles fell since the last seven."""
+    """Return how many different doubles were rolled since the last seven."""
     return board[DOUBLES].bit_count()
 
 
-def sight(key: BetKey) -> Board:
-    """Return how far a bet sees each count of the board (0: not at all).
+def board_caps(key: BetKey) -> Board:
+    """Return, for each board entry, the highest value that matters to a bet (0 if unused).
 
-    Two boards that look the same to a bet treat it the same, now and after any roll.
+    Two boards that are equal after `project_board` with these caps treat the bet alike, now and
+    after any rolls.
     """
     caps = [0] * SIZE
     caps[POINT] = max(CRAPLESS_POINTS)
     match key.kind:
         case CrapsBet.FIRE:
-            caps[MADE] = [1] * len(POINTS)
+            caps[POINTS_MADE] = [1] * len(POINTS)
         case CrapsBet.REPLAY:
-            caps[MADE] = [REPLAY_TIMES] * len(POINTS)
+            caps[POINTS_MADE] = [REPLAY_TIMES] * len(POINTS)
         case CrapsBet.RIDE_LINE:
             caps[WINS] = _WINS_MAX
         case CrapsBet.HOT_ROLLER:
@@ -124,17 +126,17 @@ def sight(key: BetKey) -> Board:
             caps[DOUBLES] = 2**SIDES - 1
         case CrapsBet.REPEAT:
             caps[POINT] = 0
-            caps[SEEN.start + _SEEN_AT[key.number]] = REPEAT_TIMES[key.number]
+            caps[TIMES_ROLLED.start + _TOTAL_INDEX[key.number]] = REPEAT_TIMES[key.number]
         case CrapsBet.SMALL | CrapsBet.TALL | CrapsBet.ALL:
             caps[POINT] = 0
             for number in (*SMALL_NUMBERS, *TALL_NUMBERS):
                 if key.kind == CrapsBet.ALL or (number < 7) == (key.kind == CrapsBet.SMALL):
-                    caps[SEEN.start + _SEEN_AT[number]] = 1
+                    caps[TIMES_ROLLED.start + _TOTAL_INDEX[number]] = 1
         case _:
             pass
     return tuple(caps)
 
 
 def project_board(board: Board, caps: Board) -> Board:
-    """Return the board as a bet with this sight sees it: one board for all that look the same."""
+    """Clamp each board entry to its cap from `board_caps`, so equivalent boards are equal."""
     return tuple(map(min, board, caps))

@@ -1,7 +1,7 @@
-"""Every pay table of the game, each number once; settlement, help and analysis read these.
+"""The craps pay tables, shared by settlement, the help text and the odds analyzer.
 
-All pays are "to 1": the profit beside the stake. A table of feature pays says at the name of each
-row what has to happen.
+All payouts are "to 1": they give the profit, in addition to the returned stake. The pay tables of
+the side bets are keyed by the count that the player must reach.
 """
 
 from collections.abc import Mapping
@@ -16,21 +16,21 @@ def _by_number(*rows: tuple[tuple[int, ...], int, int]) -> Mapping[int, Odds]:
 
 
 EVEN = Odds(1, 1)
-"""Pass, don't pass, come, don't come, put, big 6 and 8."""
+"""The payout of pass, don't pass, come, don't come, put, and big 6 and 8."""
 
 TRUE_ODDS = _by_number(
     ((2, 12), 6, 1), ((3, 11), 3, 1), ((4, 10), 2, 1), ((5, 9), 3, 2), ((6, 8), 6, 5)
 )
-"""Odds on pass, come and put, and buy bets: number before seven (2, 3, 11, 12 when crapless)."""
+"""Payouts of buy bets and of pass, come and put odds. 2, 3, 11 and 12 are for crapless craps."""
 LAY_ODDS = MappingProxyType({n: Odds(odds.per, odds.win) for n, odds in TRUE_ODDS.items()})
-"""Odds on don't pass and don't come, and lay bets: seven before the number."""
+"""Payouts of lay bets and of don't pass and don't come odds."""
 PLACE = _by_number(
     ((2, 12), 11, 2), ((3, 11), 11, 4), ((4, 10), 9, 5), ((5, 9), 7, 5), ((6, 8), 7, 6)
 )
 PLACE_LOSE = _by_number(((4, 10), 5, 11), ((5, 9), 5, 8), ((6, 8), 4, 5))
 
 FIELD_EVEN = (3, 4, 9, 10, 11)
-"""The field numbers that pay 1:1; what 2 and 12 pay is a parameter."""
+"""The field numbers that pay 1:1. The payouts on 2 and 12 are house options."""
 HARD = _by_number(((4, 10), 7, 1), ((6, 8), 9, 1))
 ANY_SEVEN = Odds(4, 1)
 ANY_CRAPS = Odds(7, 1)
@@ -53,29 +53,29 @@ NO = _by_number(
 REPEAT_TIMES: Mapping[int, int] = MappingProxyType(
     {2: 2, 3: 3, 4: 4, 5: 5, 6: 6, 8: 6, 9: 5, 10: 4, 11: 3, 12: 2}
 )
-"""How often the number must fall before any seven."""
+"""How often each number must roll before any seven for its repeater bet to win."""
 REPEAT = _by_number(
     ((2, 12), 40, 1), ((3, 11), 50, 1), ((4, 10), 65, 1), ((5, 9), 80, 1), ((6, 8), 90, 1)
 )
 
 FIRE: Mapping[int, Odds] = MappingProxyType({4: Odds(24, 1), 5: Odds(249, 1), 6: Odds(999, 1)})
-"""By different points made in the hand, paid at the seven-out."""
+"""Payouts by the number of different points made in the hand; paid on the seven-out."""
 MUGGSY_COME_OUT = Odds(2, 1)
-"""Seven on the come-out roll."""
+"""The payout for a seven on the come-out roll."""
 MUGGSY_POINT = Odds(3, 1)
-"""A point, then seven at once."""
+"""The payout for a seven on the roll right after the point is set."""
 
-# The five side bets below are ours: their rules are stated here and the exact analyser of this
-# project holds the edge of each table between 1 and 15 %.
+# The five side bets below have rules and pay tables specific to BitCraps. The odds analyzer
+# confirms that each has a house edge between 1% and 15%.
 
 HOT_ROLLER: Mapping[int, Odds] = MappingProxyType(
     {10: Odds(2, 1), 15: Odds(4, 1), 20: Odds(10, 1), 30: Odds(50, 1)}
 )
-"""By rolls without a seven, at least so many; paid when the seven comes."""
+"""Payouts by the minimum number of rolls without a seven; paid when the seven rolls."""
 TWICE_HARD_SAME = Odds(180, 1)
-"""The next two rolls are the same hardway."""
+"""The payout if the next two rolls are the same hardway."""
 TWICE_HARD_OTHER = Odds(40, 1)
-"""The next two rolls are two different hardways."""
+"""The payout if the next two rolls are two different hardways."""
 RIDE_LINE: Mapping[int, Odds] = MappingProxyType(
     {
         3: Odds(1, 1),
@@ -86,17 +86,17 @@ RIDE_LINE: Mapping[int, Odds] = MappingProxyType(
         10: Odds(50, 1),
     }
 )
-"""By pass line wins in the hand, at least so many; paid at the seven-out."""
+"""Payouts by the minimum number of pass line wins in the hand; paid on the seven-out."""
 REPLAY_TIMES = 3
 REPLAY = Odds(120, 1)
-"""The same point made three times in one hand."""
+"""The payout for making the same point three times in one hand."""
 DOUBLES: Mapping[int, Odds] = MappingProxyType(
     {3: Odds(5, 1), 4: Odds(10, 1), 5: Odds(25, 1), 6: Odds(150, 1)}
 )
-"""By different doubles without a seven; paid when the seven comes."""
+"""Payouts by the number of different doubles before a seven; paid when the seven rolls."""
 
 
-def reached(table: Mapping[int, Odds], count: int) -> Odds | None:
-    """Return the pay of the highest row that `count` reaches, or None below the first."""
-    rows = [odds for least, odds in table.items() if least <= count]
+def payout_for_count(table: Mapping[int, Odds], count: int) -> Odds | None:
+    """Return the payout of the highest level that `count` reaches, or None if there is none."""
+    rows = [odds for level, odds in table.items() if level <= count]
     return rows[-1] if rows else None

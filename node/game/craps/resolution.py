@@ -1,6 +1,6 @@
-"""What a roll does to a bet: the one place that decides, for settlement, exposure and analysis.
+"""Decide how a roll affects a craps bet. Settlement, exposure and odds all use `decide`.
 
-Every bet is judged against the puck as it stood before the roll (R8).
+Every bet is decided according to the puck before the roll (R8).
 """
 
 from collections.abc import Mapping
@@ -8,7 +8,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import NamedTuple
 
-from node.game.craps import payouts as pays
+from node.game.craps import payouts
 from node.game.craps.bets import (
     CRAPS_NUMBERS,
     FLAT_OF,
@@ -22,21 +22,21 @@ from node.game.craps.board import (
     POINT,
     ROLLS,
     WINS,
-    all_seen,
+    all_rolled,
     different_doubles,
     different_points,
     times_made,
-    times_seen,
+    times_rolled,
 )
 from node.game.craps.params import CrapsParams
 from node.game.rules import BetKey, Board, Odds
 
 _ALL_NUMBERS = (*SMALL_NUMBERS, *TALL_NUMBERS)
-_ON_THE_PUCK = frozenset(
+_POINT_BETS = frozenset(
     {CrapsBet.PASS, CrapsBet.DONT_PASS, CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS}
 )
-"""Their number is the point, not one of their own."""
-_REST_WHEN_OFF = frozenset(
+"""Bets whose number is the current point, and is not part of their key."""
+_INACTIVE_WHEN_OFF = frozenset(
     {
         CrapsBet.PLACE,
         CrapsBet.PLACE_LOSE,
@@ -46,34 +46,34 @@ _REST_WHEN_OFF = frozenset(
         CrapsBet.HARD,
     }
 )
-"""Nothing happens to them while they are off (R21); odds go back instead (R19)."""
+"""Bets that a roll does not affect while they are off (R21). Odds are returned instead (R19)."""
 
 
-class BetFate(Enum):
-    """What can happen to a bet."""
+class BetEffect(Enum):
+    """The ways in which a roll can affect a bet."""
 
     NOTHING = "nothing"
     LOSE = "lose"
     WIN = "win"
-    """Paid, and the stake comes back."""
+    """The bet is paid, and its stake is returned."""
     WIN_AND_STAY = "win and stay"
-    """Paid, and the stake stays up (R21, R25)."""
+    """The bet is paid, and its stake stays up (R21, R25)."""
     RETURN = "return"
-    """A push, or odds whose flat bet was decided while they were off."""
+    """The stake is returned: a push, or odds that were off when their flat bet was decided."""
     MOVE = "move"
-    """To another number, undecided."""
+    """The bet travels to a number, still undecided."""
 
 
 class BetVerdict(NamedTuple):
-    """An effect, with what a win pays, and where a bet moves to."""
+    """How a roll affects a bet, with the payout of a win or the destination of a move."""
 
-    effect: BetFate
+    effect: BetEffect
     odds: Odds = Odds(0, 1)
     number: int = 0
 
 
-class Throw(NamedTuple):
-    """One roll as a bet sees it: the boards around it, the dice, lower one first."""
+class CrapsRoll(NamedTuple):
+    """One roll: the boards before and after it, and the two dice in ascending order."""
 
     before: Board
     after: Board
@@ -82,46 +82,46 @@ class Throw(NamedTuple):
 
     @property
     def total(self) -> int:
-        """The sum of the dice."""
+        """The sum of the two dice."""
         return self.low + self.high
 
     @property
     def point(self) -> int:
-        """The puck before the roll."""
+        """The point before the roll, or 0 on a come-out roll."""
         return self.before[POINT]
 
     @property
     def is_hard(self) -> bool:
-        """Whether a hardway fell."""
+        """True if the roll is a hard 4, 6, 8 or 10."""
         return self.low == self.high and self.total in HARD_NUMBERS
 
     @property
     def is_seven_out(self) -> bool:
-        """Whether the roll ends the hand (R4)."""
+        """True if the roll is a seven-out, which ends the hand (R4)."""
         return self.total == 7 and self.point != 0
 
 
-NOTHING = BetVerdict(BetFate.NOTHING)
-LOSE = BetVerdict(BetFate.LOSE)
-RETURN = BetVerdict(BetFate.RETURN)
+NOTHING = BetVerdict(BetEffect.NOTHING)
+LOSE = BetVerdict(BetEffect.LOSE)
+RETURN = BetVerdict(BetEffect.RETURN)
 
 
 def _win(odds: Odds) -> BetVerdict:
-    return BetVerdict(BetFate.WIN, odds)
+    return BetVerdict(BetEffect.WIN, odds)
 
 
 def is_callable(params: CrapsParams, kind: int) -> bool:
-    """Say whether a player may call the bet on or off (R17, R19, R21, R22, R25)."""
+    """Return True if this kind of bet can be called on or off (R17, R19, R21, R22, R25)."""
     if kind == CrapsBet.BIG:
         return bool(params.big_as_place)
-    return kind in FLAT_OF or kind in _NUMBER_KINDS
+    return kind in FLAT_OF or kind in _CALLABLE_KINDS
 
 
-_NUMBER_KINDS = (CrapsBet.PLACE, CrapsBet.PLACE_LOSE, CrapsBet.BUY, CrapsBet.LAY, CrapsBet.HARD)
+_CALLABLE_KINDS = (CrapsBet.PLACE, CrapsBet.PLACE_LOSE, CrapsBet.BUY, CrapsBet.LAY, CrapsBet.HARD)
 
 
 def is_working(params: CrapsParams, board: Board, kind: int, called: int) -> bool:
-    """Say whether a bet is on for the next roll; `called` is 0 as the rules say, 1 on, 2 off."""
+    """Return True if a bet works on the next roll. `called` is 0 (default), 1 (on) or 2 (off)."""
     if called:
         return called == 1
     if board[POINT]:
@@ -139,47 +139,47 @@ def is_working(params: CrapsParams, board: Board, kind: int, called: int) -> boo
             return True
 
 
-def decide(params: CrapsParams, key: BetKey, called: int, throw: Throw) -> BetVerdict:
-    """Return what a throw does to a bet."""
-    kind, total = CrapsBet(key.kind), throw.total
-    number = throw.point if kind in _ON_THE_PUCK else key.number
-    on = is_working(params, throw.before, kind, called)
+def decide(params: CrapsParams, key: BetKey, called: int, roll: CrapsRoll) -> BetVerdict:
+    """Return how `roll` affects a bet. `called` is 0 (default), 1 (on) or 2 (off)."""
+    kind, total = CrapsBet(key.kind), roll.total
+    number = roll.point if kind in _POINT_BETS else key.number
+    working = is_working(params, roll.before, kind, called)
     match kind:
         case CrapsBet.PASS | CrapsBet.COME if number == 0:
             return _come(params, kind, total)
         case CrapsBet.DONT_PASS | CrapsBet.DONT_COME if number == 0:
             return _dont_come(params, kind, total)
         case CrapsBet.PASS | CrapsBet.COME | CrapsBet.PUT:
-            return _number_first(number, total, pays.EVEN)
+            return _number_first(number, total, payouts.EVEN)
         case CrapsBet.DONT_PASS | CrapsBet.DONT_COME:
-            return _seven_first(number, total, pays.EVEN)
+            return _seven_first(number, total, payouts.EVEN)
         case CrapsBet.PASS_ODDS | CrapsBet.COME_ODDS | CrapsBet.PUT_ODDS:
-            verdict = _number_first(number, total, pays.TRUE_ODDS[number])
-            return verdict if on or verdict is NOTHING else RETURN
+            verdict = _number_first(number, total, payouts.TRUE_ODDS[number])
+            return verdict if working or verdict is NOTHING else RETURN
         case CrapsBet.DONT_PASS_ODDS | CrapsBet.DONT_COME_ODDS:
-            verdict = _seven_first(number, total, pays.LAY_ODDS[number])
-            return verdict if on or verdict is NOTHING else RETURN
-        case _ if not on and kind in _REST_WHEN_OFF:
+            verdict = _seven_first(number, total, payouts.LAY_ODDS[number])
+            return verdict if working or verdict is NOTHING else RETURN
+        case _ if not working and kind in _INACTIVE_WHEN_OFF:
             return NOTHING
         case CrapsBet.PLACE:
-            return _staying(_number_first(number, total, pays.PLACE[number]))
+            return _stay_up_on_win(_number_first(number, total, payouts.PLACE[number]))
         case CrapsBet.BUY:
-            return _staying(_number_first(number, total, pays.TRUE_ODDS[number]))
+            return _stay_up_on_win(_number_first(number, total, payouts.TRUE_ODDS[number]))
         case CrapsBet.PLACE_LOSE:
-            return _seven_first(number, total, pays.PLACE_LOSE[number])
+            return _seven_first(number, total, payouts.PLACE_LOSE[number])
         case CrapsBet.LAY:
-            return _seven_first(number, total, pays.LAY_ODDS[number])
+            return _seven_first(number, total, payouts.LAY_ODDS[number])
         case CrapsBet.BIG:
-            verdict = _number_first(number, total, pays.EVEN)
-            return _staying(verdict) if params.big_as_place else verdict
+            verdict = _number_first(number, total, payouts.EVEN)
+            return _stay_up_on_win(verdict) if params.big_as_place else verdict
         case CrapsBet.YES:
-            return _number_first(number, total, pays.YES[number])
+            return _number_first(number, total, payouts.YES[number])
         case CrapsBet.NO:
-            return _seven_first(number, total, pays.NO[number])
+            return _seven_first(number, total, payouts.NO[number])
         case CrapsBet.HARD:
-            if total == number and not throw.is_hard:
+            if total == number and not roll.is_hard:
                 return LOSE
-            return _staying(_number_first(number, total, pays.HARD[number]))
+            return _stay_up_on_win(_number_first(number, total, payouts.HARD[number]))
         case (
             CrapsBet.FIELD
             | CrapsBet.ANY_SEVEN
@@ -188,7 +188,7 @@ def decide(params: CrapsParams, key: BetKey, called: int, throw: Throw) -> BetVe
             | CrapsBet.HOP
             | CrapsBet.NEXT
         ):
-            odds = _one_roll(params, kind, number, throw)
+            odds = _one_roll(params, kind, number, roll)
             return LOSE if odds is None else _win(odds)
         case (
             CrapsBet.SMALL
@@ -198,13 +198,13 @@ def decide(params: CrapsParams, key: BetKey, called: int, throw: Throw) -> BetVe
             | CrapsBet.HOT_ROLLER
             | CrapsBet.DOUBLES
         ):
-            return _until_seven(params, kind, number, throw)
+            return _until_seven(params, kind, number, roll)
         case CrapsBet.FIRE | CrapsBet.RIDE_LINE | CrapsBet.REPLAY:
-            return _until_seven_out(kind, throw)
+            return _until_seven_out(kind, roll)
         case CrapsBet.MUGGSY:
-            return _muggsy(throw)
+            return _muggsy(roll)
         case CrapsBet.TWICE_HARD:
-            return _twice_hard(number, throw)
+            return _twice_hard(number, roll)
 
 
 def _number_first(number: int, total: int, odds: Odds) -> BetVerdict:
@@ -219,125 +219,135 @@ def _seven_first(number: int, total: int, odds: Odds) -> BetVerdict:
     return LOSE if total == number else NOTHING
 
 
-def _staying(verdict: BetVerdict) -> BetVerdict:
+def _stay_up_on_win(verdict: BetVerdict) -> BetVerdict:
     return (
-        verdict._replace(effect=BetFate.WIN_AND_STAY) if verdict.effect is BetFate.WIN else verdict
+        verdict._replace(effect=BetEffect.WIN_AND_STAY)
+        if verdict.effect is BetEffect.WIN
+        else verdict
     )
 
 
-def _moved(kind: CrapsBet, total: int) -> BetVerdict:
-    """Return what a number does to a line bet without one: the puck or the chips mark it."""
-    # Pass and don't pass stay where they are, for the puck has their number.
+def _travel(kind: CrapsBet, total: int) -> BetVerdict:
+    """Return the verdict for a line or come bet when its come-out roll sets a number."""
+    # Pass and don't pass do not move, because the puck marks their number.
     return (
         NOTHING
         if kind in {CrapsBet.PASS, CrapsBet.DONT_PASS}
-        else BetVerdict(BetFate.MOVE, number=total)
+        else BetVerdict(BetEffect.MOVE, number=total)
     )
 
 
 def _come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
-    """Pass on a come-out, come in its box (R3, R13); crapless has neither 11 nor craps."""
+    """Decide a pass or come bet on its come-out roll (R3, R13).
+
+    In crapless craps, 2, 3, 11 and 12 are in `params.points`, so only a 7 decides the bet.
+    """
     if total in params.points:
-        return _moved(kind, total)
-    return LOSE if total in CRAPS_NUMBERS else _win(pays.EVEN)
+        return _travel(kind, total)
+    return LOSE if total in CRAPS_NUMBERS else _win(payouts.EVEN)
 
 
 def _dont_come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
-    """Don't pass on a come-out, don't come in its box (R12, R15)."""
+    """Decide a don't pass or don't come bet on its come-out roll (R12, R15)."""
     if total in params.points:
-        return _moved(kind, total)
+        return _travel(kind, total)
     if total == params.bar:
         return RETURN
-    return _win(pays.EVEN) if total in CRAPS_NUMBERS else LOSE
+    return _win(payouts.EVEN) if total in CRAPS_NUMBERS else LOSE
 
 
-def _one_roll(params: CrapsParams, kind: CrapsBet, number: int, throw: Throw) -> Odds | None:
-    """Return what a one-roll bet wins, or None (R9, R26)."""
-    total = throw.total
-    wins, odds = False, pays.EVEN
+def _one_roll(params: CrapsParams, kind: CrapsBet, number: int, roll: CrapsRoll) -> Odds | None:
+    """Return the payout of a one-roll bet, or None if it loses (R9, R26)."""
+    total = roll.total
+    wins, odds = False, payouts.EVEN
     match kind:
         case CrapsBet.FIELD:
-            if total in pays.FIELD_EVEN:
-                return pays.EVEN
+            if total in payouts.FIELD_EVEN:
+                return payouts.EVEN
             return {2: Odds(params.field_2, 1), 12: Odds(params.field_12, 1)}.get(total)
         case CrapsBet.ANY_SEVEN:
-            wins, odds = total == 7, pays.ANY_SEVEN
+            wins, odds = total == 7, payouts.ANY_SEVEN
         case CrapsBet.ANY_CRAPS:
-            wins, odds = total in CRAPS_NUMBERS, pays.ANY_CRAPS
+            wins, odds = total in CRAPS_NUMBERS, payouts.ANY_CRAPS
         case CrapsBet.HORN:
-            wins, odds = total == number, pays.HORN[number]
+            wins, odds = total == number, payouts.HORN[number]
         case CrapsBet.HOP:
-            hard = throw.low == throw.high
-            wins = number == throw.low * 10 + throw.high
-            odds = pays.HOP_HARD if hard else pays.HOP_EASY
+            hard = roll.low == roll.high
+            wins = number == roll.low * 10 + roll.high
+            odds = payouts.HOP_HARD if hard else payouts.HOP_EASY
         case _:
-            wins, odds = total == number, pays.NEXT[number]
+            wins, odds = total == number, payouts.NEXT[number]
     return odds if wins else None
 
 
-def _until_seven(params: CrapsParams, kind: CrapsBet, number: int, throw: Throw) -> BetVerdict:
-    """Bets on what falls before any seven, come-out or not (R28)."""
-    if throw.total == 7:
+def _until_seven(params: CrapsParams, kind: CrapsBet, number: int, roll: CrapsRoll) -> BetVerdict:
+    """Decide a side bet that ends on any seven, including a come-out seven (R28)."""
+    if roll.total == 7:
         odds = None
         if kind == CrapsBet.HOT_ROLLER:
-            odds = pays.reached(pays.HOT_ROLLER, throw.before[ROLLS])
+            odds = payouts.payout_for_count(payouts.HOT_ROLLER, roll.before[ROLLS])
         elif kind == CrapsBet.DOUBLES:
-            odds = pays.reached(pays.DOUBLES, different_doubles(throw.before))
+            odds = payouts.payout_for_count(payouts.DOUBLES, different_doubles(roll.before))
         return LOSE if odds is None else _win(odds)
-    done, odds = False, Odds(params.small_tall_pay, 1)
+    is_complete, odds = False, Odds(params.small_tall_pay, 1)
     match kind:
         case CrapsBet.SMALL:
-            done = all_seen(throw.after, SMALL_NUMBERS)
+            is_complete = all_rolled(roll.after, SMALL_NUMBERS)
         case CrapsBet.TALL:
-            done = all_seen(throw.after, TALL_NUMBERS)
+            is_complete = all_rolled(roll.after, TALL_NUMBERS)
         case CrapsBet.ALL:
-            done, odds = all_seen(throw.after, _ALL_NUMBERS), Odds(params.all_pay, 1)
+            is_complete, odds = all_rolled(roll.after, _ALL_NUMBERS), Odds(params.all_pay, 1)
         case CrapsBet.REPEAT:
-            done = times_seen(throw.after, number) == pays.REPEAT_TIMES[number]
-            odds = pays.REPEAT[number]
+            is_complete = times_rolled(roll.after, number) == payouts.REPEAT_TIMES[number]
+            odds = payouts.REPEAT[number]
         case _:
             pass
-    return _win(odds) if done else NOTHING
+    return _win(odds) if is_complete else NOTHING
 
 
-def _until_seven_out(kind: CrapsBet, throw: Throw) -> BetVerdict:
-    """Bets on what a shooter's hand brings (R28)."""
-    if throw.is_seven_out:
+def _until_seven_out(kind: CrapsBet, roll: CrapsRoll) -> BetVerdict:
+    """Decide a side bet that lasts until the end of the shooter's hand (R28)."""
+    if roll.is_seven_out:
         odds = None
         if kind == CrapsBet.FIRE:
-            odds = pays.reached(pays.FIRE, different_points(throw.before))
+            odds = payouts.payout_for_count(payouts.FIRE, different_points(roll.before))
         elif kind == CrapsBet.RIDE_LINE:
-            odds = pays.reached(pays.RIDE_LINE, throw.before[WINS])
+            odds = payouts.payout_for_count(payouts.RIDE_LINE, roll.before[WINS])
         return LOSE if odds is None else _win(odds)
-    if kind == CrapsBet.FIRE and different_points(throw.after) == len(POINTS):
-        return _win(pays.FIRE[len(POINTS)])  # no better row is left to wait for
-    # Only the roll that makes the point for the last time finds the bet still up.
-    made = times_made(throw.after, throw.point)
-    return _win(pays.REPLAY) if kind == CrapsBet.REPLAY and made == pays.REPLAY_TIMES else NOTHING
+    if kind == CrapsBet.FIRE and different_points(roll.after) == len(POINTS):
+        return _win(payouts.FIRE[len(POINTS)])  # top prize, so pay immediately
+    # The bet comes down when it wins, so it cannot be paid again on a later roll.
+    made = times_made(roll.after, roll.point)
+    return (
+        _win(payouts.REPLAY)
+        if kind == CrapsBet.REPLAY and made == payouts.REPLAY_TIMES
+        else NOTHING
+    )
 
 
-def _muggsy(throw: Throw) -> BetVerdict:
-    """Seven on the come-out, or a point and then seven at once."""
-    if throw.point:
-        return _win(pays.MUGGSY_POINT) if throw.total == 7 else LOSE
-    if throw.total == 7:
-        return _win(pays.MUGGSY_COME_OUT)
-    return NOTHING if throw.after[POINT] else LOSE
+def _muggsy(roll: CrapsRoll) -> BetVerdict:
+    """Decide Muggsy's corner: it wins on a come-out seven, or a seven right after the point."""
+    if roll.point:
+        return _win(payouts.MUGGSY_POINT) if roll.total == 7 else LOSE
+    if roll.total == 7:
+        return _win(payouts.MUGGSY_COME_OUT)
+    return NOTHING if roll.after[POINT] else LOSE
 
 
-def _twice_hard(number: int, throw: Throw) -> BetVerdict:
-    """Two hardways running; `number` is the first one, 0 before it."""
-    if not throw.is_hard:
+def _twice_hard(number: int, roll: CrapsRoll) -> BetVerdict:
+    """Decide twice hard. `number` is the first hardway rolled, or 0 before the first roll."""
+    if not roll.is_hard:
         return LOSE
     if not number:
-        return BetVerdict(BetFate.MOVE, number=throw.total)
-    return _win(pays.TWICE_HARD_SAME if throw.total == number else pays.TWICE_HARD_OTHER)
+        return BetVerdict(BetEffect.MOVE, number=roll.total)
+    return _win(payouts.TWICE_HARD_SAME if roll.total == number else payouts.TWICE_HARD_OTHER)
 
 
 def prizes(params: CrapsParams, key: BetKey, point: int) -> tuple[tuple[str, Odds], ...]:
-    """Return all that a bet can win from now on, each with what has to happen (may be empty text).
+    """Return every payout that a bet can still win, each with a label of its condition.
 
-    Odds behind a line bet are on the point, which their key does not name.
+    The label is empty if there is only one payout. `point` supplies the number of pass and don't
+    pass odds, whose keys have none.
     """
     kind, number = CrapsBet(key.kind), key.number or point
     match kind:
@@ -349,56 +359,56 @@ def prizes(params: CrapsParams, key: BetKey, point: int) -> tuple[tuple[str, Odd
             | CrapsBet.DONT_COME
             | CrapsBet.BIG
         ):
-            return (("", pays.EVEN),)
+            return (("", payouts.EVEN),)
         case CrapsBet.PASS_ODDS | CrapsBet.COME_ODDS | CrapsBet.PUT_ODDS | CrapsBet.BUY:
-            return (("", pays.TRUE_ODDS[number]),)
+            return (("", payouts.TRUE_ODDS[number]),)
         case CrapsBet.DONT_PASS_ODDS | CrapsBet.DONT_COME_ODDS | CrapsBet.LAY:
-            return (("", pays.LAY_ODDS[number]),)
+            return (("", payouts.LAY_ODDS[number]),)
         case CrapsBet.FIELD:
-            even = ",".join(map(str, pays.FIELD_EVEN))
+            even = ",".join(map(str, payouts.FIELD_EVEN))
             two, twelve = Odds(params.field_2, 1), Odds(params.field_12, 1)
-            return ((f"on {even}", pays.EVEN), ("on 2", two), ("on 12", twelve))
+            return ((f"on {even}", payouts.EVEN), ("on 2", two), ("on 12", twelve))
         case CrapsBet.ANY_SEVEN:
-            return (("", pays.ANY_SEVEN),)
+            return (("", payouts.ANY_SEVEN),)
         case CrapsBet.ANY_CRAPS:
-            return (("", pays.ANY_CRAPS),)
+            return (("", payouts.ANY_CRAPS),)
         case CrapsBet.HOP:
-            return (("", pays.HOP_HARD if number % 11 == 0 else pays.HOP_EASY),)
+            return (("", payouts.HOP_HARD if number % 11 == 0 else payouts.HOP_EASY),)
         case CrapsBet.SMALL | CrapsBet.TALL:
             return (("", Odds(params.small_tall_pay, 1)),)
         case CrapsBet.ALL:
             return (("", Odds(params.all_pay, 1)),)
         case CrapsBet.FIRE | CrapsBet.HOT_ROLLER | CrapsBet.RIDE_LINE | CrapsBet.DOUBLES:
-            table = _TABLES[kind]
-            return tuple((f"for {least}", odds) for least, odds in table.items())
+            table = _LEVEL_TABLES[kind]
+            return tuple((f"for {level}", odds) for level, odds in table.items())
         case CrapsBet.MUGGSY:
-            later = ("on point-seven", pays.MUGGSY_POINT)
-            return (later,) if point else (("on seven", pays.MUGGSY_COME_OUT), later)
+            after_point = ("on point-seven", payouts.MUGGSY_POINT)
+            return (after_point,) if point else (("on seven", payouts.MUGGSY_COME_OUT), after_point)
         case CrapsBet.TWICE_HARD:
-            return (("the same", pays.TWICE_HARD_SAME), ("different", pays.TWICE_HARD_OTHER))
+            return (("the same", payouts.TWICE_HARD_SAME), ("different", payouts.TWICE_HARD_OTHER))
         case CrapsBet.REPLAY:
-            return (("", pays.REPLAY),)
+            return (("", payouts.REPLAY),)
         case _:
             return (("", _BY_NUMBER[kind][number]),)
 
 
 _BY_NUMBER: Mapping[int, Mapping[int, Odds]] = MappingProxyType(
     {
-        CrapsBet.PLACE: pays.PLACE,
-        CrapsBet.PLACE_LOSE: pays.PLACE_LOSE,
-        CrapsBet.HARD: pays.HARD,
-        CrapsBet.HORN: pays.HORN,
-        CrapsBet.NEXT: pays.NEXT,
-        CrapsBet.YES: pays.YES,
-        CrapsBet.NO: pays.NO,
-        CrapsBet.REPEAT: pays.REPEAT,
+        CrapsBet.PLACE: payouts.PLACE,
+        CrapsBet.PLACE_LOSE: payouts.PLACE_LOSE,
+        CrapsBet.HARD: payouts.HARD,
+        CrapsBet.HORN: payouts.HORN,
+        CrapsBet.NEXT: payouts.NEXT,
+        CrapsBet.YES: payouts.YES,
+        CrapsBet.NO: payouts.NO,
+        CrapsBet.REPEAT: payouts.REPEAT,
     }
 )
-_TABLES: Mapping[int, Mapping[int, Odds]] = MappingProxyType(
+_LEVEL_TABLES: Mapping[int, Mapping[int, Odds]] = MappingProxyType(
     {
-        CrapsBet.FIRE: pays.FIRE,
-        CrapsBet.HOT_ROLLER: pays.HOT_ROLLER,
-        CrapsBet.RIDE_LINE: pays.RIDE_LINE,
-        CrapsBet.DOUBLES: pays.DOUBLES,
+        CrapsBet.FIRE: payouts.FIRE,
+        CrapsBet.HOT_ROLLER: payouts.HOT_ROLLER,
+        CrapsBet.RIDE_LINE: payouts.RIDE_LINE,
+        CrapsBet.DOUBLES: payouts.DOUBLES,
     }
 )

@@ -1,8 +1,7 @@
-"""Craps as a `GameRules`: what may be bet, what a roll pays, what the bank must hold.
+"""`GameRules` for craps: validate bets, settle rolls and report the bank's exposure.
 
-Everything that depends on the parameters alone is worked out when the rules are made; what a bet
-does on each of the 21 outcomes is worked out once for each state of the puck that it meets, from
-`decide`, and remembered.
+Everything that depends only on the house options is computed in the constructor. A bet's verdicts
+for the 21 outcomes are computed with `decide` on first use for each board state, and then cached.
 """
 
 from collections.abc import Mapping, Sequence
@@ -12,7 +11,7 @@ from math import lcm
 from operator import attrgetter
 from typing import NamedTuple
 
-from node.game.craps import bet_catalog as offers, bet_names as words, bet_parser as calls, dice
+from node.game.craps import bet_catalog, bet_names, bet_parser, dice
 from node.game.craps.bets import (
     ALL_KEYS,
     FLAT_OF,
@@ -24,44 +23,52 @@ from node.game.craps.bets import (
     LimitClass,
     bet_key,
 )
-from node.game.craps.board import OLD, OPENING, POINT, ROLLS, advance, project_board, sight
-from node.game.craps.params import MULTIPLE_PART, VIG_EXACT, CrapsParams
+from node.game.craps.board import (
+    HAND_STARTED,
+    OPENING,
+    POINT,
+    ROLLS,
+    advance,
+    board_caps,
+    project_board,
+)
+from node.game.craps.params import MULTIPLE_SCALE, VIG_EXACT, CrapsParams
 from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
 from node.game.craps.refusals import CrapsRefusal, describe
 from node.game.craps.resolution import (
     LOSE,
     NOTHING,
     RETURN,
-    BetFate,
+    BetEffect,
     BetVerdict,
-    Throw,
+    CrapsRoll,
     decide,
     is_callable,
     prizes,
 )
-from node.game.craps.vig import VIG_KINDS, exact_vig_unit, least_worthwhile, vig_due
+from node.game.craps.vig import VIG_KINDS, exact_vig_unit, minimum_stake_for_vig, vig_due
 from node.game.options import load_options
 from node.game.rules import (
     Bet,
     BetKey,
     Bets,
     Board,
+    CatalogEntry,
     Exposure,
     Odds,
-    Offer,
     Refusal,
     Settlement,
-    key_of,
+    intern_key,
 )
 
 GAME_NAME = "craps"
-THROWER_NEEDS = "a pass or don't pass bet"
+SHOOTER_REQUIREMENT = "a pass or don't pass bet"
 
 _BEFORE = attrgetter("before")
-_WIN_AND_STAY = BetFate.WIN_AND_STAY  # a member of an Enum is found slowly
+_WIN_AND_STAY = BetEffect.WIN_AND_STAY  # Enum member lookup is slow
 _PASS, _DONT_PASS = bet_key(CrapsBet.PASS), bet_key(CrapsBet.DONT_PASS)
 
-# When a bet may be made.
+# The times at which a bet can be made.
 _ALWAYS, _PUCK_OFF, _PUCK_ON, _NEW_HAND, _AFTER_SEVEN, _NEVER = range(6)
 _WINDOWS: Mapping[int, int] = {
     CrapsBet.PASS: _PUCK_OFF,
@@ -84,31 +91,35 @@ _WINDOWS: Mapping[int, int] = {
     ),
 }
 
-# A bet that must ride does so from when this place of the board is not 0,
-_RIDES: Mapping[int, int] = {
+# These bets become contract bets once the given board entry is nonzero.
+_CONTRACT_WHEN_SET: Mapping[int, int] = {
     **{kind: ROLLS for kind, window in _WINDOWS.items() if window == _AFTER_SEVEN},
-    **dict.fromkeys((CrapsBet.FIRE, CrapsBet.RIDE_LINE, CrapsBet.REPLAY), OLD),
+    **dict.fromkeys((CrapsBet.FIRE, CrapsBet.RIDE_LINE, CrapsBet.REPLAY), HAND_STARTED),
     **dict.fromkeys((CrapsBet.PASS, CrapsBet.MUGGSY), POINT),
 }
-# or from when it is on a number.
-_TRAVELS = frozenset({CrapsBet.COME, CrapsBet.TWICE_HARD, CrapsBet.PUT})
+# These bets become contract bets once they have a number.
+_CONTRACT_ON_NUMBER = frozenset({CrapsBet.COME, CrapsBet.TWICE_HARD, CrapsBet.PUT})
 
 
-class _Entry(NamedTuple):
-    """What `check_bet` needs to know of a bet; `unit` 0 sends it to the rules of odds.
+class _BetLimits(NamedTuple):
+    """The precomputed timing and stake limits of one bet, for `check_bet`.
 
-    `least` and `most` are stakes that pay exactly; below `worthwhile` the vig costs too much.
+    `unit` is 0 for odds, whose limits depend on the flat bet. `minimum` and `maximum` pay in whole
+    chips. A stake below `vig_minimum_stake` is too small for its vig.
     """
 
     window: int
     unit: int
-    least: int
-    most: int
-    worthwhile: int = 0
+    minimum: int
+    maximum: int
+    vig_minimum_stake: int = 0
 
 
 class _OddsLimit(NamedTuple):
-    """Odds of at most `flat * times // per`, up to a whole `unit` with `up`, in whole units."""
+    """The odds limit on one number: `flat * times // per + up`, rounded down to a `unit`.
+
+    `up` is `unit - 1` if the house rounds the limit up, and 0 otherwise.
+    """
 
     times: int
     per: int
@@ -117,31 +128,31 @@ class _OddsLimit(NamedTuple):
 
 
 class _Row(NamedTuple):
-    """What every outcome does to a bet in one state of the board."""
+    """A bet's verdict and exposure for every outcome, in one board state."""
 
     verdicts: tuple[BetVerdict, ...]
     exposure: Exposure
 
 
-RULES_REMEMBERED = 8
-"""Options whose rules are kept with the rows worked out: a process has few tables."""
+RULES_CACHE_SIZE = 8
+"""The number of option sets whose rules are cached. A process runs only a few tables."""
 
 
 class CrapsRules:
-    """The rules of one table, R1 to R30. A value but for the memory of rows worked out."""
+    """The rules of one craps table (R1 to R30). Immutable, except for internal caches."""
 
     def __init__(self, params: CrapsParams) -> None:
-        """Take parameters without a `problem`."""
-        assert (problem := params.problem()) is None, problem
+        """Build the rules from options that have passed `CrapsParams.validate`."""
+        assert (error := params.validate()) is None, error
         self.params = params
         self.name = GAME_NAME
         self.options = params
         self.allows_unsound = bool(params.allow_unsound)
-        self.thrower_needs = THROWER_NEEDS
+        self.shooter_requirement = SHOOTER_REQUIREMENT
         self.outcome_names = dice.NAMES
         self.outcome_weights = dice.WEIGHTS
         self.kind_names = KIND_NAMES
-        self._entries = {key: _entry(params, key) for key in ALL_KEYS if params.takes(key)}
+        self._limits = {key: _bet_limits(params, key) for key in ALL_KEYS if params.allows(key)}
         self._flats = {
             key: bet_key(FLAT_OF[kind], key.number)
             for key, kind in ALL_KEYS.items()
@@ -152,50 +163,55 @@ class CrapsRules:
             for kind in FLAT_OF
             for number in params.points
         }
-        self._sights = {key: caps for key in ALL_KEYS if any((caps := sight(key))[POINT + 1 :])}
-        self._line_least = params.line.least
-        self.history_dependent_bets = self._sights.keys()
-        self._prizes = {key: _greatest_prize(params, key) for key in ALL_KEYS}
+        self._board_caps = {
+            key: caps for key in ALL_KEYS if any((caps := board_caps(key))[POINT + 1 :])
+        }
+        self._line_minimum = params.line.minimum
+        self.history_dependent_bets = self._board_caps.keys()
+        self._prizes = {key: _top_payout(params, key) for key in ALL_KEYS}
         self._rows: dict[tuple[Board | int, BetKey, int], _Row] = {}
-        # By puck and outcome, what becomes of bets that look at the puck alone and are not called.
-        self._usual: Mapping[int, Sequence[dict[BetKey, BetVerdict]]] = {
+        # Verdict cache, by point and outcome, for uncalled bets that depend only on the puck.
+        self._verdict_cache: Mapping[int, Sequence[dict[BetKey, BetVerdict]]] = {
             point: [{} for _ in dice.PAIRS] for point in (0, *params.points)
         }
 
     @property
-    def bet_words(self) -> Sequence[tuple[str, str]]:
-        """What a player may type to bet, with what each bet pays."""
-        return words.bet_words(self.params)
+    def bet_help(self) -> Sequence[tuple[str, str]]:
+        """The help table: the syntax of each bet command, and its payout and description."""
+        return bet_names.bet_help(self.params)
 
     def opening_board(self) -> Board:
-        """Return the board before the first roll: puck off, a new hand."""
+        """Return the board before the first roll: puck off, new shooter."""
         return OPENING
 
-    def board_texts(self, board: Board) -> tuple[str, ...]:
-        """Return the puck, and the points with the one under it in brackets."""
-        return words.puck_texts(self.params, board[POINT])
+    def board_labels(self, board: Board) -> tuple[str, ...]:
+        """Return the puck's state, and the row of point numbers with the point in brackets."""
+        return bet_names.puck_labels(self.params, board[POINT])
 
-    def glance(self, board: Board) -> int:
-        """Return the number under the puck: most bets look at nothing else."""
+    def board_key(self, board: Board) -> int:
+        """Return the point, which is all that most bets depend on."""
         return board[POINT]
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
-        """Return (outcome index, the two dice in order) of a 32-byte seed."""
-        first, second = dice.throw(seed)
+        """Derive the outcome index and the two dice, in rolled order, from a 32-byte seed."""
+        first, second = dice.roll_dice(seed)
         return dice.outcome_of(first, second), (first, second)
 
     def check_bet(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
-        """Say why `amount` more may not be put on `key`, or None (R7, R10 to R18, R28)."""
-        entry = self._entries.get(key)
+        """Return a `Refusal` if `amount` chips cannot be added to bet `key`, or None.
+
+        This applies rules R7, R10 to R18 and R28.
+        """
+        entry = self._limits.get(key)
         if entry is None:
-            known = key in ALL_KEYS
+            is_known = key in ALL_KEYS
             return Refusal(
-                CrapsRefusal.NOT_TAKEN if known else CrapsRefusal.NO_SUCH_BET, tuple(key)
+                CrapsRefusal.NOT_OFFERED if is_known else CrapsRefusal.NO_SUCH_BET, tuple(key)
             )
         if amount <= 0:
             return Refusal(CrapsRefusal.NOT_POSITIVE, (*key, amount))
-        if entry.window and (closed := self._check_window(board, key, entry.window)):
-            return closed
+        if entry.window and (refusal := self._check_window(board, key, entry.window)):
+            return refusal
         bet = bets.get(key)
         total = amount if bet is None else bet.stake + amount
         if not entry.unit:
@@ -209,171 +225,180 @@ class CrapsRules:
         if window == _PUCK_ON:
             return None if point else Refusal(CrapsRefusal.NEEDS_PUCK_ON, tuple(key))
         if window == _NEVER:
-            return Refusal(CrapsRefusal.MOVES_BY_ITSELF, tuple(key))
-        if board[OLD] and (window == _NEW_HAND or self.params.new_shooter_only):
+            return Refusal(CrapsRefusal.NOT_DIRECTLY_PLACEABLE, tuple(key))
+        if board[HAND_STARTED] and (window == _NEW_HAND or self.params.new_shooter_only):
             return Refusal(CrapsRefusal.NEEDS_NEW_HAND, tuple(key))
         if board[ROLLS] and window == _AFTER_SEVEN:
             return Refusal(CrapsRefusal.NEEDS_SEVEN, tuple(key))
         return None
 
     def _check_odds(self, board: Board, bets: Bets, key: BetKey, total: int) -> Refusal | None:
-        """Check odds of `total` chips: on a number, within their flat bet, exact (R17, R18)."""
+        """Check that odds have a flat bet, are within its limit and pay exactly (R17, R18)."""
         kind, number = key
         number = number or board[POINT]
         flat = bets.get(self._flats[key])
         if flat is None or not number:
             return Refusal(CrapsRefusal.NO_FLAT_BET, tuple(key))
-        most = self._odds_most(kind, number, flat.stake)
-        if total > most:
-            return Refusal(CrapsRefusal.OVER_ODDS_LIMIT, (*key, total, most))
+        maximum = self._odds_limit_for(kind, number, flat.stake)
+        if total > maximum:
+            return Refusal(CrapsRefusal.OVER_ODDS_LIMIT, (*key, total, maximum))
         unit = self._odds_limits[kind, number].unit
         return _inexact(key, total, unit) if total % unit else None
 
-    def most_odds(self, board: Board, bets: Bets, key: BetKey) -> int:
-        """Return the most odds that the flat bet before `key` carries now, 0 without one (R18)."""
+    def max_odds(self, board: Board, bets: Bets, key: BetKey) -> int:
+        """Return the maximum total for odds bet `key`, or 0 if it has no flat bet yet (R18)."""
         flat, number = bets.get(self._flats[key]), key.number or board[POINT]
-        return self._odds_most(key.kind, number, flat.stake) if flat and number else 0
+        return self._odds_limit_for(key.kind, number, flat.stake) if flat and number else 0
 
-    def _odds_most(self, kind: int, number: int, flat: int) -> int:
-        """Return the most odds behind a flat stake; laid odds are bounded by what they win."""
+    def _odds_limit_for(self, kind: int, number: int, flat: int) -> int:
+        """Return the maximum odds for a flat stake. For lay odds, the limit is on the win."""
         times, per, up, unit = self._odds_limits[kind, number]
         return (flat * times // per + up) // unit * unit
 
     def check_reduce(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
-        """Say why `amount` may not come down from `key`, or None (R11 to R13, R23)."""
+        """Return a `Refusal` if `amount` chips cannot be taken off a bet (R11 to R13, R23)."""
         bet = bets.get(key)
         if bet is None:
-            return Refusal(CrapsRefusal.NO_BET, tuple(key)) if key in ALL_KEYS else _unknown(key)
+            return (
+                Refusal(CrapsRefusal.NO_BET, tuple(key)) if key in ALL_KEYS else _unknown_bet(key)
+            )
         if amount <= 0:
             return Refusal(CrapsRefusal.NOT_POSITIVE, (*key, amount))
         if amount > bet.stake:
-            return Refusal(CrapsRefusal.MORE_THAN_UP, (*key, amount, bet.stake))
+            return Refusal(CrapsRefusal.EXCEEDS_STAKE, (*key, amount, bet.stake))
         if self.is_contract(board, key):
             return Refusal(CrapsRefusal.CONTRACT, tuple(key))
-        rest = bet.stake - amount
-        if rest == 0:
+        remaining = bet.stake - amount
+        if remaining == 0:
             return None
-        entry = self._entries[key]
+        entry = self._limits[key]
         if entry.unit:
-            refusal = _check_stake(entry, key, rest)
+            refusal = _check_stake(entry, key, remaining)
         else:
-            refusal = self._check_odds(board, bets, key, rest)
+            refusal = self._check_odds(board, bets, key, remaining)
         if refusal is not None:
             return refusal
         for other in self.dependents(bets, key):
             number = key.number or board[POINT]
-            if bets[other].stake > self._odds_most(other.kind, number, rest):
-                return Refusal(CrapsRefusal.ODDS_TOO_MUCH, (*key, rest, bets[other].stake))
+            if bets[other].stake > self._odds_limit_for(other.kind, number, remaining):
+                return Refusal(CrapsRefusal.ODDS_TOO_HIGH, (*key, remaining, bets[other].stake))
         return None
 
     def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
-        """Say why the bet may not be called on (1), off (2) or as the rules say (0), or None."""
-        del board  # a bet may be called at any time before the dice are out (R17, R21)
+        """Return a `Refusal` if the bet cannot be called on (1), off (2) or default (0)."""
+        del board  # Calls are allowed whenever betting is open (R17, R21).
         if key not in bets:
-            return Refusal(CrapsRefusal.NO_BET, tuple(key)) if key in ALL_KEYS else _unknown(key)
+            return (
+                Refusal(CrapsRefusal.NO_BET, tuple(key)) if key in ALL_KEYS else _unknown_bet(key)
+            )
         if not is_callable(self.params, key.kind):
             return Refusal(CrapsRefusal.NOT_CALLABLE, tuple(key))
         return None if working in {0, 1, 2} else Refusal(CrapsRefusal.NO_SUCH_CALL, (working,))
 
     def vig(self, key: BetKey, stake: int) -> int:
-        """Return the vig that lies on the layout beside a bet of this stake (R22)."""
+        """Return the vig paid up front on a buy or lay bet, or 0 if none is due now (R22)."""
         if key.kind not in VIG_KINDS or self.params.vig_on_win:
             return 0
         return vig_due(self.params, key, stake)
 
     def dependents(self, bets: Bets, key: BetKey) -> tuple[BetKey, ...]:
-        """Return the odds that come down with their flat bet (R20)."""
+        """Return the odds that are taken down together with flat bet `key` (R20)."""
         kind = ODDS_OF.get(key.kind)
         if kind is None:
             return ()
         odds = bet_key(kind, key.number)
         return (odds,) if odds in bets else ()
 
-    def may_throw(self, board: Board, bets: Bets) -> bool:
-        """Say whether a seat may throw: with a line bet on a come-out, always after (R2, R5)."""
+    def may_shoot(self, board: Board, bets: Bets) -> bool:
+        """Return True if the seat may roll. Only a come-out roll needs a line bet (R2, R5)."""
         if board[POINT]:
             return True
-        least = self._line_least
+        minimum = self._line_minimum
         bet = bets.get(_PASS)
-        if bet is not None and bet.stake >= least:
+        if bet is not None and bet.stake >= minimum:
             return True
         bet = bets.get(_DONT_PASS)
-        return bet is not None and bet.stake >= least
+        return bet is not None and bet.stake >= minimum
 
     def may_pass_dice(self, board: Board) -> bool:
-        """Say whether the shooter may pass the dice: on a come-out (R5)."""
+        """Return True if the puck is off, the only time the shooter may pass the dice (R5)."""
         return not board[POINT]
 
     def is_contract(self, board: Board, key: BetKey) -> bool:
-        """Say whether the bet must ride to its decision (R11, R13, R28, R30).
+        """Return True if the bet must stay up until it is decided (R11, R13, R28, R30).
 
-        A feature bet may be taken back for as long as it could still be made.
+        A side bet can be taken down for as long as it could still be made.
         """
         kind, number = key
-        return board[_RIDES[kind]] != 0 if kind in _RIDES else number != 0 and kind in _TRAVELS
+        return (
+            board[_CONTRACT_WHEN_SET[kind]] != 0
+            if kind in _CONTRACT_WHEN_SET
+            else number != 0 and kind in _CONTRACT_ON_NUMBER
+        )
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
-        """Return what the bank must hold for each unit of stake on a bet, by outcome (R29)."""
-        if key not in self._sights:
-            # Nearly always: the first look at what `_row` would find.
+        """Return the chips the bank must hold per unit of this bet, for each outcome (R29)."""
+        if key not in self._board_caps:
+            # Fast path for the common case: the cache lookup of `_row`, inlined.
             row = self._rows.get((board[POINT], key, working))
             if row is not None:
                 return row.exposure
         return self._row(board, key, working).exposure
 
     def prize(self, key: BetKey, stake: int) -> int:
-        """Return the most that a bet of this stake can win, wherever the puck is."""
+        """Return the most that a bet of this stake can win, on any point."""
         win, per = self._prizes[key]
         return -(-stake * win // per)
 
     def _row(self, board: Board, key: BetKey, working: int) -> _Row:
-        caps = self._sights.get(key)
+        caps = self._board_caps.get(key)
         state = board[POINT] if caps is None else project_board(board, caps)
         row = self._rows.get((state, key, working))
         if row is None:
-            row = self._rows[state, key, working] = self._work_out(board, key, working)
+            row = self._rows[state, key, working] = self._compute_row(board, key, working)
         return row
 
-    def _work_out(self, board: Board, key: BetKey, working: int) -> _Row:
+    def _compute_row(self, board: Board, key: BetKey, working: int) -> _Row:
         verdicts = tuple(
             decide(
                 self.params,
                 key,
                 working,
-                Throw(board, advance(board, outcome, self.params.points)[0], low, high),
+                CrapsRoll(board, advance(board, outcome, self.params.points)[0], low, high),
             )
             for outcome, (low, high) in enumerate(dice.PAIRS)
         )
         pays = [odds for _, odds in prizes(self.params, key, board[POINT])]
         unit = lcm(*(odds.per for odds in pays))
-        full = max(odds.profit(unit) for odds in pays)
+        top_prize = max(odds.profit(unit) for odds in pays)
         per_unit = []
         for verdict in verdicts:
             match verdict.effect:
-                case BetFate.NOTHING | BetFate.MOVE:
-                    per_unit.append(full)
-                case BetFate.LOSE:
+                case BetEffect.NOTHING | BetEffect.MOVE:
+                    per_unit.append(top_prize)
+                case BetEffect.LOSE:
                     per_unit.append(-unit)
-                case BetFate.WIN | BetFate.WIN_AND_STAY:
+                case BetEffect.WIN | BetEffect.WIN_AND_STAY:
                     per_unit.append(verdict.odds.profit(unit))
-                case BetFate.RETURN:
+                case BetEffect.RETURN:
                     per_unit.append(0)
         return _Row(verdicts, Exposure(unit, tuple(per_unit)))
 
     def settle(self, board: Board, bets: Bets, outcome: int) -> tuple[Settlement, ...]:
-        """Return what the outcome does to the bets of one seat, in key order (R8).
+        """Return one `Settlement` for each bet of a seat that the outcome affects (R8).
 
-        A bet that moves comes last: the bet whose place it takes is decided by the same roll.
+        The result is in key order, except that traveling bets come last. The same roll first
+        settles any bet that they replace.
         """
         rows: list[Settlement] = []
         moved: list[Settlement] = []
-        usual = self._usual[board[POINT]][outcome]
+        cached_verdicts = self._verdict_cache[board[POINT]][outcome]
         for key, bet in bets.items():
-            verdict = None if bet.working else usual.get(key)
+            verdict = None if bet.working else cached_verdicts.get(key)
             if verdict is None:
                 verdict = self._row(board, key, bet.working).verdicts[outcome]
-                if not bet.working and key not in self._sights:
-                    usual[key] = verdict
+                if not bet.working and key not in self._board_caps:
+                    cached_verdicts[key] = verdict
             if verdict is NOTHING:
                 continue
             stake, vig = bet.stake, bet.vig
@@ -382,126 +407,131 @@ class CrapsRules:
             elif verdict is RETURN:
                 rows.append(Settlement(key, 0, 0, 0, stake + vig, key, 0, 0))
             elif verdict.number:
-                to = key_of(key.kind, verdict.number)
-                moved.append(Settlement(key, 0, 0, 0, 0, to, stake, vig))
+                new_key = intern_key(key.kind, verdict.number)
+                moved.append(Settlement(key, 0, 0, 0, 0, new_key, stake, vig))
             else:
-                rows.append(self._won(key, bet, verdict))
+                rows.append(self._settle_win(key, bet, verdict))
         if len(rows) > 1:
             rows.sort(key=_BEFORE)
         if moved:
             rows += sorted(moved, key=_BEFORE)
         return tuple(rows)
 
-    def _won(self, key: BetKey, bet: Bet, verdict: BetVerdict) -> Settlement:
-        """Return a win: the vig is taken now, from the layout or from the win (R22)."""
+    def _settle_win(self, key: BetKey, bet: Bet, verdict: BetVerdict) -> Settlement:
+        """Settle a winning bet, collecting any vig from the layout or from the win (R22)."""
         stake, vig = bet.stake, bet.vig
         profit, stays = verdict.odds.profit(stake), verdict.effect is _WIN_AND_STAY
         if key.kind not in VIG_KINDS:
             if stays:
                 return Settlement(key, 0, profit, 0, profit, key, stake, 0)
             return Settlement(key, 0, profit, 0, stake + profit, key, 0, 0)
-        taken = vig_due(self.params, key, stake) if self.params.vig_on_win else vig
-        # A bet that stays up has its next vig taken from the win as well.
+        vig_collected = vig_due(self.params, key, stake) if self.params.vig_on_win else vig
+        # A bet that stays up also pays its next vig from the win.
         left, left_vig = (stake, vig) if stays else (0, 0)
-        returned = stake + vig + profit - taken - left - left_vig
-        assert returned >= 0, f"{key} wins {profit} with a vig of {taken}"
-        return Settlement(key, 0, profit, taken, returned, key, left, left_vig)
+        returned = stake + vig + profit - vig_collected - left - left_vig
+        assert returned >= 0, f"{key} wins {profit} with a vig of {vig_collected}"
+        return Settlement(key, 0, profit, vig_collected, returned, key, left, left_vig)
 
     def advance(self, board: Board, outcome: int) -> tuple[Board, bool]:
-        """Return the board after the outcome, and whether the hand ended (R3, R4)."""
+        """Return the board after the outcome, and True if it was a seven-out (R3, R4)."""
         return advance(board, outcome, self.params.points)
 
     def describe(self, refusal: Refusal) -> str:
-        """Return the sentence of one of the game's own refusals."""
+        """Return the player-facing message for a craps refusal."""
         return describe(refusal)
 
     def bet_name(self, key: BetKey) -> str:
-        """Return what a player types to make this bet, without the amount."""
-        return words.bet_name(key)
+        """Return the command that makes this bet, without the amount."""
+        return bet_names.bet_name(key)
 
     def parse_bet(
-        self, typed: Sequence[str], board: Board, bets: Bets
+        self, tokens: Sequence[str], board: Board, bets: Bets
     ) -> Sequence[tuple[BetKey, int]] | str:
-        """Return the bets that typed words ask for, or the sentence why they mean none."""
-        return calls.parse_bet(self, typed, board, bets)
+        """Parse a tokenized bet command into (key, chips) pairs, or return an error message."""
+        return bet_parser.parse_bet(self, tokens, board, bets)
 
-    def own_bets(self, typed: Sequence[str], bets: Bets) -> Sequence[BetKey]:
-        """Return which of these bets typed words speak of; none if they speak of no such bet."""
-        return calls.own_bets(typed, bets)
+    def match_bets(self, tokens: Sequence[str], bets: Bets) -> Sequence[BetKey]:
+        """Return the keys in `bets` that the player's tokens refer to; empty if none match."""
+        return bet_parser.match_bets(tokens, bets)
 
-    def offers(self) -> Sequence[Offer]:
-        """Return every bet that this table takes, for its table of odds."""
-        return tuple(offers.offers(self))
+    def bet_catalog(self) -> Sequence[CatalogEntry]:
+        """Return every bet that this table offers, as input for the odds analyzer."""
+        return tuple(bet_catalog.catalog_entries(self))
 
-    def seen(self, board: Board, keys: Sequence[BetKey]) -> Board:
-        """Return one board for all that treat these bets alike, now and after any roll."""
-        return offers.seen(board, keys)
+    def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
+        """Return a canonical board that keeps only the state the bets in `keys` depend on."""
+        return bet_catalog.visible_board(board, keys)
 
 
 def load_rules(params: bytes) -> CrapsRules | str:
-    """Return the rules of encoded `CrapsParams` (none: the usual ones), or what is wrong with them.
+    """Build craps rules from encoded `CrapsParams`, or return an error message.
 
-    Whether the pays are sound is for `node.game.odds.problem`: it has to count.
+    Empty bytes select the defaults. The house edge is checked separately by
+    `node.game.odds.validate_house_edge`, which is slow.
     """
     options = load_options(CrapsParams, GAME_NAME, params)
     if isinstance(options, str):
         return options
-    return options.problem() or rules_under(options)
+    return options.validate() or rules_for(options)
 
 
-@lru_cache(maxsize=RULES_REMEMBERED)
-def rules_under(options: CrapsParams) -> CrapsRules:
-    """Return the rules under these options, made once for all states and nodes of a process."""
+@lru_cache(maxsize=RULES_CACHE_SIZE)
+def rules_for(options: CrapsParams) -> CrapsRules:
+    """Return the process-wide `CrapsRules` for these options."""
     return CrapsRules(options)
 
 
-def _entry(params: CrapsParams, key: BetKey) -> _Entry:
+def _bet_limits(params: CrapsParams, key: BetKey) -> _BetLimits:
     kind = CrapsBet(key.kind)
     if kind in FLAT_OF:
-        return _Entry(_ALWAYS, 0, 1, 0)
+        return _BetLimits(_ALWAYS, 0, 1, 0)
     moves_only = key.number and kind in {CrapsBet.COME, CrapsBet.DONT_COME, CrapsBet.TWICE_HARD}
     pays = [odds for _, odds in prizes(params, key, 0)]
     unit = lcm(*(odds.per for odds in pays))
     limits = params.limits(LIMIT_CLASSES[kind])
-    most, worthwhile = limits.most, 0
+    maximum, vig_minimum_stake = limits.maximum, 0
     if LIMIT_CLASSES[kind] == LimitClass.FEATURE:
-        most = min([most, *(params.prize_most * odds.per // odds.win for odds in pays if odds.win)])
+        maximum = min(
+            [maximum, *(params.prize_max * odds.per // odds.win for odds in pays if odds.win)]
+        )
     if kind in VIG_KINDS:
         if params.vig_rounding == VIG_EXACT:
             unit = exact_vig_unit(key, unit)
-        worthwhile = least_worthwhile(params, key, unit)
+        vig_minimum_stake = minimum_stake_for_vig(params, key, unit)
     window = _NEVER if moves_only else _WINDOWS.get(kind, _ALWAYS)
-    return _Entry(window, unit, -(-limits.least // unit) * unit, most // unit * unit, worthwhile)
+    return _BetLimits(
+        window, unit, -(-limits.minimum // unit) * unit, maximum // unit * unit, vig_minimum_stake
+    )
 
 
-def _check_stake(entry: _Entry, key: BetKey, total: int) -> Refusal | None:
-    """Check a whole stake, put up or left: in the limits, worth its vig, exact (R10, R22, R23)."""
-    _, unit, least, most, worthwhile = entry
-    if total < least:
-        return Refusal(CrapsRefusal.UNDER_LIMIT, (*key, total, least))
-    if total > most:
-        return Refusal(CrapsRefusal.OVER_LIMIT, (*key, total, most))
-    if total < worthwhile:
-        return Refusal(CrapsRefusal.VIG_TOO_MUCH, (*key, total, worthwhile))
+def _check_stake(entry: _BetLimits, key: BetKey, total: int) -> Refusal | None:
+    """Check a bet's total stake against its limits, its vig and its unit (R10, R22, R23)."""
+    _, unit, minimum, maximum, vig_minimum_stake = entry
+    if total < minimum:
+        return Refusal(CrapsRefusal.UNDER_LIMIT, (*key, total, minimum))
+    if total > maximum:
+        return Refusal(CrapsRefusal.OVER_LIMIT, (*key, total, maximum))
+    if total < vig_minimum_stake:
+        return Refusal(CrapsRefusal.VIG_TOO_HIGH, (*key, total, vig_minimum_stake))
     return _inexact(key, total, unit) if total % unit else None
 
 
-def _greatest_prize(params: CrapsParams, key: BetKey) -> Odds:
-    """Return the best odds that a bet may ever have; odds on the line ask for the puck."""
-    pucks = params.points if key.kind in FLAT_OF else (0, *params.points)
-    pays = [odds for point in pucks for _, odds in prizes(params, key, point)]
+def _top_payout(params: CrapsParams, key: BetKey) -> Odds:
+    """Return a bet's highest payout ratio over all points."""
+    points = params.points if key.kind in FLAT_OF else (0, *params.points)
+    pays = [odds for point in points for _, odds in prizes(params, key, point)]
     return max(pays, key=lambda odds: Fraction(odds.win, odds.per))
 
 
 def _odds_limit(params: CrapsParams, kind: CrapsBet, number: int) -> _OddsLimit:
-    times, per, pays = params.odds_multiple(number), MULTIPLE_PART, TRUE_ODDS[number]
+    times, per, pays = params.odds_multiple(number), MULTIPLE_SCALE, TRUE_ODDS[number]
     if kind in LAID_ODDS:
         pays = LAY_ODDS[number]
         times, per = times * pays.per, per * pays.win
     return _OddsLimit(times, per, (pays.per - 1) * params.odds_round_up, pays.per)
 
 
-def _unknown(key: BetKey) -> Refusal:
+def _unknown_bet(key: BetKey) -> Refusal:
     return Refusal(CrapsRefusal.NO_SUCH_BET, tuple(key))
 
 

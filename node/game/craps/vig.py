@@ -1,4 +1,4 @@
-"""The commission of buy and lay bets: 5 % of the bet, or of its win (R22)."""
+"""The vig (commission) on buy and lay bets: 5% of a buy's stake or of a lay's win (R22)."""
 
 from itertools import count
 from math import gcd
@@ -9,46 +9,46 @@ from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
 from node.game.rules import BetKey
 
 VIG_KINDS = (CrapsBet.BUY, CrapsBet.LAY)
-VIG_PART_MOST = 4
-"""A vig is at most one chip in so many of stake and vig: a dearer bet would be unsound."""
+VIG_SHARE_DIVISOR = 4
+"""The vig may be at most 1/4 of stake plus vig. More would exceed the 25% house edge limit."""
 
 
-def win_of(key: BetKey, stake: int) -> int:
-    """Return what a buy or lay wins before its vig."""
+def gross_win(key: BetKey, stake: int) -> int:
+    """Return the profit of a winning buy or lay bet, before the vig."""
     return (TRUE_ODDS if key.kind == CrapsBet.BUY else LAY_ODDS)[key.number].profit(stake)
 
 
-def _base(key: BetKey, stake: int) -> int:
-    return stake if key.kind == CrapsBet.BUY else win_of(key, stake)
+def _vig_base(key: BetKey, stake: int) -> int:
+    return stake if key.kind == CrapsBet.BUY else gross_win(key, stake)
 
 
 def vig_due(params: CrapsParams, key: BetKey, stake: int) -> int:
-    """Return the vig of a buy or lay in whole chips, by the table's rounding."""
-    hundredths = VIG_PERCENT * _base(key, stake)
+    """Return the vig of a buy or lay bet in whole chips, rounded as the house options say."""
+    hundredths = VIG_PERCENT * _vig_base(key, stake)
     if params.vig_rounding == VIG_DOWN:
         chips = hundredths // 100
     elif params.vig_rounding == VIG_NEAREST:
         chips = (hundredths + 50) // 100
     else:
-        # Up; and the exact rule, under which only multiples of `exact_vig_unit` are taken.
+        # Round up. This also serves VIG_EXACT, where the vig is always a whole number.
         chips = -(-hundredths // 100)
     return max(chips, params.vig_minimum)
 
 
 def exact_vig_unit(key: BetKey, unit: int) -> int:
-    """Return the least multiple of `unit` whose vig is a whole number of chips."""
-    whole = 100 // VIG_PERCENT
-    return unit * (whole // gcd(_base(key, unit), whole))
+    """Return the smallest multiple of `unit` whose vig is a whole number of chips."""
+    chips_per_vig = 100 // VIG_PERCENT
+    return unit * (chips_per_vig // gcd(_vig_base(key, unit), chips_per_vig))
 
 
-def least_worthwhile(params: CrapsParams, key: BetKey, unit: int) -> int:
-    """Return the least stake in whole units that is worth its vig: something is left of the win.
+def minimum_stake_for_vig(params: CrapsParams, key: BetKey, unit: int) -> int:
+    """Return the smallest multiple of `unit` that is large enough for its vig.
 
-    A vig grows by 5 % of the bet or its win and the stake by all of it, so every greater stake is
-    worthwhile too.
+    The vig must be less than the win, and at most a quarter of stake plus vig. The vig grows much
+    more slowly than the stake, so every larger stake also qualifies.
     """
     for stake in count(unit, unit):
         vig = vig_due(params, key, stake)
-        if VIG_PART_MOST * vig <= stake + vig and vig < win_of(key, stake):
+        if VIG_SHARE_DIVISOR * vig <= stake + vig and vig < gross_win(key, stake):
             return stake
-    raise AssertionError("a stake outgrows its vig")
+    raise AssertionError("unreachable: a large enough stake always covers its vig")

@@ -1,1 +1,1 @@
-"""Sic bo: three dice, and bets on what the next roll shows."""
+"""Sic bo: a three-dice game in which the next roll decides every bet."""

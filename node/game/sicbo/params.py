@@ -1,41 +1,52 @@
-"""The house options of a sic bo table: what casinos pay differently, and limits.
+"""House options of a sic bo table: the payouts that vary between casinos, and the limits.
 
-Field order is the wire order. Pays are to 1, money is in chips; a flag is 0 or 1.
+Fields are in wire order. Payouts are to 1, amounts are in chips, and flags are 0 or 1.
 """
 
+from typing import Annotated
+
 from consensus.encoding import Record
-from node.game.options import Bit, Pay, StakeLimits
+from node.game.options import Bit, Pay, RuleHelp, StakeLimits
 
 
 class SicboParams(Record, frozen=True):
-    """The rules a table plays by where the house may choose.
+    """The house options of a sic bo table.
 
-    Totals pay 60 30 18 12 8 6 6 or 62 31 18 12 8 7 6 elsewhere, a double 8 to 11, a pair of numbers
-    5 or 6, a triple 150 to 180, any triple 24 to 31, a number on all three dice 3 or 12.
+    Other casinos pay 60 30 18 12 8 6 6 or 62 31 18 12 8 7 6 on totals, 8 to 11 on a double, 5 or 6
+    on a pair of numbers, 150 to 180 on a triple, 24 to 31 on any triple, and 3 or 12 on a single
+    number that shows on all three dice.
     """
 
-    totals: tuple[Pay, Pay, Pay, Pay, Pay, Pay, Pay] = (60, 30, 18, 12, 8, 7, 6)
-    """What a total pays: 4|17, 5|16, 6|15, 7|14, 8|13, 9|12, 10|11."""
-    number_pays: tuple[Pay, Pay, Pay] = (1, 2, 3)
-    """What a single number pays on one, two and three dice."""
-    double_pay: Pay = 10
-    pair_pay: Pay = 5
-    triple_pay: Pay = 180
-    any_triple_pay: Pay = 30
-    odd_even: Bit = 1
-    """1: odd and even are taken; some layouts do not have them."""
-    even_money: StakeLimits = StakeLimits(1, 10_000)
-    """Of small, big, odd and even."""
-    number: StakeLimits = StakeLimits(1, 2_000)
-    """Of totals, single numbers, pairs and doubles."""
-    triple: StakeLimits = StakeLimits(1, 200)
-    allow_unsound: Bit = 0
-    """1: bets that pay the player, or cost more than 25 %, are taken all the same."""
+    totals: Annotated[
+        tuple[Pay, Pay, Pay, Pay, Pay, Pay, Pay],
+        RuleHelp("to 1", "Payouts of the totals 4/17, 5/16, 6/15, 7/14, 8/13, 9/12 and 10/11."),
+    ] = (60, 30, 18, 12, 8, 7, 6)
+    number_pays: Annotated[
+        tuple[Pay, Pay, Pay],
+        RuleHelp("to 1", "Payouts of a single number that shows on one, two or three dice."),
+    ] = (1, 2, 3)
+    double_pay: Annotated[Pay, RuleHelp("to 1", "Payout of a specific double.")] = 10
+    pair_pay: Annotated[Pay, RuleHelp("to 1", "Payout of a pair of two different numbers.")] = 5
+    triple_pay: Annotated[Pay, RuleHelp("to 1", "Payout of a specific triple.")] = 180
+    any_triple_pay: Annotated[Pay, RuleHelp("to 1", "Payout of any triple.")] = 30
+    odd_even: Annotated[Bit, RuleHelp("0 or 1", "1: the odd and even bets are offered.")] = 1
+    even_money: Annotated[
+        StakeLimits, RuleHelp("chips", "Min-max bet on small, big, odd and even.")
+    ] = StakeLimits(1, 10_000)
+    number: Annotated[
+        StakeLimits, RuleHelp("chips", "Min-max bet on totals, single numbers, pairs and doubles.")
+    ] = StakeLimits(1, 2_000)
+    triple: Annotated[StakeLimits, RuleHelp("chips", "Min-max bet on triples.")] = StakeLimits(
+        1, 200
+    )
+    allow_unsound: Annotated[
+        Bit, RuleHelp("0 or 1", "1: allow bets with a player advantage or a house edge over 25%.")
+    ] = 0
 
-    def problem(self) -> str | None:
-        """Say what is wrong with these options by themselves, or None."""
+    def validate(self) -> str | None:
+        """Return an error message if any stake limits are invalid, or None."""
         for name in ("even_money", "number", "triple"):
             limits: StakeLimits = getattr(self, name)
-            if wrong := limits.problem(name):
-                return wrong
+            if error := limits.validate(name):
+                return error
         return None

@@ -1,4 +1,4 @@
-"""Sic bo as data: 56 outcomes of three dice, and what each of them pays every bet."""
+"""Sic bo as a one-roll game: the 56 outcomes of three dice, and each bet's payouts."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeAlias
 
 from node.game import dice
 from node.game.dice import SIDES
-from node.game.one_roll import Family, Line, OneRollRules, Outcomes
+from node.game.one_roll import BetFamily, OneRollRules, Outcomes, PayLine
 from node.game.options import StakeLimits, load_options
 from node.game.rules import Odds
 from node.game.sicbo.params import SicboParams
@@ -18,15 +18,15 @@ from node.game.sicbo.params import SicboParams
 GAME_NAME = "sicbo"
 DICE = 3
 
-SicboThrow: TypeAlias = tuple[int, ...]
-"""Three dice, lowest first."""
+SicboRoll: TypeAlias = tuple[int, ...]
+"""The faces of three dice, in ascending order."""
 
-THROWS: tuple[SicboThrow, ...] = tuple(combinations_with_replacement(range(1, SIDES + 1), DICE))
-"""The outcomes by index."""
+ROLLS: tuple[SicboRoll, ...] = tuple(combinations_with_replacement(range(1, SIDES + 1), DICE))
+"""All distinct rolls, by outcome index."""
 
 
 class SicboBet(IntEnum):
-    """The kinds of bets, as they stand on the wire."""
+    """The kinds of sic bo bets, with their wire numbers."""
 
     SMALL = 1
     BIG = 2
@@ -40,7 +40,7 @@ class SicboBet(IntEnum):
     ANY_TRIPLE = 10
 
 
-class _Words(NamedTuple):
+class _BetInfo(NamedTuple):
     word: str
     name: str
     rule: str
@@ -49,61 +49,60 @@ class _Words(NamedTuple):
 
 _SIDES = tuple(range(1, SIDES + 1))
 _TOTALS = tuple(range(4, 18))
-"""3 and 18 are triples, which have bets of their own."""
+"""The totals that can be bet on. 3 and 18 are triples, which have their own bets."""
 _PAIRS = tuple(low * 10 + high for low, high in combinations(_SIDES, 2))
-_WORDS: Mapping[SicboBet, _Words] = MappingProxyType(
+_BET_INFO: Mapping[SicboBet, _BetInfo] = MappingProxyType(
     {
-        SicboBet.SMALL: _Words("small", "small", "4 to 10 but no triple"),
-        SicboBet.BIG: _Words("big", "big", "11 to 17 but no triple"),
-        SicboBet.ODD: _Words("odd", "odd", "an odd total but no triple"),
-        SicboBet.EVEN: _Words("even", "even", "an even total but no triple"),
-        SicboBet.TOTAL: _Words("total", "total", "the sum of the dice", _TOTALS),
-        SicboBet.NUMBER: _Words(
+        SicboBet.SMALL: _BetInfo("small", "small", "a total of 4 to 10, except a triple"),
+        SicboBet.BIG: _BetInfo("big", "big", "a total of 11 to 17, except a triple"),
+        SicboBet.ODD: _BetInfo("odd", "odd", "an odd total, except a triple"),
+        SicboBet.EVEN: _BetInfo("even", "even", "an even total, except a triple"),
+        SicboBet.TOTAL: _BetInfo("total", "total", "the sum of the dice", _TOTALS),
+        SicboBet.NUMBER: _BetInfo(
             "single", "single number", "the number on one, two or three dice", _SIDES
         ),
-        SicboBet.DOUBLE: _Words("double", "double", "the number on two dice at least", _SIDES),
-        SicboBet.PAIR: _Words(
-            "pair", "pair of numbers", "both numbers, whatever the third die", _PAIRS
-        ),
-        SicboBet.TRIPLE: _Words("triple", "triple", "the number on all three dice", _SIDES),
-        SicboBet.ANY_TRIPLE: _Words("any", "any triple", "three dice alike"),
+        SicboBet.DOUBLE: _BetInfo("double", "double", "the number on at least two dice", _SIDES),
+        SicboBet.PAIR: _BetInfo("pair", "pair of numbers", "both numbers on any two dice", _PAIRS),
+        SicboBet.TRIPLE: _BetInfo("triple", "triple", "the number on all three dice", _SIDES),
+        SicboBet.ANY_TRIPLE: _BetInfo("any", "any triple", "the same number on all three dice"),
     }
 )
 
 
-def weight_of(throw: SicboThrow) -> int:
-    """Return in how many of the 216 ways three dice show this throw."""
-    return factorial(DICE) // prod(factorial(count) for count in Counter(throw).values())
+def weight_of(roll: SicboRoll) -> int:
+    """Return how many of the 216 ordered rolls of three dice give these faces."""
+    return factorial(DICE) // prod(factorial(count) for count in Counter(roll).values())
 
 
-def outcome_of(seed: bytes) -> tuple[int, SicboThrow]:
-    """Return (outcome index, the three dice in the order they fell) of a 32-byte seed."""
-    thrown = dice.throw(seed, DICE, "sicbo/dice")
-    return _INDEX[tuple(sorted(thrown))], thrown
+def outcome_of(seed: bytes) -> tuple[int, SicboRoll]:
+    """Derive the outcome index and the three dice, in rolled order, from a 32-byte seed."""
+    faces = dice.roll_dice(seed, DICE, "sicbo/dice")
+    return _INDEX[tuple(sorted(faces))], faces
 
 
-_INDEX = {throw: index for index, throw in enumerate(THROWS)}
+_INDEX = {roll: index for index, roll in enumerate(ROLLS)}
 OUTCOMES = Outcomes(
-    names=tuple("-".join(map(str, throw)) for throw in THROWS),
-    weights=tuple(map(weight_of, THROWS)),
-    throw=outcome_of,
+    names=tuple("-".join(map(str, roll)) for roll in ROLLS),
+    weights=tuple(map(weight_of, ROLLS)),
+    roll=outcome_of,
 )
 
 
 def load_rules(params: bytes) -> OneRollRules | str:
-    """Return the rules of encoded `SicboParams` (none: the usual ones), or what is wrong.
+    """Build sic bo rules from encoded `SicboParams`, or return an error message.
 
-    Whether the pays are sound is for `node.game.odds.problem`: it has to count.
+    Empty bytes select the defaults. The house edge is checked separately by
+    `node.game.odds.validate_house_edge`, which is slow.
     """
     options = load_options(SicboParams, GAME_NAME, params)
     if isinstance(options, str):
         return options
-    return options.problem() or make_rules(options)
+    return options.validate() or make_rules(options)
 
 
 def make_rules(params: SicboParams) -> OneRollRules:
-    """Return the rules of options without a `problem`."""
-    assert (problem := params.problem()) is None, problem
+    """Build sic bo rules from options that have passed `SicboParams.validate`."""
+    assert (error := params.validate()) is None, error
     families = {
         kind.value: _family(params, kind)
         for kind in SicboBet
@@ -118,26 +117,26 @@ def make_rules(params: SicboParams) -> OneRollRules:
     )
 
 
-def _family(params: SicboParams, kind: SicboBet) -> Family:
-    word, name, rule, numbers = _WORDS[kind]
+def _family(params: SicboParams, kind: SicboBet) -> BetFamily:
+    word, name, rule, numbers = _BET_INFO[kind]
     shape = {_PAIRS: "NUMBER NUMBER ", (0,): ""}.get(numbers, "NUMBER ")
-    return Family(
+    return BetFamily(
         name=name,
-        form=f"{word} {shape}CHIPS",
+        syntax=f"{word} {shape}CHIPS",
         rule=rule,
         limits=_limits(params, kind),
         lines={
-            number: Line(
-                " ".join((word, *_typed(kind, number))),
-                tuple(_pay(params, kind, number, throw) for throw in THROWS),
+            number: PayLine(
+                " ".join((word, *_number_tokens(kind, number))),
+                tuple(_payout(params, kind, number, roll) for roll in ROLLS),
             )
             for number in numbers
         },
     )
 
 
-def _typed(kind: SicboBet, number: int) -> tuple[str, ...]:
-    """Return the number of a bet as it is typed; a pair has the lower one in the tens."""
+def _number_tokens(kind: SicboBet, number: int) -> tuple[str, ...]:
+    """Return the number tokens of a bet's name. A pair is encoded as low * 10 + high."""
     if kind == SicboBet.PAIR:
         return str(number // 10), str(number % 10)
     return (str(number),) if number else ()
@@ -153,9 +152,9 @@ def _limits(params: SicboParams, kind: SicboBet) -> StakeLimits:
             return params.number
 
 
-def _pay(params: SicboParams, kind: SicboBet, number: int, throw: SicboThrow) -> Odds | None:
-    """Return what a throw pays a bet, None if it loses: the one place that decides."""
-    total, count, is_triple = sum(throw), throw.count(number), throw[0] == throw[-1]
+def _payout(params: SicboParams, kind: SicboBet, number: int, roll: SicboRoll) -> Odds | None:
+    """Return a bet's payout for a roll, or None if it loses. All sic bo payouts start here."""
+    total, count, is_triple = sum(roll), roll.count(number), roll[0] == roll[-1]
     wins, pay = False, 1
     match kind:
         case SicboBet.SMALL:
@@ -173,7 +172,7 @@ def _pay(params: SicboParams, kind: SicboBet, number: int, throw: SicboThrow) ->
         case SicboBet.DOUBLE:
             wins, pay = count >= 2, params.double_pay
         case SicboBet.PAIR:
-            wins, pay = number // 10 in throw and number % 10 in throw, params.pair_pay
+            wins, pay = number // 10 in roll and number % 10 in roll, params.pair_pay
         case SicboBet.TRIPLE:
             wins, pay = count == DICE, params.triple_pay
         case SicboBet.ANY_TRIPLE:

@@ -1,4 +1,4 @@
-"""Beacon machines around one chain of beacon states, over a network that a test can spoil."""
+"""Harness that runs beacon nodes on one shared chain over a simulated, faulty network."""
 
 import heapq
 import random
@@ -31,7 +31,7 @@ from consensus.vss.reveal import RevealPayload
 
 DELAY_MS = 20
 STEPS_MAX = 10
-"""Of one node at one moment: what is said again there and then would never end."""
+"""Maximum number of steps of one node at one instant. More steps indicate an endless loop."""
 CHAIN = digest("chain", b"beacon tests")
 
 
@@ -46,7 +46,7 @@ def make_box_secrets(n: int) -> list[bytes]:
     return [digest("box", bytes((i,))) for i in range(n)]
 
 
-def box_public(secret: bytes) -> bytes:
+def box_public_key(secret: bytes) -> bytes:
     return X25519PrivateKey.from_private_bytes(secret).public_key().public_bytes_raw()
 
 
@@ -55,15 +55,15 @@ def make_context(n: int, chain_id: bytes = CHAIN, epoch: int = 0) -> BeaconConte
     return BeaconContext(chain_id, epoch, Validators(keys, digest("lead", b"")), verify)
 
 
-def spoil(dealing: Dealing, index: int, holder: int, share: bytes) -> None:
-    """Make a dealer's trick of a dealing: one leaf commits to another share."""
+def corrupt_share(dealing: Dealing, index: int, holder: int, share: bytes) -> None:
+    """Make the dealing inconsistent: commit to `share` as the holder's share of secret `index`."""
     rows = [list(row) for row in dealing.shares]
     rows[holder][index] = share
     dealing.commit(rows)
 
 
 def make_dealing(n: int, dealer: int, batch: int = 0, epoch: int = 0) -> Dealing:
-    """Return a dealing as an honest dealer makes it; equal arguments, equal dealings."""
+    """Return an honest dealing that is a deterministic function of the arguments."""
     entropy = digest("entropy", encode((n, dealer, batch, epoch)))
     return Dealing(CHAIN, epoch, dealer, batch, t=quorum(n), n=n, entropy=entropy)
 
@@ -82,7 +82,7 @@ def sign_ack(dealing: Dealing, n: int, holder: int) -> bytes:
 def certify(
     dealing: Dealing, n: int, ackers: Sequence[int], published: Sequence[int] = ()
 ) -> DealCertificate:
-    """Return a certificate of these holders, whether they are enough or not."""
+    """Return a deal certificate with the given acks and published shares, valid or not."""
     return DealCertificate(
         1,
         sign_deal(dealing, n),
@@ -94,80 +94,93 @@ def certify(
 
 
 def open_secret(dealing: Dealing, index: int, holders: Sequence[int]) -> Opening:
-    """Return the opening of one secret by these holders."""
+    """Return the opening of secret `index` from the shares of `holders`."""
     shares = b"".join(dealing.shares[holder][index] for holder in holders)
-    path = b"".join(dealing.part(0).outer_path(index))
+    path = b"".join(dealing.shares_for(0).outer_path(index))
     return Opening(bitmap(holders, len(dealing.shares)), shares, path)
 
 
-def condemn_secret(dealing: Dealing, index: int, holders: Sequence[int]) -> Opening:
-    """Return the proof by these holders that the dealer shared no secret there."""
+def open_void_secret(dealing: Dealing, index: int, holders: Sequence[int]) -> Opening:
+    """Return an opening that claims, with the shares of `holders`, that the secret is void."""
     good = open_secret(dealing, index, holders)
-    paths = [b"".join(dealing.part(holder).inner_path(index)) for holder in holders]
-    fault = (dealing.part(0).roots[index], *paths)
+    paths = [b"".join(dealing.shares_for(holder).inner_path(index)) for holder in holders]
+    fault = (dealing.shares_for(0).roots[index], *paths)
     return Opening(good.holders, good.shares, good.path, fault)
 
 
 @dataclass
 class BeaconNode:
-    """One machine with its disk."""
+    """One validator's beacon, with its fake disk and the peer faults that it reported."""
 
     beacon: Beacon
     disk: list[LogRecord] = field(default_factory=list)
     alive: bool = True
-    reports: list[PeerFault[ValidatorIndex]] = field(default_factory=list)
+    fault_reports: list[PeerFault[ValidatorIndex]] = field(default_factory=list)
 
 
 class CrashError(Exception):
-    """A test stops a node between two effects."""
+    """Raised by an `on_effect` callback to crash a node between two effects."""
 
 
-Filter = Callable[[int, int, bytes], Sequence[bytes]]
-"""From receiver, sender and frame to the frames that arrive."""
+FrameFilter = Callable[[int, int, bytes], Sequence[bytes]]
+"""Maps (recipient, sender, frame) to the frames that are delivered."""
 
 
 class BeaconTable:
-    """The chain is one list of states that all nodes take as final when `block` makes one."""
+    """A table of `n` beacon nodes with a virtual clock and a simulated network.
+
+    There is no consensus: a block is final at every live node as soon as `add_block` creates it.
+    """
 
     def __init__(
         self,
         n: int,
         seed: int = 1,
         *,
-        wanted: bool = True,
-        watch: Callable[[int, Effect], None] = lambda _node, _effect: None,
-        spoil: Filter = lambda _to, _sender, frame: (frame,),
+        needs_secrets: bool = True,
+        on_effect: Callable[[int, Effect], None] = lambda _node, _effect: None,
+        frame_filter: FrameFilter = lambda _to, _sender, frame: (frame,),
         jitter_ms: int = 0,
     ) -> None:
+        """Start all nodes on the genesis state.
+
+        Args:
+            n: The number of validators.
+            seed: The seed of `self.random`, which also draws the network jitter.
+            needs_secrets: Whether the table needs secrets. If False, no node starts a dealing.
+            on_effect: Called with the node index and the effect before each effect is performed.
+            frame_filter: Applied to every frame that a node sends.
+            jitter_ms: The maximum random delay that is added to `DELAY_MS`.
+        """
         self.n = n
         self.random = random.Random(seed)
         self.signers = make_signers(n)
         self.box_secrets = make_box_secrets(n)
-        self.box_keys = tuple(map(box_public, self.box_secrets))
+        self.box_keys = tuple(map(box_public_key, self.box_secrets))
         self.context = make_context(n)
         self.state = BeaconState.genesis(self.context)
         self.hash: bytes = digest("block", b"genesis")
         self.height = 0
         self.now_ms = 1_000
-        self.wanted = wanted
+        self.needs_secrets = needs_secrets
         self.settled: list[SettledRoll] = []
         self.sent: list[tuple[int, int, bytes]] = []
         self.queue: list[tuple[int, int, int, int, bytes]] = []
-        self.count = 0
-        self.spoil = spoil
-        """What arrives of a frame: nothing, itself, copies, another."""
+        self.frame_count = 0
+        self.frame_filter = frame_filter
+        """Can drop, duplicate or replace each frame. Tests may reassign it at any time."""
         self.jitter_ms = jitter_ms
-        self.watch = watch
-        self.nodes = [BeaconNode(self.machine(i)) for i in range(n)]
+        self.on_effect = on_effect
+        self.nodes = [BeaconNode(self.make_beacon(i)) for i in range(n)]
         for i in range(n):
-            self.finalize_at(i)
+            self.notify_final(i)
 
     @property
     def now(self) -> Now:
         return Now(self.now_ms, self.now_ms)
 
-    def machine(self, i: int, records: Sequence[LogRecord] = (), epoch: int = 0) -> Beacon:
-        """Return the machine of a node that has these records, by default with an empty disk."""
+    def make_beacon(self, i: int, records: Sequence[LogRecord] = (), epoch: int = 0) -> Beacon:
+        """Return a new beacon for node `i`, recovered from `records`."""
         return Beacon(
             make_context(self.n, epoch=epoch),
             ValidatorIndex(i),
@@ -184,17 +197,19 @@ class BeaconTable:
 
     def restart(self, i: int) -> None:
         node = self.nodes[i]
-        node.beacon = self.machine(i, node.disk)
+        node.beacon = self.make_beacon(i, node.disk)
         node.alive = True
-        self.finalize_at(i)
+        self.notify_final(i)
 
-    def finalize_at(self, i: int) -> None:
+    def notify_final(self, i: int) -> None:
+        """Notify node `i` that the table's current state is final."""
         self.nodes[i].beacon.finalized(
-            self.state.fork(), self.now, block=self.hash, wanted=self.wanted
+            self.state.fork(), self.now, block=self.hash, needed=self.needs_secrets
         )
-        self.perform(i)
+        self.perform_effects(i)
 
-    def perform(self, i: int) -> None:
+    def perform_effects(self, i: int) -> None:
+        """Advance node `i` and perform its effects until it has none left or crashes."""
         node = self.nodes[i]
         steps = 0
         while node.alive:
@@ -202,113 +217,136 @@ class BeaconTable:
             if not effects:
                 break
             steps += 1
-            assert steps <= STEPS_MAX, f"node {i} does not come to rest: {effects[-1]}"
+            assert steps <= STEPS_MAX, f"node {i} keeps producing effects: {effects[-1]}"
             try:
                 for effect in effects:
-                    self.watch(i, effect)
-                    self._perform_one(i, node, effect)
+                    self.on_effect(i, effect)
+                    self._perform_effect(i, node, effect)
             except CrashError:
                 node.alive = False
 
-    def _perform_one(self, i: int, node: BeaconNode, effect: Effect) -> None:
+    def _perform_effect(self, i: int, node: BeaconNode, effect: Effect) -> None:
         match effect:
             case Persist(records):
                 node.disk.extend(records)
-            case Send(to, frame):
-                for j in range(self.n) if to is None else (to,):
+            case Send(recipient, frame):
+                for j in range(self.n) if recipient is None else (recipient,):
                     if j != i:
                         self.sent.append((j, i, frame))
-                        for copy in self.spoil(j, i, frame):
-                            self.post(j, i, copy)
+                        for copy in self.frame_filter(j, i, frame):
+                            self.enqueue(j, i, copy)
             case PeerFault():
-                node.reports.append(effect)
+                node.fault_reports.append(effect)
             case _:
                 raise AssertionError(effect)
 
     # Network and time.
 
-    def post(self, to: int, sender: int, frame: bytes) -> None:
-        self.count += 1
-        late = self.random.randrange(self.jitter_ms + 1)
-        at = self.now_ms + DELAY_MS + late
-        heapq.heappush(self.queue, (at, self.count, to, sender, frame))
+    def enqueue(self, recipient: int, sender: int, frame: bytes) -> None:
+        self.frame_count += 1
+        jitter_ms = self.random.randrange(self.jitter_ms + 1)
+        arrival_ms = self.now_ms + DELAY_MS + jitter_ms
+        heapq.heappush(self.queue, (arrival_ms, self.frame_count, recipient, sender, frame))
 
     def run(self, ms: int = 200) -> None:
-        """Deliver messages and deadlines for a while."""
+        """Deliver frames and fire timers for `ms` of virtual time."""
         end_ms = self.now_ms + ms
         while True:
-            due = [
+            deadlines = [
                 (node.beacon.deadline_ms, i)
                 for i, node in enumerate(self.nodes)
                 if node.alive and node.beacon.deadline_ms is not None
             ]
-            at, i = min(((max(ms or 0, self.now_ms), i) for ms, i in due), default=(end_ms + 1, 0))
-            if self.queue and self.queue[0][0] <= at:
+            next_ms, i = min(
+                ((max(ms or 0, self.now_ms), i) for ms, i in deadlines), default=(end_ms + 1, 0)
+            )
+            if self.queue and self.queue[0][0] <= next_ms:
                 if self.queue[0][0] > end_ms:
                     break
-                self.now_ms, _, to, sender, frame = heapq.heappop(self.queue)
-                self.deliver(to, sender, frame)
+                self.now_ms, _, recipient, sender, frame = heapq.heappop(self.queue)
+                self.deliver(recipient, sender, frame)
                 continue
-            if at > end_ms:
+            if next_ms > end_ms:
                 break
-            self.now_ms = at
-            self.perform(i)
+            self.now_ms = next_ms
+            self.perform_effects(i)
         self.now_ms = end_ms
 
-    def deliver(self, to: int, sender: int, frame: bytes) -> None:
-        node = self.nodes[to]
+    def deliver(self, recipient: int, sender: int, frame: bytes) -> None:
+        node = self.nodes[recipient]
         if node.alive:
-            number, message = parse_frame(frame)
-            node.beacon.receive(ValidatorIndex(sender), number, message, self.now)
-            self.perform(to)
+            frame_type, message = parse_frame(frame)
+            node.beacon.receive(ValidatorIndex(sender), frame_type, message, self.now)
+            self.perform_effects(recipient)
 
-    def deal(
-        self, dealing: Dealing, to: int, *, by: int | None = None, deal: bytes | None = None
+    def deliver_dealing(
+        self,
+        dealing: Dealing,
+        recipient: int,
+        *,
+        sender: int | None = None,
+        deal: bytes | None = None,
     ) -> None:
-        """Let a dealer, whose machine is down, deal to a holder, perhaps `by` another's hands."""
-        message = dealing.seal(to, self.box_keys[to], deal or sign_deal(dealing, self.n))
+        """Deliver a hand-made dealing to one holder.
+
+        Args:
+            dealing: The dealing, which is not the one that its dealer's node would create.
+            recipient: The holder.
+            sender: The peer that sends the message. The default is the dealer.
+            deal: The signed deal header. The default has a valid signature by the dealer.
+        """
+        message = dealing.encrypt_for(
+            recipient, self.box_keys[recipient], deal or sign_deal(dealing, self.n)
+        )
         assert message is not None
-        sender = dealing.header.dealer if by is None else by
-        self.deliver(to, sender, frame(FrameType.DEAL, message))
+        sender_index = dealing.header.dealer if sender is None else sender
+        self.deliver(recipient, sender_index, frame(FrameType.DEAL, message))
 
     def last_reveal(self, holder: int) -> RevealPayload:
-        """Return what a holder revealed last."""
+        """Return the payload of the most recent reveal that `holder` sent."""
         data = next(data for _, sender, data in reversed(self.sent)
                     if (sender, data[0]) == (holder, FrameType.REVEAL))  # fmt: skip
         return decode_as(parse_envelope(data[1:]).payload, RevealPayload)
 
-    def reveal_of(self, holder: int, *, signer: int | None = None, **fields: object) -> bytes:
-        """Return the same with some fields changed, signed by the holder or in its name."""
+    def make_reveal(self, holder: int, *, signer: int | None = None, **fields: object) -> bytes:
+        """Return the holder's last reveal as an envelope, with `fields` replaced.
+
+        The envelope has the holder's key id. If another `signer` is given, the signature is
+        invalid.
+        """
         payload = encode(msgspec.structs.replace(self.last_reveal(holder), **fields))
-        who = self.signers[holder if signer is None else signer]
-        signature = sign_envelope(who, Domain.REVEAL, CHAIN, payload)[-64:]
+        signing_key = self.signers[holder if signer is None else signer]
+        signature = sign_envelope(signing_key, Domain.REVEAL, CHAIN, payload)[-64:]
         return build_envelope(self.context.validators.kids[holder], payload, signature)
 
-    def faults(self, i: int) -> list[tuple[int, str]]:
-        """Return whom a node reported, and for what."""
-        return [(report.peer, report.fault) for report in self.nodes[i].reports]
+    def peer_faults(self, i: int) -> list[tuple[int, str]]:
+        """Return (peer, error message) for each peer fault that node `i` reported."""
+        return [(report.peer, report.fault) for report in self.nodes[i].fault_reports]
 
     # Blocks.
 
-    def draft(self) -> BeaconState:
-        """Return the state that the next block is made on."""
+    def next_state(self) -> BeaconState:
+        """Return a fork of the final state on which the next block can be executed."""
         state = self.state.fork()
         state.bind(self.hash)
         return state
 
-    def block(self, proposer: int | None = None, *, close: bool = False) -> None:
-        """Make a block of what `proposer` (any live node by default) offers; all take it."""
-        state = self.draft()
+    def add_block(self, proposer: int | None = None, *, close: bool = False) -> None:
+        """Finalize a block with the system items of `proposer`, or of all live nodes.
+
+        If `close` is True, the block also closes betting for a new roll.
+        """
+        state = self.next_state()
         live = [i for i in range(self.n) if self.nodes[i].alive]
         for i in live if proposer is None else (proposer,):
             for item in self.nodes[i].beacon.items(state):
-                self.apply(state, item)
+                self.apply_item(state, item)
         self.height += 1
         if close:
             state.close(self.height)
-        self.adopt(state)
+        self.finalize_state(state)
 
-    def apply(self, state: BeaconState, item: bytes) -> None:
+    def apply_item(self, state: BeaconState, item: bytes) -> None:
         if item[1] == 1:
             assert state.add_certificate(item) is None
         else:
@@ -316,43 +354,43 @@ class BeaconTable:
             assert isinstance(settled, SettledRoll), settled
             self.settled.append(settled)
 
-    def adopt(self, state: BeaconState, late: Sequence[int] = ()) -> None:
-        """Make a state final; those who are `late` are not told."""
+    def finalize_state(self, state: BeaconState, late: Sequence[int] = ()) -> None:
+        """Make `state` final, and notify all live nodes except those in `late`."""
         assert BeaconState.from_leaves(self.context, state.leaves()).root() == state.root()
         self.state = state
         self.hash = digest("block", Digest(self.hash) + state.root())
         for i in range(self.n):
             if self.nodes[i].alive and i not in late:
-                self.finalize_at(i)
+                self.notify_final(i)
 
-    def stock(self) -> None:
-        """Let everybody deal until nobody wants to."""
+    def deal_secrets(self) -> None:
+        """Run until the nodes have dealt and certified all the secrets that they need."""
         for _ in range(4):
             self.run(600)
-            self.block()
+            self.add_block()
 
     def roll(self, ms: int = 200) -> SettledRoll | None:
-        """Close, let shares travel, and settle."""
+        """Close betting, run for `ms`, add a block, and return the settled roll if there is one."""
         before = len(self.settled)
-        self.block(close=True)
+        self.add_block(close=True)
         self.run(ms)
-        self.block()
+        self.add_block()
         return self.settled[-1] if len(self.settled) > before else None
 
 
-def proven(table: BeaconTable, node: int) -> list[tuple[int, OffenceKind]]:
-    """Return whom a node can prove to have done what, by proofs that hold by themselves."""
-    named = []
+def proven_offences(table: BeaconTable, node: int) -> list[tuple[int, OffenceKind]]:
+    """Verify a node's evidence and return the sorted (offender, offence kind) pairs."""
+    offences = []
     for proof in table.nodes[node].beacon.evidence:
         offence = verify_evidence(proof, table.context.validators, CHAIN, 0, verify)
         assert isinstance(offence, Offence), offence
-        named.append((int(offence.offender), offence.kind))
-    return sorted(named)
+        offences.append((int(offence.offender), offence.kind))
+    return sorted(offences)
 
 
-def kinds(frames: Sequence[tuple[int, int, bytes]]) -> Counter[str]:
+def count_frame_types(frames: Sequence[tuple[int, int, bytes]]) -> Counter[str]:
     return Counter(FrameType(frame[0]).name for _, _, frame in frames)
 
 
-def no_reports(table: BeaconTable) -> None:
-    assert [node.reports for node in table.nodes] == [[]] * table.n
+def assert_no_peer_faults(table: BeaconTable) -> None:
+    assert [node.fault_reports for node in table.nodes] == [[]] * table.n

@@ -1,4 +1,4 @@
-"""PROTOCOL 11: whatever a peer sends, a beacon machine reports it or passes over it."""
+"""Tests that the beacon reports or ignores every invalid message from a peer (PROTOCOL 11)."""
 
 import dataclasses
 from collections.abc import Callable
@@ -28,407 +28,417 @@ from consensus.vss.dealing import BATCH, ack_payload
 from tests.consensus.beacon.harness import (
     CHAIN,
     BeaconTable,
+    assert_no_peer_faults,
     certify,
-    kinds,
+    count_frame_types,
     make_dealing,
-    no_reports,
-    proven,
+    proven_offences,
     sign_deal,
 )
 
 
-def test_a_second_dealing_of_a_batch_is_evidence_and_is_not_acked() -> None:
+def test_second_dealing_for_a_batch_becomes_evidence_and_is_not_acked() -> None:
     table = BeaconTable(4)
     table.run(100)
     table.sent.clear()
     held = table.nodes[2].beacon._held[1, 0]
-    table.deal(make_dealing(4, 1), 2)
+    table.deliver_dealing(make_dealing(4, 1), 2)
     assert table.sent == []
     assert table.nodes[2].beacon._held[1, 0] is held
-    assert table.faults(2) == [(1, "dealer 1 signed two dealings as batch 0")]
-    assert proven(table, 2) == [(1, OffenceKind.TWO_DEALINGS)]
-    # After a restart as well: what was acked is in the journal.
+    assert table.peer_faults(2) == [(1, "dealer 1 signed two dealings for batch 0")]
+    assert proven_offences(table, 2) == [(1, OffenceKind.TWO_DEALINGS)]
+    # This also works after a restart, because the acked dealing is in the journal.
     table.restart(2)
-    table.deal(make_dealing(4, 1), 2)
-    assert proven(table, 2) == [(1, OffenceKind.TWO_DEALINGS)]
+    table.deliver_dealing(make_dealing(4, 1), 2)
+    assert proven_offences(table, 2) == [(1, OffenceKind.TWO_DEALINGS)]
 
 
-def test_the_same_dealing_is_acked_again_with_the_same_bytes() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_retransmitted_dealing_is_acked_again_with_the_same_bytes() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     for _ in range(3):
-        table.deal(make_dealing(4, 1), 0)
+        table.deliver_dealing(make_dealing(4, 1), 0)
     table.restart(0)
-    table.deal(make_dealing(4, 1), 0)
-    assert [(to, sender) for to, sender, _ in table.sent] == [(1, 0)] * 4
+    table.deliver_dealing(make_dealing(4, 1), 0)
+    assert [(recipient, sender) for recipient, sender, _ in table.sent] == [(1, 0)] * 4
     assert len({data for _, _, data in table.sent}) == 1
     assert len(table.nodes[0].disk) == 1
 
 
-def test_dealings_far_ahead_are_not_kept() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_dealings_beyond_the_dealers_next_two_batches_are_not_stored() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     for batch in (0, 1, 2, 3, 1_000):
-        table.deal(make_dealing(4, 1, batch), 0)
+        table.deliver_dealing(make_dealing(4, 1, batch), 0)
     assert sorted(table.nodes[0].beacon._held) == [(1, 0), (1, 1)]
     assert len(table.sent) == 2
 
 
-def test_a_dealing_by_another_key_is_reported_and_one_of_another_epoch_passed_over() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_dealing_with_invalid_signature_is_reported_and_one_of_another_epoch_ignored() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
     forged = sign_envelope(table.signers[2], Domain.DEAL, CHAIN, encode(dealing.header))
     other = make_dealing(4, 1, epoch=1)
     wrong_kind = sign_envelope(table.signers[1], Domain.ACK, CHAIN, encode(dealing.header))
     wrong_chain = sign_envelope(table.signers[1], Domain.DEAL, bytes(32), encode(dealing.header))
-    for deal, dealt in (
+    for deal, sent_dealing in (
         (forged, dealing),
         (sign_deal(other, 4), other),
         (wrong_kind, dealing),
         (wrong_chain, dealing),
     ):
-        table.deal(dealt, 0, by=2, deal=deal)
-    assert [peer for peer, _ in table.faults(0)] == [2] * 3
+        table.deliver_dealing(sent_dealing, 0, sender=2, deal=deal)
+    assert [peer for peer, _ in table.peer_faults(0)] == [2] * 3
     assert (table.nodes[0].disk, table.sent) == ([], [])
 
 
-def test_a_box_that_does_not_open_or_holds_wrong_shares_is_reported_and_not_acked() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_undecryptable_or_wrong_shares_are_reported_and_not_acked() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
     deal = sign_deal(dealing, 4)
-    for_another = dealing.seal(2, table.box_keys[2], deal)
-    another_s = dealing.seal(2, table.box_keys[0], deal)
-    assert for_another is not None
-    assert another_s is not None
-    for message in (for_another, another_s):
+    wrong_key = dealing.encrypt_for(2, table.box_keys[2], deal)
+    wrong_shares = dealing.encrypt_for(2, table.box_keys[0], deal)
+    assert wrong_key is not None
+    assert wrong_shares is not None
+    for message in (wrong_key, wrong_shares):
         table.deliver(0, 3, frame(FrameType.DEAL, message))
-    assert [peer for peer, _ in table.faults(0)] == [3, 3]
+    assert [peer for peer, _ in table.peer_faults(0)] == [3, 3]
     assert (table.nodes[0].disk, table.sent) == ([], [])
-    # A stranger's spoiled box does not keep the dealer's own out.
-    table.deal(make_dealing(4, 1), 0)
+    # An invalid DEAL message from another peer does not block the dealer's valid one.
+    table.deliver_dealing(make_dealing(4, 1), 0)
     assert len(table.sent) == 1
 
 
-def test_an_ack_counts_for_who_signed_it_and_the_dealing_it_names() -> None:
-    table = BeaconTable(4, spoil=lambda _to, _sender, _data: ())
+def test_ack_counts_only_with_a_valid_signature_for_the_current_dealing() -> None:
+    table = BeaconTable(4, frame_filter=lambda _recipient, _sender, _data: ())
     dealer = table.nodes[0].beacon._dealer
     current = dealer.current
     assert current is not None
 
-    def ack(signer: int, kid: bytes, payload: bytes) -> bytes:
+    def make_ack(signer: int, kid: bytes, payload: bytes) -> bytes:
         signed = sign_envelope(table.signers[signer], Domain.ACK, CHAIN, payload)
         return frame(FrameType.ACK, build_envelope(KeyId(kid), payload, signed[-64:]))
 
-    one, stranger = table.context.validators.kids[1], bytes(8)
+    holder_kid, unknown_kid = table.context.validators.kids[1], bytes(8)
     payload = ack_payload(current[0])
-    table.deliver(0, 1, ack(2, one, payload))
-    table.deliver(0, 1, ack(1, stranger, payload))
-    assert table.faults(0) == [
-        (1, "an ack that holder 1 did not sign"),
-        (1, "an ack of a stranger"),
+    table.deliver(0, 1, make_ack(2, holder_kid, payload))
+    table.deliver(0, 1, make_ack(1, unknown_kid, payload))
+    assert table.peer_faults(0) == [
+        (1, "ack from holder 1 has an invalid signature"),
+        (1, "ack signer is not a validator"),
     ]
-    table.deliver(0, 1, ack(1, one, ack_payload(make_dealing(4, 0, batch=7).header)))
-    assert dealer.wants_ack(ValidatorIndex(1))
-    # It may come by another's hands.
-    sign = sign_envelope(table.signers[1], Domain.ACK, CHAIN, payload)
-    table.deliver(0, 3, frame(FrameType.ACK, sign))
-    assert not dealer.wants_ack(ValidatorIndex(1))
-    assert len(table.faults(0)) == 2
+    table.deliver(0, 1, make_ack(1, holder_kid, ack_payload(make_dealing(4, 0, batch=7).header)))
+    assert dealer.needs_ack(ValidatorIndex(1))
+    # Another peer may relay the ack.
+    valid_ack = sign_envelope(table.signers[1], Domain.ACK, CHAIN, payload)
+    table.deliver(0, 3, frame(FrameType.ACK, valid_ack))
+    assert not dealer.needs_ack(ValidatorIndex(1))
+    assert len(table.peer_faults(0)) == 2
 
 
-def rolling(n: int = 4, *, deaf: int = 0) -> BeaconTable:
-    """Return a table that closed a roll, whose member `deaf` has heard no reveal yet."""
+def make_rolling_table(n: int = 4, *, isolated: int = 0) -> BeaconTable:
+    """Return a table with a closed roll, in which node `isolated` has received no reveal."""
     table = BeaconTable(n)
-    table.stock()
-    table.spoil = lambda to, _sender, data: () if to == deaf else (data,)
-    table.block(close=True)
+    table.deal_secrets()
+    table.frame_filter = lambda recipient, _sender, data: () if recipient == isolated else (data,)
+    table.add_block(close=True)
     table.run(100)
-    table.spoil = lambda _to, _sender, data: (data,)
+    table.frame_filter = lambda _recipient, _sender, data: (data,)
     return table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "fault"),
     [
-        ({"close_hash": bytes(32)}, "a reveal of roll 0 behind another block"),
-        ({"secrets": bytes(32)}, "a reveal of roll 0 of other secrets"),
-        ({"shares": (bytes(32),) * 3}, "a reveal of 3 shares of 4 secrets"),
-        ({"shares": (bytes(32),) * 5}, "a reveal of 5 shares of 4 secrets"),
-        ({"shares": (b"\xff" * 32,) * 4}, "a revealed share is no field element"),
-        ({"shares": (bytes(31),) * 4}, "a revealed share is no field element"),
+        ({"close_hash": bytes(32)}, "reveal for roll 0 names another closing block"),
+        ({"secrets": bytes(32)}, "reveal for roll 0 names other secrets"),
+        ({"shares": (bytes(32),) * 3}, "reveal has 3 shares for 4 secrets"),
+        ({"shares": (bytes(32),) * 5}, "reveal has 5 shares for 4 secrets"),
+        ({"shares": (b"\xff" * 32,) * 4}, "a revealed share is not a field element"),
+        ({"shares": (bytes(31),) * 4}, "a revealed share is not a field element"),
     ],
 )
-def test_a_reveal_that_cannot_be_right_is_reported_and_not_counted(
-    fields: dict[str, Any], fault: str
-) -> None:
-    table = rolling()
+def test_invalid_reveal_is_reported_and_not_counted(fields: dict[str, Any], fault: str) -> None:
+    table = make_rolling_table()
     for holder in (1, 2, 3):
-        table.deliver(0, holder, frame(FrameType.REVEAL, table.reveal_of(holder, **fields)))
-    assert table.faults(0) == [(holder, fault) for holder in (1, 2, 3)]
+        table.deliver(0, holder, frame(FrameType.REVEAL, table.make_reveal(holder, **fields)))
+    assert table.peer_faults(0) == [(holder, fault) for holder in (1, 2, 3)]
     for holder in (1, 2):
         assert table.nodes[0].beacon.items(table.state) == ()
-        table.deliver(0, holder, frame(FrameType.REVEAL, table.reveal_of(holder)))
+        table.deliver(0, holder, frame(FrameType.REVEAL, table.make_reveal(holder)))
     assert len(table.nodes[0].beacon.items(table.state)) == 1
 
 
-def test_a_reveal_in_anothers_name_is_checked_at_once_and_keeps_nobody_out() -> None:
-    table = rolling()
-    forged = table.reveal_of(1, signer=3, shares=(bytes(32),) * 4)
+def test_forged_relayed_reveal_is_reported_and_does_not_block_the_real_reveal() -> None:
+    table = make_rolling_table()
+    forged = table.make_reveal(1, signer=3, shares=(bytes(32),) * 4)
     table.deliver(0, 3, frame(FrameType.REVEAL, forged))
-    assert table.faults(0) == [(3, "a reveal that holder 1 did not sign")]
-    # A true one may come by another's hands.
-    table.deliver(0, 3, frame(FrameType.REVEAL, table.reveal_of(1)))
-    table.deliver(0, 2, frame(FrameType.REVEAL, table.reveal_of(2)))
+    assert table.peer_faults(0) == [(3, "reveal from holder 1 has an invalid signature")]
+    # Another peer may relay a validly signed reveal.
+    table.deliver(0, 3, frame(FrameType.REVEAL, table.make_reveal(1)))
+    table.deliver(0, 2, frame(FrameType.REVEAL, table.make_reveal(2)))
     assert len(table.nodes[0].beacon.items(table.state)) == 1
-    assert kinds(table.sent)["GET_REVEAL"] == 0
+    assert count_frame_types(table.sent)["GET_REVEAL"] == 0
 
 
-def test_a_reveal_of_who_is_no_voter_is_reported() -> None:
-    table = rolling()
-    payload = parse_envelope(table.reveal_of(1)).payload
-    stranger = build_envelope(KeyId(b"stranger"), payload, bytes(64))
-    table.deliver(0, 1, frame(FrameType.REVEAL, stranger))
-    assert table.faults(0) == [(1, "a reveal of a stranger")]
+def test_reveal_signed_by_a_non_validator_is_reported() -> None:
+    table = make_rolling_table()
+    payload = parse_envelope(table.make_reveal(1)).payload
+    unknown_signer = build_envelope(KeyId(b"stranger"), payload, bytes(64))
+    table.deliver(0, 1, frame(FrameType.REVEAL, unknown_signer))
+    assert table.peer_faults(0) == [(1, "reveal signer is not a validator")]
 
 
-def test_a_reveal_early_in_anothers_name_is_checked_too() -> None:
-    table = rolling()
-    forged = table.reveal_of(1, signer=3, roll=1)
+def test_forged_relayed_reveal_for_a_future_roll_is_reported_and_not_buffered() -> None:
+    table = make_rolling_table()
+    forged = table.make_reveal(1, signer=3, roll=1)
     table.deliver(0, 3, frame(FrameType.REVEAL, forged))
-    assert table.faults(0) == [(3, "a reveal that holder 1 did not sign")]
-    assert table.nodes[0].beacon._early == {}
+    assert table.peer_faults(0) == [(3, "reveal from holder 1 has an invalid signature")]
+    assert table.nodes[0].beacon._early_reveals == {}
 
 
-def test_reveals_of_another_epoch_or_an_old_roll_are_passed_over() -> None:
-    table = rolling()
+def test_reveals_of_another_epoch_or_a_settled_roll_are_ignored() -> None:
+    table = make_rolling_table()
     for holder in (1, 2, 3):
-        table.deliver(0, holder, frame(FrameType.REVEAL, table.reveal_of(holder, epoch=1)))
+        table.deliver(0, holder, frame(FrameType.REVEAL, table.make_reveal(holder, epoch=1)))
     assert table.nodes[0].beacon.items(table.state) == ()
     table.run(1_000)
-    table.block()
-    table.deliver(0, 1, frame(FrameType.REVEAL, table.reveal_of(1)))
-    no_reports(table)
+    table.add_block()
+    table.deliver(0, 1, frame(FrameType.REVEAL, table.make_reveal(1)))
+    assert_no_peer_faults(table)
 
 
-def test_paths_are_taken_only_when_they_are_needed_and_from_their_holder() -> None:
-    table = rolling()
+def test_share_proofs_are_ignored_while_they_are_not_needed() -> None:
+    table = make_rolling_table()
     table.sent.clear()
     table.deliver(1, 0, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1)))
-    answer = table.sent[-1][2]
+    response = table.sent[-1][2]
     for sender in (1, 2):
-        table.deliver(0, sender, answer)
-    assert table.nodes[0].beacon._running[0].roll.heard == {}
-    no_reports(table)
+        table.deliver(0, sender, response)
+    assert table.nodes[0].beacon._rolls[0].roll.revealed == {}
+    assert_no_peer_faults(table)
 
 
-def paths_of(table: BeaconTable, holder: int) -> RevealPaths:
-    """Return what `holder` answers when it is asked for paths."""
-    table.spoil = lambda _to, _sender, _data: ()
+def request_share_proofs(table: BeaconTable, holder: int) -> RevealPaths:
+    """Request the holder's reveal with share proofs, and return its response."""
+    table.frame_filter = lambda _recipient, _sender, _data: ()
     table.deliver(holder, 0, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1)))
     return decode_as(table.sent[-1][2][1:], RevealPaths)
 
 
-def lie_of(table: BeaconTable, holder: int) -> bytes:
-    """Return a signed reveal by `holder` that is wrong everywhere."""
-    return table.reveal_of(holder, shares=(bytes(32),) * table.n)
+def make_false_reveal(table: BeaconTable, holder: int) -> bytes:
+    """Return a validly signed reveal by `holder` in which every share is false."""
+    return table.make_reveal(holder, shares=(bytes(32),) * table.n)
 
 
-def made_up_tree(table: BeaconTable, record: RevealPaths) -> tuple[tuple[bytes, ...], ...]:
-    """Return paths of the lie of holder 3 in trees that no dealer made."""
+def forge_share_proofs(table: BeaconTable, record: RevealPaths) -> tuple[tuple[bytes, ...], ...]:
+    """Return proofs for the false shares of holder 3, from trees that no dealer committed to."""
     paths = []
-    for place, path in zip(table.state.pending[0].places, record.paths, strict=True):
-        leaf = table.context.leaf_scheme(place.dealer, 0).leaf(0, 3, bytes(32))
+    for position, path in zip(table.state.pending[0].positions, record.paths, strict=True):
+        leaf = table.context.leaf_scheme(position.dealer, 0).leaf(0, 3, bytes(32))
         tree = MerkleTree([leaf] * 4)
         paths.append((tree.root(), *tree.proof(3), *path[3:]))
     return tuple(paths)
 
 
-SPOILED_PATHS: dict[str, Callable[[BeaconTable, RevealPaths], tuple[tuple[bytes, ...], ...]]] = {
-    "the true paths": lambda _table, record: record.paths,
-    "no path": lambda _table, record: ((),) * len(record.paths),
-    "a root alone": lambda _table, record: tuple(path[:1] for path in record.paths),
-    "a path too short": lambda _table, record: tuple(path[:-1] for path in record.paths),
-    "a path too long": lambda _table, record: tuple((*path, path[0]) for path in record.paths),
-    "paths of other secrets": lambda _table, record: record.paths[1:] + record.paths[:1],
-    "a tree made up": made_up_tree,
+INVALID_PROOFS: dict[str, Callable[[BeaconTable, RevealPaths], tuple[tuple[bytes, ...], ...]]] = {
+    "proofs of the true shares": lambda _table, record: record.paths,
+    "empty proofs": lambda _table, record: ((),) * len(record.paths),
+    "secret root only": lambda _table, record: tuple(path[:1] for path in record.paths),
+    "proofs too short": lambda _table, record: tuple(path[:-1] for path in record.paths),
+    "proofs too long": lambda _table, record: tuple((*path, path[0]) for path in record.paths),
+    "proofs of other secrets": lambda _table, record: record.paths[1:] + record.paths[:1],
+    "proofs from a forged tree": forge_share_proofs,
 }
 
 
-@pytest.mark.parametrize("how", SPOILED_PATHS)
-def test_a_wrong_share_is_proven_by_no_path(how: str) -> None:
-    table = rolling()
+@pytest.mark.slow
+@pytest.mark.parametrize("case", INVALID_PROOFS)
+def test_false_share_is_rejected_with_any_share_proof(case: str) -> None:
+    table = make_rolling_table()
     beacon = table.nodes[0].beacon
-    lie = lie_of(table, 3)
-    truth = table.reveal_of(1)
+    false_reveal = make_false_reveal(table, 3)
+    true_reveal = table.make_reveal(1)
     table.sent.clear()
-    for holder, reveal in ((3, lie), (1, truth)):
+    for holder, reveal in ((3, false_reveal), (1, true_reveal)):
         table.deliver(0, holder, frame(FrameType.REVEAL, reveal))
-    assert beacon._running[0].roll.doubted
-    # All are asked at once, whoever it was that lied.
-    assert [(to, data) for to, _, data in table.sent] == [
+    assert beacon._rolls[0].roll.is_blocked
+    # Node 0 cannot identify the false share, so it requests share proofs from all holders at once.
+    assert [(recipient, data) for recipient, _, data in table.sent] == [
         (holder, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1))) for holder in (1, 2, 3)
     ]
-    answers = {holder: paths_of(table, holder) for holder in (1, 2, 3)}
-    paths = SPOILED_PATHS[how](table, answers[3])
-    table.deliver(0, 3, frame(FrameType.REVEAL_PATHS, RevealPaths(lie, paths)))
-    assert table.faults(0) == [(3, "4 shares of roll 0 are not those dealt")]
+    responses = {holder: request_share_proofs(table, holder) for holder in (1, 2, 3)}
+    paths = INVALID_PROOFS[case](table, responses[3])
+    table.deliver(0, 3, frame(FrameType.REVEAL_PATHS, RevealPaths(false_reveal, paths)))
+    assert table.peer_faults(0) == [(3, "4 shares of roll 0 do not match the dealing")]
     for holder in (1, 2):
         assert beacon.items(table.state) == ()
-        table.deliver(0, holder, frame(FrameType.REVEAL_PATHS, answers[holder]))
-    draft = table.draft()
-    [item] = beacon.items(draft)
-    settled = draft.settle(item)
+        table.deliver(0, holder, frame(FrameType.REVEAL_PATHS, responses[holder]))
+    next_state = table.next_state()
+    [item] = beacon.items(next_state)
+    settled = next_state.settle(item)
     assert isinstance(settled, SettledRoll)
     assert all(opened.secret for opened in decode_as(settled.proof, RollProof).secrets)
 
 
-def test_a_share_that_is_no_element_is_none_though_its_dealer_committed_to_it() -> None:
-    secret = rolling().nodes[0].beacon._running[0].roll._secrets[1]
-    place, dealing = secret.place, make_dealing(4, 1)
-    true, false = dealing.shares[3][place.index], b"\xff" * 32
-    for share in (true, false):
+def test_committed_share_that_is_not_a_field_element_is_rejected() -> None:
+    secret = make_rolling_table().nodes[0].beacon._rolls[0].roll._secrets[1]
+    position, dealing = secret.position, make_dealing(4, 1)
+    valid_share, invalid_share = dealing.shares[3][position.index], b"\xff" * 32
+    for share in (valid_share, invalid_share):
         dealing.commit([[share] * BATCH if j == 3 else row for j, row in enumerate(dealing.shares)])
-        secret.dealt = dataclasses.replace(secret.dealt, root=dealing.header.root)
-        assert secret.take_path(3, share, dealing.part(3).path(place.index)) is (share == true)
+        secret.dealing = dataclasses.replace(secret.dealing, root=dealing.header.root)
+        assert secret.add_proven_share(3, share, dealing.shares_for(3).path(position.index)) is (
+            share == valid_share
+        )
 
 
-def test_paths_of_another_epoch_come_late_and_are_nobodys_fault() -> None:
-    """Rolls are counted anew in each epoch, so its first one has the number of many."""
-    table = rolling()
-    for holder, reveal in ((3, lie_of(table, 3)), (1, table.reveal_of(1))):
+def test_share_proofs_of_another_epoch_are_not_a_peer_fault() -> None:
+    """Roll numbers restart in each epoch, so a late message can have the current roll's number."""
+    table = make_rolling_table()
+    for holder, reveal in ((3, make_false_reveal(table, 3)), (1, table.make_reveal(1))):
         table.deliver(0, holder, frame(FrameType.REVEAL, reveal))
-    assert table.nodes[0].beacon._running[0].roll.needs_paths
-    answer = paths_of(table, 2)
-    late = table.reveal_of(2, epoch=1, close_hash=bytes(32))
-    table.deliver(0, 2, frame(FrameType.REVEAL_PATHS, RevealPaths(late, answer.paths)))
-    no_reports(table)
+    assert table.nodes[0].beacon._rolls[0].roll.needs_paths
+    response = request_share_proofs(table, 2)
+    late = table.make_reveal(2, epoch=1, close_hash=bytes(32))
+    table.deliver(0, 2, frame(FrameType.REVEAL_PATHS, RevealPaths(late, response.paths)))
+    assert_no_peer_faults(table)
 
 
 @pytest.mark.parametrize(
     ("paths", "fault"),
     [
-        (lambda paths: paths[:3], "3 paths of 4 shares"),
-        (lambda paths: (*paths, ()), "5 paths of 4 shares"),
-        (lambda paths: (), "0 paths of 4 shares"),
+        (lambda paths: paths[:3], "3 paths for 4 shares"),
+        (lambda paths: (*paths, ()), "5 paths for 4 shares"),
+        (lambda paths: (), "0 paths for 4 shares"),
     ],
 )
-def test_paths_are_as_many_as_shares(
+def test_reveal_with_wrong_number_of_share_proofs_is_reported(
     paths: Callable[[tuple[tuple[bytes, ...], ...]], tuple[tuple[bytes, ...], ...]], fault: str
 ) -> None:
-    table = rolling()
-    for holder, reveal in ((3, lie_of(table, 3)), (1, table.reveal_of(1))):
+    table = make_rolling_table()
+    for holder, reveal in ((3, make_false_reveal(table, 3)), (1, table.make_reveal(1))):
         table.deliver(0, holder, frame(FrameType.REVEAL, reveal))
-    answer = paths_of(table, 2)
-    record = RevealPaths(answer.reveal, paths(answer.paths))
+    response = request_share_proofs(table, 2)
+    record = RevealPaths(response.reveal, paths(response.paths))
     table.deliver(0, 2, frame(FrameType.REVEAL_PATHS, record))
-    assert table.faults(0) == [(2, fault)]
-    forged = table.reveal_of(2, signer=3)
-    table.deliver(0, 2, frame(FrameType.REVEAL_PATHS, RevealPaths(forged, answer.paths)))
-    assert table.faults(0)[1:] == [(2, "a reveal that holder 2 did not sign")]
-    spoiled = RevealPaths(answer.reveal, ((),) * 4)
-    table.deliver(0, 1, frame(FrameType.REVEAL_PATHS, spoiled))
-    # None of these keeps the holder's own answer out.
-    table.deliver(0, 2, frame(FrameType.REVEAL_PATHS, answer))
-    assert len(table.faults(0)) == 2
-    assert 2 in table.nodes[0].beacon._running[0].roll.heard_paths
+    assert table.peer_faults(0) == [(2, fault)]
+    forged = table.make_reveal(2, signer=3)
+    table.deliver(0, 2, frame(FrameType.REVEAL_PATHS, RevealPaths(forged, response.paths)))
+    assert table.peer_faults(0)[1:] == [(2, "reveal from holder 2 has an invalid signature")]
+    empty_proofs = RevealPaths(response.reveal, ((),) * 4)
+    table.deliver(0, 1, frame(FrameType.REVEAL_PATHS, empty_proofs))
+    # None of these messages blocks the holder's valid response.
+    table.deliver(0, 2, frame(FrameType.REVEAL_PATHS, response))
+    assert len(table.peer_faults(0)) == 2
+    assert 2 in table.nodes[0].beacon._rolls[0].roll.revealed_with_paths
 
 
-def test_who_revealed_the_truth_is_not_blamed_for_the_lies_of_others() -> None:
-    table = rolling(7)
+def test_honest_holders_are_not_blamed_for_another_holders_false_shares() -> None:
+    table = make_rolling_table(7)
     beacon = table.nodes[0].beacon
     for holder in (1, 2, 3):
-        table.deliver(0, holder, frame(FrameType.REVEAL, table.reveal_of(holder)))
-    table.deliver(0, 6, frame(FrameType.REVEAL, lie_of(table, 6)))
-    assert beacon._running[0].roll.doubted
+        table.deliver(0, holder, frame(FrameType.REVEAL, table.make_reveal(holder)))
+    table.deliver(0, 6, frame(FrameType.REVEAL, make_false_reveal(table, 6)))
+    assert beacon._rolls[0].roll.is_blocked
     for holder in (1, 2, 4, 5):
-        table.deliver(0, holder, frame(FrameType.REVEAL_PATHS, paths_of(table, holder)))
+        table.deliver(0, holder, frame(FrameType.REVEAL_PATHS, request_share_proofs(table, holder)))
     assert len(beacon.items(table.state)) == 1
-    assert proven(table, 0) == [(6, OffenceKind.FALSE_SHARE)]
-    no_reports(table)
+    assert proven_offences(table, 0) == [(6, OffenceKind.FALSE_SHARE)]
+    assert_no_peer_faults(table)
 
 
-def test_a_claim_for_a_holder_whose_share_is_published_counts_for_nothing() -> None:
+def test_reveal_by_a_holder_whose_shares_were_published_is_ignored() -> None:
     table = BeaconTable(4)
     table.crash(3)
-    table.stock()
-    table.spoil = lambda to, _sender, data: () if to == 0 else (data,)
-    table.block(close=True)
+    table.deal_secrets()
+    table.frame_filter = lambda recipient, _sender, data: () if recipient == 0 else (data,)
+    table.add_block(close=True)
     table.run(100)
     payload = table.last_reveal(1)
-    lie = encode(msgspec.structs.replace(payload, shares=(bytes(32),) * len(payload.shares)))
-    envelope = sign_envelope(table.signers[3], Domain.REVEAL, CHAIN, lie)
+    false_reveal = encode(
+        msgspec.structs.replace(payload, shares=(bytes(32),) * len(payload.shares))
+    )
+    envelope = sign_envelope(table.signers[3], Domain.REVEAL, CHAIN, false_reveal)
     table.deliver(0, 3, frame(FrameType.REVEAL, envelope))
-    assert not table.nodes[0].beacon._running[0].roll.doubted
-    table.deliver(0, 1, frame(FrameType.REVEAL, table.reveal_of(1)))
+    assert not table.nodes[0].beacon._rolls[0].roll.is_blocked
+    table.deliver(0, 1, frame(FrameType.REVEAL, table.make_reveal(1)))
     assert SETTLE_KIND in [item[1] for item in table.nodes[0].beacon.items(table.state)]
 
 
-def test_a_lie_that_its_holder_did_not_sign_is_no_evidence() -> None:
-    table = rolling()
+def test_false_reveal_with_an_invalid_signature_does_not_become_evidence() -> None:
+    table = make_rolling_table()
     beacon = table.nodes[0].beacon
-    # Node 3's link carries an envelope that node 3 did not sign: only its paths would be checked.
-    forged = table.reveal_of(3, signer=2, shares=(bytes(32),) * 4)
+    # Node 3 sends a reveal with an invalid signature. The fast path uses a reveal that comes
+    # directly from its holder without verifying the signature.
+    forged = table.make_reveal(3, signer=2, shares=(bytes(32),) * 4)
     table.deliver(0, 3, frame(FrameType.REVEAL, forged))
-    table.deliver(0, 1, frame(FrameType.REVEAL, table.reveal_of(1)))
+    table.deliver(0, 1, frame(FrameType.REVEAL, table.make_reveal(1)))
     for holder in (1, 2):
-        table.deliver(0, holder, frame(FrameType.REVEAL_PATHS, paths_of(table, holder)))
+        table.deliver(0, holder, frame(FrameType.REVEAL_PATHS, request_share_proofs(table, holder)))
     assert len(beacon.items(table.state)) == 1
     assert beacon.evidence == ()
 
 
-def test_system_items_that_prove_nothing_are_reported() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_invalid_system_items_are_reported() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     good = encode(certify(make_dealing(4, 1), 4, (0, 1, 2, 3)))
     for item in (b"", b"\x00", good[:-1], encode((2, 0, ())), encode((9,))):
         table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((item,))))
-    few = encode(certify(make_dealing(4, 1), 4, (0, 1)))
-    table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((few,))))
-    assert [peer for peer, _ in table.faults(0)] == [2] * 6
+    too_few_acks = encode(certify(make_dealing(4, 1), 4, (0, 1)))
+    table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((too_few_acks,))))
+    assert [peer for peer, _ in table.peer_faults(0)] == [2] * 6
     assert table.nodes[0].beacon.items(table.state) == ()
     table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems((good, good))))
     assert table.nodes[0].beacon.items(table.state) == (good,)
 
 
-def test_certificates_are_kept_of_the_next_batches_alone() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_deal_certificates_beyond_the_dealers_next_two_batches_are_not_stored() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     items = [encode(certify(make_dealing(4, 1, b), 4, (0, 1, 2, 3))) for b in range(4)]
     table.deliver(0, 2, frame(FrameType.SYSTEM_ITEMS, SystemItems(tuple(items))))
     assert list(table.nodes[0].beacon._certificates) == [(1, 0), (1, 1)]
-    no_reports(table)
+    assert_no_peer_faults(table)
 
 
-def captured() -> list[bytes]:
-    """Return frames of every kind that a table sends, and that are new to a deaf member."""
+def capture_frames() -> list[bytes]:
+    """Return one valid frame of each type that the beacon sends."""
     table = BeaconTable(4)
     table.crash(3)
-    table.stock()
+    table.deal_secrets()
     table.restart(3)
-    table.block(close=True)
+    table.add_block(close=True)
     table.deliver(2, 0, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1)))
     table.deliver(1, 0, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1)))
     frames = {data[0]: data for _, _, data in table.sent}
-    assert {FrameType(number) for number in frames} == {
-        FrameType.DEAL, FrameType.ACK, FrameType.REVEAL, FrameType.REVEAL_PATHS, FrameType.SYSTEM_ITEMS
+    assert {FrameType(frame_type) for frame_type in frames} == {
+        FrameType.DEAL, FrameType.ACK, FrameType.REVEAL, FrameType.REVEAL_PATHS,
+        FrameType.SYSTEM_ITEMS,
     }  # fmt: skip
     return [*frames.values(), frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1))]
 
 
-FRAMES = captured()
-DEAF = rolling()
+FRAMES = capture_frames()
+ROLLING_TABLE = make_rolling_table()
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=400)
 @given(st.sampled_from(FRAMES), st.data())
-def test_no_frame_however_spoiled_raises(data: bytes, draw: st.DataObject) -> None:
-    spoiled = bytearray(data)
+def test_corrupted_frame_never_raises(data: bytes, draw: st.DataObject) -> None:
+    corrupted = bytearray(data)
     for _ in range(draw.draw(st.integers(0, 3))):
-        at = draw.draw(st.integers(1, len(spoiled) - 1))
-        spoiled[at] ^= draw.draw(st.integers(1, 255))
+        offset = draw.draw(st.integers(1, len(corrupted) - 1))
+        corrupted[offset] ^= draw.draw(st.integers(1, 255))
     try:
-        parse_frame(bytes(spoiled))
+        parse_frame(bytes(corrupted))
     except DecodeError:
         return
-    DEAF.deliver(draw.draw(st.integers(0, 3)), draw.draw(st.integers(0, 3)), bytes(spoiled))
+    ROLLING_TABLE.deliver(
+        draw.draw(st.integers(0, 3)), draw.draw(st.integers(0, 3)), bytes(corrupted)
+    )
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=300)
 @given(
     st.tuples(st.integers(0, 2), st.integers(0, 2), st.binary(min_size=32, max_size=32)),
@@ -436,34 +446,38 @@ def test_no_frame_however_spoiled_raises(data: bytes, draw: st.DataObject) -> No
     st.lists(st.lists(st.binary(min_size=32, max_size=32), max_size=10), max_size=6),
     st.integers(0, 3),
 )
-def test_no_signed_reveal_however_strange_raises(
+def test_signed_reveal_with_arbitrary_fields_never_raises(
     head: tuple[int, int, bytes], shares: list[bytes], paths: list[list[bytes]], sender: int
 ) -> None:
-    close_hash = DEAF.state.pending[0].close_hash or DEAF.hash if head[2] < b"\x80" else head[2]
+    close_hash = (
+        ROLLING_TABLE.state.pending[0].close_hash or ROLLING_TABLE.hash
+        if head[2] < b"\x80"
+        else head[2]
+    )
     payload = encode((head[0], head[1], close_hash, shares))
-    envelope = sign_envelope(DEAF.signers[sender], Domain.REVEAL, CHAIN, payload)
-    DEAF.deliver(0, sender, frame(FrameType.REVEAL, envelope))
+    envelope = sign_envelope(ROLLING_TABLE.signers[sender], Domain.REVEAL, CHAIN, payload)
+    ROLLING_TABLE.deliver(0, sender, frame(FrameType.REVEAL, envelope))
     record = RevealPaths(envelope, tuple(map(tuple, paths)))
-    DEAF.deliver(0, sender, frame(FrameType.REVEAL_PATHS, record))
+    ROLLING_TABLE.deliver(0, sender, frame(FrameType.REVEAL_PATHS, record))
 
 
-def test_before_the_first_final_state_nothing_is_taken() -> None:
+def test_beacon_ignores_all_messages_before_its_first_final_state() -> None:
     table = BeaconTable(4)
     beacon = table.nodes[0].beacon
-    fresh = table.machine(0)
+    fresh = table.make_beacon(0)
     for data in FRAMES:
-        number, message = parse_frame(data)
-        fresh.receive(ValidatorIndex(1), number, message, table.now)
+        frame_type, message = parse_frame(data)
+        fresh.receive(ValidatorIndex(1), frame_type, message, table.now)
     assert fresh.advance(table.now) == []
     assert fresh.deadline_ms is None
     assert beacon.deadline_ms is not None
 
 
-def test_reports_name_the_peer_and_are_given_once() -> None:
-    table = BeaconTable(4, wanted=False)
-    number, message = parse_frame(frame(FrameType.SYSTEM_ITEMS, SystemItems((b"",))))
+def test_peer_fault_names_the_sender_and_is_reported_once() -> None:
+    table = BeaconTable(4, needs_secrets=False)
+    frame_type, message = parse_frame(frame(FrameType.SYSTEM_ITEMS, SystemItems((b"",))))
     beacon = table.nodes[0].beacon
-    beacon.receive(ValidatorIndex(2), number, message, table.now)
+    beacon.receive(ValidatorIndex(2), frame_type, message, table.now)
     [report] = beacon.advance(table.now)
     assert isinstance(report, PeerFault)
     assert report.peer == 2

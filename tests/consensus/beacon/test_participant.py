@@ -1,4 +1,4 @@
-"""PROTOCOL 11: beacon machines deal, ack, reveal and open over networks good and bad."""
+"""Tests of dealing, acks, reveals and reconstruction among beacon nodes (PROTOCOL 11)."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from consensus.beacon.block_items import SETTLE_KIND, DealCertificate
-from consensus.beacon.dealer import PATIENCE_DELTAS, RETRY_MS_MAX
+from consensus.beacon.dealer import ACK_TIMEOUT_DELTAS, RETRY_MS_MAX
 from consensus.beacon.participant import BeaconState, SettledRoll, recompute_seed
 from consensus.beacon.state import DealerInventory
 from consensus.crypto.signing import Domain, sign_envelope
@@ -22,142 +22,152 @@ from consensus.protocol.messages import (
     frame,
     parse_frame,
 )
-from consensus.protocol.validators import ValidatorIndex, members_of
+from consensus.protocol.validators import ValidatorIndex, parse_bitmap
 from consensus.vss.dealing import BATCH
 from tests.consensus.beacon import harness as beacon_network
 from tests.consensus.beacon.harness import (
     CHAIN,
     BeaconTable,
     CrashError,
+    assert_no_peer_faults,
     certify,
-    kinds,
+    count_frame_types,
     make_dealing,
-    no_reports,
-    proven,
+    proven_offences,
 )
 
-FULL = DealerInventory(1, BATCH, published=False)
+ONE_FULL_BATCH = DealerInventory(1, BATCH, published=False)
 
 
-def certificates(table: BeaconTable) -> dict[tuple[int, int], set[bytes]]:
-    """Return every deal certificate that its own dealer sent, by dealer and batch."""
-    found: dict[tuple[int, int], set[bytes]] = {}
+def sent_certificates(table: BeaconTable) -> dict[tuple[int, int], set[bytes]]:
+    """Return all deal certificates that were sent, by (dealer, batch)."""
+    by_batch: dict[tuple[int, int], set[bytes]] = {}
     for _, sender, data in table.sent:
-        number, message = parse_frame(data)
-        if number is FrameType.SYSTEM_ITEMS:
+        frame_type, message = parse_frame(data)
+        if frame_type is FrameType.SYSTEM_ITEMS:
             assert isinstance(message, SystemItems)
             for item in message.items:
                 certified = table.context.check_certificate(item)
                 assert not isinstance(certified, str), certified
                 assert certified.dealer == sender
-                found.setdefault((sender, certified.dealt.batch), set()).add(item)
-    return found
+                by_batch.setdefault((sender, certified.dealing.batch), set()).add(item)
+    return by_batch
 
 
-def deals(table: BeaconTable) -> dict[tuple[int, int], set[bytes]]:
-    """Return every signed header that was sent, by dealer and batch."""
-    found: dict[tuple[int, int], set[bytes]] = {}
+def sent_deal_headers(table: BeaconTable) -> dict[tuple[int, int], set[bytes]]:
+    """Return all signed deal headers that were sent, by (dealer, batch)."""
+    by_batch: dict[tuple[int, int], set[bytes]] = {}
     for _, _, data in table.sent:
-        number, message = parse_frame(data)
-        if number is FrameType.DEAL:
+        frame_type, message = parse_frame(data)
+        if frame_type is FrameType.DEAL:
             assert isinstance(message, DealMessage)
             header = table.context.check_deal(message.deal)
             assert not isinstance(header, str), header
-            found.setdefault((header.dealer, header.batch), set()).add(message.deal)
-    return found
+            by_batch.setdefault((header.dealer, header.batch), set()).add(message.deal)
+    return by_batch
 
 
-# A good day.
+# Normal operation.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7, 16])
-def test_everybody_deals_and_rolls_follow_with_one_reveal_each(n: int) -> None:
+def test_all_validators_deal_and_each_roll_takes_one_reveal_per_validator(n: int) -> None:
     table = BeaconTable(n)
-    table.stock()
-    assert [table.state.stock(i) for i in range(n)] == [FULL] * n
+    table.deal_secrets()
+    assert [table.state.inventory(i) for i in range(n)] == [ONE_FULL_BATCH] * n
     for _ in range(5):
         table.sent.clear()
         rolled = table.roll()
         assert rolled is not None
         assert recompute_seed(rolled.proof) == rolled.seed
-        assert kinds(table.sent) == Counter(REVEAL=n * (n - 1))
+        assert count_frame_types(table.sent) == Counter(REVEAL=n * (n - 1))
     assert len({settled.seed for settled in table.settled}) == 5
-    no_reports(table)
+    assert_no_peer_faults(table)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [33])
-def test_large_tables_roll_too(n: int) -> None:
+def test_rolls_settle_with_more_than_31_validators(n: int) -> None:
     table = BeaconTable(n)
     table.run(150)
-    table.block(0)
+    table.add_block(0)
     assert table.state.can_close()
     for _ in range(2):
         assert table.roll() is not None
-    no_reports(table)
+    assert_no_peer_faults(table)
 
 
-def test_a_table_that_nobody_bets_at_does_not_deal() -> None:
-    table = BeaconTable(4, wanted=False)
+def test_nodes_do_not_deal_while_no_secrets_are_needed() -> None:
+    table = BeaconTable(4, needs_secrets=False)
     assert [table.nodes[i].beacon.deadline_ms for i in range(4)] == [None] * 4
     before = len(table.sent)
     table.run(3_600_000)
     assert len(table.sent) == before
 
 
-def test_a_stocked_table_is_silent() -> None:
+def test_nodes_send_nothing_once_enough_secrets_are_dealt() -> None:
     table = BeaconTable(4)
-    table.stock()
+    table.deal_secrets()
     table.sent.clear()
     table.run(3_600_000)
     assert table.sent == []
     assert [node.beacon.deadline_ms for node in table.nodes] == [None] * 4
 
 
-def test_half_a_batch_is_used_before_the_next_is_dealt() -> None:
+@pytest.mark.slow
+def test_next_batch_is_dealt_when_half_a_batch_of_secrets_remains() -> None:
     table = BeaconTable(4)
-    table.stock()
-    dealt: list[int] = []
+    table.deal_secrets()
+    dealing_rolls: list[int] = []
     for roll in range(1, 3 * BATCH + 1):
         assert table.roll() is not None, f"roll {roll}"
-        if table.state.stock(0).batches == 2 and len(dealt) < table.state.next_batch(0) - 1:
-            dealt.append(roll)
-    assert dealt == [32, 32 + BATCH, 32 + 2 * BATCH]
-    no_reports(table)
+        if (
+            table.state.inventory(0).batches == 2
+            and len(dealing_rolls) < table.state.next_batch(0) - 1
+        ):
+            dealing_rolls.append(roll)
+    assert dealing_rolls == [32, 32 + BATCH, 32 + 2 * BATCH]
+    assert_no_peer_faults(table)
 
 
-def test_what_rolls_no_longer_need_is_forgotten() -> None:
+@pytest.mark.slow
+def test_used_shares_and_settled_rolls_are_removed_from_memory() -> None:
     table = BeaconTable(4)
-    table.stock()
+    table.deal_secrets()
     for _ in range(3 * BATCH):
         assert table.roll() is not None
     for node in table.nodes:
         beacon = node.beacon
         assert len(beacon._held) <= 2 * 4
-        assert (beacon._running, beacon._early) == ({}, {})
+        assert (beacon._rolls, beacon._early_reveals) == ({}, {})
         assert beacon._certificates == {}
     for i in range(4):
         table.restart(i)
         assert len(table.nodes[i].beacon._held) + len(table.nodes[i].beacon._stored) <= 2 * 4
 
 
-def test_each_holder_gets_one_box_of_each_dealer_and_acks_it_once() -> None:
+def test_each_holder_receives_one_deal_message_per_dealer_and_acks_it_once() -> None:
     table = BeaconTable(4)
-    table.stock()
-    pairs = [(to, sender) for to in range(4) for sender in range(4) if to != sender]
-    for number in (FrameType.DEAL, FrameType.ACK):
-        found = sorted((to, sender) for to, sender, data in table.sent if data[0] == number)
-        assert found == pairs
+    table.deal_secrets()
+    pairs = [
+        (recipient, sender) for recipient in range(4) for sender in range(4) if recipient != sender
+    ]
+    for frame_type in (FrameType.DEAL, FrameType.ACK):
+        sent_pairs = sorted(
+            (recipient, sender) for recipient, sender, data in table.sent if data[0] == frame_type
+        )
+        assert sent_pairs == pairs
 
 
-# Durable before sent.
+# Durability, message loss and offline validators.
 
 
-def test_shares_are_durable_before_their_ack() -> None:
+def test_holder_stores_shares_durably_before_sending_the_ack() -> None:
     durable: list[set[tuple[int, int]]] = [set() for _ in range(4)]
-    seen = Counter[str]()
+    counts = Counter[str]()
 
-    def watch(node: int, effect: Effect) -> None:
+    def on_effect(node: int, effect: Effect) -> None:
         if isinstance(effect, Persist):
             for record in effect.records:
                 if isinstance(record, SharesLogged):
@@ -165,136 +175,142 @@ def test_shares_are_durable_before_their_ack() -> None:
         if isinstance(effect, Send) and effect.frame[0] == FrameType.ACK:
             assert effect.to is not None
             assert (effect.to, 0) in durable[node]
-            seen["ack"] += 1
+            counts["ack"] += 1
 
-    table = BeaconTable(4, watch=watch)
-    table.stock()
-    assert seen == Counter(ack=12)
+    table = BeaconTable(4, on_effect=on_effect)
+    table.deal_secrets()
+    assert counts == Counter(ack=12)
 
 
-def lossy(seed: int, n: int = 4) -> BeaconTable:
-    """Return a table whose network loses, doubles and reorders."""
+def make_lossy_table(seed: int, n: int = 4) -> BeaconTable:
+    """Return a table whose network drops, duplicates and reorders frames."""
     table = BeaconTable(n, seed, jitter_ms=100)
 
-    def spoil(_to: int, _sender: int, data: bytes) -> Sequence[bytes]:
+    def drop_or_duplicate(_recipient: int, _sender: int, data: bytes) -> Sequence[bytes]:
         return (data,) * table.random.choice((0, 0, 1, 1, 1, 1, 1, 2, 3))
 
-    table.spoil = spoil
+    table.frame_filter = drop_or_duplicate
     return table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
-def test_lost_doubled_and_reordered_messages_only_cost_time(seed: int) -> None:
-    table = lossy(seed)
+def test_rolls_settle_despite_lost_duplicated_and_reordered_messages(seed: int) -> None:
+    table = make_lossy_table(seed)
     for _ in range(20):
         table.run(1_000)
-        table.block(seed % 4)
-    assert all(table.state.stock(i).batches for i in range(4))
+        table.add_block(seed % 4)
+    assert all(table.state.inventory(i).batches for i in range(4))
     for _ in range(10):
         assert table.roll(10_000) is not None
-    no_reports(table)
+    assert_no_peer_faults(table)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 7])
-def test_a_table_deals_and_rolls_without_f_of_its_members(n: int) -> None:
+def test_table_deals_and_rolls_with_f_validators_offline(n: int) -> None:
     f = (n - 1) // 3
     table = BeaconTable(n)
     for i in range(n - f, n):
         table.crash(i)
-    table.stock()
-    assert [table.state.stock(i) for i in range(n - f)] == (
+    table.deal_secrets()
+    assert [table.state.inventory(i) for i in range(n - f)] == (
         [DealerInventory(2, 2 * BATCH, published=True)] * (n - f)
     )
     for _ in range(5):
         assert table.roll() is not None
-    no_reports(table)
+    assert_no_peer_faults(table)
 
 
-def test_a_member_that_was_away_opens_rolls_by_the_shares_that_were_published_for_it() -> None:
+def test_validator_that_missed_the_dealings_reconstructs_with_its_published_shares() -> None:
     table = BeaconTable(4)
     table.crash(3)
-    table.stock()
+    table.deal_secrets()
     table.restart(3)
-    table.block(close=True)
+    table.add_block(close=True)
     table.run()
-    opened = [item for item in table.nodes[3].beacon.items(table.state) if item[1] == SETTLE_KIND]
-    assert len(opened) == 1
+    settlements = [
+        item for item in table.nodes[3].beacon.items(table.state) if item[1] == SETTLE_KIND
+    ]
+    assert len(settlements) == 1
     assert table.roll() is not None
-    # Node 3 holds no share of those dealings but the published ones, which all have.
+    # Node 3 has only its published shares of these dealings, which every node has.
     table.crash(0)
     assert table.roll() is not None
-    no_reports(table)
+    assert_no_peer_faults(table)
 
 
-def test_when_all_are_back_dealings_with_nothing_published_take_over() -> None:
+def test_rolls_prefer_dealings_without_published_shares_once_all_nodes_are_online() -> None:
     table = BeaconTable(4)
     table.crash(3)
     table.run(600)
-    table.block()
+    table.add_block()
     table.restart(3)
-    table.stock()
-    assert [table.state.stock(i).published for i in range(3)] == [True] * 3
-    table.block(close=True)
-    fresh = {(p.dealer, p.batch) for p in table.state.pending[0].places}
-    assert fresh == {(0, 1), (1, 1), (2, 1), (3, 0)}
+    table.deal_secrets()
+    assert [table.state.inventory(i).published for i in range(3)] == [True] * 3
+    table.add_block(close=True)
+    used_batches = {(p.dealer, p.batch) for p in table.state.pending[0].positions}
+    assert used_batches == {(0, 1), (1, 1), (2, 1), (3, 0)}
 
 
-def test_shares_are_published_only_when_patience_has_ended() -> None:
+def test_dealer_publishes_shares_only_after_the_ack_timeout() -> None:
     table = BeaconTable(4)
     table.crash(3)
-    patience_ms = PATIENCE_DELTAS * table.nodes[0].beacon.delta_ms
-    table.run(patience_ms - 1)
-    assert kinds(table.sent)["SYSTEM_ITEMS"] == 0
+    timeout_ms = ACK_TIMEOUT_DELTAS * table.nodes[0].beacon.delta_ms
+    table.run(timeout_ms - 1)
+    assert count_frame_types(table.sent)["SYSTEM_ITEMS"] == 0
     assert table.nodes[0].beacon.items(table.state) == ()
     table.run(1)
-    assert kinds(table.sent)["SYSTEM_ITEMS"] == 3 * 3
+    assert count_frame_types(table.sent)["SYSTEM_ITEMS"] == 3 * 3
 
 
-def test_no_share_is_published_where_roads_are_slow_and_all_are_there(
+def test_no_share_is_published_on_a_slow_network_if_all_holders_are_online(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(beacon_network, "DELAY_MS", 600)
     table = BeaconTable(4, jitter_ms=400)
     table.run(10_000)
-    table.block()
-    assert [table.state.stock(i) for i in range(4)] == [FULL] * 4
+    table.add_block()
+    assert [table.state.inventory(i) for i in range(4)] == [ONE_FULL_BATCH] * 4
 
 
-def test_no_share_is_published_while_fewer_than_q_have_acked() -> None:
+def test_no_share_is_published_before_a_quorum_has_acked() -> None:
     table = BeaconTable(4)
     for i in (2, 3):
         table.crash(i)
     table.run(600_000)
-    assert certificates(table) == {}
+    assert sent_certificates(table) == {}
     table.restart(2)
     table.run(120_000)
-    assert len(certificates(table)) == 3
+    assert len(sent_certificates(table)) == 3
 
 
-def test_repeats_grow_rare_while_somebody_is_away() -> None:
+def test_deal_retransmission_backs_off_to_maximum_interval_while_holders_are_offline() -> None:
     table = BeaconTable(4)
     for i in (1, 2, 3):
         table.crash(i)
     table.run(60_000)
     table.sent.clear()
     table.run(3_600_000)
-    pauses = 3_600_000 // RETRY_MS_MAX
-    assert 3 * (pauses - 2) <= len(table.sent) <= 3 * (pauses + 2)
+    retry_count = 3_600_000 // RETRY_MS_MAX
+    assert 3 * (retry_count - 2) <= len(table.sent) <= 3 * (retry_count + 2)
 
 
-def test_a_box_is_repeated_to_those_alone_who_did_not_ack_it() -> None:
+def test_deal_message_is_retransmitted_only_to_holders_that_have_not_acked() -> None:
     table = BeaconTable(4)
     for i in (2, 3):
         table.crash(i)
     table.run(10_000)
-    boxes = Counter(
-        to for to, sender, data in table.sent if (sender, data[0]) == (0, FrameType.DEAL)
+    deal_counts = Counter(
+        recipient
+        for recipient, sender, data in table.sent
+        if (sender, data[0]) == (0, FrameType.DEAL)
     )
-    assert boxes[1] == 1
-    assert boxes[2] == boxes[3] > 3
+    assert deal_counts[1] == 1
+    assert deal_counts[2] == deal_counts[3] > 3
 
 
-def test_who_comes_back_is_given_its_box_at_once() -> None:
+def test_reconnected_holder_is_sent_its_deal_message_immediately() -> None:
     table = BeaconTable(4)
     table.crash(3)
     for i in (1, 2):
@@ -303,335 +319,366 @@ def test_who_comes_back_is_given_its_box_at_once() -> None:
     table.restart(3)
     table.sent.clear()
     table.nodes[0].beacon.peer_up(ValidatorIndex(3), table.now)
-    table.perform(0)
-    assert [(to, sender, data[0]) for to, sender, data in table.sent] == [(3, 0, FrameType.DEAL)]
+    table.perform_effects(0)
+    assert [(recipient, sender, data[0]) for recipient, sender, data in table.sent] == [
+        (3, 0, FrameType.DEAL)
+    ]
 
 
 # Restarts.
 
 
-def run_with_crash(at: int, victim: int, n: int = 4, lost: int = 0) -> BeaconTable | None:
-    """Deal and roll while `victim` stops before its effect number `at` and comes back later.
+def run_with_crash(crash_at: int, victim: int, n: int = 4, lost: int = 0) -> BeaconTable | None:
+    """Deal and roll while node `victim` crashes once and restarts later.
 
-    Its disk has then `lost` the newest records, as one that was set back.
+    Args:
+        crash_at: The victim crashes just before this effect, counting from 1.
+        victim: The index of the node that crashes.
+        n: The number of validators.
+        lost: The number of most recent records that the victim's disk loses, as in a rollback.
+
+    Returns:
+        The table, or None if the victim had fewer than `crash_at` effects.
     """
     count = 0
 
-    def watch(node: int, _effect: Effect) -> None:
+    def on_effect(node: int, _effect: Effect) -> None:
         nonlocal count
         if node == victim:
             count += 1
-            if count == at:
+            if count == crash_at:
                 raise CrashError
 
-    table = BeaconTable(n, watch=watch)
+    table = BeaconTable(n, on_effect=on_effect)
     for step in range(14):
         table.run(150)
         if step >= 6 and table.state.can_close():
             table.roll()
         else:
-            table.block()
+            table.add_block()
         if step % 3 == 2 and not table.nodes[victim].alive:
             disk = table.nodes[victim].disk
             del disk[max(len(disk) - lost, 0) :]
             table.restart(victim)
-    return table if count >= at else None
+    return table if count >= crash_at else None
 
 
-def each_crash(lost: int = 0) -> Iterator[tuple[int, BeaconTable]]:
-    """Yield a table for each place where one member can stop; all rolled and dealt once."""
-    for at in range(1, 100):
-        table = run_with_crash(at, victim=1, lost=lost)
+def run_each_crash_point(lost: int = 0) -> Iterator[tuple[int, BeaconTable]]:
+    """Yield (crash point, table) for each effect before which node 1 can crash.
+
+    Also asserts that each run settled a roll, and that no dealer signed two headers for one batch.
+    """
+    for crash_at in range(1, 100):
+        table = run_with_crash(crash_at, victim=1, lost=lost)
         if table is None:
-            assert at >= 20
+            assert crash_at >= 20
             return
-        assert table.settled, at
-        assert all(len(signed) == 1 for signed in deals(table).values()), at
-        yield at, table
-    pytest.fail("the crashes never came to the end of the run")
+        assert table.settled, crash_at
+        assert all(len(signed) == 1 for signed in sent_deal_headers(table).values()), crash_at
+        yield crash_at, table
+    pytest.fail("the run has more effects than there are crash points")
 
 
-def test_a_crash_between_any_two_effects_contradicts_nothing() -> None:
-    for at, table in each_crash():
-        for key, items in certificates(table).items():
+@pytest.mark.slow
+def test_crash_between_any_two_effects_causes_no_conflicting_deal_certificates() -> None:
+    for crash_at, table in run_each_crash_point():
+        for key, items in sent_certificates(table).items():
             published = set[int]()
             for item in items:
                 certificate = decode_as(item, DealCertificate)
-                published.update(members_of(certificate.published, 4) or ())
-            assert len(published) <= 1, (at, key)
-            assert len(items) == 1 or not published, (at, key)
-        assert [node.reports for node in table.nodes] == [[]] * 4, at
+                published.update(parse_bitmap(certificate.published, 4) or ())
+            assert len(published) <= 1, (crash_at, key)
+            assert len(items) == 1 or not published, (crash_at, key)
+        assert [node.fault_reports for node in table.nodes] == [[]] * 4, crash_at
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [1, 2, 3, 99])
-def test_a_disk_set_back_between_any_two_effects_convicts_nobody(lost: int) -> None:
-    """The node cannot know of it: no vote of its own is there to be shown to it."""
-    for at, table in each_crash(lost):
-        assert [proven(table, node) for node in range(4)] == [[]] * 4, at
+def test_disk_rollback_between_any_two_effects_creates_no_evidence(lost: int) -> None:
+    """The node cannot detect the rollback, because there are no votes for its peers to return."""
+    for crash_at, table in run_each_crash_point(lost):
+        assert [proven_offences(table, node) for node in range(4)] == [[]] * 4, crash_at
 
 
-def test_who_has_lost_journal_and_chain_deals_each_batch_again_as_it_was() -> None:
+def test_dealer_that_lost_its_journal_and_chain_recreates_identical_dealings() -> None:
     table = BeaconTable(4)
-    table.stock()
+    table.deal_secrets()
     for _ in range(BATCH // 2):
         table.roll()
     assert table.state.next_batch(0) == 2
-    beacon, again = table.machine(0), set[bytes]()
+    beacon, recreated = table.make_beacon(0), set[bytes]()
     state = BeaconState.genesis(table.context)
     for batch in range(2):
-        beacon.finalized(state.fork(), table.now, block=bytes(32), wanted=True)
+        beacon.finalized(state.fork(), table.now, block=bytes(32), needed=True)
         for effect in beacon.advance(table.now):
             if isinstance(effect, Send) and effect.frame[0] == FrameType.DEAL:
                 message = parse_frame(effect.frame)[1]
                 assert isinstance(message, DealMessage)
-                again.add(message.deal)
-        # With something published another one is due at once.
+                recreated.add(message.deal)
+        # A certificate with published shares makes the dealer start its next batch immediately.
         item = encode(certify(make_dealing(4, 0, batch), 4, (0, 1, 2), (3,)))
         assert state.add_certificate(item) is None
-    assert again == deals(table)[0, 0] | deals(table)[0, 1]
+    assert recreated == sent_deal_headers(table)[0, 0] | sent_deal_headers(table)[0, 1]
 
 
-def test_what_was_published_is_published_again_after_a_restart_and_nothing_else() -> None:
+def test_restarted_dealer_resends_its_stored_certificate_and_publishes_no_other_shares() -> None:
     table = BeaconTable(
-        4, spoil=lambda _to, _sender, data: (data,) * (data[0] != FrameType.SYSTEM_ITEMS)
+        4,
+        frame_filter=lambda _recipient, _sender, data: (
+            (data,) * (data[0] != FrameType.SYSTEM_ITEMS)
+        ),
     )
     table.crash(3)
     table.run(600)
-    first = certificates(table)[0, 0]
+    first = sent_certificates(table)[0, 0]
     assert any(isinstance(record, DealCertificateLogged) for record in table.nodes[0].disk)
-    # Now another one is away, whose shares could be published instead.
+    # Now another holder is offline, whose shares the dealer could publish instead.
     table.crash(0)
     table.restart(3)
     table.crash(2)
     table.restart(0)
     table.run(10_000)
-    assert certificates(table)[0, 0] == first
-    table.block(0)
+    assert sent_certificates(table)[0, 0] == first
+    table.add_block(0)
     assert table.state.dealings(0)[0].published.holders == (3,)
 
 
-def test_a_restart_in_the_middle_of_a_roll_reveals_the_same_bytes_again() -> None:
+def test_holder_restarted_during_a_roll_sends_the_same_reveal_again() -> None:
     table = BeaconTable(4)
-    table.stock()
+    table.deal_secrets()
     table.sent.clear()
-    table.block(close=True)
+    table.add_block(close=True)
     table.restart(2)
     reveals = {data for _, sender, data in table.sent if sender == 2}
     assert len(reveals) == 1
     assert len([1 for _, sender, _ in table.sent if sender == 2]) == 6
     table.run()
-    table.block()
+    table.add_block()
     assert len(table.settled) == 1
 
 
-def test_a_table_whose_members_all_restart_in_a_roll_completes_it() -> None:
-    table = BeaconTable(4, spoil=lambda _to, _sender, data: (data,) * (data[0] != FrameType.REVEAL))
-    table.stock()
-    table.block(close=True)
+def test_roll_settles_after_all_validators_restart_during_it() -> None:
+    table = BeaconTable(
+        4, frame_filter=lambda _recipient, _sender, data: (data,) * (data[0] != FrameType.REVEAL)
+    )
+    table.deal_secrets()
+    table.add_block(close=True)
     table.run(100)
     for i in range(4):
         table.crash(i)
     table.queue.clear()
-    table.spoil = lambda _to, _sender, data: (data,)
+    table.frame_filter = lambda _recipient, _sender, data: (data,)
     for i in range(4):
         table.restart(i)
     table.run()
-    table.block()
+    table.add_block()
     assert len(table.settled) == 1
 
 
-# Late, early, asked for.
+# Early, late and requested reveals.
 
 
-def test_a_reveal_that_comes_before_its_close_is_final_here_is_kept_for_it() -> None:
+def test_reveal_is_buffered_until_its_closing_block_is_final_locally() -> None:
     table = BeaconTable(4)
-    table.stock()
-    state = table.draft()
+    table.deal_secrets()
+    state = table.next_state()
     table.height += 1
     state.close(table.height)
-    table.adopt(state, late=(3,))
+    table.finalize_state(state, late=(3,))
     late = table.nodes[3]
     table.run(100)
     assert late.beacon.items(state) == ()
-    table.finalize_at(3)
+    table.notify_final(3)
     assert len(late.beacon.items(state)) == 1
-    assert kinds(table.sent)["GET_REVEAL"] == 0
+    assert count_frame_types(table.sent)["GET_REVEAL"] == 0
 
 
-def test_early_reveals_of_a_roll_that_is_settled_when_its_close_is_known_are_forgotten() -> None:
+def test_buffered_reveals_are_dropped_if_their_roll_is_already_settled() -> None:
     table = BeaconTable(4)
-    table.stock()
+    table.deal_secrets()
     for close in (True, False):
-        state = table.draft()
+        state = table.next_state()
         for item in table.nodes[0].beacon.items(state):
-            table.apply(state, item)
+            table.apply_item(state, item)
         table.height += 1
         if close:
             state.close(table.height)
-        table.adopt(state, late=(3,))
+        table.finalize_state(state, late=(3,))
         table.run(100)
     assert len(table.settled) == 1
-    assert len(table.nodes[3].beacon._early) == 3
-    table.finalize_at(3)
-    assert table.nodes[3].beacon._early == {}
+    assert len(table.nodes[3].beacon._early_reveals) == 3
+    table.notify_final(3)
+    assert table.nodes[3].beacon._early_reveals == {}
 
 
-def test_reveals_of_far_rolls_are_not_kept() -> None:
+def test_early_reveals_are_buffered_only_for_the_next_eight_rolls() -> None:
     table = BeaconTable(4)
-    table.stock()
+    table.deal_secrets()
     beacon = table.nodes[0].beacon
     for roll in range(100):
         for holder in (1, 2, 3):
             payload = encode((0, roll, bytes(32), bytes(32), (bytes(32),) * 4))
             envelope = sign_envelope(table.signers[holder], Domain.REVEAL, CHAIN, payload)
             table.deliver(0, holder, frame(FrameType.REVEAL, envelope))
-    assert sorted(beacon._early) == [(roll, j) for roll in range(8) for j in (1, 2, 3)]
-    # They were lies; the roll opens all the same, and who lied is told of.
+    assert sorted(beacon._early_reveals) == [(roll, j) for roll in range(8) for j in (1, 2, 3)]
+    # The buffered reveals were invalid. The roll still settles, and their senders are reported.
     assert table.roll(2_000) is not None
-    assert {report.peer for report in table.nodes[0].reports} == {1, 2, 3}
+    assert {report.peer for report in table.nodes[0].fault_reports} == {1, 2, 3}
 
 
-def test_missing_reveals_are_asked_for_and_answered() -> None:
+def test_node_requests_and_receives_missing_reveals() -> None:
     table = BeaconTable(4)
-    table.stock()
-    # Node 0 hears node 1 alone at first, the others hear each other.
-    table.spoil = lambda to, sender, data: (
-        () if to == 0 and sender > 1 and data[0] == FrameType.REVEAL else (data,)
+    table.deal_secrets()
+    # At first, node 0 receives only the reveal of node 1. The other nodes receive all reveals.
+    table.frame_filter = lambda recipient, sender, data: (
+        () if recipient == 0 and sender > 1 and data[0] == FrameType.REVEAL else (data,)
     )
-    table.block(close=True)
+    table.add_block(close=True)
     table.run(100)
     assert table.nodes[0].beacon.items(table.state) == ()
-    table.spoil = lambda _to, _sender, data: (data,)
+    table.frame_filter = lambda _recipient, _sender, data: (data,)
     table.run(500)
     assert len(table.nodes[0].beacon.items(table.state)) == 1
-    asked = [(to, sender) for to, sender, data in table.sent if data[0] == FrameType.GET_REVEAL]
-    assert asked == [(2, 0), (3, 0)]
+    requests = [
+        (recipient, sender)
+        for recipient, sender, data in table.sent
+        if data[0] == FrameType.GET_REVEAL
+    ]
+    assert requests == [(2, 0), (3, 0)]
 
 
-def test_missing_reveals_are_asked_for_ever_more_rarely() -> None:
-    """Two of four are away, so no request is answered however often it is made."""
+def test_requests_for_missing_reveals_back_off_to_the_maximum_interval() -> None:
+    """Two of the four validators are offline, so no request gets a response."""
     table = BeaconTable(4)
-    table.stock()
-    asked_ms: list[int] = []
+    table.deal_secrets()
+    request_times_ms: list[int] = []
 
-    def watch(node: int, effect: Effect) -> None:
+    def on_effect(node: int, effect: Effect) -> None:
         if isinstance(effect, Send) and effect.frame[0] == FrameType.GET_REVEAL:
             assert (node, effect.to) in {(0, 2), (0, 3), (1, 2), (1, 3)}
             if (node, effect.to) == (0, 2):
-                asked_ms.append(table.now_ms)
+                request_times_ms.append(table.now_ms)
 
-    table.watch = watch
-    for away in (2, 3):
-        table.crash(away)
-    table.block(close=True)
+    table.on_effect = on_effect
+    for offline in (2, 3):
+        table.crash(offline)
+    table.add_block(close=True)
     table.run(600_000)
-    pauses = [after - before for before, after in pairwise(asked_ms)]
-    grown = [ms for ms in pauses if ms < RETRY_MS_MAX]
-    assert all(2 * after > 3 * before for before, after in pairwise(grown))
-    assert len(grown) > 3
-    assert pauses[len(grown) :] == [RETRY_MS_MAX] * ((600_000 - sum(grown)) // RETRY_MS_MAX)
+    intervals = [after - before for before, after in pairwise(request_times_ms)]
+    below_max = [ms for ms in intervals if ms < RETRY_MS_MAX]
+    assert all(2 * after > 3 * before for before, after in pairwise(below_max))
+    assert len(below_max) > 3
+    assert intervals[len(below_max) :] == [RETRY_MS_MAX] * (
+        (600_000 - sum(below_max)) // RETRY_MS_MAX
+    )
 
 
-def test_a_holder_answers_one_peer_once_in_a_while() -> None:
+def test_responses_to_reveal_requests_are_rate_limited_per_peer() -> None:
     table = BeaconTable(4)
-    table.stock()
-    table.block(close=True)
+    table.deal_secrets()
+    table.add_block(close=True)
     table.run(100)
     table.sent.clear()
     for paths in (0, 1):
         for _ in range(10):
             table.deliver(0, 1, frame(FrameType.GET_REVEAL, GetReveal(0, 0, paths)))
-    assert kinds(table.sent) == Counter(REVEAL=1, REVEAL_PATHS=1)
+    assert count_frame_types(table.sent) == Counter(REVEAL=1, REVEAL_PATHS=1)
     table.run(100)
     table.deliver(0, 1, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 0)))
-    assert kinds(table.sent)["REVEAL"] == 2
+    assert count_frame_types(table.sent)["REVEAL"] == 2
 
 
-@pytest.mark.parametrize("ask", [GetReveal(0, 1, 0), GetReveal(1, 0, 0), GetReveal(0, 99, 1)])
-def test_nothing_is_revealed_of_rolls_that_are_not_closed(ask: GetReveal) -> None:
+@pytest.mark.parametrize(
+    "reveal_request", [GetReveal(0, 1, 0), GetReveal(1, 0, 0), GetReveal(0, 99, 1)]
+)
+def test_reveal_request_for_a_roll_that_is_not_closed_gets_no_response(
+    reveal_request: GetReveal,
+) -> None:
     table = BeaconTable(4)
-    table.stock()
-    table.block(close=True)
+    table.deal_secrets()
+    table.add_block(close=True)
     table.run(100)
     table.sent.clear()
-    table.deliver(0, 1, frame(FrameType.GET_REVEAL, ask))
+    table.deliver(0, 1, frame(FrameType.GET_REVEAL, reveal_request))
     assert table.sent == []
 
 
-def test_a_reveal_with_paths_proves_each_share() -> None:
+def test_response_with_paths_contains_one_share_proof_per_share() -> None:
     table = BeaconTable(4)
-    table.stock()
-    table.block(close=True)
+    table.deal_secrets()
+    table.add_block(close=True)
     table.sent.clear()
     table.deliver(2, 1, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1)))
-    [(to, sender, data)] = table.sent
-    assert (to, sender) == (1, 2)
+    [(recipient, sender, data)] = table.sent
+    assert (recipient, sender) == (1, 2)
     _, message = parse_frame(data)
     assert isinstance(message, RevealPaths)
     assert [len(path) for path in message.paths] == [1 + 2 + 6] * 4
     assert len(data) < 2_000
 
 
-def test_items_fit_the_state_they_are_for() -> None:
+def test_beacon_offers_only_system_items_that_are_valid_in_the_given_state() -> None:
     table = BeaconTable(4)
     table.run(600)
     beacon = table.nodes[0].beacon
     assert len(beacon.items(table.state)) == 4
-    table.block()
+    table.add_block()
     assert beacon.items(table.state) == ()
-    closing = table.draft()
+    closing = table.next_state()
     closing.close(table.height + 1)
     assert beacon.items(closing) == ()
-    table.block(close=True)
+    table.add_block(close=True)
     assert beacon.items(table.state) == ()
     table.run()
     [item] = beacon.items(table.state)
-    # On the state after the close and on the next block's draft, which knows the close's name.
-    draft = table.draft()
-    assert beacon.items(draft) == (item,)
-    # A twin of the chain that closed in another block waits for another settle.
+    # The settlement also fits the next block's state, which has the closing block's hash.
+    next_state = table.next_state()
+    assert beacon.items(next_state) == (item,)
+    # It does not fit a fork on which another block closed the roll.
     other = closing.fork()
     other.bind(bytes(32))
     assert beacon.items(other) == ()
-    # As does one that closed with fewer dealers.
+    # It does not fit a fork on which the roll has fewer dealers.
     fewer = BeaconState.genesis(table.context)
     for dealer in range(3):
         certificate = encode(certify(make_dealing(4, dealer), 4, range(4)))
         assert fewer.add_certificate(certificate) is None
     fewer.close(table.height)
     assert beacon.items(fewer) == ()
-    assert isinstance(draft.settle(item), SettledRoll)
-    assert beacon.items(draft) == ()
+    assert isinstance(next_state.settle(item), SettledRoll)
+    assert beacon.items(next_state) == ()
 
 
-def test_items_leave_room_for_the_rest_of_the_block(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_system_items_stay_within_the_size_limit_but_include_at_least_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     table = BeaconTable(4)
     table.run(600)
     beacon = table.nodes[0].beacon
     items = beacon.items(table.state)
     assert len(items) == 4
-    room = "consensus.beacon.participant.ITEMS_BYTES_MAX"
-    monkeypatch.setattr(room, sum(map(len, items[:2])))
+    limit_name = "consensus.beacon.participant.ITEMS_BYTES_MAX"
+    monkeypatch.setattr(limit_name, sum(map(len, items[:2])))
     assert beacon.items(table.state) == items[:2]
-    monkeypatch.setattr(room, 1)
+    monkeypatch.setattr(limit_name, 1)
     assert beacon.items(table.state) == items[:1]
 
 
-def test_settles_take_the_room_of_a_block_before_certificates_do(
+def test_settlements_take_priority_over_deal_certificates_for_block_space(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     table = BeaconTable(4)
-    table.stock()
-    table.block(close=True)
-    table.block(close=True)
+    table.deal_secrets()
+    table.add_block(close=True)
+    table.add_block(close=True)
     table.run()
     for dealer in (1, 2, 3):
         item = encode(certify(make_dealing(4, dealer, batch=1), 4, range(4)))
         table.deliver(0, dealer, frame(FrameType.SYSTEM_ITEMS, SystemItems((item,))))
     beacon = table.nodes[0].beacon
     items = beacon.items(table.state)
-    kinds_of = [item[1] for item in items]
-    assert kinds_of == [1, 1, 1, SETTLE_KIND, SETTLE_KIND]
+    item_kinds = [item[1] for item in items]
+    assert item_kinds == [1, 1, 1, SETTLE_KIND, SETTLE_KIND]
     for size, expected in (
         (1, items[3:4]),
         (sum(map(len, items[3:])), items[3:]),

@@ -1,4 +1,4 @@
-"""PROTOCOL 4: roots bind every leaf, its place and the count."""
+"""Tests that a Merkle root commits to each leaf, its index and the leaf count (PROTOCOL 4)."""
 
 import pytest
 from hypothesis import given, strategies as st
@@ -6,29 +6,30 @@ from hypothesis import given, strategies as st
 from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, merkle_root, verify_proof
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.binary(max_size=3), max_size=20),
     st.lists(st.dictionaries(st.integers(0, 30), st.binary(max_size=3)), max_size=6),
 )
-def test_an_updated_tree_has_the_root_of_one_built_anew(
+def test_updated_tree_has_the_same_root_as_a_tree_built_from_scratch(
     leaves: list[bytes], updates: list[dict[int, bytes]]
 ) -> None:
     tree = MerkleTree(leaves)
     for update in updates:
-        old, before, changes = tree, merkle_root(leaves), {}
-        for where, leaf in update.items():
-            index = where % (len(leaves) + 1)
+        old, old_root, changes = tree, merkle_root(leaves), {}
+        for position, leaf in update.items():
+            index = position % (len(leaves) + 1)
             leaves[index : index + 1] = [leaf]
             changes[index] = leaf
-        tree = old.changed(dict(reversed(changes.items())))
+        tree = old.updated(dict(reversed(changes.items())))
         assert tree.root() == merkle_root(leaves)
-        assert old.changed({}).root() == before
+        assert old.updated({}).root() == old_root
         for index, leaf in enumerate(leaves):
             assert verify_proof(tree.root(), len(leaves), index, leaf, tree.proof(index))
 
 
 @pytest.mark.parametrize("count", range(1, 18))
-def test_a_proof_holds_for_its_leaf_place_and_count_only(count: int) -> None:
+def test_merkle_proof_is_valid_only_for_its_leaf_index_and_leaf_count(count: int) -> None:
     leaves = [bytes((i,)) for i in range(count)]
     tree = MerkleTree(leaves)
     root = tree.root()
@@ -44,6 +45,6 @@ def test_a_proof_holds_for_its_leaf_place_and_count_only(count: int) -> None:
             assert not verify_proof(root, count, index, leaf, path[:-1])
 
 
-def test_no_leaves_and_one_empty_leaf_differ() -> None:
+def test_empty_tree_and_tree_with_one_empty_leaf_have_different_roots() -> None:
     assert MerkleTree().root() == EMPTY_ROOT
     assert merkle_root([b""]) != EMPTY_ROOT

@@ -1,4 +1,4 @@
-"""PROTOCOL 3: one signature format, one acceptance rule."""
+"""Tests of Ed25519 key and signature validity, and of the envelope format (PROTOCOL 3)."""
 
 import json
 from pathlib import Path
@@ -48,19 +48,22 @@ def test_rfc_8032_vectors_sign_and_verify(
 
 
 @pytest.mark.parametrize(
-    ("message", "key", "signature", "verifies", "is_admitted", "what"), SPECCHECK["vectors"]
+    ("message", "key", "signature", "verifies", "is_acceptable", "description"),
+    SPECCHECK["vectors"],
 )
-def test_edge_cases_of_taming_the_many_eddsas_are_judged_as_pinned(
-    message: str, key: str, signature: str, verifies: bool, is_admitted: bool, what: str
+def test_edge_cases_from_taming_the_many_eddsas_give_the_expected_results(
+    message: str, key: str, signature: str, verifies: bool, is_acceptable: bool, description: str
 ) -> None:
     public = PublicKey(bytes.fromhex(key))
-    assert verify(public, bytes.fromhex(message), bytes.fromhex(signature)) is verifies, what
-    assert is_acceptable_key(public) is is_admitted, what
-    assert not (verifies and is_admitted), "an edge case that this protocol would accept"
+    assert verify(public, bytes.fromhex(message), bytes.fromhex(signature)) is verifies, description
+    assert is_acceptable_key(public) is is_acceptable, description
+    assert not (verifies and is_acceptable), (
+        "the protocol must reject every one of these edge cases"
+    )
 
 
 @pytest.mark.parametrize(("key", "signature", "message", "verifies", "edges"), CCTV["vectors"])
-def test_points_with_a_component_of_low_order_are_judged_as_pinned(
+def test_cctv_vectors_with_low_order_components_give_the_expected_results(
     key: str, signature: str, message: str, verifies: bool, edges: str
 ) -> None:
     public = PublicKey(bytes.fromhex(key))
@@ -68,14 +71,14 @@ def test_points_with_a_component_of_low_order_are_judged_as_pinned(
     assert not is_acceptable_key(public), edges
 
 
-def test_a_signature_with_s_plus_l_is_refused() -> None:
+def test_signature_with_non_canonical_s_is_rejected() -> None:
     signature = KEY.sign(b"m")
     s = int.from_bytes(signature[32:], "little") + L
     assert not verify(KEY.public_key, b"m", signature[:32] + s.to_bytes(32, "little"))
 
 
 @pytest.mark.parametrize("key", LOW_ORDER)
-def test_no_low_order_key_is_admitted_nor_verifies_its_universal_signature(key: str) -> None:
+def test_low_order_key_is_rejected_and_its_universal_signature_does_not_verify(key: str) -> None:
     public = PublicKey(bytes.fromhex(key))
     assert not is_acceptable_key(public)
     for r in LOW_ORDER:
@@ -83,38 +86,39 @@ def test_no_low_order_key_is_admitted_nor_verifies_its_universal_signature(key: 
 
 
 @pytest.mark.parametrize("r", LOW_ORDER)
-def test_a_low_order_r_is_refused(r: str) -> None:
+def test_signature_with_low_order_r_is_rejected(r: str) -> None:
     assert not verify(KEY.public_key, b"m", bytes.fromhex(r) + bytes(32))
 
 
-def test_a_key_with_a_component_of_low_order_is_not_admitted_although_it_may_verify() -> None:
-    # Its owner can sign so that verifiers with and without the cofactor disagree: the roster check
-    # is what makes one verifier's opinion everybody's.
+def test_mixed_order_key_is_rejected_even_though_its_signature_verifies() -> None:
+    # The owner of such a key can sign so that cofactored and cofactorless verifiers disagree.
+    # Rejecting the key at registration makes all verifiers agree.
     (mixed,) = [v for v in SPECCHECK["vectors"] if v[3]]
     assert not is_acceptable_key(bytes.fromhex(mixed[1]))
 
 
 @pytest.mark.parametrize("y", [2**255 - 19 + 3, 2**255 - 19 + 5, 2**255 - 1])
-def test_a_key_that_is_not_canonical_is_not_admitted(y: int) -> None:
+def test_non_canonical_public_key_is_rejected(y: int) -> None:
     assert not is_acceptable_key(y.to_bytes(32, "little"))
 
 
 @pytest.mark.parametrize("size", [0, 1, 63, 65, 128])
-def test_a_signature_of_another_length_is_refused(size: int) -> None:
+def test_signature_of_wrong_length_is_rejected(size: int) -> None:
     signature = (KEY.sign(b"m") * 2)[:size]
     assert not verify(KEY.public_key, b"m", signature)
-    # A longer one must not be read as a signature and the beginning of the message.
+    # Extra signature bytes must not be read as the start of the message.
     assert not verify(KEY.public_key, b"", KEY.sign(b"m") + b"m")
 
 
 @pytest.mark.parametrize("size", [0, 31, 33])
-def test_a_key_of_another_length_is_refused(size: int) -> None:
+def test_public_key_of_wrong_length_is_rejected(size: int) -> None:
     assert not is_acceptable_key(bytes(size))
     assert not verify(PublicKey(bytes(size)), b"m", bytes(64))
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=70_000), st.sampled_from(Domain))
-def test_an_envelope_is_the_cose_sign1_that_another_decoder_reads(
+def test_envelope_is_a_cose_sign1_structure_that_cbor2_can_decode(
     payload: bytes, domain: Domain
 ) -> None:
     data = sign_envelope(KEY, domain, CHAIN, payload)
@@ -132,17 +136,18 @@ def test_an_envelope_is_the_cose_sign1_that_another_decoder_reads(
     ("example", "protected", "external_aad", "payload", "to_be_signed", "message"),
     COSE["structures"],
 )
-def test_the_sig_structure_is_that_of_the_cose_working_group(
+def test_sig_structure_matches_the_cose_working_group_examples(
     example: str, protected: str, external_aad: str, payload: str, to_be_signed: str, message: str
 ) -> None:
     parts = [bytes.fromhex(part) for part in (protected, external_aad, payload)]
     assert sig_structure(*parts).hex() == to_be_signed, example
-    # Their header has no kid, an unprotected map and mostly a tag: our door takes one form only.
+    # The examples have no key id, a non-empty unprotected header and usually a tag, so they are not
+    # valid envelopes.
     with pytest.raises(DecodeError):
         parse_envelope(bytes.fromhex(message))
 
 
-def test_the_signature_of_the_ed25519_example_verifies() -> None:
+def test_signature_of_the_cose_ed25519_example_verifies() -> None:
     _, protected, external_aad, payload, _, message = COSE["structures"][0]
     signed = sig_structure(*(bytes.fromhex(part) for part in (protected, external_aad, payload)))
     signature = bytes.fromhex(message)[-64:]
@@ -151,7 +156,7 @@ def test_the_signature_of_the_ed25519_example_verifies() -> None:
 
 
 @pytest.mark.parametrize(("domain", "payload", "structure", "message"), COSE["profile"])
-def test_our_envelope_is_the_one_that_another_library_makes_of_the_same_parts(
+def test_envelope_matches_vectors_from_an_independent_cose_library(
     domain: int, payload: str, structure: str, message: str
 ) -> None:
     signer = SigningKey(bytes.fromhex(COSE["secret"]))
@@ -163,12 +168,12 @@ def test_our_envelope_is_the_one_that_another_library_makes_of_the_same_parts(
     assert verify_envelope(verify, signer.public_key, Domain(domain), chain, parse_envelope(data))
 
 
-def loosened(data: bytes) -> dict[str, bytes]:
-    """Return other COSE_Sign1 messages that say the same as an envelope, by how they differ."""
+def make_envelope_variants(data: bytes) -> dict[str, bytes]:
+    """Return variants of an envelope in other COSE_Sign1 encodings, by description."""
     protected, _, payload, signature = cbor2.loads(data)
     kid = cbor2.loads(protected)[4]
     body = data[1:]
-    at = data.index(b"\xa0")
+    map_offset = data.index(b"\xa0")
     return {
         "tagged": b"\xd2" + data,
         "tagged in two bytes": b"\xd8\x12" + data,
@@ -187,28 +192,30 @@ def loosened(data: bytes) -> dict[str, bytes]:
             [b"\xa2\x01\x26" + protected[3:], {}, payload, signature]
         ),
         "unprotected header": cbor2.dumps([protected, {3: 0}, payload, signature]),
-        "unprotected map in two bytes": data[:at] + b"\xb8\x00" + data[at + 1 :],
+        "unprotected map in two bytes": data[:map_offset] + b"\xb8\x00" + data[map_offset + 1 :],
         "no payload": cbor2.dumps([protected, {}, None, signature]),
-        "payload in pieces": data[: at + 1] + b"\x5f" + cbor2.dumps(payload) + b"\xff\x58\x40"
+        "chunked payload": data[: map_offset + 1] + b"\x5f" + cbor2.dumps(payload) + b"\xff\x58\x40"
         + signature,
-        "payload of a longer length": data[: at + 1] + b"\x5a" + len(payload).to_bytes(4, "big")
-        + payload + b"\x58\x40" + signature,
-        "signature of a longer length": data[:-66] + b"\x59\x00\x40" + signature,
+        "non-minimal payload length": data[: map_offset + 1] + b"\x5a"
+        + len(payload).to_bytes(4, "big") + payload + b"\x58\x40" + signature,
+        "non-minimal signature length": data[:-66] + b"\x59\x00\x40" + signature,
         "short signature": cbor2.dumps([protected, {}, payload, signature[:-1]]),
         "long signature": cbor2.dumps([protected, {}, payload, signature + b"\0"]),
         "short kid": cbor2.dumps([b"\xa2\x01\x27\x04\x47" + kid[1:], {}, payload, signature]),
     }  # fmt: skip
 
 
-@pytest.mark.parametrize("how", loosened(sign_envelope(KEY, Domain.VOTE, CHAIN, b"p" * 30)))
-def test_a_looser_form_of_the_same_message_is_refused(how: str) -> None:
+@pytest.mark.parametrize(
+    "variant", make_envelope_variants(sign_envelope(KEY, Domain.VOTE, CHAIN, b"p" * 30))
+)
+def test_any_other_encoding_of_an_envelope_is_rejected(variant: str) -> None:
     data = sign_envelope(KEY, Domain.VOTE, CHAIN, b"p" * 30)
     parse_envelope(data)
     with pytest.raises(DecodeError):
-        parse_envelope(loosened(data)[how])
+        parse_envelope(make_envelope_variants(data)[variant])
 
 
-def test_a_signature_means_nothing_for_another_domain_chain_or_key() -> None:
+def test_signature_is_invalid_for_another_domain_chain_or_key() -> None:
     envelope = parse_envelope(sign_envelope(KEY, Domain.VOTE, CHAIN, b"p"))
     other = SigningKey(b"2" * 32).public_key
     assert verify_envelope(verify, KEY.public_key, Domain.VOTE, CHAIN, envelope)
@@ -217,14 +224,15 @@ def test_a_signature_means_nothing_for_another_domain_chain_or_key() -> None:
     assert not verify_envelope(verify, other, Domain.VOTE, CHAIN, envelope)
 
 
-def test_a_signer_cannot_sign_under_the_key_id_of_another() -> None:
+def test_envelope_with_another_signers_key_id_does_not_verify() -> None:
     other = key_id(SigningKey(b"2" * 32).public_key)
     signature = KEY.sign(signed_bytes(other, Domain.VOTE, CHAIN, b"p"))
     envelope = parse_envelope(build_envelope(other, b"p", signature))
     assert not verify_envelope(verify, KEY.public_key, Domain.VOTE, CHAIN, envelope)
 
 
-def test_every_single_bit_flip_of_a_signed_message_fails() -> None:
+@pytest.mark.slow
+def test_any_flipped_bit_invalidates_a_signed_envelope() -> None:
     data = sign_envelope(KEY, Domain.VOTE, CHAIN, encode([1, 0, 7, bytes(32)]))
     for bit in range(8 * len(data)):
         flipped = bytearray(data)
@@ -236,8 +244,9 @@ def test_every_single_bit_flip_of_a_signed_message_fails() -> None:
         assert not verify_envelope(verify, KEY.public_key, Domain.VOTE, CHAIN, envelope), bit
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200))
-def test_other_bytes_are_refused_or_are_an_envelope_of_themselves(data: bytes) -> None:
+def test_arbitrary_bytes_are_rejected_or_round_trip_as_an_envelope(data: bytes) -> None:
     try:
         envelope = parse_envelope(data)
     except DecodeError:

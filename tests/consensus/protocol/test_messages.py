@@ -1,6 +1,6 @@
-"""PROTOCOL 6: which frames are messages, and that a header names every byte of its body.
+"""Tests of frame parsing and of block and vote hashing (PROTOCOL 6).
 
-The pinned bytes of each message are in tests/wire.
+The test vectors for each message are checked in tests/wire.
 """
 
 import random
@@ -14,10 +14,10 @@ from consensus.crypto.merkle import MerkleTree, verify_proof
 from consensus.encoding import DecodeError, Value, decode, encode
 from consensus.protocol.messages import (
     ACTION_BYTES_MAX,
-    ENVELOPES,
+    ENVELOPE_TYPES,
     HEADERS_PER_REQUEST_MAX,
     MESSAGE_BYTES_MAX,
-    RECORDS,
+    RECORD_TYPES,
     Blocks,
     Body,
     FrameType,
@@ -41,31 +41,31 @@ values: st.SearchStrategy[Value] = st.recursive(
 )
 
 
-def test_an_empty_or_oversized_frame_or_an_unknown_number_is_refused() -> None:
+def test_empty_frame_oversized_frame_and_unknown_frame_type_are_rejected() -> None:
     for data in (b"", bytes((FrameType.STATUS,)), bytes(MESSAGE_BYTES_MAX + 1)):
         with pytest.raises(DecodeError, match=f"a message of {len(data)} bytes"):
             parse_frame(data)
-    unknown = set(range(256)) - {number.value for number in FrameType}
-    for number in unknown:
-        with pytest.raises(DecodeError, match=f"number {number} is not known"):
-            parse_frame(bytes((number, 0x80)))
+    unknown = set(range(256)) - {frame_type.value for frame_type in FrameType}
+    for frame_type in unknown:
+        with pytest.raises(DecodeError, match=f"unknown frame type {frame_type}"):
+            parse_frame(bytes((frame_type, 0x80)))
 
 
-def test_each_number_carries_one_form() -> None:
-    assert not set(RECORDS) & set(ENVELOPES)
+def test_frame_type_accepts_only_its_own_body_format() -> None:
+    assert not set(RECORD_TYPES) & set(ENVELOPE_TYPES)
     envelope = frame(FrameType.VOTE, encode([1]))
-    for number in ENVELOPES:
+    for frame_type in ENVELOPE_TYPES:
         with pytest.raises(DecodeError, match="envelope"):
-            parse_frame(bytes((number,)) + envelope[1:])
+            parse_frame(bytes((frame_type,)) + envelope[1:])
     status = encode(Status(0, 0, 1, 0, 0, bytes(32), 5, 0))
-    takes_it = []
-    for number in RECORDS:
+    accepting_types = []
+    for frame_type in RECORD_TYPES:
         try:
-            parse_frame(bytes((number,)) + status)
+            parse_frame(bytes((frame_type,)) + status)
         except DecodeError:
             continue
-        takes_it.append(number)
-    assert takes_it == [FrameType.STATUS]
+        accepting_types.append(frame_type)
+    assert accepting_types == [FrameType.STATUS]
 
 
 @pytest.mark.parametrize(
@@ -84,47 +84,50 @@ def test_each_number_carries_one_form() -> None:
         Status(0, -1, 0, 0, 0, bytes(32), 0, 0),
     ],
 )
-def test_a_field_beyond_its_limit_is_refused(message: msgspec.Struct) -> None:
-    number = next(number for number, kind in RECORDS.items() if isinstance(message, kind))
+def test_message_with_a_field_outside_its_limits_is_rejected(message: msgspec.Struct) -> None:
+    frame_type = next(
+        frame_type for frame_type, kind in RECORD_TYPES.items() if isinstance(message, kind)
+    )
     with pytest.raises(DecodeError):
-        parse_frame(bytes((number,)) + encode(message))
+        parse_frame(bytes((frame_type,)) + encode(message))
 
 
-def test_a_body_holds_actions_up_to_their_limit() -> None:
-    for size, is_good in ((ACTION_BYTES_MAX, True), (ACTION_BYTES_MAX + 1, False)):
+def test_block_body_accepts_actions_only_up_to_the_action_size_limit() -> None:
+    for size, is_valid in ((ACTION_BYTES_MAX, True), (ACTION_BYTES_MAX + 1, False)):
         data = encode(Body(b"", (), (), (bytes(size),)))
         try:
             msgspec.convert(decode(data), Body, strict=True)
         except msgspec.ValidationError:
-            assert not is_good
+            assert not is_valid
         else:
-            assert is_good
+            assert is_valid
 
 
+@pytest.mark.slow
 @given(st.sampled_from(FrameType), st.binary(max_size=300) | values.map(encode))
-def test_any_bytes_behind_any_number_are_refused_or_are_that_message(
-    number: FrameType, body: bytes
+def test_arbitrary_frame_body_is_rejected_or_round_trips_as_its_frame_type(
+    frame_type: FrameType, body: bytes
 ) -> None:
-    data = bytes((number,)) + body
+    data = bytes((frame_type,)) + body
     try:
-        found, message = parse_frame(data)
+        parsed_type, message = parse_frame(data)
     except DecodeError:
         return
-    assert found is number
-    if number in RECORDS:
-        assert isinstance(message, RECORDS[number])
-        assert frame(number, message) == data
+    assert parsed_type is frame_type
+    if frame_type in RECORD_TYPES:
+        assert isinstance(message, RECORD_TYPES[frame_type])
+        assert frame(frame_type, message) == data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-def test_any_bytes_are_no_value_or_encode_to_themselves(seed: int) -> None:
-    chance = random.Random(seed)
+def test_random_cbor_heads_are_rejected_or_reencode_to_the_same_bytes(seed: int) -> None:
+    rng = random.Random(seed)
     heads = [bytes((major << 5 | low,)) for major in range(8) for low in (*range(4), 23, 24, 25)]
     decoded = 0
     for _ in range(40_000):
         data = b"".join(
-            chance.choice(heads) + chance.randbytes(chance.randrange(3))
-            for _ in range(chance.randrange(1, 7))
+            rng.choice(heads) + rng.randbytes(rng.randrange(3)) for _ in range(rng.randrange(1, 7))
         )
         try:
             value = decode(data)
@@ -135,21 +138,22 @@ def test_any_bytes_are_no_value_or_encode_to_themselves(seed: int) -> None:
     assert decoded > 500
 
 
-@pytest.mark.parametrize("number", [*RECORDS, *ENVELOPES])
+@pytest.mark.slow
+@pytest.mark.parametrize("frame_type", [*RECORD_TYPES, *ENVELOPE_TYPES])
 @pytest.mark.parametrize("item", [b"\x80", b"\x00", b"\x40", b"\xa0", b"\x60", b"\xf9\x7e\x00"])
-def test_a_message_of_a_megabyte_of_small_items_costs_a_moment(
-    number: FrameType, item: bytes
+def test_one_megabyte_frame_of_tiny_items_is_rejected_quickly(
+    frame_type: FrameType, item: bytes
 ) -> None:
     count = (MESSAGE_BYTES_MAX - 6) // len(item)
-    data = bytes((number,)) + b"\x9a" + count.to_bytes(4, "big") + item * count
-    began = time.process_time()
+    data = bytes((frame_type,)) + b"\x9a" + count.to_bytes(4, "big") + item * count
+    start = time.process_time()
     with pytest.raises(DecodeError):
         parse_frame(data)
-    assert time.process_time() - began < 0.5  # measured: 0.006
+    assert time.process_time() - start < 0.5  # measured: 0.006 s
 
 
-def test_a_header_names_every_part_of_its_body_and_its_place() -> None:
-    named = {
+def test_body_hash_depends_on_every_part_of_the_body_and_its_position() -> None:
+    hashes = {
         body_hash(BODY),
         body_hash(Body(b"other", BODY.skips, BODY.system, BODY.actions)),
         body_hash(Body(b"cert", (), BODY.system, BODY.actions)),
@@ -159,10 +163,10 @@ def test_a_header_names_every_part_of_its_body_and_its_place() -> None:
         body_hash(Body(b"cert", BODY.skips, (b"item", b"action"), (b"other",))),
         body_hash(Body(b"cert", BODY.skips, (), (b"item", *BODY.actions))),
     }
-    assert len(named) == 8
+    assert len(hashes) == 8
 
 
-def test_one_action_is_proven_to_be_in_a_block_by_its_path_alone() -> None:
+def test_merkle_path_proves_that_an_action_is_in_a_block_body() -> None:
     leaves = [b"j" + encode((BODY.parent_cert, BODY.skips)), b"sitem", b"aaction", b"aother"]
     tree = MerkleTree(leaves)
     assert tree.root() == body_hash(BODY)
@@ -170,13 +174,13 @@ def test_one_action_is_proven_to_be_in_a_block_by_its_path_alone() -> None:
     assert not verify_proof(body_hash(BODY), 4, 3, b"s" + BODY.actions[1], tree.proof(3))
 
 
-def test_a_block_hash_and_a_vote_depend_on_every_part() -> None:
+def test_block_hash_and_vote_payload_depend_on_every_input() -> None:
     assert block_hash(b"a") != block_hash(b"b")
     payloads = {
-        vote_payload(kind, epoch, view, about)
+        vote_payload(kind, epoch, view, block_digest)
         for kind in VoteKind
         for epoch in (0, 1)
         for view in (0, 1)
-        for about in (block_hash(b"a"), block_hash(b"b"))
+        for block_digest in (block_hash(b"a"), block_hash(b"b"))
     }
     assert len(payloads) == 24

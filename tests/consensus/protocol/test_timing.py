@@ -1,4 +1,4 @@
-"""PROTOCOL 8: delays and clocks are measured in answers, and liars cannot move either."""
+"""Tests of the delay estimate and the table clock, also with Byzantine peers (PROTOCOL 8)."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from consensus.protocol.timing import (
     DELTA_MS_DEFAULT,
     DELTA_MS_MAX,
     DELTA_MS_MIN,
-    QUESTIONS_MAX,
+    STATUS_REQUESTS_MAX,
     TIMER_MS_MAX,
     Timing,
     backed_off,
@@ -19,147 +19,156 @@ from consensus.protocol.validators import ValidatorIndex, Validators
 WALL_MS = 1_700_000_000_000
 
 
-class AskingNode:
-    """Node 0 of `n`, asking and being answered."""
+class TimingHarness:
+    """The `Timing` of validator 0 of `n`, with simulated STATUS requests and responses."""
 
     def __init__(self, n: int) -> None:
         keys = sorted(SigningKey(digest("key", bytes((i,)))).public_key for i in range(n))
         self.timing = Timing(Validators(tuple(keys), digest("t", b"")), ValidatorIndex(0))
-        self.ms = 10
+        self.now_ms = 10
 
     @property
     def now(self) -> Now:
-        return Now(self.ms, WALL_MS + self.ms)
+        return Now(self.now_ms, WALL_MS + self.now_ms)
 
-    def measure(self, trips: dict[int, int], offsets: dict[int, int] | None = None) -> None:
-        """Ask everybody; each answers after its trip, its clock being off."""
-        self.ms += 100_000
-        asked = self.now
-        self.timing.asked(asked)
-        for peer, trip_ms in trips.items():
-            self.answer(asked, peer, trip_ms, (offsets or {}).get(peer, 0))
+    def measure(self, round_trips: dict[int, int], offsets: dict[int, int] | None = None) -> None:
+        """Send one request and deliver a response from each peer in `round_trips`.
 
-    def answer(self, asked: Now, peer: int, trip_ms: int, offset_ms: int = 0) -> None:
-        now = Now(asked.mono_ms + trip_ms, asked.wall_ms + trip_ms)
-        wall_ms = asked.wall_ms + trip_ms // 2 + offset_ms
-        self.timing.answered(ValidatorIndex(peer), asked.wall_ms, wall_ms, now)
+        Args:
+            round_trips: The round-trip time to each responding peer, in ms.
+            offsets: How far each peer's clock is ahead, in ms. The default is 0.
+        """
+        self.now_ms += 100_000
+        requested_at = self.now
+        self.timing.on_request_sent(requested_at)
+        for peer, round_trip_ms in round_trips.items():
+            self.respond(requested_at, peer, round_trip_ms, (offsets or {}).get(peer, 0))
 
-
-def test_the_estimate_is_half_the_round_trip_to_the_peer_that_completes_a_quorum() -> None:
-    clock = AskingNode(7)
-    assert clock.timing.delta_ms == DELTA_MS_DEFAULT
-    clock.measure({1: 60, 2: 80, 3: 100, 4: 120, 5: 4_000, 6: 9_000})
-    assert clock.timing.delta_ms == 60
+    def respond(self, requested_at: Now, peer: int, round_trip_ms: int, offset_ms: int = 0) -> None:
+        now = Now(requested_at.mono_ms + round_trip_ms, requested_at.wall_ms + round_trip_ms)
+        wall_ms = requested_at.wall_ms + round_trip_ms // 2 + offset_ms
+        self.timing.on_response(ValidatorIndex(peer), requested_at.wall_ms, wall_ms, now)
 
 
-def test_f_peers_that_answer_late_or_never_do_not_slow_the_table() -> None:
-    slow, silent = AskingNode(4), AskingNode(4)
+def test_delay_estimate_is_half_the_round_trip_to_the_peer_that_completes_a_quorum() -> None:
+    node = TimingHarness(7)
+    assert node.timing.delta_ms == DELTA_MS_DEFAULT
+    node.measure({1: 60, 2: 80, 3: 100, 4: 120, 5: 4_000, 6: 9_000})
+    assert node.timing.delta_ms == 60
+
+
+def test_f_slow_or_unresponsive_peers_do_not_increase_the_delay_estimate() -> None:
+    slow, unresponsive = TimingHarness(4), TimingHarness(4)
     slow.measure({1: 100, 2: 100, 3: 60_000})
-    silent.measure({1: 100, 2: 100})
-    assert slow.timing.delta_ms == silent.timing.delta_ms == 50
+    unresponsive.measure({1: 100, 2: 100})
+    assert slow.timing.delta_ms == unresponsive.timing.delta_ms == 50
 
 
-def test_the_estimate_follows_and_is_clamped() -> None:
-    clock = AskingNode(4)
-    clock.measure({1: 2, 2: 2, 3: 2})
-    assert clock.timing.delta_ms == DELTA_MS_MIN
+def test_delay_estimate_tracks_new_samples_within_its_bounds() -> None:
+    node = TimingHarness(4)
+    node.measure({1: 2, 2: 2, 3: 2})
+    assert node.timing.delta_ms == DELTA_MS_MIN
     for _ in range(20):
-        clock.measure({1: 800, 2: 800, 3: 800})
-    assert 390 <= clock.timing.delta_ms <= 400
+        node.measure({1: 800, 2: 800, 3: 800})
+    assert 390 <= node.timing.delta_ms <= 400
     for _ in range(40):
-        clock.measure({1: 100_000, 2: 100_000, 3: 100_000})
-    assert clock.timing.delta_ms == DELTA_MS_MAX
+        node.measure({1: 100_000, 2: 100_000, 3: 100_000})
+    assert node.timing.delta_ms == DELTA_MS_MAX
 
 
 @pytest.mark.parametrize("n", [4, 5, 6, 7, 10])
-def test_f_clocks_cannot_move_the_tables_out_of_the_honest_range(n: int) -> None:
+def test_f_byzantine_clocks_cannot_move_table_clock_outside_the_honest_range(n: int) -> None:
     f = (n - 1) // 3
     honest = {peer: 40 + peer for peer in range(1, n - f)}
-    for lie_ms in (-(10**9), 10**9):
-        clock = AskingNode(n)
-        lies = dict.fromkeys(range(n - f, n), lie_ms)
-        clock.measure(dict.fromkeys(range(1, n), 20), {**honest, **lies})
-        moved = clock.timing.table_clock(clock.now) - clock.now.wall_ms
-        assert 0 <= moved <= 40 + n
+    for false_offset_ms in (-(10**9), 10**9):
+        node = TimingHarness(n)
+        byzantine = dict.fromkeys(range(n - f, n), false_offset_ms)
+        node.measure(dict.fromkeys(range(1, n), 20), {**honest, **byzantine})
+        shift_ms = node.timing.table_clock(node.now) - node.now.wall_ms
+        assert 0 <= shift_ms <= 40 + n
 
 
-@pytest.mark.parametrize(("n", "silent"), [(4, 1), (7, 2), (10, 3)])
-def test_a_wrong_clock_is_set_right_though_f_peers_say_nothing(n: int, silent: int) -> None:
-    clock, hour_ms = AskingNode(n), 3_600_000
-    answering = range(1, n - silent)
-    clock.measure(dict.fromkeys(answering, 100), dict.fromkeys(answering, hour_ms))
-    assert clock.timing.table_clock(clock.now) == clock.now.wall_ms + hour_ms
+@pytest.mark.parametrize(("n", "offline_count"), [(4, 1), (7, 2), (10, 3)])
+def test_wrong_local_clock_is_corrected_even_if_f_peers_do_not_respond(
+    n: int, offline_count: int
+) -> None:
+    node, hour_ms = TimingHarness(n), 3_600_000
+    responders = range(1, n - offline_count)
+    node.measure(dict.fromkeys(responders, 100), dict.fromkeys(responders, hour_ms))
+    assert node.timing.table_clock(node.now) == node.now.wall_ms + hour_ms
 
 
-def test_before_a_quorum_answered_a_liar_does_not_move_the_clock() -> None:
-    clock = AskingNode(4)
+def test_single_peer_cannot_move_table_clock_before_a_quorum_has_responded() -> None:
+    node = TimingHarness(4)
     for offset_ms in (-3_600_000, 3_600_000):
-        clock.measure({1: 100}, {1: offset_ms})
-        assert clock.timing.table_clock(clock.now) == clock.now.wall_ms
+        node.measure({1: 100}, {1: offset_ms})
+        assert node.timing.table_clock(node.now) == node.now.wall_ms
 
 
-def test_an_offset_takes_the_way_of_the_answer_into_account() -> None:
-    clock = AskingNode(2)
-    clock.measure({1: 600}, {1: -5_000})
-    assert clock.timing.table_clock(clock.now) == clock.now.wall_ms - 5_000
+def test_clock_offset_compensates_for_half_the_round_trip() -> None:
+    node = TimingHarness(2)
+    node.measure({1: 600}, {1: -5_000})
+    assert node.timing.table_clock(node.now) == node.now.wall_ms - 5_000
 
 
-def test_only_the_first_answer_to_an_own_question_measures() -> None:
-    clock = AskingNode(4)
-    clock.measure({1: 100, 2: 100, 3: 100})
-    asked = clock.now
+def test_duplicate_and_unsolicited_responses_do_not_change_the_delay_estimate() -> None:
+    node = TimingHarness(4)
+    node.measure({1: 100, 2: 100, 3: 100})
+    requested_at = node.now
     for peer in (1, 2, 3):
-        clock.answer(asked, peer, 9_000)  # repeated by the link, or by a liar
-        clock.answer(Now(5, WALL_MS + 5), peer, 9_000)  # never asked
-    assert clock.timing.delta_ms == 50
+        node.respond(requested_at, peer, 9_000)  # duplicated by the network or by a Byzantine peer
+        node.respond(Now(5, WALL_MS + 5), peer, 9_000)  # matches no request
+    assert node.timing.delta_ms == 50
 
 
-def test_few_questions_are_remembered() -> None:
-    clock = AskingNode(4)
-    first = clock.now
-    clock.timing.asked(first)
-    for i in range(QUESTIONS_MAX):
-        clock.timing.asked(Now(20 + i, WALL_MS + 20 + i))
-    clock.answer(first, 1, 7_000)
-    clock.answer(first, 2, 7_000)
-    clock.answer(first, 3, 7_000)
-    assert clock.timing.delta_ms == DELTA_MS_DEFAULT
+def test_response_to_a_request_beyond_the_tracking_limit_is_ignored() -> None:
+    node = TimingHarness(4)
+    first = node.now
+    node.timing.on_request_sent(first)
+    for i in range(STATUS_REQUESTS_MAX):
+        node.timing.on_request_sent(Now(20 + i, WALL_MS + 20 + i))
+    node.respond(first, 1, 7_000)
+    node.respond(first, 2, 7_000)
+    node.respond(first, 3, 7_000)
+    assert node.timing.delta_ms == DELTA_MS_DEFAULT
 
 
-def test_back_off_grows_by_half_up_to_a_minute() -> None:
+def test_backoff_grows_by_half_per_step_up_to_one_minute() -> None:
     assert [backed_off(60, steps) for steps in range(5)] == [60, 90, 135, 202, 303]
     assert backed_off(60, 17) < TIMER_MS_MAX
     assert backed_off(60, 18) == backed_off(60, 10**9) == TIMER_MS_MAX
     assert backed_off(10**6, 0) == TIMER_MS_MAX
 
 
-def test_who_stood_still_or_set_its_clock_meanwhile_measures_nothing() -> None:
-    clock = AskingNode(4)
-    clock.measure({1: 20, 2: 20, 3: 20})
-    before = clock.timing.delta_ms, clock.timing.table_clock(clock.now)
-    asked = clock.now
-    clock.timing.asked(asked)
+def test_response_is_not_sampled_after_a_suspend_or_a_wall_clock_change() -> None:
+    node = TimingHarness(4)
+    node.measure({1: 20, 2: 20, 3: 20})
+    before = node.timing.delta_ms, node.timing.table_clock(node.now)
+    requested_at = node.now
+    node.timing.on_request_sent(requested_at)
     for peer in range(1, 4):
-        # Hours after the question by the clock on the wall, 20 ms by the one that counts time.
-        now = Now(asked.mono_ms + 20, asked.wall_ms + 8 * 3_600_000)
-        assert clock.timing.answered(ValidatorIndex(peer), asked.wall_ms, asked.wall_ms + 10, now)
-    assert (clock.timing.delta_ms, clock.timing.table_clock(clock.now)) == before
+        # The wall clock advanced by 8 hours since the request, the monotonic clock by 20 ms.
+        now = Now(requested_at.mono_ms + 20, requested_at.wall_ms + 8 * 3_600_000)
+        assert node.timing.on_response(
+            ValidatorIndex(peer), requested_at.wall_ms, requested_at.wall_ms + 10, now
+        )
+    assert (node.timing.delta_ms, node.timing.table_clock(node.now)) == before
 
 
 @pytest.mark.parametrize(
-    ("ahead", "lead_ms"),
+    ("offsets", "lead_ms"),
     [
-        ({1: 0, 2: 0, 3: 8}, 0),  # one of the others is wrong
-        ({1: 8, 2: 8, 3: 8}, -8),  # this one is
-        ({1: 8, 2: 8, 3: 0}, -8),  # two of four: nobody can tell which
-        ({1: 8}, None),  # too few to say
+        ({1: 0, 2: 0, 3: 8}, 0),  # one peer's clock is wrong
+        ({1: 8, 2: 8, 3: 8}, -8),  # the local clock is wrong
+        ({1: 8, 2: 8, 3: 0}, -8),  # two clocks against two: the median peer decides
+        ({1: 8}, None),  # no quorum of responses
         ({1: 0, 2: -8}, 0),
     ],
 )
-def test_a_clock_is_measured_against_most_others(
-    ahead: dict[int, int], lead_ms: int | None
+def test_local_clock_lead_is_measured_against_the_median_peer(
+    offsets: dict[int, int], lead_ms: int | None
 ) -> None:
-    clock = AskingNode(4)
-    assert clock.timing.lead_ms is None
-    clock.measure(dict.fromkeys(ahead, 20), ahead)
-    assert clock.timing.lead_ms == lead_ms
+    node = TimingHarness(4)
+    assert node.timing.clock_lead_ms is None
+    node.measure(dict.fromkeys(offsets, 20), offsets)
+    assert node.timing.clock_lead_ms == lead_ms

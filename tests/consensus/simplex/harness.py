@@ -1,4 +1,4 @@
-"""One engine among validators whose every word the test chooses."""
+"""Harness that runs one consensus engine while the test acts as all other validators."""
 
 from collections.abc import Sequence
 
@@ -40,68 +40,87 @@ CHAIN_ID = digest("test", b"engine")
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
 WALL_MS = 1_700_000_000_000
 DELTA_MS = 50
-"""What an engine that measured nothing assumes."""
+"""The engine's delay estimate Δ before it has measured any round trip."""
 
 
-class Made:
-    """A block that the test made, with everything needed to show it."""
+class BuiltBlock:
+    """A block built by a test, with its encodings and its hash."""
 
     def __init__(self, header: Header, body: Body) -> None:
         self.header, self.body = header, body
         self.header_bytes, self.body_bytes = encode(header), encode(body)
         self.hash = block_hash(self.header_bytes)
-        self.names: tuple[bytes, ...] = ()
+        self.cumulative_actions: tuple[bytes, ...] = ()
 
-    def but(self, **fields: object) -> "Made":
-        """Return the block with other fields in its header."""
-        return Made(replace(self.header, **fields), self.body)
+    def with_header(self, **fields: object) -> "BuiltBlock":
+        """Return a copy of the block with the given header fields replaced."""
+        return BuiltBlock(replace(self.header, **fields), self.body)
 
-    def showing(self, **fields: object) -> "Made":
-        """Return the block with other fields in its body."""
+    def with_body(self, **fields: object) -> "BuiltBlock":
+        """Return a copy with the given body fields replaced and the body hash updated."""
         body = replace(self.body, **fields)
-        return Made(replace(self.header, body_hash=body_hash(body)), body)
+        return BuiltBlock(replace(self.header, body_hash=body_hash(body)), body)
 
 
 class ValidatorKeys:
-    """The keys of `n` validators in leader order, and what these can sign."""
+    """The signing keys of `n` validators in index order, with methods to sign votes."""
 
     def __init__(self, n: int) -> None:
         keys = [SigningKey(digest("key", bytes((i,)))) for i in range(n)]
         self.keys = sorted(keys, key=lambda key: key.public_key)
         self.validators = Validators(tuple(key.public_key for key in self.keys), CHAIN_ID)
 
-    def envelope(self, signer: int, kind: VoteKind, view: int, about: bytes = NO_DIGEST) -> bytes:
-        payload = vote_payload(kind, 0, view, about)
+    def sign_vote(
+        self, signer: int, kind: VoteKind, view: int, block_digest: bytes = NO_DIGEST
+    ) -> bytes:
+        """Return the encoded envelope of an epoch 0 vote by validator `signer`."""
+        payload = vote_payload(kind, 0, view, block_digest)
         return sign_envelope(self.keys[signer], Domain.VOTE, CHAIN_ID, payload)
 
-    def signed_by(
-        self, signers: Sequence[int], kind: VoteKind, view: int, about: bytes = NO_DIGEST
+    def sign_certificate(
+        self, signers: Sequence[int], kind: VoteKind, view: int, block_digest: bytes = NO_DIGEST
     ) -> Certificate:
-        """Return a certificate of these votes, in the order of their signers."""
-        votes = [parse_envelope(self.envelope(i, kind, view, about)) for i in sorted(signers)]
+        """Return a certificate with one vote per signer, even if they are not a quorum."""
+        votes = [
+            parse_envelope(self.sign_vote(i, kind, view, block_digest)) for i in sorted(signers)
+        ]
         bits = bitmap(sorted(signers), self.validators.n)
-        return Certificate(kind, 0, view, about, bits, tuple(vote.signature for vote in votes))
+        return Certificate(
+            kind, 0, view, block_digest, bits, tuple(vote.signature for vote in votes)
+        )
 
 
-class Scene(ValidatorKeys):
-    """One engine, number `me` in leader order, and everybody else's keys."""
+class EngineHarness(ValidatorKeys):
+    """One consensus engine with a virtual clock, a fake disk and all validators' keys.
 
-    def __init__(self, n: int = 4, leads: int | None = None) -> None:
-        """Make the engine lead view `leads`, or none of the first three views."""
+    The `receive_*` methods deliver messages to the engine, which is validator `me`. `advance` runs
+    the engine. The `sent_*` methods and `peer_faults` report the effects of the most recent
+    `advance`.
+    """
+
+    def __init__(self, n: int = 4, leads_view: int | None = None) -> None:
+        """Start an engine that leads view `leads_view`, or by default none of views 1 to 3."""
         super().__init__(n)
-        self.me = self.validators.leader(4 if leads is None else leads)
-        self.ms = 1_000
+        self.me = self.validators.leader(4 if leads_view is None else leads_view)
+        self.now_ms = 1_000
         self.disk: list[LogRecord] = []
-        self.boot()
+        self.start_engine()
 
-    def boot(
+    def start_engine(
         self,
         base: Tip | None = None,
         records: Sequence[LogRecord] | None = None,
         *,
-        heard: bool = True,
+        skip_startup_check: bool = True,
     ) -> None:
-        """Start the engine from what it stored; it has `heard` that the others are where it is."""
+        """Start a new engine from stored records, as after a restart.
+
+        Args:
+            base: The final block to start from. The default is the genesis block.
+            records: The journal records to recover from. The default is the fake disk.
+            skip_startup_check: Let the engine vote without waiting for STATUS responses from its
+                peers (PROTOCOL 9.2).
+        """
         self.app = Counter((base or genesis(CHAIN_ID)).hash)
         self.engine = Engine(
             chain_id=CHAIN_ID,
@@ -115,159 +134,173 @@ class Scene(ValidatorKeys):
             recovered=Recovered.of(self.disk if records is None else records),
         )
         self.engine.start(self.now)
-        self.asked_ms = self.now.wall_ms
-        if heard:  # without answers: they would make estimates of delays and clocks
-            self.engine.own_key.is_listening = False
-        self.effects = self.go()
+        self.startup_request_ms = self.now.wall_ms
+        # Real STATUS responses would also change the delay estimate and the table clock.
+        if skip_startup_check:
+            self.engine.sign_guard.is_waiting_for_peers = False
+        self.effects = self.advance()
 
-    def answer(self, sender: ValidatorIndex, view: int) -> None:
-        """Let a peer answer where it is, as it was asked when the engine began."""
-        place = Status(0, 0, view, 0, 0, bytes(32), self.now.wall_ms, self.asked_ms)
-        self.tell(sender, FrameType.STATUS, place)
+    def receive_status_response(self, sender: ValidatorIndex, view: int) -> None:
+        """Deliver a peer's response to the engine's startup STATUS request, reporting `view`."""
+        status = Status(0, 0, view, 0, 0, bytes(32), self.now.wall_ms, self.startup_request_ms)
+        self.receive(sender, FrameType.STATUS, status)
 
     @property
     def now(self) -> Now:
-        return Now(self.ms, WALL_MS + self.ms)
+        return Now(self.now_ms, WALL_MS + self.now_ms)
 
     @property
     def others(self) -> list[ValidatorIndex]:
         return [ValidatorIndex(i) for i in range(self.validators.n) if i != self.me]
 
-    def go(self, ms: int = 0) -> list[Effect]:
-        """Let time pass, obeying deadlines, and return what the engine did."""
-        until, done = self.ms + ms, []
+    def advance(self, ms: int = 0) -> list[Effect]:
+        """Run the engine for `ms` of virtual time and return its effects."""
+        end_ms, effects = self.now_ms + ms, []
         while True:
-            done += self.engine.advance(self.now)
-            due = self.engine.deadline_ms
-            if due is None or due > until:
+            effects += self.engine.advance(self.now)
+            deadline_ms = self.engine.deadline_ms
+            if deadline_ms is None or deadline_ms > end_ms:
                 break
-            self.ms = max(due, self.ms)
-        self.ms = until
-        for effect in done:
+            self.now_ms = max(deadline_ms, self.now_ms)
+        self.now_ms = end_ms
+        for effect in effects:
             if isinstance(effect, Persist):
                 self.disk += effect.records
-        self.effects = done
-        return done
+        self.effects = effects
+        return effects
 
-    def tell(self, sender: int, number: FrameType, message: object) -> None:
-        self.engine.receive(ValidatorIndex(sender), number, message, self.now)  # type: ignore[arg-type]
+    def receive(self, sender: int, frame_type: FrameType, message: object) -> None:
+        """Deliver a decoded message to the engine."""
+        self.engine.receive(ValidatorIndex(sender), frame_type, message, self.now)  # type: ignore[arg-type]
 
-    def vote(
+    def receive_vote(
         self,
         signer: int,
         kind: VoteKind,
         view: int,
-        about: bytes = NO_DIGEST,
-        by: int | None = None,
+        block_digest: bytes = NO_DIGEST,
+        sender: int | None = None,
     ) -> None:
-        """Let a validator vote, and the vote come from it or `by` another."""
-        envelope = parse_envelope(self.envelope(signer, kind, view, about))
-        self.tell(signer if by is None else by, FrameType.VOTE, envelope)
+        """Deliver a vote by `signer`, on the signer's own link unless `sender` is given."""
+        envelope = parse_envelope(self.sign_vote(signer, kind, view, block_digest))
+        self.receive(signer if sender is None else sender, FrameType.VOTE, envelope)
 
-    def certificate(self, kind: VoteKind, view: int, about: bytes = NO_DIGEST) -> Certificate:
-        """Return a certificate that does without the engine's vote where it can."""
-        return self.signed_by((*self.others, self.me)[: self.validators.q], kind, view, about)
+    def make_certificate(
+        self, kind: VoteKind, view: int, block_digest: bytes = NO_DIGEST
+    ) -> Certificate:
+        """Return a valid certificate, without the engine's own vote if that is possible."""
+        return self.sign_certificate(
+            (*self.others, self.me)[: self.validators.q], kind, view, block_digest
+        )
 
-    def show(self, certificate: Certificate, by: int | None = None) -> None:
-        self.tell(self.others[0] if by is None else by, FrameType.CERTIFICATE, certificate)
+    def receive_certificate(self, certificate: Certificate, sender: int | None = None) -> None:
+        self.receive(
+            self.others[0] if sender is None else sender, FrameType.CERTIFICATE, certificate
+        )
 
-    def block(
+    def make_block(
         self,
         view: int,
-        parent: Made | None = None,
-        names: tuple[bytes, ...] = (b"x",),
+        parent: BuiltBlock | None = None,
+        actions: tuple[bytes, ...] = (b"x",),
         *,
         time_ms: int = 0,
         flags: BlockFlag = BlockFlag.PLAIN,
-    ) -> Made:
-        """Make a valid block on a notarized parent, or on genesis, skipping what lies between."""
+    ) -> BuiltBlock:
+        """Return a valid block for `view` that extends `parent` or the genesis block.
+
+        The block carries the parent's notarization and a nullification for each skipped view.
+        """
         parent_view = parent.header.view if parent else 0
         cert = b""
         if parent is not None:
-            cert = encode(self.certificate(NOTARIZE, parent_view, parent.hash))
+            cert = encode(self.make_certificate(NOTARIZE, parent_view, parent.hash))
         skips = tuple(
-            encode(self.certificate(NULLIFY, skipped)) for skipped in range(parent_view + 1, view)
+            encode(self.make_certificate(NULLIFY, skipped))
+            for skipped in range(parent_view + 1, view)
         )
-        body = Body(cert, skips, (), names)
-        above = (*parent.names, *names) if parent else names
+        body = Body(cert, skips, (), actions)
+        cumulative_actions = (*parent.cumulative_actions, *actions) if parent else actions
         header = Header(
             1,
             CHAIN_ID,
             0,
             view,
             parent.header.height + 1 if parent else 1,
-            time_ms or WALL_MS + self.ms + view,
+            time_ms or WALL_MS + self.now_ms + view,
             parent_view,
             parent.hash if parent else genesis(CHAIN_ID).hash,
             self.validators.leader(view),
             flags,
             body_hash(body),
-            root_of(dict.fromkeys(above)),
+            root_of(dict.fromkeys(cumulative_actions)),
             digest("receipts", b""),
         )
-        made = Made(header, body)
-        made.names = above
-        return made
+        block = BuiltBlock(header, body)
+        block.cumulative_actions = cumulative_actions
+        return block
 
-    def chain(self, count: int, size: int = 1) -> list[Made]:
-        """Make a chain of blocks, one in each view from 1."""
-        made: list[Made] = []
+    def make_chain(self, count: int, size: int = 1) -> list[BuiltBlock]:
+        """Return a chain of `count` blocks, one in each view from view 1."""
+        blocks: list[BuiltBlock] = []
         for view in range(1, count + 1):
-            name = view.to_bytes(2, "big") + bytes(size)
-            made.append(self.block(view, made[-1] if made else None, (name,)))
-        return made
+            action = view.to_bytes(2, "big") + bytes(size)
+            blocks.append(self.make_block(view, blocks[-1] if blocks else None, (action,)))
+        return blocks
 
-    def propose(self, made: Made, by: int | None = None) -> None:
-        """Let the leader of its view show a block."""
-        view = made.header.view
+    def receive_proposal(self, block: BuiltBlock, sender: int | None = None) -> None:
+        """Deliver a proposal of `block`, signed by the leader of its view."""
+        view = block.header.view
         leader = self.validators.leader(view)
-        vote = self.envelope(leader, NOTARIZE, view, made.hash)
-        proposal = Proposal(made.header_bytes, made.body_bytes, vote)
-        self.tell(leader if by is None else by, FrameType.PROPOSAL, proposal)
+        vote = self.sign_vote(leader, NOTARIZE, view, block.hash)
+        proposal = Proposal(block.header_bytes, block.body_bytes, vote)
+        self.receive(leader if sender is None else sender, FrameType.PROPOSAL, proposal)
 
-    def finalize(self, made: Made, ms: int = 0) -> None:
-        """Show a block and that it is final."""
-        self.propose(made)
+    def finalize_block(self, block: BuiltBlock, ms: int = 0) -> None:
+        """Deliver a block with its notarization and finalization, then run for `ms`."""
+        self.receive_proposal(block)
         for kind in (NOTARIZE, FINALIZE):
-            self.show(self.certificate(kind, made.header.view, made.hash))
-        self.go(ms)
+            self.receive_certificate(self.make_certificate(kind, block.header.view, block.hash))
+        self.advance(ms)
 
-    def give(self, made: Made, by: int | None = None) -> None:
-        """Let a peer answer a request for a block."""
-        answer = Blocks(made.hash, ((made.header_bytes, made.body_bytes),), ())
-        self.tell(self.others[2] if by is None else by, FrameType.BLOCKS, answer)
+    def receive_block(self, block: BuiltBlock, sender: int | None = None) -> None:
+        """Deliver `block` as a peer's response to a block request."""
+        response = Blocks(block.hash, ((block.header_bytes, block.body_bytes),), ())
+        self.receive(self.others[2] if sender is None else sender, FrameType.BLOCKS, response)
 
-    # What the engine did last.
+    # Effects of the most recent `advance`.
 
-    def sent(self, number: FrameType) -> list[tuple[int | None, bytes]]:
-        """Return (to, body) of frames of one kind."""
+    def sent_frames(self, frame_type: FrameType) -> list[tuple[int | None, bytes]]:
+        """Return (recipient, body) for each sent frame of the given type."""
         return [
             (effect.to, effect.frame[1:])
             for effect in self.effects
-            if isinstance(effect, Send) and effect.frame[0] == number
+            if isinstance(effect, Send) and effect.frame[0] == frame_type
         ]
 
-    def votes(self) -> list[tuple[int, int]]:
-        """Return (kind, view) of the own votes that went out, those in proposals too."""
-        found = []
+    def sent_votes(self) -> list[tuple[int, int]]:
+        """Return (kind, view) for each vote that the engine sent, alone or in a proposal."""
+        votes = []
         for effect in self.effects:
             if not isinstance(effect, Send):
                 continue
-            number, message = parse_frame(effect.frame)
-            if number is FrameType.PROPOSAL:
+            frame_type, message = parse_frame(effect.frame)
+            if frame_type is FrameType.PROPOSAL:
                 assert isinstance(message, Proposal)
                 message = parse_envelope(message.vote)
             if isinstance(message, Envelope) and message.kid == self.validators.kids[self.me]:
                 vote = decode_as(message.payload, VotePayload)
-                found.append((vote.kind, vote.view))
-        return found
+                votes.append((vote.kind, vote.view))
+        return votes
 
-    def proposals(self) -> list[tuple[Header, Body]]:
-        proposals = [decode_as(data, Proposal) for _, data in self.sent(FrameType.PROPOSAL)]
+    def sent_proposals(self) -> list[tuple[Header, Body]]:
+        proposals = [decode_as(data, Proposal) for _, data in self.sent_frames(FrameType.PROPOSAL)]
         return [(decode_as(p.header, Header), decode_as(p.body, Body)) for p in proposals]
 
-    def faults(self) -> list[tuple[int, str]]:
+    def peer_faults(self) -> list[tuple[int, str]]:
+        """Return (peer, error message) for each peer fault that the engine reported."""
         return [(e.peer, e.fault) for e in self.effects if isinstance(e, PeerFault)]
 
-    def work(self, name: bytes = b"x") -> None:
-        self.app.add(name)
+    def add_action(self, action: bytes = b"x") -> None:
+        """Add a pending action, which makes the engine active."""
+        self.app.add(action)

@@ -1,4 +1,4 @@
-"""PROTOCOL 10: a certified block and its ancestors come from any one honest peer."""
+"""Tests of block sync, which fetches a certified block and its ancestors (PROTOCOL 10)."""
 
 import itertools
 
@@ -7,7 +7,7 @@ import pytest
 from consensus.encoding import encode
 from consensus.protocol.messages import Blocks, Certificate, FrameType, GetBlocks, VoteKind
 from consensus.protocol.validators import ValidatorIndex
-from consensus.simplex.block_sync import BLOCKS_BYTES_MAX, OPEN_HASHES_MAX, Fetcher, serve
+from consensus.simplex.block_sync import BLOCKS_BYTES_MAX, OPEN_HASHES_MAX, Fetcher, serve_blocks
 from consensus.simplex.chain import (
     FINAL_BLOCKS_MAX,
     OPEN_BLOCKS_MAX,
@@ -18,317 +18,328 @@ from consensus.simplex.chain import (
 )
 from consensus.simplex.peers import Peers
 from netsim.cluster.counter_app import Counter
-from tests.consensus.simplex.harness import CHAIN_ID, FINALIZE, NOTARIZE, Made, Scene
+from tests.consensus.simplex.harness import CHAIN_ID, FINALIZE, NOTARIZE, BuiltBlock, EngineHarness
 
 DELTA_MS = 50
 
 
-def blocks(count: int, size: int = 1) -> list[Made]:
-    return Scene().chain(count, size)
+def make_blocks(count: int, size: int = 1) -> list[BuiltBlock]:
+    return EngineHarness().make_chain(count, size)
 
 
-def certificates(made: list[Made]) -> dict[bytes, Certificate]:
-    """Return the finalization of each block."""
-    scene = Scene()
-    return {one.hash: scene.certificate(FINALIZE, one.header.view, one.hash) for one in made}
+def make_finalizations(blocks: list[BuiltBlock]) -> dict[bytes, Certificate]:
+    """Return a finalization for each block, by block hash."""
+    harness = EngineHarness()
+    return {
+        built.hash: harness.make_certificate(FINALIZE, built.header.view, built.hash)
+        for built in blocks
+    }
 
 
 def finalize(chain: Chain, block: Block) -> None:
-    """Add a block to a chain as its next final one."""
+    """Add `block` to the chain, execute it and finalize it."""
     chain.add(block)
     assert chain.execute(block) == ""
     chain.finalize(block)
 
 
-def chain_of(made: list[Made] | None = None) -> Chain:
-    """Return a chain on which these blocks are final, with a store of them."""
+def make_final_chain(blocks: list[BuiltBlock] | None = None) -> Chain:
+    """Return a chain in which the given blocks are final and stored."""
     stored: dict[bytes, tuple[bytes, bytes, bytes]] = {}
     chain = Chain(Counter(genesis(CHAIN_ID).hash), genesis(CHAIN_ID), stored.get)
-    for one in made if made is not None else []:
-        stored[one.hash] = (one.header_bytes, one.body_bytes, b"")
-        finalize(chain, parse_block(one.header_bytes, one.body_bytes))
+    for built in blocks if blocks is not None else []:
+        stored[built.hash] = (built.header_bytes, built.body_bytes, b"")
+        finalize(chain, parse_block(built.header_bytes, built.body_bytes))
     return chain
 
 
-class Fetching:
-    """Node 0 of 4, fetching from a chain that has everything."""
+class FetchHarness:
+    """The block fetcher of validator 0 of 4, and a source chain that has every block."""
 
-    def __init__(self, made: list[Made], *, final: bool = True, have: int = 0) -> None:
-        self.made = made
-        self.chain = chain_of(made[:have])
+    def __init__(self, blocks: list[BuiltBlock], *, final: bool = True, have: int = 0) -> None:
+        """Start to fetch the last of `blocks`. The fetching node has the first `have` blocks."""
+        self.blocks = blocks
+        self.chain = make_final_chain(blocks[:have])
         self.fetcher = Fetcher(self.chain, Peers(4, ValidatorIndex(0)))
-        self.source = chain_of(made)
-        self.ms = 1_000
-        self.seek(made[-1], final=final)
+        self.source = make_final_chain(blocks)
+        self.now_ms = 1_000
+        self.set_target(blocks[-1], final=final)
 
-    def seek(self, target: Made | None, *, final: bool = True) -> None:
-        wanted = target.hash if target is not None else None
-        self.fetcher.seek(wanted, final=final, leader=ValidatorIndex(2))
+    def set_target(self, target: BuiltBlock | None, *, final: bool = True) -> None:
+        target_hash = target.hash if target is not None else None
+        self.fetcher.set_target(target_hash, final=final, leader=ValidatorIndex(2))
 
-    def ask(self) -> tuple[int, GetBlocks]:
-        """Wait until a request is due."""
+    def next_request(self) -> tuple[int, GetBlocks]:
+        """Advance the clock until a request is due, and return the peer and the request."""
         assert self.fetcher.deadline_ms is not None
-        self.ms = max(self.ms, self.fetcher.deadline_ms)
-        request = self.fetcher.ask(self.ms, DELTA_MS)
+        self.now_ms = max(self.now_ms, self.fetcher.deadline_ms)
+        request = self.fetcher.next_request(self.now_ms, DELTA_MS)
         assert request is not None
         return request
 
     def step(self) -> None:
-        """Ask, and be answered honestly."""
-        peer, request = self.ask()
-        assert self.fetcher.take(ValidatorIndex(peer), self.answer(request)) == ""
+        """Take the next request and deliver an honest response."""
+        peer, request = self.next_request()
+        assert self.fetcher.on_response(ValidatorIndex(peer), self.respond(request)) == ""
 
-    def answer(self, request: GetBlocks) -> Blocks:
-        found = serve(self.source, request)
-        assert found is not None
-        return found
+    def respond(self, request: GetBlocks) -> Blocks:
+        response = serve_blocks(self.source, request)
+        assert response is not None
+        return response
 
     def finish(self) -> list[int]:
-        """Go on until nothing more is wanted; return the heights."""
+        """Run the fetch to its end and return the heights of the fetched blocks."""
         heights = []
         while self.fetcher.deadline_ms is not None:
             self.step()
-            heights += self.take()
+            heights += self.consume_blocks()
             assert not self.fetcher.conflict
         return heights
 
-    def take(self) -> list[int]:
-        """Apply what came; return the heights."""
+    def consume_blocks(self) -> list[int]:
+        """Consume the fetched blocks, finalize those that are final, and return their heights."""
         heights = []
-        while (found := self.fetcher.next_block()) is not None:
-            block, final = found
+        while (fetched := self.fetcher.next_block()) is not None:
+            block, final = fetched
             heights.append(block.header.height)
             if final:
                 finalize(self.chain, block)
         return heights
 
 
-def test_one_missing_block_takes_one_request() -> None:
-    fetching = Fetching(blocks(3), have=2)
-    peer, request = fetching.ask()
+def test_one_missing_block_is_fetched_with_one_request() -> None:
+    sync = FetchHarness(make_blocks(3), have=2)
+    peer, request = sync.next_request()
     assert peer == 2
-    assert fetching.fetcher.take(ValidatorIndex(2), fetching.answer(request)) == ""
-    assert fetching.take() == [3]
-    assert fetching.fetcher.deadline_ms is None
+    assert sync.fetcher.on_response(ValidatorIndex(2), sync.respond(request)) == ""
+    assert sync.consume_blocks() == [3]
+    assert sync.fetcher.deadline_ms is None
 
 
-def test_a_long_absence_is_made_good_in_order_from_one_peer() -> None:
-    fetching = Fetching(blocks(300))
+def test_long_gap_is_fetched_in_height_order_without_timeouts() -> None:
+    sync = FetchHarness(make_blocks(300))
     heights, peers, requests = [], [], 0
-    while fetching.fetcher.deadline_ms is not None:
-        peer, request = fetching.ask()
+    while sync.fetcher.deadline_ms is not None:
+        peer, request = sync.next_request()
         requests += 1
         peers.append(peer)
-        assert fetching.fetcher.take(ValidatorIndex(peer), fetching.answer(request)) == ""
-        heights += fetching.take()
+        assert sync.fetcher.on_response(ValidatorIndex(peer), sync.respond(request)) == ""
+        heights += sync.consume_blocks()
     assert heights == list(range(1, 301))
     assert requests < 1 + 3 + 20 + 2
-    assert fetching.ms == 1_000  # nobody was waited for
+    assert sync.now_ms == 1_000  # no request timed out
     assert len(dict.fromkeys(peers)) <= 2
 
 
-def test_the_silent_are_passed_over_with_growing_patience() -> None:
-    fetching = Fetching(blocks(3))
-    asked = []
+def test_fetch_switches_peer_and_doubles_timeout_when_peers_do_not_respond() -> None:
+    sync = FetchHarness(make_blocks(3))
+    requests = []
     for _ in range(5):
-        peer, _ = fetching.ask()
-        asked.append((peer, fetching.ms))
-    assert [peer for peer, _ in asked] == [2, 3, 1, 2, 3]
-    gaps = [after[1] - before[1] for before, after in itertools.pairwise(asked)]
+        peer, _ = sync.next_request()
+        requests.append((peer, sync.now_ms))
+    assert [peer for peer, _ in requests] == [2, 3, 1, 2, 3]
+    gaps = [after[1] - before[1] for before, after in itertools.pairwise(requests)]
     assert gaps == [200, 400, 800, 1_600]
 
 
-def test_a_liar_is_passed_over_at_once_and_what_it_said_forgotten() -> None:
-    made = blocks(40)
-    other = blocks(40, size=2)
-    fetching = Fetching(made)
+def test_fetch_discards_invalid_response_and_switches_peer_immediately() -> None:
+    blocks = make_blocks(40)
+    other_blocks = make_blocks(40, size=2)
+    sync = FetchHarness(blocks)
     faults = []
     heights: list[int] = []
-    lies = 0
-    while fetching.fetcher.deadline_ms is not None:
-        peer, request = fetching.ask()
-        answer = fetching.answer(request)
+    invalid_count = 0
+    while sync.fetcher.deadline_ms is not None:
+        peer, request = sync.next_request()
+        response = sync.respond(request)
         if peer == 2:
-            lies += 1
-            spoiled = [(h, other[0].body_bytes if b else b"") for h, b in answer.blocks]
-            answer = Blocks(request.hash, tuple(spoiled), ())
+            invalid_count += 1
+            corrupted = [(h, other_blocks[0].body_bytes if b else b"") for h, b in response.blocks]
+            response = Blocks(request.hash, tuple(corrupted), ())
             if request.headers_only:
-                pair = (other[3].header_bytes, b"")
-                answer = Blocks(request.hash, (pair, pair), ())
-        if fault := fetching.fetcher.take(ValidatorIndex(peer), answer):
+                pair = (other_blocks[3].header_bytes, b"")
+                response = Blocks(request.hash, (pair, pair), ())
+        if fault := sync.fetcher.on_response(ValidatorIndex(peer), response):
             faults.append((peer, fault))
-        heights += fetching.take()
+        heights += sync.consume_blocks()
     assert heights == list(range(1, 41))
     assert {peer for peer, _ in faults} == {2}
-    assert lies == len(faults)
-    assert fetching.ms == 1_000
+    assert invalid_count == len(faults)
+    assert sync.now_ms == 1_000
 
 
-def test_a_block_that_was_not_asked_for_is_a_fault_in_every_phase() -> None:
-    fetching = Fetching(blocks(40))
+def test_unrequested_block_is_a_peer_fault_in_every_fetch_phase() -> None:
+    sync = FetchHarness(make_blocks(40))
     for _ in range(3):
-        peer, request = fetching.ask()
-        pair = (fetching.made[6].header_bytes, b"")
-        lie = Blocks(request.hash, (pair,), ())
-        assert fetching.fetcher.take(ValidatorIndex(peer), lie)
-        peer, request = fetching.ask()
-        assert not fetching.fetcher.take(ValidatorIndex(peer), fetching.answer(request))
-        fetching.take()
+        peer, request = sync.next_request()
+        pair = (sync.blocks[6].header_bytes, b"")
+        wrong_response = Blocks(request.hash, (pair,), ())
+        assert sync.fetcher.on_response(ValidatorIndex(peer), wrong_response)
+        peer, request = sync.next_request()
+        assert not sync.fetcher.on_response(ValidatorIndex(peer), sync.respond(request))
+        sync.consume_blocks()
 
 
-def test_a_peer_that_gives_little_is_passed_over() -> None:
-    fetching = Fetching(blocks(40))
-    fetching.step()
-    peer, request = fetching.ask()
-    answer = fetching.answer(request)
-    few = Blocks(request.hash, answer.blocks[:3], ())
-    assert fetching.fetcher.take(ValidatorIndex(peer), few) == ""
-    following, _ = fetching.ask()
-    assert following != peer
+def test_fetch_switches_peer_after_incomplete_response() -> None:
+    sync = FetchHarness(make_blocks(40))
+    sync.step()
+    peer, request = sync.next_request()
+    response = sync.respond(request)
+    partial = Blocks(request.hash, response.blocks[:3], ())
+    assert sync.fetcher.on_response(ValidatorIndex(peer), partial) == ""
+    next_peer, _ = sync.next_request()
+    assert next_peer != peer
 
 
-def test_a_late_answer_counts_and_a_stale_one_harms_nothing() -> None:
-    fetching = Fetching(blocks(60))
-    first_peer, first = fetching.ask()
-    second_peer, second = fetching.ask()
+def test_fetch_accepts_late_response_and_ignores_stale_response() -> None:
+    sync = FetchHarness(make_blocks(60))
+    first_peer, first = sync.next_request()
+    second_peer, second = sync.next_request()
     assert first_peer != second_peer
-    assert fetching.fetcher.take(ValidatorIndex(first_peer), fetching.answer(first)) == ""
-    assert fetching.fetcher.take(ValidatorIndex(second_peer), fetching.answer(second)) == ""
-    peer, request = fetching.ask()
+    assert sync.fetcher.on_response(ValidatorIndex(first_peer), sync.respond(first)) == ""
+    assert sync.fetcher.on_response(ValidatorIndex(second_peer), sync.respond(second)) == ""
+    peer, request = sync.next_request()
     assert request.headers_only
     for _ in range(2):
-        assert fetching.fetcher.take(ValidatorIndex(peer), fetching.answer(request)) == ""
-    peer, request = fetching.ask()
+        assert sync.fetcher.on_response(ValidatorIndex(peer), sync.respond(request)) == ""
+    peer, request = sync.next_request()
     assert not request.headers_only
-    stale = fetching.answer(GetBlocks(fetching.made[55].hash, 50, 1))
-    assert fetching.fetcher.take(ValidatorIndex(3), stale) == ""
-    assert fetching.fetcher.take(ValidatorIndex(3), fetching.answer(request)) == ""
-    assert fetching.take() == list(range(1, 17))
+    stale = sync.respond(GetBlocks(sync.blocks[55].hash, 50, 1))
+    assert sync.fetcher.on_response(ValidatorIndex(3), stale) == ""
+    assert sync.fetcher.on_response(ValidatorIndex(3), sync.respond(request)) == ""
+    assert sync.consume_blocks() == list(range(1, 17))
 
 
-def test_a_newer_final_block_does_not_start_the_fetch_again() -> None:
-    made = blocks(200)
-    fetching = Fetching(made[:100])
-    fetching.source = chain_of(made)
+def test_newer_final_target_does_not_restart_running_fetch() -> None:
+    blocks = make_blocks(200)
+    sync = FetchHarness(blocks[:100])
+    sync.source = make_final_chain(blocks)
     heights: list[int] = []
     for step in range(200):
-        if fetching.fetcher.deadline_ms is None:
+        if sync.fetcher.deadline_ms is None:
             break
-        fetching.step()
-        heights += fetching.take()
-        fetching.seek(made[100 + step] if heights[-1:] != [100] else None)
+        sync.step()
+        heights += sync.consume_blocks()
+        sync.set_target(blocks[100 + step] if heights[-1:] != [100] else None)
     assert heights[:100] == list(range(1, 101))
     assert step < 20
 
 
-def test_headers_that_no_longer_reach_the_final_block_are_asked_for_again() -> None:
-    made = blocks(150)
-    fetching = Fetching(made)
+def test_fetch_restarts_if_final_block_advances_before_headers_connect() -> None:
+    blocks = make_blocks(150)
+    sync = FetchHarness(blocks)
     for _ in range(2):
-        fetching.step()
-    for one in made[:30]:  # they came another way
-        finalize(fetching.chain, parse_block(one.header_bytes, one.body_bytes))
-    fetching.fetcher.moved()
-    fetching.seek(made[-1])
-    assert fetching.finish() == list(range(31, 151))
+        sync.step()
+    for built in blocks[:30]:  # finalized without the fetcher
+        finalize(sync.chain, parse_block(built.header_bytes, built.body_bytes))
+    sync.fetcher.on_finalized()
+    sync.set_target(blocks[-1])
+    assert sync.finish() == list(range(31, 151))
 
 
-def test_blocks_that_became_final_another_way_are_skipped() -> None:
-    made = blocks(20)
-    fetching = Fetching(made)
+def test_fetch_skips_blocks_that_were_finalized_in_the_meantime() -> None:
+    blocks = make_blocks(20)
+    sync = FetchHarness(blocks)
     for _ in range(2):
-        fetching.step()
-    fetching.step()
-    for one in made[:5]:
-        finalize(fetching.chain, parse_block(one.header_bytes, one.body_bytes))
-    fetching.fetcher.moved()
-    assert fetching.take() == list(range(6, 21))
+        sync.step()
+    sync.step()
+    for built in blocks[:5]:
+        finalize(sync.chain, parse_block(built.header_bytes, built.body_bytes))
+    sync.fetcher.on_finalized()
+    assert sync.consume_blocks() == list(range(6, 21))
 
 
-def test_a_chain_beside_the_final_one_is_named_a_conflict() -> None:
-    made, rival = blocks(6), blocks(6, size=3)
-    fetching = Fetching(rival)
-    fetching.chain = chain_of(made[:3])
-    fetching.fetcher = Fetcher(fetching.chain, Peers(4, ValidatorIndex(0)))
-    fetching.seek(rival[-1])
-    while not fetching.fetcher.conflict:
-        fetching.step()
-    assert fetching.chain.final.height == 3
+def test_fetch_reports_conflict_for_finalized_fork_of_the_final_chain() -> None:
+    blocks, rival = make_blocks(6), make_blocks(6, size=3)
+    sync = FetchHarness(rival)
+    sync.chain = make_final_chain(blocks[:3])
+    sync.fetcher = Fetcher(sync.chain, Peers(4, ValidatorIndex(0)))
+    sync.set_target(rival[-1])
+    while not sync.fetcher.conflict:
+        sync.step()
+    assert sync.chain.final.height == 3
 
 
-def test_a_notarized_block_far_above_the_final_one_waits_for_a_finalization() -> None:
-    made = blocks(OPEN_HASHES_MAX + 20)
-    fetching = Fetching(made, final=False)
-    while fetching.fetcher.deadline_ms is not None:
-        fetching.step()
-    fetching.seek(made[-1], final=False)
-    assert fetching.fetcher.deadline_ms is None
-    fetching.fetcher.moved()
-    fetching.seek(made[-1], final=False)
-    assert fetching.fetcher.deadline_ms == 0
-    while fetching.fetcher.deadline_ms is not None:
-        fetching.step()
-    fetching.seek(made[-1], final=True)
-    assert fetching.fetcher.deadline_ms == 0
+def test_fetch_of_distant_notarized_block_is_abandoned_until_a_block_is_finalized() -> None:
+    blocks = make_blocks(OPEN_HASHES_MAX + 20)
+    sync = FetchHarness(blocks, final=False)
+    while sync.fetcher.deadline_ms is not None:
+        sync.step()
+    sync.set_target(blocks[-1], final=False)
+    assert sync.fetcher.deadline_ms is None
+    sync.fetcher.on_finalized()
+    sync.set_target(blocks[-1], final=False)
+    assert sync.fetcher.deadline_ms == 0
+    while sync.fetcher.deadline_ms is not None:
+        sync.step()
+    sync.set_target(blocks[-1], final=True)
+    assert sync.fetcher.deadline_ms == 0
 
 
-def test_an_answer_stays_under_the_message_limit_and_holds_at_least_one_block() -> None:
+def test_block_response_stays_within_size_limit() -> None:
     assert BLOCKS_BYTES_MAX < 16 * 60_000
-    many = blocks(20, size=60_000)
-    answer = serve(chain_of(many), GetBlocks(many[-1].hash, 16, 0))
-    assert answer is not None
-    total = sum(len(header) + len(body) for header, body in answer.blocks)
+    blocks = make_blocks(20, size=60_000)
+    response = serve_blocks(make_final_chain(blocks), GetBlocks(blocks[-1].hash, 16, 0))
+    assert response is not None
+    total = sum(len(header) + len(body) for header, body in response.blocks)
     assert BLOCKS_BYTES_MAX - 61_000 < total <= BLOCKS_BYTES_MAX
-    assert serve(chain_of(), GetBlocks(many[0].hash, 1, 0)) is None
-    headers = serve(chain_of(many), GetBlocks(many[-1].hash, 128, 1))
+    assert serve_blocks(make_final_chain(), GetBlocks(blocks[0].hash, 1, 0)) is None
+    headers = serve_blocks(make_final_chain(blocks), GetBlocks(blocks[-1].hash, 128, 1))
     assert headers is not None
     assert len(headers.blocks) == 20
 
 
-def test_bodies_come_with_the_finalization_of_every_16th_height() -> None:
-    made = blocks(40)
-    known = certificates(made)
+def test_block_response_with_bodies_includes_finalization_of_every_16th_height() -> None:
+    blocks = make_blocks(40)
+    finalizations = make_finalizations(blocks)
     stored: dict[bytes, tuple[bytes, bytes, bytes]] = {
-        one.hash: (one.header_bytes, one.body_bytes, encode(known[one.hash])) for one in made
+        built.hash: (built.header_bytes, built.body_bytes, encode(finalizations[built.hash]))
+        for built in blocks
     }
     chain = Chain(Counter(genesis(CHAIN_ID).hash), genesis(CHAIN_ID), stored.get)
-    tip = made[-1].hash
-    answer = serve(chain, GetBlocks(tip, 40, 0))
-    assert answer is not None
-    assert answer.certificates == (known[made[31].hash], known[made[15].hash])
-    headers = serve(chain, GetBlocks(tip, 40, 1))
+    tip = blocks[-1].hash
+    response = serve_blocks(chain, GetBlocks(tip, 40, 0))
+    assert response is not None
+    assert response.certificates == (finalizations[blocks[31].hash], finalizations[blocks[15].hash])
+    headers = serve_blocks(chain, GetBlocks(tip, 40, 1))
     assert headers is not None
     assert headers.certificates == ()
-    one = made[15]
-    stored[one.hash] = (one.header_bytes, bytes(BLOCKS_BYTES_MAX), encode(known[one.hash]))
-    alone = serve(chain, GetBlocks(one.hash, 1, 0))
-    assert alone is not None
-    assert alone.certificates == ()  # the longest body leaves no room for it in a message
+    built = blocks[15]
+    stored[built.hash] = (
+        built.header_bytes,
+        bytes(BLOCKS_BYTES_MAX),
+        encode(finalizations[built.hash]),
+    )
+    single = serve_blocks(chain, GetBlocks(built.hash, 1, 0))
+    assert single is not None
+    # A body of the maximum size leaves no room for the certificate.
+    assert single.certificates == ()
 
 
-def test_memory_holds_a_bounded_number_of_blocks() -> None:
-    many = blocks(FINAL_BLOCKS_MAX + 30)
-    chain = chain_of(many)
-    asked: list[bytes] = []
-    chain._load_block = asked.append
-    for one in many:
-        chain.bytes_of(one.hash)
-    assert asked == [one.hash for one in many[:30]]
-    chain = chain_of()
-    rivals = [Scene().block(view, None, (bytes((view,)),)) for view in range(1, 90)]
-    for one in rivals:
-        chain.add(parse_block(one.header_bytes, one.body_bytes))
-    held = [one for one in rivals if chain.get(one.hash) is not None]
-    assert held == rivals[-OPEN_BLOCKS_MAX:]
+@pytest.mark.slow
+def test_chain_keeps_a_bounded_number_of_blocks_in_memory() -> None:
+    blocks = make_blocks(FINAL_BLOCKS_MAX + 30)
+    chain = make_final_chain(blocks)
+    loaded: list[bytes] = []
+    chain._load_block = loaded.append
+    for built in blocks:
+        chain.bytes_of(built.hash)
+    assert loaded == [built.hash for built in blocks[:30]]
+    chain = make_final_chain()
+    rivals = [EngineHarness().make_block(view, None, (bytes((view,)),)) for view in range(1, 90)]
+    for built in rivals:
+        chain.add(parse_block(built.header_bytes, built.body_bytes))
+    cached = [built for built in rivals if chain.get(built.hash) is not None]
+    assert cached == rivals[-OPEN_BLOCKS_MAX:]
 
 
-def test_states_that_do_not_extend_the_final_block_are_gone() -> None:
-    chain = chain_of()
-    scene = Scene()
-    first, rival = scene.block(1), scene.block(2, None, (b"rival",))
-    child = scene.block(3, rival, (b"y",))
-    for one in (first, rival, child):
-        block = parse_block(one.header_bytes, one.body_bytes)
+def test_chain_drops_states_of_forks_when_a_block_is_finalized() -> None:
+    chain = make_final_chain()
+    harness = EngineHarness()
+    first, rival = harness.make_block(1), harness.make_block(2, None, (b"rival",))
+    child = harness.make_block(3, rival, (b"y",))
+    for built in (first, rival, child):
+        block = parse_block(built.header_bytes, built.body_bytes)
         chain.add(block)
         assert chain.execute(block) == ""
     final = chain.get(first.hash)
@@ -339,28 +350,30 @@ def test_states_that_do_not_extend_the_final_block_are_gone() -> None:
     assert chain.tip_of(child.hash) is None
 
 
-def test_a_leader_that_lacks_the_block_below_waits_for_it() -> None:
-    scene = Scene(leads=2)
-    scene.work()
-    first = scene.block(1)
-    scene.show(scene.certificate(NOTARIZE, 1, first.hash))
-    scene.go()
-    assert scene.engine.view == 2
-    assert scene.proposals() == []
-    scene.give(first, by=scene.validators.leader(1))
-    scene.go()
-    assert [header.parent_hash for header, _ in scene.proposals()] == [first.hash]
+def test_leader_does_not_propose_until_it_has_the_parent_block() -> None:
+    harness = EngineHarness(leads_view=2)
+    harness.add_action()
+    first = harness.make_block(1)
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, first.hash))
+    harness.advance()
+    assert harness.engine.view == 2
+    assert harness.sent_proposals() == []
+    harness.receive_block(first, sender=harness.validators.leader(1))
+    harness.advance()
+    assert [header.parent_hash for header, _ in harness.sent_proposals()] == [first.hash]
 
 
 @pytest.mark.parametrize("kind", [NOTARIZE, FINALIZE])
-def test_a_leaders_block_that_comes_behind_its_certificate_needs_no_request(kind: VoteKind) -> None:
-    scene = Scene()
-    first = scene.block(1)
-    scene.show(scene.certificate(kind, 1, first.hash))
-    scene.go()
-    assert scene.engine.view == 2
-    assert scene.sent(FrameType.GET_BLOCKS)
-    scene.propose(first)
-    scene.go()
-    assert scene.engine.tip.hash == first.hash
-    assert (scene.engine.final.hash == first.hash) is (kind is FINALIZE)
+def test_proposal_that_arrives_after_its_certificate_supplies_the_missing_block(
+    kind: VoteKind,
+) -> None:
+    harness = EngineHarness()
+    first = harness.make_block(1)
+    harness.receive_certificate(harness.make_certificate(kind, 1, first.hash))
+    harness.advance()
+    assert harness.engine.view == 2
+    assert harness.sent_frames(FrameType.GET_BLOCKS)
+    harness.receive_proposal(first)
+    harness.advance()
+    assert harness.engine.tip.hash == first.hash
+    assert (harness.engine.final.hash == first.hash) is (kind is FINALIZE)

@@ -1,210 +1,221 @@
-"""PROTOCOL 9.2 at one engine: what it may have signed before decides what it signs now."""
+"""Tests of double-signing protection in one consensus engine (PROTOCOL 9.2)."""
 
 import pytest
 
 from consensus.crypto.signing import parse_envelope
 from consensus.protocol.effects import FloorLogged, Persist, Send
 from consensus.protocol.messages import FrameType, Status, parse_frame
-from consensus.simplex.double_sign_guard import WATCHED_VIEWS
+from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
 from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY
-from tests.consensus.simplex.harness import Scene
+from tests.consensus.simplex.harness import EngineHarness
 
 
-def status(view: int, ask: int = 0) -> Status:
+def make_status(view: int, ask: int = 0) -> Status:
     return Status(ask, 0, view, 0, 0, bytes(32), 1, 0)
 
 
-def forget(scene: Scene) -> None:
-    """Restart with nothing remembered and nothing known of what was forgotten."""
-    scene.boot(records=())
-    scene.engine.own_key.floor = None
+def restart_with_lost_journal(harness: EngineHarness) -> None:
+    """Restart the engine with an empty journal and an unknown signing floor."""
+    harness.start_engine(records=())
+    harness.engine.sign_guard.floor = None
 
 
-def test_who_came_back_votes_when_as_many_as_it_needs_have_said_where_they_are() -> None:
-    scene = Scene(n=4)
-    scene.propose(scene.block(1))
-    scene.go()
-    scene.boot(heard=False)
-    scene.vote(scene.validators.leader(2), NULLIFY, 1)
-    leader = scene.validators.leader(1)
-    for signer in [i for i in scene.others if i != leader]:
-        scene.vote(signer, NULLIFY, 1)
-    scene.go(60_000)
-    assert set(scene.votes()) == {(NOTARIZE, 1)}, "what it said before, and nothing new"
-    first, second, third = scene.others
-    scene.answer(first, 1)
-    scene.go(1_000)
-    assert scene.engine.own_key.is_listening
-    scene.answer(second, 2_000_000)  # nothing proves that
-    scene.go(1_000)
-    assert scene.engine.own_key.is_listening
-    scene.tell(
-        third, FrameType.STATUS, status(1)
-    )  # it may have left before a vote of this key came
-    scene.go(1_000)
-    assert scene.engine.own_key.is_listening
-    scene.answer(second, 1)
-    scene.go(1_000)
-    assert not scene.engine.own_key.is_listening
-    assert (NULLIFY, 1) in scene.votes()
+def test_restarted_validator_casts_no_new_vote_until_enough_peers_respond() -> None:
+    harness = EngineHarness(n=4)
+    harness.receive_proposal(harness.make_block(1))
+    harness.advance()
+    harness.start_engine(skip_startup_check=False)
+    harness.receive_vote(harness.validators.leader(2), NULLIFY, 1)
+    leader = harness.validators.leader(1)
+    for signer in [i for i in harness.others if i != leader]:
+        harness.receive_vote(signer, NULLIFY, 1)
+    harness.advance(60_000)
+    assert set(harness.sent_votes()) == {(NOTARIZE, 1)}, "only the stored vote may be retransmitted"
+    first, second, third = harness.others
+    harness.receive_status_response(first, 1)
+    harness.advance(1_000)
+    assert harness.engine.sign_guard.is_waiting_for_peers
+    harness.receive_status_response(second, 2_000_000)  # no certificate proves this view
+    harness.advance(1_000)
+    assert harness.engine.sign_guard.is_waiting_for_peers
+    # An unsolicited STATUS does not count: it may predate this validator's last vote.
+    harness.receive(third, FrameType.STATUS, make_status(1))
+    harness.advance(1_000)
+    assert harness.engine.sign_guard.is_waiting_for_peers
+    harness.receive_status_response(second, 1)
+    harness.advance(1_000)
+    assert not harness.engine.sign_guard.is_waiting_for_peers
+    assert (NULLIFY, 1) in harness.sent_votes()
 
 
-def test_who_has_nothing_listens_too_for_its_disk_may_be_one_of_before_the_first_vote() -> None:
-    scene = Scene(n=4)
-    scene.boot(records=(), heard=False)
-    scene.work()
-    scene.go(60_000)
-    assert scene.votes() == []
-    for other in scene.others[:2]:
-        scene.answer(other, 1)
-    scene.go(60_000)
-    assert scene.votes()
+def test_validator_with_empty_journal_also_runs_startup_check() -> None:
+    """An empty journal may be a disk image from before the validator's first vote."""
+    harness = EngineHarness(n=4)
+    harness.start_engine(records=(), skip_startup_check=False)
+    harness.add_action()
+    harness.advance(60_000)
+    assert harness.sent_votes() == []
+    for other in harness.others[:2]:
+        harness.receive_status_response(other, 1)
+    harness.advance(60_000)
+    assert harness.sent_votes()
 
 
-def test_who_listens_and_is_shown_a_vote_that_it_does_not_know_has_to_ask() -> None:
-    scene = Scene(n=4)
-    scene.propose(scene.block(1))
-    scene.go()
-    scene.boot(heard=False)
-    scene.vote(scene.me, NULLIFY, 2, by=scene.others[0])
-    for other in scene.others[:2]:
-        scene.answer(other, 1)
-    scene.go(1_000)
-    assert not scene.engine.own_key.is_listening
-    assert scene.engine.own_key.floor is None
-    scene.answer(scene.others[2], 1)
-    scene.go()
-    assert scene.engine.own_key.floor == 2 + WATCHED_VIEWS
-    assert not scene.engine.own_key.muted
+def test_unknown_own_vote_during_startup_check_triggers_recovery_check() -> None:
+    harness = EngineHarness(n=4)
+    harness.receive_proposal(harness.make_block(1))
+    harness.advance()
+    harness.start_engine(skip_startup_check=False)
+    harness.receive_vote(harness.me, NULLIFY, 2, sender=harness.others[0])
+    for other in harness.others[:2]:
+        harness.receive_status_response(other, 1)
+    harness.advance(1_000)
+    assert not harness.engine.sign_guard.is_waiting_for_peers
+    assert harness.engine.sign_guard.floor is None
+    harness.receive_status_response(harness.others[2], 1)
+    harness.advance()
+    assert harness.engine.sign_guard.floor == 2 + ABSTAIN_VIEWS
+    assert not harness.engine.sign_guard.disabled_reason
 
 
-def test_a_peer_is_shown_its_own_votes_before_it_is_told_where_this_node_is() -> None:
-    scene = Scene(n=4)
-    signer = scene.others[0]
-    scene.vote(signer, NULLIFY, 1)
-    scene.vote(scene.others[1], NULLIFY, 1)
-    scene.go()
-    scene.engine.peer_up(signer, scene.now)
-    scene.tell(signer, FrameType.STATUS, status(1, ask=1))
-    shown = [parse_frame(e.frame) for e in scene.go() if isinstance(e, Send) and e.to == signer]
-    numbers = [number for number, _ in shown]
-    vote = numbers.index(FrameType.VOTE)
-    assert shown[vote][1] == parse_envelope(scene.envelope(signer, NULLIFY, 1))
-    assert numbers.count(FrameType.VOTE) == 1
-    answers = [i for i, (n, m) in enumerate(shown) if isinstance(m, Status) and not m.ask]
-    assert vote < answers[0]
-    scene.tell(signer, FrameType.STATUS, status(1, ask=1))
-    again = [e.frame[0] for e in scene.go() if isinstance(e, Send) and e.to == signer]
-    assert FrameType.VOTE not in again
+def test_peer_is_sent_its_own_votes_before_the_first_status_response() -> None:
+    harness = EngineHarness(n=4)
+    signer = harness.others[0]
+    harness.receive_vote(signer, NULLIFY, 1)
+    harness.receive_vote(harness.others[1], NULLIFY, 1)
+    harness.advance()
+    harness.engine.peer_up(signer, harness.now)
+    harness.receive(signer, FrameType.STATUS, make_status(1, ask=1))
+    frames = [
+        parse_frame(e.frame) for e in harness.advance() if isinstance(e, Send) and e.to == signer
+    ]
+    frame_types = [frame_type for frame_type, _ in frames]
+    vote_position = frame_types.index(FrameType.VOTE)
+    assert frames[vote_position][1] == parse_envelope(harness.sign_vote(signer, NULLIFY, 1))
+    assert frame_types.count(FrameType.VOTE) == 1
+    response_positions = [
+        i for i, (n, m) in enumerate(frames) if isinstance(m, Status) and not m.ask
+    ]
+    assert vote_position < response_positions[0]
+    harness.receive(signer, FrameType.STATUS, make_status(1, ask=1))
+    later_types = [e.frame[0] for e in harness.advance() if isinstance(e, Send) and e.to == signer]
+    assert FrameType.VOTE not in later_types
 
 
-@pytest.mark.parametrize("shown_as", ["vote", "certificate"])
-def test_a_vote_of_the_own_key_that_is_not_in_the_log_ends_all_voting(shown_as: str) -> None:
-    scene = Scene(n=4)
-    if shown_as == "vote":
-        scene.vote(scene.me, NULLIFY, 1, by=scene.others[0])
+@pytest.mark.parametrize("received_as", ["vote", "certificate"])
+def test_vote_with_own_key_that_is_missing_from_journal_disables_voting(received_as: str) -> None:
+    harness = EngineHarness(n=4)
+    if received_as == "vote":
+        harness.receive_vote(harness.me, NULLIFY, 1, sender=harness.others[0])
     else:
-        scene.show(scene.signed_by((scene.me, *scene.others[:2]), NULLIFY, 1))
-    scene.go()
-    assert "NULLIFY vote in view 1 is signed with this node's key" in scene.engine.own_key.muted
-    scene.work()
-    scene.go(120_000)
-    assert scene.votes() == []
+        harness.receive_certificate(
+            harness.sign_certificate((harness.me, *harness.others[:2]), NULLIFY, 1)
+        )
+    harness.advance()
+    assert (
+        "NULLIFY vote in view 1 is signed with this node's key"
+        in harness.engine.sign_guard.disabled_reason
+    )
+    harness.add_action()
+    harness.advance(120_000)
+    assert harness.sent_votes() == []
 
 
-def test_a_forged_vote_of_the_own_key_ends_nothing() -> None:
-    scene = Scene(n=4)
-    envelope = parse_envelope(scene.envelope(scene.me, NULLIFY, 1))
-    other = parse_envelope(scene.envelope(scene.others[0], NULLIFY, 1))
+def test_forged_vote_with_own_key_id_does_not_disable_voting() -> None:
+    harness = EngineHarness(n=4)
+    envelope = parse_envelope(harness.sign_vote(harness.me, NULLIFY, 1))
+    other = parse_envelope(harness.sign_vote(harness.others[0], NULLIFY, 1))
     forged = type(envelope)(envelope.kid, envelope.payload, other.signature)
-    scene.tell(scene.others[0], FrameType.VOTE, forged)
-    scene.go()
-    assert not scene.engine.own_key.muted
+    harness.receive(harness.others[0], FrameType.VOTE, forged)
+    harness.advance()
+    assert not harness.engine.sign_guard.disabled_reason
 
 
-def test_own_votes_that_come_back_are_nothing_new() -> None:
-    scene = Scene(n=4)
-    block = scene.block(1)
-    scene.propose(block)
-    scene.go()
-    assert scene.votes() == [(NOTARIZE, 1)]
-    scene.vote(scene.me, NOTARIZE, 1, block.hash, by=scene.others[0])
-    scene.show(scene.certificate(NOTARIZE, 1, block.hash))
-    scene.go()
-    assert not scene.engine.own_key.muted
-    assert scene.votes() == [(FINALIZE, 1)]
+def test_own_vote_relayed_back_by_a_peer_does_not_disable_voting() -> None:
+    harness = EngineHarness(n=4)
+    block = harness.make_block(1)
+    harness.receive_proposal(block)
+    harness.advance()
+    assert harness.sent_votes() == [(NOTARIZE, 1)]
+    harness.receive_vote(harness.me, NOTARIZE, 1, block.hash, sender=harness.others[0])
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, block.hash))
+    harness.advance()
+    assert not harness.engine.sign_guard.disabled_reason
+    assert harness.sent_votes() == [(FINALIZE, 1)]
 
 
-def test_in_doubt_it_asks_2f_plus_1_others_and_votes_some_views_above_them() -> None:
-    scene = Scene(n=4)
-    forget(scene)
+def test_recovery_check_sets_signing_floor_after_2f_plus_1_status_responses() -> None:
+    harness = EngineHarness(n=4)
+    restart_with_lost_journal(harness)
     for view in range(1, 7):
-        scene.show(scene.certificate(NULLIFY, view))
-    scene.go()
-    for other in scene.others[:2]:
-        scene.answer(other, 7)
-    scene.tell(scene.others[2], FrameType.STATUS, status(3))  # nobody asked for that
-    scene.go()
-    assert scene.engine.own_key.floor is None
-    scene.answer(scene.others[2], 3)
-    effects = scene.go()
-    floors = [r for e in effects if isinstance(e, Persist) for r in e.records]
-    assert FloorLogged(epoch=0, view=8 + WATCHED_VIEWS) in floors
-    scene.work()
-    for view in range(7, 9 + WATCHED_VIEWS):
-        scene.go(120_000)
-        assert scene.votes() == []
-        scene.show(scene.signed_by(scene.others, NULLIFY, view))
-    scene.go(120_000)
-    assert {view for _, view in scene.votes()} == {9 + WATCHED_VIEWS}
+        harness.receive_certificate(harness.make_certificate(NULLIFY, view))
+    harness.advance()
+    for other in harness.others[:2]:
+        harness.receive_status_response(other, 7)
+    # An unsolicited STATUS does not count.
+    harness.receive(harness.others[2], FrameType.STATUS, make_status(3))
+    harness.advance()
+    assert harness.engine.sign_guard.floor is None
+    harness.receive_status_response(harness.others[2], 3)
+    effects = harness.advance()
+    records = [r for e in effects if isinstance(e, Persist) for r in e.records]
+    assert FloorLogged(epoch=0, view=8 + ABSTAIN_VIEWS) in records
+    harness.add_action()
+    for view in range(7, 9 + ABSTAIN_VIEWS):
+        harness.advance(120_000)
+        assert harness.sent_votes() == []
+        harness.receive_certificate(harness.sign_certificate(harness.others, NULLIFY, view))
+    harness.advance(120_000)
+    assert {view for _, view in harness.sent_votes()} == {9 + ABSTAIN_VIEWS}
 
 
-def test_a_vote_that_is_shown_to_who_forgot_it_is_below_its_floor() -> None:
-    scene = Scene(n=4)
-    forget(scene)
-    scene.vote(scene.me, NULLIFY, 2, by=scene.others[0])
-    for other in scene.others:
-        scene.answer(other, 1)
-    scene.go()
-    assert scene.engine.own_key.floor == 2 + WATCHED_VIEWS
-    assert not scene.engine.own_key.muted
-    # One that is cast while it watches is another device's.
-    scene.vote(scene.me, NULLIFY, 3, by=scene.others[0])
-    scene.go()
-    assert scene.engine.own_key.muted
+def test_recovery_check_sets_signing_floor_above_a_lost_own_vote() -> None:
+    harness = EngineHarness(n=4)
+    restart_with_lost_journal(harness)
+    harness.receive_vote(harness.me, NULLIFY, 2, sender=harness.others[0])
+    for other in harness.others:
+        harness.receive_status_response(other, 1)
+    harness.advance()
+    assert harness.engine.sign_guard.floor == 2 + ABSTAIN_VIEWS
+    assert not harness.engine.sign_guard.disabled_reason
+    # A vote that appears after the floor is set must come from another device.
+    harness.receive_vote(harness.me, NULLIFY, 3, sender=harness.others[0])
+    harness.advance()
+    assert harness.engine.sign_guard.disabled_reason
 
 
-@pytest.mark.parametrize(("heard", "is_new"), [(2, False), (3, True)])
-def test_a_vote_above_all_that_enough_others_have_said_was_not_forgotten(
-    heard: int, is_new: bool
+@pytest.mark.parametrize(("response_count", "is_disabled"), [(2, False), (3, True)])
+def test_own_vote_above_views_reported_by_2f_plus_1_peers_disables_voting(
+    response_count: int, is_disabled: bool
 ) -> None:
-    scene = Scene(n=4)
-    forget(scene)
-    for other in scene.others[:heard]:
-        scene.answer(other, 7)
-    for view in (8, 9):  # view 7 is not proven here, so it asks on
-        assert not scene.engine.own_key.muted
-        scene.vote(scene.me, NULLIFY, view, by=scene.others[0])
-        scene.go()
-    assert scene.engine.own_key.floor is None
-    assert bool(scene.engine.own_key.muted) == is_new
+    """Once 2f + 1 peers have reported view 7, a vote in view 9 cannot be an old, lost vote."""
+    harness = EngineHarness(n=4)
+    restart_with_lost_journal(harness)
+    for other in harness.others[:response_count]:
+        harness.receive_status_response(other, 7)
+    for view in (8, 9):  # no certificate proves view 7, so the recovery check continues
+        assert not harness.engine.sign_guard.disabled_reason
+        harness.receive_vote(harness.me, NULLIFY, view, sender=harness.others[0])
+        harness.advance()
+    assert harness.engine.sign_guard.floor is None
+    assert bool(harness.engine.sign_guard.disabled_reason) == is_disabled
 
 
 @pytest.mark.parametrize("n", [1, 2, 3])
-def test_where_all_are_needed_a_voter_in_doubt_stays_silent(n: int) -> None:
-    scene = Scene(n=n)
-    forget(scene)
-    for other in scene.others:
-        scene.answer(other, 1)
-    scene.work()
-    scene.go(120_000)
-    assert scene.engine.own_key.floor is None
-    assert scene.votes() == []
+def test_validator_with_unknown_signing_floor_never_votes_if_f_is_zero(n: int) -> None:
+    harness = EngineHarness(n=n)
+    restart_with_lost_journal(harness)
+    for other in harness.others:
+        harness.receive_status_response(other, 1)
+    harness.add_action()
+    harness.advance(120_000)
+    assert harness.engine.sign_guard.floor is None
+    assert harness.sent_votes() == []
 
 
-def test_a_floor_in_the_journal_holds_after_a_restart() -> None:
-    scene = Scene(n=4)
-    scene.boot(records=(FloorLogged(epoch=0, view=5), FloorLogged(epoch=1, view=99)))
-    assert scene.engine.own_key.floor == 5
-    assert not scene.engine.own_key.may_vote(5)
-    assert scene.engine.own_key.may_vote(6)
+def test_signing_floor_in_journal_is_enforced_after_restart() -> None:
+    harness = EngineHarness(n=4)
+    harness.start_engine(records=(FloorLogged(epoch=0, view=5), FloorLogged(epoch=1, view=99)))
+    assert harness.engine.sign_guard.floor == 5
+    assert not harness.engine.sign_guard.may_vote(5)
+    assert harness.engine.sign_guard.may_vote(6)

@@ -1,50 +1,50 @@
-"""PROTOCOL 7 R3, R6 and R9: who is known to have equivocated gets no turn as leader."""
+"""Tests that a validator marked as faulty loses its turn as leader (PROTOCOL 7, R3, R6 and R9)."""
 
 from consensus.protocol.messages import VoteKind
-from tests.consensus.simplex.harness import Scene
+from tests.consensus.simplex.harness import EngineHarness
 
 NOTARIZE, NULLIFY = VoteKind.NOTARIZE, VoteKind.NULLIFY
 
 
-def test_the_view_of_a_convict_is_given_up_at_once_and_its_block_gets_no_vote() -> None:
-    scene = Scene()
-    scene.engine.distrust(scene.validators.leader(1))
-    scene.propose(scene.block(1))
-    scene.go()
-    assert scene.votes() == [(NULLIFY, 1)]
-    assert scene.faults() == []
+def test_proposal_of_faulty_leader_gets_a_nullify_vote_and_no_notarize_vote() -> None:
+    harness = EngineHarness()
+    harness.engine.mark_faulty(harness.validators.leader(1))
+    harness.receive_proposal(harness.make_block(1))
+    harness.advance()
+    assert harness.sent_votes() == [(NULLIFY, 1)]
+    assert harness.peer_faults() == []
 
 
-def test_with_work_nobody_waits_for_a_block_of_a_convict() -> None:
-    scene = Scene()
-    scene.engine.distrust(scene.validators.leader(1))
-    scene.work()
-    scene.go()
-    assert scene.votes() == [(NULLIFY, 1)]
+def test_active_node_nullifies_view_of_faulty_leader_without_waiting() -> None:
+    harness = EngineHarness()
+    harness.engine.mark_faulty(harness.validators.leader(1))
+    harness.add_action()
+    harness.advance()
+    assert harness.sent_votes() == [(NULLIFY, 1)]
 
 
-def test_a_table_at_rest_stays_at_rest_under_a_convict() -> None:
-    scene = Scene()
-    scene.engine.distrust(scene.validators.leader(1))
-    scene.go(60_000)
-    assert scene.votes() == []
+def test_idle_node_does_not_nullify_view_of_faulty_leader() -> None:
+    harness = EngineHarness()
+    harness.engine.mark_faulty(harness.validators.leader(1))
+    harness.advance(60_000)
+    assert harness.sent_votes() == []
 
 
-def test_a_convict_that_follows_the_rules_makes_no_block_but_gives_its_view_up() -> None:
-    scene = Scene(leads=1)
-    scene.engine.distrust(scene.me)
-    scene.work()
-    scene.go()
-    assert scene.proposals() == []
-    assert scene.votes() == [(NULLIFY, 1)]
+def test_leader_marked_as_faulty_nullifies_its_own_view_instead_of_proposing() -> None:
+    harness = EngineHarness(leads_view=1)
+    harness.engine.mark_faulty(harness.me)
+    harness.add_action()
+    harness.advance()
+    assert harness.sent_proposals() == []
+    assert harness.sent_votes() == [(NULLIFY, 1)]
 
 
-def test_where_everybody_is_convicted_they_lead_as_before() -> None:
-    scene = Scene()
-    for index in range(scene.validators.n):
-        scene.engine.distrust(scene.others[0] if index == scene.me else index)  # type: ignore[arg-type]
-    scene.go()
-    scene.engine.distrust(scene.me)
-    scene.propose(scene.block(1))
-    scene.go()
-    assert scene.votes() == [(NOTARIZE, 1)]
+def test_faulty_marks_are_ignored_if_all_validators_are_marked() -> None:
+    harness = EngineHarness()
+    for index in range(harness.validators.n):
+        harness.engine.mark_faulty(harness.others[0] if index == harness.me else index)  # type: ignore[arg-type]
+    harness.advance()
+    harness.engine.mark_faulty(harness.me)
+    harness.receive_proposal(harness.make_block(1))
+    harness.advance()
+    assert harness.sent_votes() == [(NOTARIZE, 1)]

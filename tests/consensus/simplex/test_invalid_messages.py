@@ -1,4 +1,4 @@
-"""PROTOCOL 7: the engine reports malformed and misdirected messages, and never raises."""
+"""Tests that the engine reports invalid messages without raising an exception (PROTOCOL 7)."""
 
 from consensus.crypto.signing import Envelope, parse_envelope
 from consensus.protocol.messages import (
@@ -12,43 +12,43 @@ from consensus.protocol.messages import (
     Status,
     vote_payload,
 )
-from tests.consensus.simplex.harness import NOTARIZE, NULLIFY, Scene
-
-# Other messages.
+from tests.consensus.simplex.harness import NOTARIZE, NULLIFY, EngineHarness
 
 
-def test_what_is_not_for_the_engine_is_reported_and_never_raises() -> None:
-    scene = Scene()
-    scene.tell(scene.others[0], FrameType.GET_REVEAL, GetCert(0, 1))
-    scene.tell(
-        scene.others[0], FrameType.HAVE, parse_envelope(scene.envelope(0, NULLIFY, 1, NO_DIGEST))
+def test_message_of_a_non_consensus_type_is_reported_without_raising() -> None:
+    harness = EngineHarness()
+    harness.receive(harness.others[0], FrameType.GET_REVEAL, GetCert(0, 1))
+    harness.receive(
+        harness.others[0],
+        FrameType.HAVE,
+        parse_envelope(harness.sign_vote(0, NULLIFY, 1, NO_DIGEST)),
     )
-    scene.go()
-    assert [peer for peer, _ in scene.faults()] == [scene.others[0]]
+    harness.advance()
+    assert [peer for peer, _ in harness.peer_faults()] == [harness.others[0]]
 
 
-def test_garbage_of_every_kind_is_a_report_and_nothing_else() -> None:
-    scene = Scene()
-    bad = scene.others[0]
-    kid = scene.validators.kids[bad]
-    scene.tell(bad, FrameType.VOTE, Envelope(kid, b"\x80", bytes(64)))
-    scene.tell(bad, FrameType.VOTE, Envelope(bytes(8), b"\x80", bytes(64)))  # type: ignore[arg-type]
-    scene.tell(
-        bad, FrameType.VOTE, Envelope(kid, vote_payload(NOTARIZE, 0, 1, NO_DIGEST), bytes(64))
+def test_malformed_messages_of_every_type_cause_only_peer_faults() -> None:
+    harness = EngineHarness()
+    sender = harness.others[0]
+    kid = harness.validators.kids[sender]
+    harness.receive(sender, FrameType.VOTE, Envelope(kid, b"\x80", bytes(64)))
+    harness.receive(sender, FrameType.VOTE, Envelope(bytes(8), b"\x80", bytes(64)))  # type: ignore[arg-type]
+    harness.receive(
+        sender, FrameType.VOTE, Envelope(kid, vote_payload(NOTARIZE, 0, 1, NO_DIGEST), bytes(64))
     )
-    scene.tell(
-        bad, FrameType.VOTE, Envelope(kid, vote_payload(NULLIFY, 0, 1, b"1" * 32), bytes(64))
+    harness.receive(
+        sender, FrameType.VOTE, Envelope(kid, vote_payload(NULLIFY, 0, 1, b"1" * 32), bytes(64))
     )
-    scene.tell(bad, FrameType.PROPOSAL, Proposal(b"", b"", b""))
-    scene.tell(
-        bad, FrameType.CERTIFICATE, Certificate(1, 0, 1, b"1" * 32, b"\x07", (bytes(64),) * 3)
+    harness.receive(sender, FrameType.PROPOSAL, Proposal(b"", b"", b""))
+    harness.receive(
+        sender, FrameType.CERTIFICATE, Certificate(1, 0, 1, b"1" * 32, b"\x07", (bytes(64),) * 3)
     )
-    scene.tell(bad, FrameType.BLOCKS, Blocks(bytes(32), (), ()))
-    scene.tell(bad, FrameType.GET_BLOCKS, GetBlocks(bytes(32), 1, 0))
-    scene.tell(bad, FrameType.GET_CERT, GetCert(0, 2**63 - 1))
-    scene.tell(
-        bad, FrameType.STATUS, Status(0, 0, 2**63 - 1, 0, 2**63 - 1, bytes(32), 2**63 - 1, 7)
+    harness.receive(sender, FrameType.BLOCKS, Blocks(bytes(32), (), ()))
+    harness.receive(sender, FrameType.GET_BLOCKS, GetBlocks(bytes(32), 1, 0))
+    harness.receive(sender, FrameType.GET_CERT, GetCert(0, 2**63 - 1))
+    harness.receive(
+        sender, FrameType.STATUS, Status(0, 0, 2**63 - 1, 0, 2**63 - 1, bytes(32), 2**63 - 1, 7)
     )
-    scene.go()
-    assert scene.votes() == []
-    assert [peer for peer, _ in scene.faults()] == [bad] * 6
+    harness.advance()
+    assert harness.sent_votes() == []
+    assert [peer for peer, _ in harness.peer_faults()] == [sender] * 6

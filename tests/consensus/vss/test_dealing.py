@@ -1,4 +1,4 @@
-"""PROTOCOL 11.2: a dealing is a function of the key, and each holder can check its own part."""
+"""Tests of deterministic dealings and of share verification by holders (PROTOCOL 11.2)."""
 
 import hashlib
 import hmac
@@ -21,24 +21,24 @@ from consensus.vss.dealing import (
     HeldShares,
     LeafScheme,
     ack_payload,
+    decrypt_box,
     derive_entropy,
     header_hash,
-    is_element,
-    open_box,
-    open_text,
+    is_field_element,
     path_length,
     read_grid,
-    split,
+    split_digests,
+    verify_plaintext,
 )
-from tests.consensus.beacon.harness import CHAIN, box_public, make_box_secrets, spoil
+from tests.consensus.beacon.harness import CHAIN, box_public_key, corrupt_share, make_box_secrets
 
 ENTROPY = bytes(range(32))
 N, T = 4, 3
-SECRETS = make_box_secrets(N)
-PUBLICS = [box_public(secret) for secret in SECRETS]
+PRIVATE_KEYS = make_box_secrets(N)
+PUBLIC_KEYS = [box_public_key(secret) for secret in PRIVATE_KEYS]
 
 
-def deal(n: int = N, t: int = T, **other: Any) -> Dealing:
+def make_dealing(n: int = N, t: int = T, **overrides: Any) -> Dealing:
     fields: dict[str, Any] = {
         "chain_id": CHAIN,
         "epoch": 0,
@@ -46,21 +46,22 @@ def deal(n: int = N, t: int = T, **other: Any) -> Dealing:
         "batch": 5,
         "entropy": ENTROPY,
     }
-    return Dealing(**(fields | other), t=t, n=n)
+    return Dealing(**(fields | overrides), t=t, n=n)
 
 
-DEALING = deal()
-NAME = header_hash(encode(DEALING.header))
+DEALING = make_dealing()
+DEAL_HASH = header_hash(encode(DEALING.header))
 
 
-def sealed(holder: int) -> DealMessage:
-    message = DEALING.seal(holder, PUBLICS[holder], b"signed header")
+def encrypt_shares(holder: int) -> DealMessage:
+    message = DEALING.encrypt_for(holder, PUBLIC_KEYS[holder], b"signed header")
     assert message is not None
     return message
 
 
-def test_the_first_dealing_is_what_it_always_was() -> None:
-    # A change here makes the dealings in everybody's journal others: a new protocol version.
+def test_dealing_matches_its_pinned_root_and_share() -> None:
+    # A change here would alter the dealings that nodes have stored, so it needs a new protocol
+    # version.
     assert (
         DEALING.header.root.hex()
         == "9ff6f09a7f58efc679c1e02caf20531057855b8444bae0331ef41c6a116c8904"
@@ -71,49 +72,51 @@ def test_the_first_dealing_is_what_it_always_was() -> None:
     )
 
 
-PLACE: dict[str, Any] = {
-    "secret": SECRETS[1],
+ENTROPY_INPUTS: dict[str, Any] = {
+    "secret": PRIVATE_KEYS[1],
     "chain_id": CHAIN,
     "epoch": 0,
     "dealer": 1,
     "batch": 5,
     "t": T,
-    "box_keys": PUBLICS,
+    "box_keys": PUBLIC_KEYS,
 }
 
 
-def test_the_entropy_of_a_batch_is_hkdf_of_the_dealing_secret_over_all_that_shapes_it() -> None:
-    place = CHAIN + bytes(8) + b"\1" + (5).to_bytes(8, "big")
-    info = b"bitcraps/1/deal/entropy\0" + place + bytes((T,)) + b"".join(PUBLICS)
-    extracted = hmac.digest(bytes(32), SECRETS[1], hashlib.sha256)  # RFC 5869, written out
-    assert derive_entropy(**PLACE) == hmac.digest(extracted, info + b"\1", hashlib.sha256)
+def test_dealing_entropy_is_hkdf_of_the_dealing_key_and_all_dealing_parameters() -> None:
+    context = CHAIN + bytes(8) + b"\1" + (5).to_bytes(8, "big")
+    info = b"bitcraps/1/deal/entropy\0" + context + bytes((T,)) + b"".join(PUBLIC_KEYS)
+    extracted = hmac.digest(bytes(32), PRIVATE_KEYS[1], hashlib.sha256)  # HKDF-Extract of RFC 5869
+    assert derive_entropy(**ENTROPY_INPUTS) == hmac.digest(extracted, info + b"\1", hashlib.sha256)
 
 
 @pytest.mark.parametrize(
     "change",
     [
-        {"secret": SECRETS[2]},
+        {"secret": PRIVATE_KEYS[2]},
         {"chain_id": b"d" * 32},
         {"epoch": 1},
         {"dealer": 0},
         {"batch": 6},
         {"t": 4},
-        {"box_keys": PUBLICS[:3]},
-        {"box_keys": [*PUBLICS[:3], PUBLICS[0]]},
+        {"box_keys": PUBLIC_KEYS[:3]},
+        {"box_keys": [*PUBLIC_KEYS[:3], PUBLIC_KEYS[0]]},
     ],
     ids=str,
 )
-def test_two_dealings_that_differ_in_anything_have_no_entropy_in_common(
+def test_dealing_entropy_changes_with_every_parameter(
     change: dict[str, Any],
 ) -> None:
-    assert derive_entropy(**PLACE) != derive_entropy(**PLACE | change)
+    assert derive_entropy(**ENTROPY_INPUTS) != derive_entropy(**ENTROPY_INPUTS | change)
 
 
-def test_the_same_entropy_makes_the_same_dealing_and_the_same_boxes() -> None:
-    again = deal()
-    assert again.header == DEALING.header
+def test_same_entropy_gives_the_same_dealing_and_the_same_ciphertexts() -> None:
+    second = make_dealing()
+    assert second.header == DEALING.header
     for holder in range(N):
-        assert again.seal(holder, PUBLICS[holder], b"signed header") == sealed(holder)
+        assert second.encrypt_for(holder, PUBLIC_KEYS[holder], b"signed header") == encrypt_shares(
+            holder
+        )
 
 
 @pytest.mark.parametrize(
@@ -127,8 +130,10 @@ def test_the_same_entropy_makes_the_same_dealing_and_the_same_boxes() -> None:
     ],
     ids=lambda change: next(iter(change)),
 )
-def test_everything_that_names_a_dealing_changes_every_secret(change: dict[str, Any]) -> None:
-    other = deal(**change)
+def test_changing_context_or_entropy_of_a_dealing_changes_every_share(
+    change: dict[str, Any],
+) -> None:
+    other = make_dealing(**change)
     assert other.header.root != DEALING.header.root
     assert not any(
         ours == theirs
@@ -138,8 +143,8 @@ def test_everything_that_names_a_dealing_changes_every_secret(change: dict[str, 
 
 
 @pytest.mark.parametrize(("n", "t"), [(1, 1), (2, 2), (3, 3), (4, 3), (7, 5)])
-def test_every_secret_is_shared_among_all_with_the_threshold(n: int, t: int) -> None:
-    dealing = deal(n, t)
+def test_each_secret_is_distinct_and_needs_exactly_t_shares(n: int, t: int) -> None:
+    dealing = make_dealing(n, t)
     secrets = []
     for shares in zip(*dealing.shares, strict=True):
         values = [int.from_bytes(share, "big") for share in shares]
@@ -147,99 +152,109 @@ def test_every_secret_is_shared_among_all_with_the_threshold(n: int, t: int) -> 
         assert complete == values
         secrets.append(secret)
         if t > 1:
-            # One share less fits no lower degree: the polynomial uses its whole degree.
+            # The polynomial has full degree, so t - 1 shares do not determine the others.
             assert recover(tuple(range(t - 1)), values[: t - 1], n)[1] != values
     assert len(set(secrets)) == BATCH
 
 
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7, 16, 31])
-def test_every_holder_finds_its_shares_in_its_box(n: int) -> None:
-    dealing = deal(n, max(1, n - (n - 1) // 3))
+def test_every_holder_can_verify_its_own_shares(n: int) -> None:
+    dealing = make_dealing(n, max(1, n - (n - 1) // 3))
     for holder in range(n):
-        text = dealing.part(holder).text()
-        held = open_text(CHAIN, dealing.header, holder, n, text)
-        assert isinstance(held, HeldShares), held
-        assert held.shares == tuple(dealing.shares[holder])
-        assert held.text() == text
+        plaintext = dealing.shares_for(holder).plaintext()
+        verified = verify_plaintext(CHAIN, dealing.header, holder, n, plaintext)
+        assert isinstance(verified, HeldShares), verified
+        assert verified.shares == tuple(dealing.shares[holder])
+        assert verified.plaintext() == plaintext
 
 
-def test_a_box_opens_for_its_holder_alone() -> None:
-    for box, holder in product(range(N), range(N)):
-        text = open_box(sealed(box), NAME, SECRETS[holder])
-        assert (text == DEALING.part(box).text()) == (box == holder)
-        assert (text is None) == (box != holder)
+def test_only_the_intended_holder_can_decrypt_its_shares() -> None:
+    for recipient, holder in product(range(N), range(N)):
+        plaintext = decrypt_box(encrypt_shares(recipient), DEAL_HASH, PRIVATE_KEYS[holder])
+        assert (plaintext == DEALING.shares_for(recipient).plaintext()) == (recipient == holder)
+        assert (plaintext is None) == (recipient != holder)
 
 
-def test_a_box_opens_only_for_the_dealing_it_was_made_for() -> None:
-    other = header_hash(encode(deal(batch=6).header))
-    assert open_box(sealed(0), other, SECRETS[0]) is None
+def test_shares_do_not_decrypt_with_the_hash_of_another_dealing() -> None:
+    other = header_hash(encode(make_dealing(batch=6).header))
+    assert decrypt_box(encrypt_shares(0), other, PRIVATE_KEYS[0]) is None
 
 
+@pytest.mark.slow
 @settings(deadline=None)
-@given(st.integers(0, len(sealed(0).box) - 1), st.integers(1, 255))
-def test_a_box_with_a_changed_byte_does_not_open(at: int, change: int) -> None:
-    message = sealed(0)
+@given(st.integers(0, len(encrypt_shares(0).box) - 1), st.integers(1, 255))
+def test_ciphertext_with_any_changed_byte_does_not_decrypt(offset: int, change: int) -> None:
+    message = encrypt_shares(0)
     box = bytearray(message.box)
-    box[at] ^= change
-    spoiled = DealMessage(message.deal, message.ephemeral, bytes(box))
-    assert open_box(spoiled, NAME, SECRETS[0]) is None
+    box[offset] ^= change
+    corrupted = DealMessage(message.deal, message.ephemeral, bytes(box))
+    assert decrypt_box(corrupted, DEAL_HASH, PRIVATE_KEYS[0]) is None
 
 
-def test_keys_of_small_order_agree_on_no_box() -> None:
-    assert DEALING.seal(0, bytes(32), b"signed header") is None
-    message = sealed(0)
-    assert open_box(DealMessage(message.deal, bytes(32), message.box), NAME, SECRETS[0]) is None
+def test_low_order_x25519_key_is_rejected_for_encryption_and_decryption() -> None:
+    assert DEALING.encrypt_for(0, bytes(32), b"signed header") is None
+    message = encrypt_shares(0)
+    assert (
+        decrypt_box(DealMessage(message.deal, bytes(32), message.box), DEAL_HASH, PRIVATE_KEYS[0])
+        is None
+    )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
-@given(st.integers(0, len(DEALING.part(2).text()) - 1), st.integers(1, 255))
-def test_shares_with_any_changed_byte_are_refused(at: int, change: int) -> None:
-    text = bytearray(DEALING.part(2).text())
-    text[at] ^= change
-    assert isinstance(open_text(CHAIN, DEALING.header, 2, N, bytes(text)), str)
+@given(st.integers(0, len(DEALING.shares_for(2).plaintext()) - 1), st.integers(1, 255))
+def test_share_plaintext_with_any_changed_byte_is_rejected(offset: int, change: int) -> None:
+    plaintext = bytearray(DEALING.shares_for(2).plaintext())
+    plaintext[offset] ^= change
+    assert isinstance(verify_plaintext(CHAIN, DEALING.header, 2, N, bytes(plaintext)), str)
 
 
-def test_the_shares_of_another_holder_are_refused() -> None:
-    assert isinstance(open_text(CHAIN, DEALING.header, 1, N, DEALING.part(2).text()), str)
+def test_shares_of_another_holder_are_rejected() -> None:
+    assert isinstance(
+        verify_plaintext(CHAIN, DEALING.header, 1, N, DEALING.shares_for(2).plaintext()), str
+    )
 
 
-def test_the_shares_of_another_dealing_of_the_same_name_are_refused() -> None:
-    other = deal(entropy=bytes(32))
-    why = open_text(CHAIN, DEALING.header, 0, N, other.part(0).text())
-    assert why == "dealt roots are not those of the header"
+def test_shares_of_another_dealing_for_the_same_batch_are_rejected() -> None:
+    other = make_dealing(entropy=bytes(32))
+    error = verify_plaintext(CHAIN, DEALING.header, 0, N, other.shares_for(0).plaintext())
+    assert error == "dealt secret roots do not match the header"
 
 
-def test_shares_of_another_chain_or_place_are_refused() -> None:
+def test_shares_are_rejected_for_another_chain_epoch_dealer_or_batch() -> None:
     header = DEALING.header
-    text = DEALING.part(0).text()
-    assert isinstance(open_text(CHAIN, header, 0, N, text), HeldShares)
-    assert isinstance(open_text(b"d" * 32, header, 0, N, text), str)
+    plaintext = DEALING.shares_for(0).plaintext()
+    assert isinstance(verify_plaintext(CHAIN, header, 0, N, plaintext), HeldShares)
+    assert isinstance(verify_plaintext(b"d" * 32, header, 0, N, plaintext), str)
     for field in ("epoch", "dealer", "batch"):
         values = {name: getattr(header, name) for name in header.__struct_fields__}
         other = DealHeader(**values | {field: 9})
-        assert isinstance(open_text(CHAIN, other, 0, N, text), str)
+        assert isinstance(verify_plaintext(CHAIN, other, 0, N, plaintext), str)
 
 
-def test_a_share_that_is_no_field_element_is_refused_though_it_is_committed() -> None:
-    dealing = deal()
-    spoil(dealing, 7, 2, PRIME.to_bytes(32, "big"))
-    text = dealing.part(2).text()
-    assert open_text(CHAIN, dealing.header, 2, N, text) == "dealt share 7 is no field element"
+def test_committed_share_that_is_not_a_field_element_is_rejected() -> None:
+    dealing = make_dealing()
+    corrupt_share(dealing, 7, 2, PRIME.to_bytes(32, "big"))
+    plaintext = dealing.shares_for(2).plaintext()
+    assert (
+        verify_plaintext(CHAIN, dealing.header, 2, N, plaintext)
+        == "dealt share 7 is not a field element"
+    )
     grid = read_grid(CHAIN, dealing.header, N, (2,), dealing.grid((2,)))
-    assert grid == "a published share of holder 2 is no field element"
+    assert grid == "a published share of holder 2 is not a field element"
 
 
 def test_field_elements_are_32_bytes_below_the_prime() -> None:
-    assert is_element(bytes(32))
-    assert is_element((PRIME - 1).to_bytes(32, "big"))
-    assert not is_element(PRIME.to_bytes(32, "big"))
-    assert not is_element(b"\xff" * 32)
-    assert not is_element(bytes(31))
-    assert not is_element(bytes(33))
+    assert is_field_element(bytes(32))
+    assert is_field_element((PRIME - 1).to_bytes(32, "big"))
+    assert not is_field_element(PRIME.to_bytes(32, "big"))
+    assert not is_field_element(b"\xff" * 32)
+    assert not is_field_element(bytes(31))
+    assert not is_field_element(bytes(33))
 
 
 @pytest.mark.parametrize("n", range(1, 70))
-def test_path_lengths_are_those_of_the_tree(n: int) -> None:
+def test_path_length_matches_the_length_of_the_merkle_proof(n: int) -> None:
     tree = MerkleTree([bytes((i,)) for i in range(n)])
     assert [path_length(n, i) for i in range(n)] == [len(tree.proof(i)) for i in range(n)]
 
@@ -248,29 +263,33 @@ def test_path_lengths_are_those_of_the_tree(n: int) -> None:
 
 
 @pytest.mark.parametrize("published", [(0,), (3,), (1, 2), (0, 1, 2, 3)])
-def test_a_grid_proves_the_published_shares_and_no_other(published: tuple[int, ...]) -> None:
+def test_grid_proves_the_published_shares_and_exposes_no_others(published: tuple[int, ...]) -> None:
     grid = DEALING.grid(published)
     roots = read_grid(CHAIN, DEALING.header, N, published, grid)
     assert isinstance(roots, bytes)
-    assert MerkleTree(split(roots)).root() == DEALING.header.root
-    kept, scheme = PublishedShares(published, roots, grid), LeafScheme.of(CHAIN, 0, 1, 5)
+    assert MerkleTree(split_digests(roots)).root() == DEALING.header.root
+    published_shares, scheme = (
+        PublishedShares(published, roots, grid),
+        LeafScheme.of(CHAIN, 0, 1, 5),
+    )
     for j, row in enumerate(DEALING.shares):
         for k, share in enumerate(row):
             assert (share in grid) == (j in published)
             if j in published:
-                assert kept.cell(j, k) == share
-                assert kept.path(scheme, j, k) == DEALING.part(j).inner_path(k)
+                assert published_shares.cell(j, k) == share
+                assert published_shares.path(scheme, j, k) == DEALING.shares_for(j).inner_path(k)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.integers(0, N * BATCH * 32 - 1), st.integers(1, 255))
-def test_a_grid_with_any_changed_byte_is_refused(at: int, change: int) -> None:
+def test_grid_with_any_changed_byte_is_rejected(offset: int, change: int) -> None:
     grid = bytearray(DEALING.grid((1,)))
-    grid[at] ^= change
+    grid[offset] ^= change
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (1,), bytes(grid)), str)
 
 
-def test_a_grid_of_other_holders_or_another_size_is_refused() -> None:
+def test_grid_with_wrong_holders_or_wrong_size_is_rejected() -> None:
     grid = DEALING.grid((1,))
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (2,), grid), str)
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (1, 2), grid), str)
@@ -278,7 +297,7 @@ def test_a_grid_of_other_holders_or_another_size_is_refused() -> None:
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (1,), grid + bytes(32)), str)
 
 
-def test_an_ack_names_the_header_it_is_for() -> None:
+def test_ack_payload_identifies_its_deal_header() -> None:
     payload = decode_as(ack_payload(DEALING.header), AckPayload)
-    assert payload == AckPayload(0, 1, 5, NAME)
-    assert ack_payload(deal(entropy=bytes(32)).header) != ack_payload(DEALING.header)
+    assert payload == AckPayload(0, 1, 5, DEAL_HASH)
+    assert ack_payload(make_dealing(entropy=bytes(32)).header) != ack_payload(DEALING.header)

@@ -1,76 +1,90 @@
-"""PROTOCOL 9.3, watched from outside: what an honest node can prove, a block says in the end."""
+"""The accountability checker: a provable offence must lead to a conviction (PROTOCOL 9.3)."""
 
 import pytest
 
 from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.runner.planted_bugs import Bug, hunt
+from netsim.runner.planted_bugs import Bug, search_for_bug
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.evidence_pool import EvidencePool
 
-CHEAT = 3
-DEBT = ExpectedConviction(finder=0, offender=CHEAT, epoch=2, height=10)
-CHEATING = 'name = "cheat"\nduration = "15s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "{}"\n'
+OFFENDER = 3
+CONVICTION = ExpectedConviction(witness=0, offender=OFFENDER, epoch=2, height=10)
+SCENARIO_TEMPLATE = (
+    'name = "cheat"\nduration = "15s"\n[nodes]\ncount = 4\n[[byzantine]]\nstrategy = "{}"\n'
+)
 
 
 @pytest.fixture
-def watch() -> AccountabilityChecker:
+def checker() -> AccountabilityChecker:
     return AccountabilityChecker()
 
 
-def settled(
-    watch: AccountabilityChecker, *convicted: int, voters: str = "0123", epoch: int = 2, since: int = 0,
-    height: int = 99, held: bool = True,
-) -> dict[int, list[str]]:  # fmt: skip
-    slots = [int(slot) for slot in voters]
-    return watch.settle(
-        convicted, slots, epoch, since=since, height=height, is_held=lambda _debt: held
+def run_check(
+    checker: AccountabilityChecker,
+    *convicted: int,
+    validators: str = "0123",
+    epoch: int = 2,
+    since: int = 0,
+    height: int = 99,
+    is_stored: bool = True,
+) -> dict[int, list[str]]:
+    """Run the checker against a chain that has convicted the hosts in `convicted`."""
+    slots = [int(slot) for slot in validators]
+    return checker.check(
+        convicted, slots, epoch, since=since, height=height, is_stored=lambda _conviction: is_stored
     )
 
 
-def test_whoever_could_be_proven_is_convicted_within_three_rounds_of_leaders(
-    watch: AccountabilityChecker,
+def test_provable_offender_must_be_convicted_within_three_leader_rotations(
+    checker: AccountabilityChecker,
 ) -> None:
-    watch.owes(DEBT)
-    assert settled(watch, height=21) == {}
-    assert settled(watch, CHEAT, voters="012", epoch=3, height=22) == {CHEAT: ["votes"]}
-    with pytest.raises(InvariantViolationError, match=r"attribution: .* no block names it"):
-        settled(watch, height=22)
-    assert settled(watch, since=20, height=31) == {}
+    checker.require(CONVICTION)
+    assert run_check(checker, height=21) == {}
+    assert run_check(checker, OFFENDER, validators="012", epoch=3, height=22) == {
+        OFFENDER: ["votes"]
+    }
+    with pytest.raises(
+        InvariantViolationError, match=r"attribution: .* no block has convicted the offender"
+    ):
+        run_check(checker, height=22)
+    assert run_check(checker, since=20, height=31) == {}
 
 
-def test_until_then_the_proof_is_on_the_disk_of_who_heard_both(
-    watch: AccountabilityChecker,
+def test_witness_must_keep_evidence_on_disk_until_conviction(
+    checker: AccountabilityChecker,
 ) -> None:
-    watch.owes(DEBT)
-    with pytest.raises(InvariantViolationError, match=r"attribution: .* its disk has no proof"):
-        settled(watch, height=11, held=False)
-    assert settled(watch, CHEAT, height=11, held=False) == {CHEAT: ["votes"]}
+    checker.require(CONVICTION)
+    with pytest.raises(InvariantViolationError, match=r"attribution: .* no evidence on its disk"):
+        run_check(checker, height=11, is_stored=False)
+    assert run_check(checker, OFFENDER, height=11, is_stored=False) == {OFFENDER: ["votes"]}
 
 
-@pytest.mark.parametrize("held", [True, False])
-def test_who_votes_no_more_and_who_comes_when_no_epoch_can_check_it_owes_nothing(
-    watch: AccountabilityChecker, held: bool
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_conviction_is_not_required_if_witness_stops_voting_or_evidence_expires(
+    checker: AccountabilityChecker, is_stored: bool
 ) -> None:
-    watch.owes(DEBT)
-    assert settled(watch, voters="123", held=held) == {}
-    assert settled(watch, epoch=4, held=held) == {}
+    checker.require(CONVICTION)
+    assert run_check(checker, validators="123", is_stored=is_stored) == {}
+    assert run_check(checker, epoch=4, is_stored=is_stored) == {}
     with pytest.raises(InvariantViolationError):
-        settled(watch, epoch=3, held=held)
+        run_check(checker, epoch=3, is_stored=is_stored)
 
 
-def test_what_is_heard_in_a_later_epoch_is_owed_although_an_earlier_proof_is_too_old(
-    watch: AccountabilityChecker,
+def test_later_offence_requires_conviction_even_if_earlier_evidence_expired(
+    checker: AccountabilityChecker,
 ) -> None:
-    watch.owes(DEBT)
-    watch.owes(ExpectedConviction(finder=0, offender=CHEAT, epoch=4, height=20, of="shares"))
-    with pytest.raises(InvariantViolationError, match="a share that was not the one dealt"):
-        settled(watch, epoch=4)
-    assert settled(watch, CHEAT, epoch=4) == {CHEAT: ["votes", "shares"]}
+    checker.require(CONVICTION)
+    checker.require(
+        ExpectedConviction(witness=0, offender=OFFENDER, epoch=4, height=20, kind="shares")
+    )
+    with pytest.raises(InvariantViolationError, match="a share that differs from the dealt one"):
+        run_check(checker, epoch=4)
+    assert run_check(checker, OFFENDER, epoch=4) == {OFFENDER: ["votes", "shares"]}
 
 
-STRATEGIES = {
+OFFENCE_BY_STRATEGY = {
     "equivocator": "votes",
     "double-proposer": "votes",
     "double-voter": "votes",
@@ -80,28 +94,41 @@ STRATEGIES = {
 }
 
 
-@pytest.mark.parametrize("strategy", STRATEGIES)
-def test_a_run_with_a_cheat_owes_its_conviction_for_what_it_does_and_pays_it(
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize("strategy", OFFENCE_BY_STRATEGY)
+def test_run_with_byzantine_node_convicts_it_for_the_expected_kind_of_offence(
     strategy: str,
 ) -> None:
-    outcome, _ = simulate(parse_scenario(CHEATING.format(strategy)), 2)
+    outcome, _ = simulate(parse_scenario(SCENARIO_TEMPLATE.format(strategy)), 2)
     assert outcome.verdict == "ok"
-    owed = {mark for mark, count in outcome.marks.items() if count and mark.startswith("owed")}
-    assert owed == {f"owed_{STRATEGIES[strategy]}"}
+    convictions = {
+        counter
+        for counter, count in outcome.counters.items()
+        if count and counter.startswith("convicted_for")
+    }
+    assert convictions == {f"convicted_for_{OFFENCE_BY_STRATEGY[strategy]}"}
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize(
-    "strategy", [one for one, of in STRATEGIES.items() if of in OFFENCES and of != "votes"]
+    "strategy",
+    [name for name, kind in OFFENCE_BY_STRATEGY.items() if kind in OFFENCES and kind != "votes"],
 )
-def test_a_proof_that_no_block_takes_is_missed_whatever_it_proves(
+def test_checker_detects_evidence_that_is_never_included_in_a_block(
     strategy: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(hunt.__globals__["_TEXTS"], "cheat", CHEATING.format(strategy)[15:])
-    nowhere = Bug(
-        "unproposed",
-        "no block takes a proof",
-        lambda planter: planter.put(EvidencePool, "against", lambda *_args: ()),
+    monkeypatch.setitem(
+        search_for_bug.__globals__["_SCENARIO_TEXTS"],
+        "cheat",
+        SCENARIO_TEMPLATE.format(strategy)[15:],
+    )
+    bug = Bug(
+        "evidence-not-proposed",
+        "evidence is never included in a block",
+        lambda planter: planter.patch(EvidencePool, "pending", lambda *_args: ()),
         "cheat",
         2,
     )
-    assert "no block names it" in hunt(nowhere).text
+    assert "no block has convicted the offender" in search_for_bug(bug).text

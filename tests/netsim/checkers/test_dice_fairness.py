@@ -1,69 +1,83 @@
-"""The dice of a whole sweep: fair ones raise no alarm, crooked ones do, a few throws prove nothing."""
+"""The chi-square test of dice fairness over a sweep, and the bound on frames in flight."""
 
 import random
 
 import pytest
 
-import netsim.tiers.core
-from netsim.checkers.dice_fairness import CHI_SQUARE_MAX, OUTCOMES, THROWS_MIN, alarm, chi_square
+import netsim.tiers.core_observer
+from netsim.checkers.dice_fairness import (
+    CHI_SQUARE_MAX,
+    OUTCOMES,
+    ROLLS_MIN,
+    chi_square,
+    validate_dice,
+)
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep
 from netsim.scenario.schema import parse_scenario
-from tests.netsim.test_cli import QUICK
+from tests.netsim.test_cli import QUICK_SCENARIO
 
 
-def thrown(rng: random.Random, throws: int, more_sixes: float = 0) -> list[int]:
+def roll_dice(rng: random.Random, rolls: int, six_bias: float = 0) -> list[int]:
+    """Roll two dice and count the 36 outcomes.
+
+    Each die is forced to a six with probability `six_bias`.
+    """
     counts = [0] * OUTCOMES
-    for _ in range(throws):
-        sides = [6 if rng.random() < more_sixes else rng.randrange(1, 7) for _ in range(2)]
+    for _ in range(rolls):
+        sides = [6 if rng.random() < six_bias else rng.randrange(1, 7) for _ in range(2)]
         counts[6 * sides[0] + sides[1] - 7] += 1
     return counts
 
 
-def test_the_statistic_is_pearson_s() -> None:
+def test_chi_square_computes_pearson_statistic() -> None:
     assert chi_square([10] * OUTCOMES) == 0
     assert chi_square([0] * OUTCOMES) == 0
     assert chi_square([11, 9] + [10] * 34) == pytest.approx(0.2)
 
 
-def test_fair_dice_stay_around_their_degrees_of_freedom_and_far_below_the_alarm() -> None:
+@pytest.mark.slow
+def test_chi_square_of_fair_dice_averages_35_and_stays_well_below_alarm() -> None:
     rng = random.Random(1)
-    found = [chi_square(thrown(rng, 720)) for _ in range(300)]
-    assert 33 < sum(found) / len(found) < 37
-    assert max(found) < CHI_SQUARE_MAX - 15
+    statistics = [chi_square(roll_dice(rng, 720)) for _ in range(300)]
+    assert 33 < sum(statistics) / len(statistics) < 37
+    assert max(statistics) < CHI_SQUARE_MAX - 15
 
 
-def test_dice_that_favour_a_side_by_a_few_per_cent_raise_the_alarm() -> None:
+def test_dice_biased_by_five_percent_raise_alarm_given_enough_rolls() -> None:
     rng = random.Random(2)
-    assert "chi-square" in alarm(thrown(rng, 20_000, more_sixes=0.05))
-    assert not alarm(thrown(rng, 20_000))
-    one_sided = [THROWS_MIN - 1] + [0] * 35
-    assert not alarm(one_sided)  # too few to judge by this statistic
-    assert alarm([THROWS_MIN] + [0] * 35)
+    assert "chi-square" in validate_dice(roll_dice(rng, 20_000, six_bias=0.05))
+    assert not validate_dice(roll_dice(rng, 20_000))
+    one_sided = [ROLLS_MIN - 1] + [0] * 35
+    assert not validate_dice(one_sided)  # too few rolls for the test
+    assert validate_dice([ROLLS_MIN] + [0] * 35)
 
 
-def test_a_run_counts_its_throws_and_a_sweep_with_crooked_ones_is_a_finding() -> None:
-    scenario = parse_scenario(QUICK)
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_sweep_sums_roll_counts_and_reports_biased_dice_as_violation() -> None:
+    scenario = parse_scenario(QUICK_SCENARIO)
     outcome, _ = simulate(scenario, 1)
-    assert sum(outcome.throws) == outcome.marks["rolls"] > 0
-    found = Sweep(scenario, 2)
-    found.take(0, outcome.plain(), again=False)
-    found.take(1, outcome.plain(), again=False)
-    assert found.dice["all"]["throws"] == [2 * count for count in outcome.throws]
-    assert (found.verdict, found.plain()["dice_alarm"]) == ("ok", "")
-    crooked = thrown(random.Random(3), 2_000, more_sixes=0.2)
-    found.results[1]["dice"] = {"all": {"throws": crooked}, "withholder": {"throws": crooked}}
-    assert found.verdict == "violated"
-    assert "2,0" in found.plain()["dice_alarm"]
-    others = thrown(random.Random(3), 40_000)  # among which they do not show
-    found.results[1]["dice"] = {"all": {"throws": others}, "withholder": {"throws": crooked}}
-    assert "at tables with withholder" in found.plain()["dice_alarm"]
+    assert sum(outcome.roll_counts) == outcome.counters["rolls"] > 0
+    sweep = Sweep(scenario, 2)
+    sweep.add_result(0, outcome.to_dict(), is_rerun=False)
+    sweep.add_result(1, outcome.to_dict(), is_rerun=False)
+    assert sweep.dice["all"]["rolls"] == [2 * count for count in outcome.roll_counts]
+    assert (sweep.verdict, sweep.to_dict()["dice_alarm"]) == ("ok", "")
+    biased = roll_dice(random.Random(3), 2_000, six_bias=0.2)
+    sweep.results[1]["dice"] = {"all": {"rolls": biased}, "share-withholder": {"rolls": biased}}
+    assert sweep.verdict == "violated"
+    assert "2,0" in sweep.to_dict()["dice_alarm"]
+    fair = roll_dice(random.Random(3), 40_000)  # enough fair rolls to hide the bias in the total
+    sweep.results[1]["dice"] = {"all": {"rolls": fair}, "share-withholder": {"rolls": biased}}
+    assert "at tables with share-withholder" in sweep.to_dict()["dice_alarm"]
 
 
-def test_more_frames_under_way_than_the_bound_are_a_finding(
+@pytest.mark.simulation
+def test_too_many_frames_in_flight_is_reported_as_violation(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(netsim.tiers.core, "MAIL_MAX", 5)
-    monkeypatch.setattr(netsim.tiers.core, "OBSERVED_MS", 7)
-    outcome, _ = simulate(parse_scenario(QUICK), 1)
+    monkeypatch.setattr(netsim.tiers.core_observer, "IN_FLIGHT_FRAMES_MAX", 5)
+    monkeypatch.setattr(netsim.tiers.core_observer, "BOUNDS_CHECK_MS", 7)
+    outcome, _ = simulate(parse_scenario(QUICK_SCENARIO), 1)
     assert outcome.violations[0].rule == "bounded"

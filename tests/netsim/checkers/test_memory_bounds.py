@@ -1,7 +1,7 @@
-"""What strangers send does not pile up: no part of a node grows with the traffic of one peer."""
+"""Memory bounds: a node's memory use does not grow with the traffic from one peer."""
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# typing.override requires Python 3.12.
 
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -9,87 +9,93 @@ from random import Random
 from typing import Any
 
 import msgspec
+import pytest
 
 from consensus.protocol.effects import Send
 from netsim.byzantine.consensus_attacks import Adversary
-from netsim.byzantine.memory_flood import MAKERS, MemoryFlooder, hoard
+from netsim.byzantine.memory_flood import JUNK_BUILDERS, MemoryFlooder, junk_frame
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.effects import PeerId
 from node.replica.replica import Replica
 
+pytestmark = pytest.mark.simulation
+
 FRAMES = 150
 GROWTH_MAX = 60
-"""Things more after so many frames more; each that is kept is at least three, with its key."""
-OUTSIDE = frozenset({
-    "setup", "_load_block", "_terms", "_verify", "app", "_app",
-    "final", "_states", "_awaited", "_recent", "_recent_order",
+"""Limit on new objects per `FRAMES` frames. Each retained frame would add at least three."""
+EXCLUDED_ATTRIBUTES = frozenset({
+    "setup", "_load_block", "_chain_context", "_verify", "app", "_app",
+    "final", "_states", "_due_cache", "_recent", "_recent_order",
 })  # fmt: skip
-"""What a node has of its world, and what all agree on: states and the newest final blocks."""
+"""Attributes that are not counted: the environment, agreed states and recent blocks."""
 
 
-def parts(thing: Any) -> Iterator[Any]:
-    match thing:
+def referents(obj: Any) -> Iterator[Any]:
+    """Yield the objects that `obj` refers to directly."""
+    match obj:
         case dict():
-            yield from thing.keys()
-            yield from thing.values()
+            yield from obj.keys()
+            yield from obj.values()
         case list() | tuple() | set() | frozenset() | deque():
-            yield from thing
+            yield from obj
         case msgspec.Struct():
-            yield from (getattr(thing, name) for name in thing.__struct_fields__)
-        case _ if type(thing).__module__.startswith(("consensus.", "node.")):
-            names = [slot for one in type(thing).__mro__ for slot in getattr(one, "__slots__", ())]
-            for name in (*names, *getattr(thing, "__dict__", ())):
-                if name not in OUTSIDE:
-                    yield getattr(thing, name, None)
+            yield from (getattr(obj, name) for name in obj.__struct_fields__)
+        case _ if type(obj).__module__.startswith(("consensus.", "node.")):
+            names = [slot for cls in type(obj).__mro__ for slot in getattr(cls, "__slots__", ())]
+            for name in (*names, *getattr(obj, "__dict__", ())):
+                if name not in EXCLUDED_ATTRIBUTES:
+                    yield getattr(obj, name, None)
         case _:
             pass
 
 
-def weigh(replica: Replica) -> int:
-    """Return how many things a node holds, all of its parts and what is in them counted once."""
+def count_objects(replica: Replica) -> int:
+    """Return the number of distinct objects that are reachable from a replica."""
     seen: set[int] = set()
     todo: list[Any] = [replica]
     while todo:
-        thing = todo.pop()
-        if id(thing) not in seen:
-            seen.add(id(thing))
-            todo += parts(thing)
+        obj = todo.pop()
+        if id(obj) not in seen:
+            seen.add(id(obj))
+            todo += referents(obj)
     return len(seen)
 
 
-class ScriptedHoarder(MemoryFlooder):
-    """Says what the test lets it say."""
+class ScriptedFlooder(MemoryFlooder):
+    """A memory flooder that sends nothing by itself, so that the test controls its frames."""
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
         return ()
 
 
-def test_no_part_of_a_node_grows_with_what_a_peer_sends_it() -> None:
-    def boot(seat: Any) -> Adversary:
-        hoarders.append(Adversary(seat, ScriptedHoarder(), Random("hoarder")))
-        return hoarders[-1]
+@pytest.mark.slow
+def test_replica_object_count_does_not_grow_under_flood_of_any_frame_type() -> None:
+    def boot(context: Any) -> Adversary:
+        flooders.append(Adversary(context, ScriptedFlooder(), Random("hoarder")))
+        return flooders[-1]
 
-    hoarders = list[Adversary]()
+    flooders = list[Adversary]()
     table = CrapsCluster(4, seed=4, adversaries={3: boot})
     table.play(2, limit_ms=600_000)
-    network, grown = table.network, {}
-    for number in MAKERS:
-        weights = []
+    network, growth = table.network, {}
+    for frame_type in JUNK_BUILDERS:
+        object_counts = []
         for _ in range(2):
             for _ in range(FRAMES):
-                network.transmit(3, 0, hoard(hoarders[-1], 0, number))
+                network.transmit(3, 0, junk_frame(flooders[-1], 0, frame_type))
                 network.run(network.now_ms + 2)
             network.run(network.now_ms + 500)
-            weights.append(weigh(table.replicas[0]))
-        grown[number.name] = weights[1] - weights[0]
-    assert max(grown.values()) < GROWTH_MAX, grown
+            object_counts.append(count_objects(table.replicas[0]))
+        growth[frame_type.name] = object_counts[1] - object_counts[0]
+    assert max(growth.values()) < GROWTH_MAX, growth
 
 
-def test_a_hoarder_does_not_stop_a_table_and_is_not_convicted() -> None:
+@pytest.mark.slow
+def test_memory_flooder_does_not_stall_table_and_is_not_convicted() -> None:
     text = 'name = "hoarder"\nduration = "6s"\n[nodes]\ncount = 4\n'
-    outcome, _ = simulate(parse_scenario(f'{text}[[byzantine]]\nstrategy = "hoarder"\n'), 1)
+    outcome, _ = simulate(parse_scenario(f'{text}[[byzantine]]\nstrategy = "memory-flooder"\n'), 1)
     assert (outcome.verdict, outcome.violations) == ("ok", ())
-    assert outcome.marks["rolls"]
-    assert not outcome.marks.get("evidence")
+    assert outcome.counters["rolls"]
+    assert not outcome.counters.get("evidence")

@@ -1,4 +1,4 @@
-"""PROTOCOL 9.3, restated: what a node heard of a cheat proves something, or need not be kept."""
+"""The offence tracker: which received messages let a node prove an offence (PROTOCOL 9.3)."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -40,19 +40,19 @@ from consensus.protocol.validators import bitmap
 from consensus.vss.dealing import DealHeader, Dealing
 from consensus.vss.reveal import RevealPayload
 from netsim.checkers.provable_offences import (
-    HearingWindow,
     OffenceTracker,
     ProvableOffence,
+    ReceiveWindow,
     share_at,
 )
 
 CHAIN = digest("simulated", b"attribution")
 KEYS = [SigningKey(bytes((i,)) * 32) for i in range(4)]
-ME, CHEAT = 0, 3
+WITNESS, OFFENDER = 0, 3
 A, B = digest("a", b""), digest("b", b"")
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
-AT = HearingWindow(
-    host=ME,
+WINDOW = ReceiveWindow(
+    host=WITNESS,
     boot=1,
     epoch=2,
     view=7,
@@ -63,39 +63,44 @@ AT = HearingWindow(
 )
 
 
-class Voters:
-    """Four voters in the epochs 1 and 2, by host; the cheat leads every view."""
+class FixedValidators:
+    """Four validators in epochs 1 and 2, indexed by host. The offender leads every view."""
 
     def keys_at(self, epoch: int) -> Sequence[tuple[int, PublicKey]]:
         return [(i, key.public_key) for i, key in enumerate(KEYS)] if epoch in {1, 2} else []
 
     def leader_at(self, epoch: int, view: int) -> int:
         del epoch, view
-        return CHEAT
+        return OFFENDER
 
 
 @pytest.fixture
-def watch() -> OffenceTracker:
-    return OffenceTracker(CHAIN, verify, Voters(), [CHEAT])
+def tracker() -> OffenceTracker:
+    return OffenceTracker(CHAIN, verify, FixedValidators(), [OFFENDER])
 
 
-def heard(watch: OffenceTracker, at: HearingWindow, sender: int, *frames: bytes) -> list[str]:
-    """Return of what kinds of offences the cheat, and nobody else, can be proven in the end."""
-    charges = [charge for data in frames for charge in watch.hears(at, sender, data)]
-    assert {charge.offender for charge in charges} <= {CHEAT}
-    return [charge.of for charge in charges]
+def receive(
+    tracker: OffenceTracker, window: ReceiveWindow, sender: int, *frames: bytes
+) -> list[str]:
+    """Pass frames to the tracker and return the kinds of offence that become provable.
+
+    Asserts that no host other than `OFFENDER` is accused.
+    """
+    offences = [offence for data in frames for offence in tracker.on_receive(window, sender, data)]
+    assert {offence.offender for offence in offences} <= {OFFENDER}
+    return [offence.kind for offence in offences]
 
 
-def vote(kind: VoteKind, about: bytes, *, view: int = 7, epoch: int = 2) -> bytes:
-    payload = vote_payload(kind, epoch, view, about)
-    return frame(FrameType.VOTE, sign_envelope(KEYS[CHEAT], Domain.VOTE, CHAIN, payload))
+def vote(kind: VoteKind, block_digest: bytes, *, view: int = 7, epoch: int = 2) -> bytes:
+    payload = vote_payload(kind, epoch, view, block_digest)
+    return frame(FrameType.VOTE, sign_envelope(KEYS[OFFENDER], Domain.VOTE, CHAIN, payload))
 
 
-def spoiled(data: bytes) -> bytes:
+def corrupt(data: bytes) -> bytes:
     return data[:-1] + bytes((data[-1] ^ 1,))
 
 
-PAIRS = [
+VOTE_PAIRS = [
     (NOTARIZE, A, NOTARIZE, B, True),
     (FINALIZE, A, FINALIZE, B, True),
     (NULLIFY, NO_DIGEST, FINALIZE, A, True),
@@ -108,47 +113,58 @@ PAIRS = [
 ]
 
 
-@pytest.mark.parametrize(("kind", "about", "other", "other_about", "proves"), PAIRS)
-def test_two_votes_prove_a_cheat_exactly_if_they_exclude_each_other(
-    watch: OffenceTracker,
+@pytest.mark.parametrize(
+    ("kind", "block_digest", "other_kind", "other_digest", "is_offence"), VOTE_PAIRS
+)
+def test_two_votes_prove_offence_if_and_only_if_they_conflict(
+    tracker: OffenceTracker,
     kind: VoteKind,
-    about: bytes,
-    other: VoteKind,
-    other_about: bytes,
-    proves: bool,
+    block_digest: bytes,
+    other_kind: VoteKind,
+    other_digest: bytes,
+    is_offence: bool,
 ) -> None:
-    assert not heard(watch, AT, CHEAT, vote(kind, about))
-    assert bool(heard(watch, AT, CHEAT, vote(other, other_about))) == proves
+    assert not receive(tracker, WINDOW, OFFENDER, vote(kind, block_digest))
+    assert bool(receive(tracker, WINDOW, OFFENDER, vote(other_kind, other_digest))) == is_offence
 
 
 @pytest.mark.parametrize(
-    ("at", "sender", "data"),
+    ("window", "sender", "data"),
     [
-        (AT, CHEAT, vote(NOTARIZE, B, view=6)),  # another view
-        (AT, 2, vote(NOTARIZE, B)),  # of somebody else, passed on
-        (AT, CHEAT, vote(NOTARIZE, B)[:-1]),
-        (AT, CHEAT, spoiled(vote(NOTARIZE, B))),
-        (AT, CHEAT, vote(NOTARIZE, B, epoch=1)),
-        (replace(AT, boot=2), CHEAT, vote(NOTARIZE, B)),  # the first went with the power
-        (replace(AT, host=1), CHEAT, vote(NOTARIZE, B)),  # two hosts, half of it each
-        (replace(AT, final_view=7), CHEAT, vote(NOTARIZE, B)),  # over
-        (replace(AT, view=5), CHEAT, vote(NOTARIZE, B)),  # too far ahead to be kept
+        (WINDOW, OFFENDER, vote(NOTARIZE, B, view=6)),  # different view
+        (WINDOW, 2, vote(NOTARIZE, B)),  # forwarded by another validator
+        (WINDOW, OFFENDER, vote(NOTARIZE, B)[:-1]),
+        (WINDOW, OFFENDER, corrupt(vote(NOTARIZE, B))),
+        (WINDOW, OFFENDER, vote(NOTARIZE, B, epoch=1)),
+        (
+            replace(WINDOW, boot=2),
+            OFFENDER,
+            vote(NOTARIZE, B),
+        ),  # the first vote was lost in a restart
+        (
+            replace(WINDOW, host=1),
+            OFFENDER,
+            vote(NOTARIZE, B),
+        ),  # each vote reached a different host
+        (replace(WINDOW, final_view=7), OFFENDER, vote(NOTARIZE, B)),  # the view is already final
+        (replace(WINDOW, view=5), OFFENDER, vote(NOTARIZE, B)),  # too far ahead to be stored
     ],
 )
-def test_what_a_node_may_miss_or_cannot_prove_is_owed_by_nobody(
-    watch: OffenceTracker, at: HearingWindow, sender: int, data: bytes
+def test_invalid_unrelated_or_discardable_second_vote_proves_no_offence(
+    tracker: OffenceTracker, window: ReceiveWindow, sender: int, data: bytes
 ) -> None:
-    assert not heard(watch, AT, CHEAT, vote(NOTARIZE, A))
-    assert not heard(watch, at, sender, data)
+    assert not receive(tracker, WINDOW, OFFENDER, vote(NOTARIZE, A))
+    assert not receive(tracker, window, sender, data)
 
 
-def test_only_votes_that_their_own_voter_sends_are_counted() -> None:
-    two_cheats = OffenceTracker(CHAIN, verify, Voters(), [2, CHEAT])
-    assert not heard(two_cheats, AT, CHEAT, vote(FINALIZE, A), vote(NULLIFY, B))  # no vote at all
-    assert not heard(two_cheats, AT, 2, vote(NOTARIZE, A), vote(NOTARIZE, B))
+def test_votes_count_only_if_well_formed_and_sent_by_their_signer() -> None:
+    tracker = OffenceTracker(CHAIN, verify, FixedValidators(), [2, OFFENDER])
+    # a nullify vote with a block digest is malformed
+    assert not receive(tracker, WINDOW, OFFENDER, vote(FINALIZE, A), vote(NULLIFY, B))
+    assert not receive(tracker, WINDOW, 2, vote(NOTARIZE, A), vote(NOTARIZE, B))
 
 
-# Votes in blocks and certificates.
+# Votes inside proposals and certificates.
 
 
 def proposal(time_ms: int, view: int = 7, body: Body | None = None, **fields: Any) -> bytes:
@@ -162,7 +178,7 @@ def proposal(time_ms: int, view: int = 7, body: Body | None = None, **fields: An
         time_ms=time_ms,
         parent_view=6,
         parent_hash=A,
-        proposer=CHEAT,
+        proposer=OFFENDER,
         flags=BlockFlag.PLAIN,
         body_hash=body_hash(body),
         state_root=A,
@@ -170,157 +186,174 @@ def proposal(time_ms: int, view: int = 7, body: Body | None = None, **fields: An
     )
     data = encode(msgspec.structs.replace(header, **fields))
     payload = vote_payload(NOTARIZE, 2, view, block_hash(data))
-    said = sign_envelope(KEYS[CHEAT], Domain.VOTE, CHAIN, payload)
-    return frame(FrameType.PROPOSAL, Proposal(data, encode(body), said))
+    envelope = sign_envelope(KEYS[OFFENDER], Domain.VOTE, CHAIN, payload)
+    return frame(FrameType.PROPOSAL, Proposal(data, encode(body), envelope))
 
 
-def test_a_second_block_of_a_view_holds_a_second_vote(watch: OffenceTracker) -> None:
-    assert heard(watch, AT, CHEAT, proposal(1), proposal(2)) == ["votes"]
-    assert heard(watch, AT, CHEAT, vote(NOTARIZE, B)) == ["votes"]
+def test_second_proposal_in_a_view_proves_double_vote(tracker: OffenceTracker) -> None:
+    assert receive(tracker, WINDOW, OFFENDER, proposal(1), proposal(2)) == ["votes"]
+    assert receive(tracker, WINDOW, OFFENDER, vote(NOTARIZE, B)) == ["votes"]
 
 
 @pytest.mark.parametrize(
-    ("at", "sender", "data"),
+    ("window", "sender", "data"),
     [
-        (AT, CHEAT, proposal(1)),
-        (AT, CHEAT, proposal(2, body_hash=A)),  # nobody takes it for a block
-        (AT, CHEAT, proposal(2, epoch=1)),
-        (AT, 2, proposal(2)),  # not of this view's leader
-        (replace(AT, final_view=7), CHEAT, proposal(2)),
-        (replace(AT, view=6), CHEAT, proposal(2)),
-        (AT, CHEAT, proposal(2)[:-1]),
+        (WINDOW, OFFENDER, proposal(1)),
+        (WINDOW, OFFENDER, proposal(2, body_hash=A)),  # the body does not match the header
+        (WINDOW, OFFENDER, proposal(2, epoch=1)),
+        (WINDOW, 2, proposal(2)),  # not sent by the view's leader
+        (replace(WINDOW, final_view=7), OFFENDER, proposal(2)),
+        (replace(WINDOW, view=6), OFFENDER, proposal(2)),
+        (WINDOW, OFFENDER, proposal(2)[:-1]),
     ],
 )
-def test_a_block_that_is_not_looked_at_holds_no_vote(
-    watch: OffenceTracker, at: HearingWindow, sender: int, data: bytes
+def test_duplicate_invalid_or_ignored_proposal_proves_no_offence(
+    tracker: OffenceTracker, window: ReceiveWindow, sender: int, data: bytes
 ) -> None:
-    assert not heard(watch, AT, CHEAT, proposal(1))
-    assert not heard(watch, at, sender, data)
+    assert not receive(tracker, WINDOW, OFFENDER, proposal(1))
+    assert not receive(tracker, window, sender, data)
 
 
 def certificate(
-    kind: VoteKind, about: bytes, signers: Sequence[int] = (1, 2, CHEAT), view: int = 7
+    kind: VoteKind, block_digest: bytes, signers: Sequence[int] = (1, 2, OFFENDER), view: int = 7
 ) -> Certificate:
-    payload = vote_payload(kind, 2, view, about)
+    payload = vote_payload(kind, 2, view, block_digest)
     signed = [sign_envelope(KEYS[i], Domain.VOTE, CHAIN, payload) for i in signers]
-    signatures = tuple(parse_envelope(one).signature for one in signed)
-    return Certificate(kind, 2, view, about, bitmap(signers, 4), signatures)
+    signatures = tuple(parse_envelope(envelope).signature for envelope in signed)
+    return Certificate(kind, 2, view, block_digest, bitmap(signers, 4), signatures)
 
 
-def test_a_certificate_holds_its_signers_votes_whoever_shows_it(watch: OffenceTracker) -> None:
-    shown = frame(FrameType.CERTIFICATE, certificate(NOTARIZE, A))
-    assert not heard(watch, AT, 1, shown)  # nothing to stand against
-    assert not heard(watch, AT, CHEAT, vote(NOTARIZE, B))
-    for sender in (1, CHEAT):
-        assert heard(watch, AT, sender, shown) == ["votes"]
+def test_certificate_from_any_sender_counts_as_votes_of_its_signers(
+    tracker: OffenceTracker,
+) -> None:
+    received = frame(FrameType.CERTIFICATE, certificate(NOTARIZE, A))
+    assert not receive(tracker, WINDOW, 1, received)  # no conflicting vote yet
+    assert not receive(tracker, WINDOW, OFFENDER, vote(NOTARIZE, B))
+    for sender in (1, OFFENDER):
+        assert receive(tracker, WINDOW, sender, received) == ["votes"]
 
 
 @pytest.mark.parametrize(
-    ("at", "shown"),
+    ("window", "received"),
     [
-        (AT, certificate(NOTARIZE, B)),
-        (AT, certificate(NOTARIZE, A, (0, 1, 2))),
-        (AT, certificate(NOTARIZE, A, (1, CHEAT))),  # of too few
-        (AT, certificate(NOTARIZE, A, view=6)),
-        (replace(AT, final_view=7), certificate(NOTARIZE, A)),
+        (WINDOW, certificate(NOTARIZE, B)),
+        (WINDOW, certificate(NOTARIZE, A, (0, 1, 2))),
+        (WINDOW, certificate(NOTARIZE, A, (1, OFFENDER))),  # fewer signers than a quorum
+        (WINDOW, certificate(NOTARIZE, A, view=6)),
+        (replace(WINDOW, final_view=7), certificate(NOTARIZE, A)),
         (
-            AT,
+            WINDOW,
             msgspec.structs.replace(
                 certificate(NOTARIZE, A), signatures=certificate(NOTARIZE, B).signatures
             ),
         ),
-        (AT, msgspec.structs.replace(certificate(NOTARIZE, A), signers=b"\x1e")),
+        (WINDOW, msgspec.structs.replace(certificate(NOTARIZE, A), signers=b"\x1e")),
     ],
 )
-def test_a_certificate_that_proves_nothing_is_no_vote(
-    watch: OffenceTracker, at: HearingWindow, shown: Certificate
+def test_invalid_or_non_conflicting_certificate_proves_no_offence(
+    tracker: OffenceTracker, window: ReceiveWindow, received: Certificate
 ) -> None:
-    assert not heard(watch, AT, CHEAT, vote(NOTARIZE, B))
-    assert not heard(watch, at, 1, frame(FrameType.CERTIFICATE, shown))
+    assert not receive(tracker, WINDOW, OFFENDER, vote(NOTARIZE, B))
+    assert not receive(tracker, window, 1, frame(FrameType.CERTIFICATE, received))
 
 
-def test_who_votes_for_a_block_has_read_the_certificates_in_it(watch: OffenceTracker) -> None:
+def test_certificates_inside_block_count_once_node_votes_to_notarize_that_block(
+    tracker: OffenceTracker,
+) -> None:
     body = Body(encode(certificate(NOTARIZE, A, view=6)), (), (), ())
     block = proposal(1, body=body)
-    assert not heard(watch, AT, CHEAT, vote(NOTARIZE, B, view=6), block)
+    assert not receive(tracker, WINDOW, OFFENDER, vote(NOTARIZE, B, view=6), block)
     _, message = parse_frame(block)
     assert isinstance(message, Proposal)
-    about = block_hash(message.header)
-    spoilt = frame(FrameType.PROPOSAL, Proposal(message.header, b"\x80", message.vote))
-    assert not heard(watch, AT, CHEAT, spoilt)  # is not the body that the header names
-    for kind, signer, proves in (
-        (NULLIFY, ME, False), (NOTARIZE, CHEAT, False), (NOTARIZE, ME, True),
+    block_digest = block_hash(message.header)
+    wrong_body = frame(FrameType.PROPOSAL, Proposal(message.header, b"\x80", message.vote))
+    assert not receive(tracker, WINDOW, OFFENDER, wrong_body)  # the body does not match the header
+    for kind, signer, is_offence in (
+        (NULLIFY, WITNESS, False), (NOTARIZE, OFFENDER, False), (NOTARIZE, WITNESS, True),
     ):  # fmt: skip
-        payload = vote_payload(kind, 2, 7, NO_DIGEST if kind is NULLIFY else about)
-        said = sign_envelope(KEYS[signer], Domain.VOTE, CHAIN, payload)
-        found = watch.says(ME, 1, frame(FrameType.VOTE, said))
-        assert found == ([ProvableOffence(CHEAT, "votes")] if proves else [])
+        payload = vote_payload(kind, 2, 7, NO_DIGEST if kind is NULLIFY else block_digest)
+        envelope = sign_envelope(KEYS[signer], Domain.VOTE, CHAIN, payload)
+        offences = tracker.on_send(WITNESS, 1, frame(FrameType.VOTE, envelope))
+        assert offences == ([ProvableOffence(OFFENDER, "votes")] if is_offence else [])
 
 
-# The dice.
+# Dealings and shares.
 
 
-def deal(batch: int = 4, root: bytes = A, *, dealer: int = CHEAT, signer: int = CHEAT) -> bytes:
+def deal(
+    batch: int = 4, root: bytes = A, *, dealer: int = OFFENDER, signer: int = OFFENDER
+) -> bytes:
     header = DealHeader(2, dealer, batch, 64, root)
     return sign_envelope(KEYS[signer], Domain.DEAL, CHAIN, encode(header))
 
 
-def boxed(envelope: bytes) -> bytes:
+def deal_frame(envelope: bytes) -> bytes:
     return frame(FrameType.DEAL, DealMessage(envelope, bytes(32), b"box"))
 
 
-def test_two_headers_of_one_batch_are_two_dealings(watch: OffenceTracker) -> None:
-    assert heard(watch, AT, CHEAT, boxed(deal()), boxed(deal()), boxed(deal(5))) == []
-    assert heard(watch, AT, CHEAT, boxed(deal(root=B))) == ["dealings"]
+def test_two_different_deal_headers_for_one_batch_prove_double_dealing(
+    tracker: OffenceTracker,
+) -> None:
+    assert (
+        receive(
+            tracker, WINDOW, OFFENDER, deal_frame(deal()), deal_frame(deal()), deal_frame(deal(5))
+        )
+        == []
+    )
+    assert receive(tracker, WINDOW, OFFENDER, deal_frame(deal(root=B))) == ["dealings"]
 
 
 @pytest.mark.parametrize(
-    ("at", "sender", "data"),
+    ("window", "sender", "data"),
     [
-        (AT, CHEAT, boxed(deal(5, B))),
-        (AT, 2, boxed(deal(root=B))),
-        (AT, CHEAT, boxed(deal(root=B, signer=2))),
-        (AT, CHEAT, boxed(deal(root=B, dealer=2))),
-        (AT, CHEAT, boxed(spoiled(deal(root=B)))),
-        (replace(AT, next_batches=(4, 4, 4, 5)), CHEAT, boxed(deal(root=B))),
-        (replace(AT, next_batches=(4, 4, 4, 2)), CHEAT, boxed(deal(root=B))),
-        (replace(AT, boot=2), CHEAT, boxed(deal(root=B))),
-        (replace(AT, epoch=1), CHEAT, boxed(deal(root=B))),
+        (WINDOW, OFFENDER, deal_frame(deal(5, B))),
+        (WINDOW, 2, deal_frame(deal(root=B))),
+        (WINDOW, OFFENDER, deal_frame(deal(root=B, signer=2))),
+        (WINDOW, OFFENDER, deal_frame(deal(root=B, dealer=2))),
+        (WINDOW, OFFENDER, deal_frame(corrupt(deal(root=B)))),
+        (replace(WINDOW, next_batches=(4, 4, 4, 5)), OFFENDER, deal_frame(deal(root=B))),
+        (replace(WINDOW, next_batches=(4, 4, 4, 2)), OFFENDER, deal_frame(deal(root=B))),
+        (replace(WINDOW, boot=2), OFFENDER, deal_frame(deal(root=B))),
+        (replace(WINDOW, epoch=1), OFFENDER, deal_frame(deal(root=B))),
     ],
 )
-def test_a_header_that_need_not_be_kept_or_is_not_the_dealers_is_no_second_one(
-    watch: OffenceTracker, at: HearingWindow, sender: int, data: bytes
+def test_invalid_unrelated_or_discardable_deal_header_proves_no_offence(
+    tracker: OffenceTracker, window: ReceiveWindow, sender: int, data: bytes
 ) -> None:
-    assert not heard(watch, AT, CHEAT, boxed(deal()))
-    assert not heard(watch, at, sender, data)
+    assert not receive(tracker, WINDOW, OFFENDER, deal_frame(deal()))
+    assert not receive(tracker, window, sender, data)
 
 
-def test_a_header_stands_against_one_on_the_disk_in_every_life(watch: OffenceTracker) -> None:
-    watch.keeps(ME, SharesLogged(epoch=2, dealer=CHEAT, batch=4, deal=deal(), shares=b""))
-    later = replace(AT, boot=2)
-    assert heard(watch, later, CHEAT, boxed(deal())) == []
-    assert heard(watch, later, CHEAT, boxed(deal(root=B))) == ["dealings"]
+def test_deal_conflicting_with_stored_deal_is_provable_after_restart(
+    tracker: OffenceTracker,
+) -> None:
+    tracker.on_store(
+        WITNESS, SharesLogged(epoch=2, dealer=OFFENDER, batch=4, deal=deal(), shares=b"")
+    )
+    after_restart = replace(WINDOW, boot=2)
+    assert receive(tracker, after_restart, OFFENDER, deal_frame(deal())) == []
+    assert receive(tracker, after_restart, OFFENDER, deal_frame(deal(root=B))) == ["dealings"]
 
 
-def final(watch: OffenceTracker, *items: bytes, boot: int = 1) -> list[ProvableOffence]:
-    return list(watch.finalizes(ME, boot, 2, Body(b"", (), items, ())))
+def finalize(tracker: OffenceTracker, *items: bytes, boot: int = 1) -> list[ProvableOffence]:
+    return list(tracker.on_finalize(WITNESS, boot, 2, Body(b"", (), items, ())))
 
 
-def test_a_header_stands_against_one_in_a_final_block(watch: OffenceTracker) -> None:
-    assert not heard(watch, AT, CHEAT, boxed(deal()))
+def test_deal_conflicting_with_deal_in_final_block_is_provable(tracker: OffenceTracker) -> None:
+    assert not receive(tracker, WINDOW, OFFENDER, deal_frame(deal()))
     same, other = (
         encode(DealCertificate(1, deal(root=root), b"\x0f", (), b"\0", b"")) for root in (A, B)
     )
-    assert final(watch, same) == []
-    assert final(watch, other) == [ProvableOffence(CHEAT, "dealings")]
-    assert final(watch, other, boot=2) == []
+    assert finalize(tracker, same) == []
+    assert finalize(tracker, other) == [ProvableOffence(OFFENDER, "dealings")]
+    assert finalize(tracker, other, boot=2) == []
 
 
 DEALING = Dealing(CHAIN, 2, 1, 4, t=3, n=4, entropy=A)
-TRUE, FALSE = DEALING.shares[CHEAT][0], bytes(ELEMENT_BYTES)
+TRUE_SHARE, FALSE_SHARE = DEALING.shares[OFFENDER][0], bytes(ELEMENT_BYTES)
 
 
-def reveal(share: bytes, holder: int = CHEAT, roll: int = 8, secrets: bytes = B) -> bytes:
+def reveal(share: bytes, holder: int = OFFENDER, roll: int = 8, secrets: bytes = B) -> bytes:
     payload = encode(RevealPayload(2, roll, A, secrets, (share,)))
     return frame(FrameType.REVEAL, sign_envelope(KEYS[holder], Domain.REVEAL, CHAIN, payload))
 
@@ -331,7 +364,7 @@ def settle(roll: int = 8, fault: tuple[bytes, ...] = ()) -> bytes:
     return encode(Settle(2, roll, (opening,)))
 
 
-def test_a_share_is_worked_out_from_those_of_others() -> None:
+def test_share_is_reconstructed_from_any_three_shares() -> None:
     shares = [row[7] for row in DEALING.shares]
     for others in ((0, 1, 2), (1, 2, 3), (3, 0, 1)):
         for holder in range(4):
@@ -339,48 +372,52 @@ def test_a_share_is_worked_out_from_those_of_others() -> None:
 
 
 @pytest.mark.parametrize("roll", [7, 8, 9, 16])
-def test_a_share_that_was_not_dealt_is_false_once_the_roll_is_settled(
-    watch: OffenceTracker, roll: int
+def test_false_share_becomes_provable_when_its_roll_is_settled(
+    tracker: OffenceTracker, roll: int
 ) -> None:
-    watch.says(ME, 1, reveal(DEALING.shares[ME][0], ME, roll))
-    assert not heard(watch, AT, CHEAT, reveal(FALSE, roll=roll))
-    assert final(watch, settle(roll - 1)) == []
-    assert final(watch, settle(roll)) == [ProvableOffence(CHEAT, "shares")]
-    assert final(watch, settle(roll)) == []
+    tracker.on_send(WITNESS, 1, reveal(DEALING.shares[WITNESS][0], WITNESS, roll))
+    assert not receive(tracker, WINDOW, OFFENDER, reveal(FALSE_SHARE, roll=roll))
+    assert finalize(tracker, settle(roll - 1)) == []
+    assert finalize(tracker, settle(roll)) == [ProvableOffence(OFFENDER, "shares")]
+    assert finalize(tracker, settle(roll)) == []
 
 
-WITH_PATHS = frame(FrameType.REVEAL_PATHS, RevealPaths(reveal(TRUE)[1:], ((),)))
+REVEAL_WITH_PATHS = frame(FrameType.REVEAL_PATHS, RevealPaths(reveal(TRUE_SHARE)[1:], ((),)))
 
 
 @pytest.mark.parametrize(
-    ("at", "frames", "item"),
+    ("window", "frames", "item"),
     [
-        (AT, [reveal(TRUE)], settle()),
-        (AT, [reveal(b"")], settle()),
-        (AT, [reveal(TRUE), reveal(FALSE)], settle()),  # the first counts
-        (AT, [WITH_PATHS, reveal(FALSE)], settle()),
-        (AT, [spoiled(reveal(FALSE)), reveal(FALSE)], settle()),
-        (AT, [reveal(FALSE, secrets=A)], settle()),
-        (AT, [reveal(FALSE, roll=6)], settle(6)),
-        (AT, [reveal(FALSE, roll=17)], settle(17)),
-        (AT, [reveal(FALSE, holder=2)], settle()),
-        (AT, [reveal(FALSE)], settle(fault=(bytes(32),))),
-        (replace(AT, boot=2), [reveal(FALSE)], settle()),
-        (replace(AT, epoch=1), [reveal(FALSE)], settle()),
+        (WINDOW, [reveal(TRUE_SHARE)], settle()),
+        (WINDOW, [reveal(b"")], settle()),
+        (
+            WINDOW,
+            [reveal(TRUE_SHARE), reveal(FALSE_SHARE)],
+            settle(),
+        ),  # only the first reveal counts
+        (WINDOW, [REVEAL_WITH_PATHS, reveal(FALSE_SHARE)], settle()),
+        (WINDOW, [corrupt(reveal(FALSE_SHARE)), reveal(FALSE_SHARE)], settle()),
+        (WINDOW, [reveal(FALSE_SHARE, secrets=A)], settle()),
+        (WINDOW, [reveal(FALSE_SHARE, roll=6)], settle(6)),
+        (WINDOW, [reveal(FALSE_SHARE, roll=17)], settle(17)),
+        (WINDOW, [reveal(FALSE_SHARE, holder=2)], settle()),
+        (WINDOW, [reveal(FALSE_SHARE)], settle(fault=(bytes(32),))),
+        (replace(WINDOW, boot=2), [reveal(FALSE_SHARE)], settle()),
+        (replace(WINDOW, epoch=1), [reveal(FALSE_SHARE)], settle()),
     ],
 )
-def test_a_reveal_that_is_true_or_useless_or_need_not_be_kept_proves_nothing(
-    watch: OffenceTracker, at: HearingWindow, frames: Sequence[bytes], item: bytes
+def test_correct_unusable_or_discardable_reveal_proves_no_offence(
+    tracker: OffenceTracker, window: ReceiveWindow, frames: Sequence[bytes], item: bytes
 ) -> None:
     for roll in (6, 8, 17):
-        watch.says(ME, 1, reveal(DEALING.shares[ME][0], ME, roll))
-    assert not heard(watch, at, CHEAT, *frames)
-    assert final(watch, item) == []
+        tracker.on_send(WITNESS, 1, reveal(DEALING.shares[WITNESS][0], WITNESS, roll))
+    assert not receive(tracker, window, OFFENDER, *frames)
+    assert finalize(tracker, item) == []
 
 
-def test_a_reveal_in_anothers_name_takes_no_place() -> None:
-    watch = OffenceTracker(CHAIN, verify, Voters(), [2, CHEAT])
-    watch.says(ME, 1, reveal(DEALING.shares[ME][0], ME))
-    assert not watch.hears(AT, 2, spoiled(reveal(FALSE)))
-    assert not watch.hears(AT, 2, reveal(FALSE))
-    assert final(watch, settle()) == [ProvableOffence(CHEAT, "shares")]
+def test_invalid_forwarded_reveal_does_not_mask_later_false_share() -> None:
+    tracker = OffenceTracker(CHAIN, verify, FixedValidators(), [2, OFFENDER])
+    tracker.on_send(WITNESS, 1, reveal(DEALING.shares[WITNESS][0], WITNESS))
+    assert not tracker.on_receive(WINDOW, 2, corrupt(reveal(FALSE_SHARE)))
+    assert not tracker.on_receive(WINDOW, 2, reveal(FALSE_SHARE))
+    assert finalize(tracker, settle()) == [ProvableOffence(OFFENDER, "shares")]

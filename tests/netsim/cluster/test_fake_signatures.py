@@ -1,7 +1,7 @@
-"""Stand-in signatures are Ed25519's in all but their bytes, and no cheat can make another's."""
+"""Fake signatures behave like Ed25519 signatures, and Byzantine nodes cannot forge them."""
 
 # mypy: disable-error-code="explicit-override"
-# The decorator is of Python 3.12.
+# typing.override requires Python 3.12.
 
 from collections.abc import Iterable
 from itertools import pairwise
@@ -14,64 +14,74 @@ import netsim.cluster.craps_cluster
 from consensus.crypto.signing import PublicKey, SigningKey, build_envelope, parse_envelope, verify
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType, frame
-from netsim.byzantine.consensus_attacks import Adversary, Quiet, flip, to_each
+from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, flip_bit, send_to_all
 from netsim.cluster.counter_cluster import FakeSignatureScheme, FakeSigningKey
 from netsim.model.trace import TraceEvent
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.effects import PeerId
 
-BETS = (
-    'name = "same"\nduration = "6s"\n[nodes]\ncount = 4\n[workload]\nkind = "bets"\n'
+BETS_SCENARIO = (
+    'name = "same"\nduration = "6s"\n[nodes]\ncount = 4\n[workload]\nkind = "bets-only"\n'
     "bets_per_s = 4.0\n[liveness]\nrolls = 0\n"
 )
-STORM = (
+FAULTS = (
     "[link]\nloss = 0.1\nduplication = 0.1\nreplay = 0.05\n"
     '[[fault]]\nkind = "crash"\nat = "1s"\nevery = "exp(1s)"\nfor = "exp(500ms)"\n'
     '[[fault]]\nkind = "partition"\nat = "1s..3s"\nfor = "1s"\n'
 )
-PLAY = 'name = "both"\nduration = "5s"\n[nodes]\ncount = 4\n[liveness]\nrolls = 0\n'
+PLAY_SCENARIO = 'name = "both"\nduration = "5s"\n[nodes]\ncount = 4\n[liveness]\nrolls = 0\n'
 
 
-def cheat(strategy: str) -> str:
+def byzantine_section(strategy: str) -> str:
     return f'[[byzantine]]\nstrategy = "{strategy}"\n'
 
 
-def happenings(text: str, signatures: str) -> tuple[list[TraceEvent], dict[str, int]]:
-    """Return every frame with its time, size and receiver, and all else that happened."""
+def run_traced(text: str, signatures: str) -> tuple[list[TraceEvent], dict[str, int]]:
+    """Run a scenario with a signature scheme and return its trace and counters."""
     scenario = replace(parse_scenario(text), signatures=signatures)
-    outcome, run = simulate(scenario, 1, keep=1_000_000)
+    outcome, run = simulate(scenario, 1, trace_limit=1_000_000)
     assert outcome.violations == ()
-    return run.happenings[0], dict(outcome.marks)
+    return run.traces[0], dict(outcome.counters)
 
 
-def until_seal(happened: list[TraceEvent]) -> list[TraceEvent]:
-    """Return what happened up to the first seal: its hash, with signatures in it, orders leaders."""
-    finals = [(i, int(h.text.split()[2])) for i, h in enumerate(happened) if h.what == "final"]
+def until_seal(events: list[TraceEvent]) -> list[TraceEvent]:
+    """Return the events before the first seal.
+
+    The seal's hash covers signatures and sets the leader order, so later events differ between
+    signature schemes.
+    """
+    finals = [
+        (i, int(event.text.split()[2])) for i, event in enumerate(events) if event.kind == "final"
+    ]
     sealed = [i for (i, view), (_, after) in pairwise(finals) if after < view]
-    return happened[: sealed[0]] if sealed else happened
+    return events[: sealed[0]] if sealed else events
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize(
-    ("more", "seals"),
+    ("extra", "has_seal"),
     [
-        (STORM, False),
-        (cheat("thief"), False),
-        (cheat("equivocator"), True),
+        (FAULTS, False),
+        (byzantine_section("thief"), False),
+        (byzantine_section("equivocator"), True),
     ],
 )
-def test_a_run_is_the_same_under_both_schemes_but_for_the_bytes(more: str, seals: bool) -> None:
-    stand_in, marks = happenings(BETS + more, "stand-in")
-    real, real_marks = happenings(BETS + more, "ed25519")
-    assert real_marks == marks
-    assert bool(marks.get("epochs")) == seals
-    assert until_seal(real) == until_seal(stand_in)
+def test_fake_and_ed25519_signatures_produce_same_trace_until_first_seal(
+    extra: str, has_seal: bool
+) -> None:
+    fake, counters = run_traced(BETS_SCENARIO + extra, "fake")
+    real, real_counters = run_traced(BETS_SCENARIO + extra, "ed25519")
+    assert real_counters == counters
+    assert bool(counters.get("epochs")) == has_seal
+    assert until_seal(real) == until_seal(fake)
     assert len(until_seal(real)) > 200
-    assert seals or real == stand_in
+    assert has_seal or real == fake
 
 
-class _Key(FakeSigningKey):
-    """Signs with a real key at the same time."""
+class _DualKey(FakeSigningKey):
+    """A fake signing key that also records a real Ed25519 signature for each message."""
 
     __slots__ = ("_real", "_scheme")
 
@@ -87,20 +97,21 @@ class _Key(FakeSigningKey):
 
 
 class CheckedSignatures(FakeSignatureScheme):
-    """Asks three about each signature: the stand-in, Ed25519, and whether its owner ever made it."""
+    """A fake scheme that compares each result with Ed25519 and with what was signed."""
 
-    made: "CheckedSignatures"
+    latest: "CheckedSignatures"
 
     def __init__(self, keys: Iterable[FakeSigningKey]) -> None:
         super().__init__(tuple(keys))
         self.real: dict[bytes, bytes] = {}
         self.signed: dict[tuple[PublicKey, bytes], None] = {}
         self.verdicts = {True: 0, False: 0}
-        CheckedSignatures.made = self
+        CheckedSignatures.latest = self
 
     def make(self, seed: bytes) -> FakeSigningKey:
         super().make(seed)
-        return _Key(seed, self)  # its owner's; whoever verifies has the plain one
+        # the signer gets this key; verification uses the plain fake key
+        return _DualKey(seed, self)
 
     def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
         was_signed = (key, message) in self.signed
@@ -111,56 +122,66 @@ class CheckedSignatures(FakeSignatureScheme):
         return verdict
 
 
-class Copycat(Quiet):
-    """Puts signatures that it heard under other words, other names and other kinds of message."""
+class SignatureForger(HonestStrategy):
+    """Reuses received signatures with other payloads, signers and message types."""
 
     def __init__(self) -> None:
-        self._heard: list[bytes] = []
+        self._envelopes: list[bytes] = []
 
-    def hear(self, me: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
+    def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
         if data[0] not in {FrameType.VOTE, FrameType.ACTION, FrameType.REVEAL}:
             return
-        self._heard.append(data[1:])
-        one = parse_envelope(me.rng.choice(self._heard))
-        other = parse_envelope(data[1:])
-        number = FrameType(data[0])
-        kid = me.seat.validators.kids[sender]
-        own = me.seat.key.sign(other.payload)
+        self._envelopes.append(data[1:])
+        earlier = parse_envelope(adversary.rng.choice(self._envelopes))
+        current = parse_envelope(data[1:])
+        frame_type = FrameType(data[0])
+        kid = adversary.context.validators.kids[sender]
+        own_signature = adversary.context.key.sign(current.payload)
         forged = (
-            build_envelope(other.kid, one.payload, other.signature),
-            build_envelope(one.kid, other.payload, other.signature),
-            build_envelope(kid, other.payload, own),
-            build_envelope(other.kid, other.payload, flip(other.signature, me.rng)),
-            build_envelope(other.kid, flip(other.payload, me.rng), other.signature),
+            build_envelope(current.kid, earlier.payload, current.signature),
+            build_envelope(earlier.kid, current.payload, current.signature),
+            build_envelope(kid, current.payload, own_signature),
+            build_envelope(
+                current.kid, current.payload, flip_bit(current.signature, adversary.rng)
+            ),
+            build_envelope(
+                current.kid, flip_bit(current.payload, adversary.rng), current.signature
+            ),
         )
-        for each in forged:
-            yield from to_each(me.others, frame(number, each))
+        for envelope in forged:
+            yield from send_to_all(adversary.others, frame(frame_type, envelope))
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize(
-    "strategy", ["", "equivocator", "babbler", "thief", "false-sharer", "liar"]
+    "strategy", ["", "equivocator", "random-voter", "thief", "false-sharer", "sync-liar"]
 )
-def test_each_verdict_of_the_stand_in_is_that_of_ed25519(
+def test_fake_verification_always_agrees_with_ed25519(
     monkeypatch: pytest.MonkeyPatch, strategy: str
 ) -> None:
     monkeypatch.setattr(netsim.cluster.craps_cluster, "FakeSignatureScheme", CheckedSignatures)
-    outcome, _ = simulate(parse_scenario(PLAY + (cheat(strategy) if strategy else "")), 2)
+    outcome, _ = simulate(
+        parse_scenario(PLAY_SCENARIO + (byzantine_section(strategy) if strategy else "")), 2
+    )
     assert outcome.violations == ()
-    assert CheckedSignatures.made.verdicts[True] > 500
-    assert bool(CheckedSignatures.made.verdicts[False]) >= (strategy in {"babbler", "thief"})
+    assert CheckedSignatures.latest.verdicts[True] > 500
+    assert bool(CheckedSignatures.latest.verdicts[False]) >= (strategy in {"random-voter", "thief"})
 
 
-def test_no_signature_that_a_cheat_puts_together_is_taken_for_another_s(
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_forgeries_built_from_received_signatures_are_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(netsim.cluster.craps_cluster, "FakeSignatureScheme", CheckedSignatures)
-    monkeypatch.setitem(netsim.byzantine.strategies._STRATEGIES, "silent", Copycat)
-    outcome, _ = simulate(parse_scenario(PLAY + cheat("silent")), 2)
+    monkeypatch.setitem(netsim.byzantine.strategies._STRATEGIES, "silent", SignatureForger)
+    outcome, _ = simulate(parse_scenario(PLAY_SCENARIO + byzantine_section("silent")), 2)
     assert outcome.violations == ()
-    assert CheckedSignatures.made.verdicts[False] > 200
+    assert CheckedSignatures.latest.verdicts[False] > 200
 
 
-def test_a_key_that_nobody_has_verifies_nothing() -> None:
+def test_fake_scheme_rejects_signature_from_unregistered_key() -> None:
     scheme = FakeSignatureScheme([])
     key, message = SigningKey(bytes(32)), b"message"
     assert not scheme.verify(key.public_key, message, key.sign(message))

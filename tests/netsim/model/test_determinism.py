@@ -1,4 +1,4 @@
-"""One seed is one run in every process, and what could make it two raises inside of it."""
+"""The determinism guard: a seed fixes the run, and nondeterministic calls raise."""
 
 import builtins
 import datetime as dt
@@ -18,107 +18,129 @@ import pytest
 import trio
 import trio.testing
 
-from netsim.model.determinism import EVERYWHERE, LeakError, sealed
+from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, NondeterminismError, determinism_guard
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node import virtual
+from netsim.tiers.node import deterministic_environment
 from node.game.state import GameState
-from tests.netsim.test_cli import QUICK, netsim
+from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
 
-NAMES = {
-    "__name__": "node.replica.replica", "dt": dt, "io": io, "os": os, "random": random, "secrets": secrets,
-    "socket": socket, "subprocess": subprocess, "threading": threading, "time": time, "uuid": uuid,
+EVAL_GLOBALS = {
+    "__name__": "node.replica.replica", "dt": dt, "io": io, "os": os, "random": random,
+    "secrets": secrets, "socket": socket, "subprocess": subprocess, "threading": threading,
+    "time": time, "uuid": uuid,
 }  # fmt: skip
-CLOCKS = (
+CLOCK_CALLS = (
     "time.time()", "time.monotonic()", "time.monotonic_ns()", "time.process_time()",
     "time.sleep(0)", "dt.datetime.now()", "dt.datetime.now(dt.UTC)", "dt.datetime.utcnow()",
     "dt.datetime.today()",
 )  # fmt: skip
-CHANCE = (
+RANDOM_CALLS = (
     "random.random()", "random.randrange(6)", "random.shuffle([1])", "random.seed(1)",
     "random.Random()", "random.SystemRandom().random()", "uuid.uuid4()", "uuid.uuid1()",
     "secrets.token_bytes()", "secrets.choice([1])",
 )  # fmt: skip
-PROCESS = (
+PROCESS_CALLS = (
     "threading.Thread(target=print).start()", "subprocess.Popen(['true'])", "os.fork()",
     "os.environ['HOME']", "os.environ.get('HOME')", "os.getenv('HOME')", "list(os.environ)",
     "id(1)", "hash('a')",
 )  # fmt: skip
-REPLICA_ONLY = (
+CORE_TIER_ONLY_CALLS = (
     "time.time_ns()", "time.perf_counter()", "time.perf_counter_ns()", "os.urandom(1)",
-    "secrets.randbelow(6)", "os.listdir()", "os.scandir()", "open('/dev/null')", "io.open('/dev/null')", "socket.socket()",
+    "secrets.randbelow(6)", "os.listdir()", "os.scandir()", "open('/dev/null')",
+    "io.open('/dev/null')", "socket.socket()",
 )  # fmt: skip
 
 
-@pytest.mark.parametrize("leak", CLOCKS + CHANCE + PROCESS + REPLICA_ONLY)
-def test_what_differs_from_run_to_run_raises_inside_a_run_of_replicas(leak: str) -> None:
-    with sealed(), pytest.raises(LeakError, match="inside a run"):
-        eval(leak, dict(NAMES))
+@pytest.mark.parametrize("call", CLOCK_CALLS + RANDOM_CALLS + PROCESS_CALLS + CORE_TIER_ONLY_CALLS)
+def test_nondeterministic_call_raises_in_core_tier(call: str) -> None:
+    with determinism_guard(), pytest.raises(NondeterminismError, match="is nondeterministic"):
+        eval(call, dict(EVAL_GLOBALS))
 
 
-@pytest.mark.parametrize("leak", CLOCKS + CHANCE + PROCESS)
-def test_what_differs_from_run_to_run_raises_inside_a_run_of_whole_nodes(leak: str) -> None:
-    async def live() -> None:
+@pytest.mark.simulation
+@pytest.mark.parametrize("call", CLOCK_CALLS + RANDOM_CALLS + PROCESS_CALLS)
+def test_nondeterministic_call_raises_in_node_tier(call: str) -> None:
+    async def main() -> None:
         await trio.sleep(1)
-        with pytest.raises(LeakError, match="inside a run"):
-            eval(leak, dict(NAMES))
+        with pytest.raises(NondeterminismError, match="is nondeterministic"):
+            eval(call, dict(EVAL_GLOBALS))
 
-    with virtual(1):
-        trio.run(live, clock=trio.testing.MockClock(rate=0, autojump_threshold=0))
+    with deterministic_environment(1):
+        trio.run(main, clock=trio.testing.MockClock(rate=0, autojump_threshold=0))
 
 
-def test_what_whole_nodes_ask_the_system_for_comes_from_the_seed() -> None:
-    def asked(seed: int) -> list[object]:
-        async def live() -> list[object]:
+@pytest.mark.simulation
+def test_node_tier_derives_system_randomness_and_time_from_seed() -> None:
+    def read_system_values(seed: int) -> list[object]:
+        async def main() -> list[object]:
             await trio.sleep(1)
             return [
                 os.urandom(8), secrets.randbelow(10**9), time.time_ns(),
                 time.perf_counter_ns(),
             ]  # fmt: skip
 
-        with virtual(seed):
-            return trio.run(live, clock=trio.testing.MockClock(rate=0, autojump_threshold=0))
+        with deterministic_environment(seed):
+            return trio.run(main, clock=trio.testing.MockClock(rate=0, autojump_threshold=0))
 
-    first, again, other = asked(1), asked(1), asked(2)
-    assert first == again
-    assert first[:2] != other[:2]
-
-
-def test_a_replica_that_looks_at_a_clock_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    begin = GameState.begin_block
-
-    def timed(self: GameState, height: int, time_ms: int, can_close: bool) -> None:
-        begin(self, height, time_ms + int(time.monotonic()) % 2, can_close)
-
-    monkeypatch.setattr(GameState, "begin_block", timed)
-    with pytest.raises(LeakError, match=r"time\.monotonic inside a run"):
-        simulate(parse_scenario(QUICK), 1)
+    first, repeated, other_seed = (
+        read_system_values(1),
+        read_system_values(1),
+        read_system_values(2),
+    )
+    assert first == repeated
+    assert first[:2] != other_seed[:2]
 
 
-def test_everything_works_again_behind_a_run_and_meanwhile_for_other_threads() -> None:
-    for leaks in (EVERYWHERE, None):
-        before = [vars(owner)[name] for owner, name in _all() if name in vars(owner)]
-        with ThreadPoolExecutor(1) as others:
-            others.submit(int).result()  # its thread runs
-            with sealed() if leaks is None else sealed(leaks):
-                assert others.submit(eval, "time.time()", dict(NAMES)).result() > 0
-                assert others.submit(eval, "dt.datetime.now(dt.UTC)", dict(NAMES)).result()
-                assert others.submit(eval, "hash('a')", dict(NAMES)).result()
-                assert others.submit(eval, "random.Random().random()", dict(NAMES)).result() >= 0
-        assert [vars(owner)[name] for owner, name in _all() if name in vars(owner)] == before
+@pytest.mark.simulation
+def test_replica_that_reads_system_clock_aborts_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    begin_block = GameState.begin_block
+
+    def begin_block_with_clock(self: GameState, height: int, time_ms: int, can_close: bool) -> None:
+        begin_block(self, height, time_ms + int(time.monotonic()) % 2, can_close)
+
+    monkeypatch.setattr(GameState, "begin_block", begin_block_with_clock)
+    with pytest.raises(NondeterminismError, match=r"time\.monotonic is nondeterministic"):
+        simulate(parse_scenario(QUICK_SCENARIO), 1)
 
 
-def _all() -> list[tuple[object, str]]:
-    found = [(owner, name) for owner, names in EVERYWHERE.items() for name in names]
-    return [*found, (builtins, "id"), (builtins, "hash"), (dt, "datetime"), (random.Random, "seed")]
+def test_determinism_guard_ignores_other_threads_and_restores_patched_functions() -> None:
+    for forbidden in (FORBIDDEN_IN_NODE_TIER, None):
+        before = [vars(owner)[name] for owner, name in _patched_attributes() if name in vars(owner)]
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(int).result()  # start the worker thread before the guard is active
+            with determinism_guard() if forbidden is None else determinism_guard(forbidden):
+                assert pool.submit(eval, "time.time()", dict(EVAL_GLOBALS)).result() > 0
+                assert pool.submit(eval, "dt.datetime.now(dt.UTC)", dict(EVAL_GLOBALS)).result()
+                assert pool.submit(eval, "hash('a')", dict(EVAL_GLOBALS)).result()
+                assert (
+                    pool.submit(eval, "random.Random().random()", dict(EVAL_GLOBALS)).result() >= 0
+                )
+        assert [
+            vars(owner)[name] for owner, name in _patched_attributes() if name in vars(owner)
+        ] == before
 
 
+def _patched_attributes() -> list[tuple[object, str]]:
+    attributes = [
+        (owner, name) for owner, names in FORBIDDEN_IN_NODE_TIER.items() for name in names
+    ]
+    return [
+        *attributes,
+        (builtins, "id"),
+        (builtins, "hash"),
+        (dt, "datetime"),
+        (random.Random, "seed"),
+    ]
+
+
+@pytest.mark.process
 @pytest.mark.slow
-def test_a_stormy_seed_is_one_run_whatever_the_hash_seed() -> None:
+def test_swarm_run_digest_does_not_depend_on_python_hash_seed() -> None:
     digests = set()
     for hash_seed in ("1", "2"):
-        words = ("run", "swarm", "--seed", "5", "--json", "--no-save")
-        code, out, _ = netsim(*words, hash_seed=hash_seed)
+        args = ("run", "swarm", "--seed", "5", "--json", "--no-save")
+        code, out, _ = run_netsim(*args, hash_seed=hash_seed)
         assert code == 0
         digests.add(json.loads(out)["digest"])
     assert len(digests) == 1

@@ -1,4 +1,4 @@
-"""Queues that are full: a datagram is lost, a stream waits with every byte and frame in its place."""
+"""Full network queues: datagrams are dropped, while streams wait and keep their order."""
 
 from collections.abc import Sequence
 from random import Random
@@ -8,13 +8,13 @@ import pytest
 from consensus.protocol.effects import Now
 from netsim.cluster.event_loop import Network
 from netsim.model.distributions import US_PER_S, DurationDistribution
-from netsim.model.host import Simulated
+from netsim.model.host import SimulatedNode
 from netsim.model.network_model import FRAME_OVERHEAD_BYTES, Links, NetworkModel, Rates
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.replica.effects import PeerId
 
-NARROW = """
+SMALL_QUEUES_SCENARIO = """
 name = "narrow"
 tier = "{tier}"
 duration = "5s"
@@ -30,30 +30,32 @@ within = "120s"
 """
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize("tier", ["core", "node"])
-def test_a_table_plays_on_although_every_queue_holds_one_piece_alone(tier: str) -> None:
-    outcome, _ = simulate(parse_scenario(NARROW.format(tier=tier)), 1)
+def test_table_makes_progress_when_each_queue_holds_only_one_packet(tier: str) -> None:
+    outcome, _ = simulate(parse_scenario(SMALL_QUEUES_SCENARIO.format(tier=tier)), 1)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
 
 
-def test_a_piece_that_is_greater_than_a_queue_passes_an_empty_one_at_both_ends() -> None:
+def test_packet_larger_than_queue_limit_passes_only_if_queue_is_empty() -> None:
     links = Links(latency=DurationDistribution("0s"))
-    fabric = NetworkModel(2, Random(1), links=links, rates=Rates(up=1_000, down=1_000, queue=1))
+    model = NetworkModel(2, Random(1), links=links, rates=Rates(up=1_000, down=1_000, queue=1))
     size = 1_000 - FRAME_OVERHEAD_BYTES
-    [(at_us, _)] = fabric.submit(0, 0, 1, size) or ()
+    [(at_us, _)] = model.submit(0, 0, 1, size) or ()
     assert at_us == 2 * US_PER_S
-    assert fabric.submit(0, 0, 1, size) is None
-    assert fabric.tolls.overflowed == 1
+    assert model.submit(0, 0, 1, size) is None
+    assert model.counters.overflowed == 1
 
 
-class Sender:
-    """Says as many frames as it is told at once, and takes down what it hears."""
+class RecordingNode:
+    """A simulated node that sends nothing and records received frames and new links."""
 
     deadline_ms = None
 
     def __init__(self) -> None:
-        self.heard: list[tuple[int, bytes]] = []
-        self.ups: list[int] = []
+        self.received: list[tuple[int, bytes]] = []
+        self.connected_peers: list[int] = []
 
     def start(self, now: Now) -> Sequence[object]:
         del now
@@ -61,12 +63,12 @@ class Sender:
 
     def peer_up(self, peer: PeerId, now: Now) -> Sequence[object]:
         del now
-        self.ups.append(int(peer))
+        self.connected_peers.append(int(peer))
         return ()
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> Sequence[object]:
         del now
-        self.heard += [(int(sender), data) for sender, data in batch]
+        self.received += [(int(sender), data) for sender, data in batch]
         return ()
 
     def entropy(self, data: bytes, now: Now) -> Sequence[object]:
@@ -78,24 +80,24 @@ class Sender:
         return ()
 
 
-def talking(links: Links, rates: Rates | None = None) -> tuple[Network, list[Sender]]:
-    """Return a network of three hosts that say what they are told to, and their nodes."""
-    nodes = [Sender(), Sender(), Sender()]
+def make_network(links: Links, rates: Rates | None = None) -> tuple[Network, list[RecordingNode]]:
+    """Return a running network of three `RecordingNode` hosts, and those nodes."""
+    nodes = [RecordingNode(), RecordingNode(), RecordingNode()]
 
-    def boot(host: int, _disk: object) -> Simulated:
+    def boot(host: int, _disk: object) -> SimulatedNode:
         return nodes[host]
 
-    network = Network(1, 3, boot, fabric=NetworkModel(3, Random(1), links=links, rates=rates))
+    network = Network(1, 3, boot, model=NetworkModel(3, Random(1), links=links, rates=rates))
     for host in range(3):
         network.boot(host)
     return network, nodes
 
 
-def heard(
+def send_through_full_queue(
     frames: Sequence[bytes], *, stream: bool, crashes: bool = False, rate: int = 10_000
 ) -> list[tuple[int, bytes]]:
-    """Return what the last of three hosts hears, from whom, when the two others send at once."""
-    network, nodes = talking(Links(stream=stream), Rates(down=rate, queue=500))
+    """Send `frames` from hosts 0 and 1 at once; return the (sender, frame) pairs at host 2."""
+    network, nodes = make_network(Links(stream=stream), Rates(down=rate, queue=500))
     for data in frames:
         network.transmit(0, 2, data)
         network.transmit(1, 2, data)
@@ -103,34 +105,39 @@ def heard(
         network.at(300, lambda: network.crash(0))
         network.at(300, lambda: network.crash(1))
     network.run(60_000)
-    assert network.fabric.tolls.overflowed > 0
-    return nodes[2].heard
+    assert network.model.counters.overflowed > 0
+    return nodes[2].received
 
 
 FRAMES = [number.to_bytes(2, "big") * 60 for number in range(1, 60)]
 
 
-def test_streams_through_a_full_queue_lose_no_frame_and_keep_their_order() -> None:
-    received = heard(FRAMES, stream=True)
+@pytest.mark.simulation
+def test_streams_through_full_queue_deliver_all_frames_in_order() -> None:
+    received = send_through_full_queue(FRAMES, stream=True)
     for sender in (0, 1):
-        assert [data for one, data in received if one == sender] == FRAMES
+        assert [data for source, data in received if source == sender] == FRAMES
 
 
-def test_no_stream_has_a_full_queue_to_itself() -> None:
-    half = heard(FRAMES, stream=True)[: len(FRAMES)]
+@pytest.mark.simulation
+def test_two_streams_share_a_full_queue_fairly() -> None:
+    first_half = send_through_full_queue(FRAMES, stream=True)[: len(FRAMES)]
     for sender in (0, 1):
-        assert sum(one == sender for one, _ in half) > len(half) // 5
+        assert sum(source == sender for source, _ in first_half) > len(first_half) // 5
 
 
-def test_datagrams_are_lost_at_a_full_queue() -> None:
-    assert 0 < len(heard(FRAMES, stream=False)) < len(FRAMES)
+@pytest.mark.simulation
+def test_datagrams_are_dropped_at_full_queue() -> None:
+    assert 0 < len(send_through_full_queue(FRAMES, stream=False)) < len(FRAMES)
 
 
-def test_of_what_waits_for_a_full_queue_a_node_keeps_four_mebibytes() -> None:
-    mebibytes = [bytes((number,)) * (1 << 20) for number in range(8)]
-    received = heard(mebibytes, stream=True, rate=10_000_000)
-    assert [data for sender, data in received if sender == 0] == mebibytes[:5]
+@pytest.mark.simulation
+def test_sender_buffers_at_most_4_mib_behind_full_queue() -> None:
+    large_frames = [bytes((number,)) * (1 << 20) for number in range(8)]
+    received = send_through_full_queue(large_frames, stream=True, rate=10_000_000)
+    assert [data for sender, data in received if sender == 0] == large_frames[:5]
 
 
-def test_what_waits_for_a_full_queue_is_gone_with_its_sender() -> None:
-    assert 0 < len(heard(FRAMES, stream=True, crashes=True)) < len(FRAMES)
+@pytest.mark.simulation
+def test_frames_buffered_behind_full_queue_are_lost_when_sender_crashes() -> None:
+    assert 0 < len(send_through_full_queue(FRAMES, stream=True, crashes=True)) < len(FRAMES)

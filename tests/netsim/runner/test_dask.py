@@ -1,4 +1,4 @@
-"""The same sweep on a Dask scheduler that the test starts, with a worker killed on the way."""
+"""Running a sweep on a Dask cluster."""
 
 import json
 import os
@@ -18,79 +18,87 @@ from netsim.__main__ import main
 from netsim.runner import dask_sweep as dask_engine
 from netsim.runner.sweep import LocalEngine, Sweep
 from netsim.scenario.schema import parse_scenario
-from tests.netsim.test_cli import QUICK, netsim
+from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
 
-WORKER = ["worker", "--nthreads", "1", "--no-nanny", "--no-dashboard", "--memory-limit", "0"]
+WORKER_ARGS = ["worker", "--nthreads", "1", "--no-nanny", "--no-dashboard", "--memory-limit", "0"]
 
 
 @contextmanager
-def process(*words: str) -> Iterator[subprocess.Popen[bytes]]:
-    code = f"from distributed.cli.dask_{words[0]} import main; main()"
+def dask_process(*args: str) -> Iterator[subprocess.Popen[bytes]]:
+    code = f"from distributed.cli.dask_{args[0]} import main; main()"
     with subprocess.Popen(
-        [sys.executable, "-c", code, *words[1:]],
+        [sys.executable, "-c", code, *args[1:]],
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
-    ) as started:
+    ) as process:
         try:
-            yield started
+            yield process
         finally:
-            started.kill()
+            process.kill()
 
 
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as one:
-        port: int = one.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port: int = listener.getsockname()[1]
         return port
 
 
-def wait_until_all_work(address: str, workers: int, timeout_s: int = 60) -> None:
-    """Look at the scheduler until so many workers each have a seed in hand."""
-    until = time.monotonic() + timeout_s
+def wait_until_workers_busy(address: str, workers: int, timeout_s: int = 60) -> None:
+    """Poll the scheduler until `workers` workers are each running a seed."""
+    deadline = time.monotonic() + timeout_s
     with Client(address, timeout=timeout_s) as client:
         while sum(map(bool, client.processing().values())) < workers:
-            assert time.monotonic() < until, client.processing()
+            assert time.monotonic() < deadline, client.processing()
             time.sleep(0.05)
 
 
+@pytest.mark.process
 @pytest.mark.long
-def test_two_workers_run_a_sweep_and_one_may_be_killed(tmp_path: Path) -> None:
+def test_dask_sweep_completes_when_one_of_two_workers_is_killed(tmp_path: Path) -> None:
     file = tmp_path / "quick.toml"
-    file.write_text(QUICK)
+    file.write_text(QUICK_SCENARIO)
     port = free_port()
     address = f"tcp://127.0.0.1:{port}"
     scheduler = ("scheduler", "--host", "127.0.0.1", "--port", str(port), "--no-dashboard")
-    with process(*scheduler), process(*WORKER, address) as first, process(*WORKER, address):
-        words = ["sweep", str(file), "--seeds", "38..43", "--engine", "dask", "--json"]
+    with (
+        dask_process(*scheduler),
+        dask_process(*WORKER_ARGS, address) as first,
+        dask_process(*WORKER_ARGS, address),
+    ):
+        args = ["sweep", str(file), "--seeds", "38..43", "--engine", "dask", "--json"]
         with subprocess.Popen(
-            [sys.executable, "-m", "netsim", *words, "--scheduler", address, "--runs", tmp_path],
+            [sys.executable, "-m", "netsim", *args, "--scheduler", address, "--runs", tmp_path],
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONHASHSEED": "7"},
         ) as sweep:
-            wait_until_all_work(address, 2)
+            wait_until_workers_busy(address, 2)
             os.kill(first.pid, signal.SIGKILL)
             out, _ = sweep.communicate(timeout=120)
-    told = json.loads(out)
-    assert sweep.returncode == 0, told
-    assert (told["seeds"], told["violated"], told["run_twice"]) == (6, 0, 1)
-    assert told["mismatches"] == []
-    here = Sweep(parse_scenario(QUICK), 1)
-    LocalEngine(here.scenario, 1).run([41], lambda s, r, again: here.take(s, r, again=again))
-    code, out_here, _ = netsim("replay", here.results[41]["token"], "--json")
+    summary = json.loads(out)
+    assert sweep.returncode == 0, summary
+    assert (summary["seeds"], summary["violated"], summary["run_twice"]) == (6, 0, 1)
+    assert summary["mismatches"] == []
+    local_sweep = Sweep(parse_scenario(QUICK_SCENARIO), 1)
+    LocalEngine(local_sweep.scenario, 1).run(
+        [41], lambda s, r, is_rerun: local_sweep.add_result(s, r, is_rerun=is_rerun)
+    )
+    code, replay_out, _ = run_netsim("replay", local_sweep.results[41]["token"], "--json")
     assert code == 0
-    assert json.loads(out_here)["digest"] == here.results[41]["digest"]
+    assert json.loads(replay_out)["digest"] == local_sweep.results[41]["digest"]
 
 
-def test_a_scheduler_that_is_not_there_is_said_to_be_so(
+@pytest.mark.slow
+def test_unreachable_or_invalid_scheduler_address_is_reported_as_usage_error(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(dask_engine, "CONNECT_SECONDS", 1)
-    for address, complaint in (
+    monkeypatch.setattr(dask_engine, "CONNECT_TIMEOUT_SECONDS", 1)
+    for address, message in (
         (f"tcp://127.0.0.1:{free_port()}", "Timed out trying to connect to tcp://127.0.0.1"),
         ("nowhere", "the dask engine needs --scheduler tcp://HOST:PORT"),
     ):
-        words = ["netsim", "sweep", "party", "--engine", "dask", "--scheduler", address]
-        monkeypatch.setattr(sys, "argv", words)
-        with pytest.raises(SystemExit) as end:
+        args = ["netsim", "sweep", "party", "--engine", "dask", "--scheduler", address]
+        monkeypatch.setattr(sys, "argv", args)
+        with pytest.raises(SystemExit) as exit_info:
             main()
-        assert end.value.code == 64
-        assert complaint in capsys.readouterr().err
+        assert exit_info.value.code == 64
+        assert message in capsys.readouterr().err

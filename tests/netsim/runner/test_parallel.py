@@ -1,4 +1,4 @@
-"""Tables of one run shared out over processes: the same run, who dies is named, nobody is left."""
+"""Running the tables of one simulation in parallel worker processes."""
 
 import json
 import os
@@ -10,18 +10,18 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from netsim.runner import parallel as shares
-from netsim.runner.simulate import merged, simulate
+from netsim.runner import parallel
+from netsim.runner.simulate import merge_results, simulate
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.outcome import Outcome, Run, TableResult, Violation
-from tests.netsim.test_cli import netsim
+from tests.netsim.test_cli import run_netsim
 
-TABLES = """
+THREE_TABLES = """
 name = "tables"
 duration = "2s"
 [nodes]
 count = 12
-table = 4
+table_size = 4
 [liveness]
 rolls = 0
 [expect]
@@ -31,98 +31,109 @@ rolls = 0
 kind = "crash"
 at = "500ms..1500ms"
 """
-STUCK = TABLES.replace("table = 4", "table = 4\nfaulty = 2").replace(
+ONE_STALLED_TABLE = THREE_TABLES.replace("table_size = 4", "table_size = 4\nfaulty = 2").replace(
     "[liveness]", "[liveness]\nwithin = '3s'"
 ) + ("[[byzantine]]\nstrategy = 'silent'\nnodes = [0, 1]\ntables = [1]\n")
-"""At one of three tables so many hosts say nothing that the others cannot go on."""
-WORKER = "import os, netsim.runner.parallel as s\nrun = s.run_table\n{}\ns.work()\n"
+"""At one of the three tables, two hosts are silent, so the others have no quorum."""
+WORKER_TEMPLATE = "import os, netsim.runner.parallel as s\nrun = s.run_table\n{}\ns.run_worker()\n"
 
 
-def shared(text: str, jobs: int, *, until_ms: int | None = None) -> tuple[Outcome, Run]:
-    return simulate(parse_scenario(text), 1, keep=500, until_ms=until_ms, jobs=jobs)
+def simulate_parallel(text: str, jobs: int, *, until_ms: int | None = None) -> tuple[Outcome, Run]:
+    return simulate(parse_scenario(text), 1, trace_limit=500, until_ms=until_ms, jobs=jobs)
 
 
-def what_came(outcome: Outcome, run: Run) -> tuple[object, ...]:
-    told = {**outcome.plain(), "wall_seconds": 0, "events_per_s": 0}
-    return told, run.happenings
+def comparable_results(outcome: Outcome, run: Run) -> tuple[object, ...]:
+    """Return a run's results and traces without the wall-clock measurements."""
+    summary = {**outcome.to_dict(), "wall_seconds": 0, "events_per_s": 0}
+    return summary, run.traces
 
 
-def test_a_run_is_the_same_whoever_runs_its_tables() -> None:
-    runs = [what_came(*shared(TABLES, jobs)) for jobs in (1, 2, 3)]
-    told, happenings = runs[0]
-    assert isinstance(told, dict)
-    assert told["verdict"] == "ok"
-    assert told["marks"]["crashes"] == 3
-    assert isinstance(happenings, dict)
-    assert list(happenings) == [0, 1, 2]
-    assert all(one == other for one, other in pairwise(runs))
+@pytest.mark.process
+def test_results_do_not_depend_on_number_of_worker_processes() -> None:
+    runs = [comparable_results(*simulate_parallel(THREE_TABLES, jobs)) for jobs in (1, 2, 3)]
+    summary, traces = runs[0]
+    assert isinstance(summary, dict)
+    assert summary["verdict"] == "ok"
+    assert summary["counters"]["crashes"] == 3
+    assert isinstance(traces, dict)
+    assert list(traces) == [0, 1, 2]
+    assert all(first == second for first, second in pairwise(runs))
 
 
-def test_a_run_cut_short_is_the_same_too() -> None:
-    alone, together = (shared(TABLES, jobs, until_ms=700)[0] for jobs in (1, 2))
-    assert (alone.digest, alone.verdict) == (together.digest, "unknown")
-    assert together.missing == ("the end",)
-    assert together.sim_seconds == 0.7
+@pytest.mark.process
+def test_run_stopped_early_has_same_digest_with_one_or_two_workers() -> None:
+    serial, concurrent = (simulate_parallel(THREE_TABLES, jobs, until_ms=700)[0] for jobs in (1, 2))
+    assert (serial.digest, serial.verdict) == (concurrent.digest, "unknown")
+    assert concurrent.missing == ("the end of the run",)
+    assert concurrent.sim_seconds == 0.7
 
 
-def test_a_rule_broken_at_one_table_is_told_with_the_table() -> None:
-    outcome, _ = shared(STUCK, 2)
+@pytest.mark.process
+def test_violation_is_reported_with_its_table_number() -> None:
+    outcome, _ = simulate_parallel(ONE_STALLED_TABLE, 2)
     assert outcome.verdict == "violated"
-    assert [(one.rule, one.table) for one in outcome.violations] == [("L", 1)]
+    assert [(violation.rule, violation.table) for violation in outcome.violations] == [("L", 1)]
 
 
-def test_violations_are_told_in_the_order_of_virtual_time() -> None:
-    scenario = parse_scenario(TABLES)
+def test_violations_are_sorted_by_virtual_time() -> None:
+    scenario = parse_scenario(THREE_TABLES)
     run = Run(scenario, scenario, 1)
-    ends = [
+    results = [
         TableResult(
-            table=table, digest="00", events=1, now_ms=at_ms, marks={}, done=True, dice={},
-            violation=Violation("L", "late", table, at_ms), happenings=[],
+            table=table, digest="00", events=1, now_ms=at_ms, counters={}, done=True, dice={},
+            violation=Violation("L", "late", table, at_ms), traces=[],
         )
         for table, at_ms in enumerate((900, 300, 300))
     ]  # fmt: skip
-    assert [one.table for one in merged(run, ends).violations] == [1, 2, 0]
+    assert [violation.table for violation in merge_results(run, results).violations] == [1, 2, 0]
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("jobs", [1, 2])
-def test_what_happened_may_be_kept_of_one_table_alone(jobs: int) -> None:
-    _, run = simulate(parse_scenario(TABLES), 1, keep=500, kept_table=1, until_ms=500, jobs=jobs)
-    assert [bool(kept) for kept in run.happenings.values()] == [False, True, False]
+def test_tracing_can_be_limited_to_one_table(jobs: int) -> None:
+    _, run = simulate(
+        parse_scenario(THREE_TABLES), 1, trace_limit=500, traced_table=1, until_ms=500, jobs=jobs
+    )
+    assert [bool(trace) for trace in run.traces.values()] == [False, True, False]
 
 
-def test_the_table_whose_process_dies_is_named_and_the_others_are_run(
+@pytest.mark.process
+def test_table_whose_worker_dies_is_reported_missing_and_other_tables_still_run(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    dies = "s.run_table = lambda r, t, *a: os.kill(os.getpid(), 9) if t == 1 else run(r, t, *a)"
-    monkeypatch.setattr(shares, "_WORKER", WORKER.format(dies))
-    outcome, run = shared(TABLES, 2)
+    kill_code = (
+        "s.run_table = lambda r, t, *a: os.kill(os.getpid(), 9) if t == 1 else run(r, t, *a)"
+    )
+    monkeypatch.setattr(parallel, "_WORKER_CODE", WORKER_TEMPLATE.format(kill_code))
+    outcome, run = simulate_parallel(THREE_TABLES, 2)
     assert outcome.verdict == "unknown"
-    assert outcome.missing == ("end of table 1: its process died (exit -9)",)
-    assert list(run.happenings) == [0, 2]
-    monkeypatch.setattr(shares, "_WORKER", "import os; os._exit(3)")
-    outcome, _ = shared(TABLES, 2)
+    assert outcome.missing == ("result of table 1: its worker died (exit -9)",)
+    assert list(run.traces) == [0, 2]
+    monkeypatch.setattr(parallel, "_WORKER_CODE", "import os; os._exit(3)")
+    outcome, _ = simulate_parallel(THREE_TABLES, 2)
     assert outcome.verdict == "unknown"
     assert set(outcome.missing) == {
-        "end of table 0: its process died (exit 3)",
-        "end of table 1: its process died (exit 3)",
-        "run of tables 2 to 2: no process was left for them",
+        "result of table 0: its worker died (exit 3)",
+        "result of table 1: its worker died (exit 3)",
+        "results of tables 2 to 2: no worker was left",
     }
 
 
-def test_no_process_is_left_when_a_run_is_interrupted(
+@pytest.mark.process
+def test_interrupted_run_leaves_no_worker_processes(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    tells = f"open('{tmp_path}/' + str(os.getpid()), 'x').close()"
-    monkeypatch.setattr(shares, "_WORKER", WORKER.format(tells))
-    heard: list[int] = []
+    record_pid_code = f"open('{tmp_path}/' + str(os.getpid()), 'x').close()"
+    monkeypatch.setattr(parallel, "_WORKER_CODE", WORKER_TEMPLATE.format(record_pid_code))
+    progress_times: list[int] = []
 
     def interrupt(now_ms: int) -> None:
-        heard.append(now_ms)
+        progress_times.append(now_ms)
         raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
-        simulate(parse_scenario(TABLES), 1, progress=interrupt, jobs=2)
-    assert len(heard) == 1
+        simulate(parse_scenario(THREE_TABLES), 1, progress=interrupt, jobs=2)
+    assert len(progress_times) == 1
     pids = [int(path.name) for path in tmp_path.iterdir()]
     assert pids
     for pid in pids:
@@ -130,31 +141,33 @@ def test_no_process_is_left_when_a_run_is_interrupted(
             os.kill(pid, 0)
 
 
-def test_a_process_whose_maker_is_gone_ends_without_a_word() -> None:
-    order = msgspec.json.encode(shares.WorkerRequest(TABLES, 1, 0, None, None))
+@pytest.mark.process
+def test_worker_exits_silently_when_parent_closes_its_pipe() -> None:
+    request = msgspec.json.encode(parallel.WorkerRequest(THREE_TABLES, 1, 0, None, None))
     with subprocess.Popen(
-        [sys.executable, "-c", WORKER.format("")],
+        [sys.executable, "-c", WORKER_TEMPLATE.format("")],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
     ) as worker:  # fmt: skip
         assert worker.stdout is not None
         worker.stdout.close()
-        _, told = worker.communicate(order + b"\n0\n1\n2\n")
-    assert (worker.returncode, told) == (1, b"")
+        _, stderr = worker.communicate(request + b"\n0\n1\n2\n")
+    assert (worker.returncode, stderr) == (1, b"")
 
 
-def test_a_token_of_several_tables_is_replayed_and_shows_a_node_of_one(tmp_path: Path) -> None:
+@pytest.mark.process
+def test_multi_table_token_replays_and_shows_trace_of_selected_node(tmp_path: Path) -> None:
     file = tmp_path / "tables.toml"
-    file.write_text(TABLES)
-    words = ("run", str(file), "--seed", "1", "--json", "--runs", str(tmp_path), "--jobs", "2")
-    code, out, err = netsim(*words)
+    file.write_text(THREE_TABLES)
+    args = ("run", str(file), "--seed", "1", "--json", "--runs", str(tmp_path), "--jobs", "2")
+    code, out, err = run_netsim(*args)
     assert (code, err) == (0, "")
     first = json.loads(out)
     lines = (Path(first["run"]) / "events.jsonl").read_text().splitlines()
     assert {json.loads(line)[0] for line in lines} == {0, 1, 2}
-    again = ("replay", first["token"], "--node", "1", "--table", "2", "--jobs", "3")
-    code, out, _ = netsim(*again, hash_seed="5")
+    replay_args = ("replay", first["token"], "--node", "1", "--table", "2", "--jobs", "3")
+    code, out, _ = run_netsim(*replay_args, hash_seed="5")
     assert code == 0
     assert " 1 boot" in out
-    code, _, err = netsim("replay", first["token"], "--node", "1", "--table", "3")
+    code, _, err = run_netsim("replay", first["token"], "--node", "1", "--table", "3")
     assert code == 64
-    assert "table 3 of 3" in err
+    assert "there is no table 3; the last is 2" in err

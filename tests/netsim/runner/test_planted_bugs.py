@@ -1,46 +1,67 @@
-"""The simulator finds planted bugs, and reports nothing without them; `netsim selftest` runs all."""
+"""The simulator finds planted bugs and raises no false alarms without them.
+
+These tests cover the bugs that are found quickly. `netsim selftest` covers all of them.
+"""
 
 import pytest
 
-from netsim.runner.planted_bugs import BUGS, budgets, clean, hunt, planted
+from netsim.runner.planted_bugs import BUGS, find_false_alarm, planted, search_for_bug, seed_budgets
 from node.game.craps.bets import CrapsBet
 from node.game.craps.rules import CrapsRules, load_rules
 from node.game.rules import BetKey
 
-QUICK = (
-    "quorum", "vote-lost", "sent-early", "both", "no-help", "no-repetition", "root", "early-reveal", "late-dealers",
-    "secret-twice", "loaded-dice", "place-pay", "one-more", "late-bet", "free-chip", "contract",
-    "shared-seat", "nonce", "final-lost", "credit", "free-answers", "leftovers", "any-view", "any-batch", "any-roll", "blame", "unnamed", "unproposed", "unread", "unmatched", "dealt-twice", "false-share", "false-deal", "neighbour", "signature", "impure", "nobody-waits", "window", "inside", "silent", "final-late", "certificate-late", "action-late", "draft-early", "set-order",
+QUICK_BUGS = (
+    "small-quorum", "votes-not-restored", "vote-sent-early", "finalize-nullified",
+    "no-catch-up-help", "no-retransmission", "state-root-unchecked", "early-reveal",
+    "too-few-dealers", "secret-reused", "loaded-dice", "wrong-place-payout", "overpaid-win",
+    "late-bet", "free-chip", "contract-bet-removed", "shared-seat", "sequence-reused",
+    "final-not-restored", "bet-on-credit", "no-peer-budget", "unsigned-votes-stored",
+    "unbounded-views", "unbounded-batches", "unbounded-reveals", "honest-signature-rejected",
+    "double-vote-ignored", "evidence-not-proposed", "proposal-vote-ignored",
+    "certificate-not-compared", "double-dealing-ignored", "false-share-ignored",
+    "false-dealing-ignored", "wrong-offender", "signature-unchecked", "impure-execution",
+    "no-spam-delay", "early-close", "private-address", "absent-shooter", "final-not-stored",
+    "certificate-not-stored", "action-not-stored", "draft-leaks-vote", "set-order",
 )  # fmt: skip
-"""Those that take about a second each, and `set-order`, which starts two processes."""
+"""Bugs that are found in about a second each, and `set-order`, which starts two processes."""
 
 
-@pytest.mark.parametrize("name", QUICK)
-def test_a_planted_bug_is_found_within_its_budget(name: str) -> None:
-    [bug] = [one for one in BUGS if one.name == name]
-    found = hunt(bug)
-    assert found.seed is not None
-    assert found.text
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(
+            name, marks=pytest.mark.process if name == "set-order" else pytest.mark.simulation
+        )
+        for name in QUICK_BUGS
+    ],
+)
+def test_planted_bug_is_found_within_its_seed_budget(name: str) -> None:
+    [bug] = [bug for bug in BUGS if bug.name == name]
+    result = search_for_bug(bug)
+    assert result.seed is not None
+    assert result.text
 
 
-@pytest.mark.parametrize("scenario", budgets())
-def test_without_a_bug_nothing_is_found(scenario: str) -> None:
-    assert clean(scenario, 1) is None  # `netsim selftest` runs as many as a bug may take
+@pytest.mark.slow
+@pytest.mark.parametrize("scenario", seed_budgets())
+def test_selftest_scenario_without_planted_bug_raises_no_false_alarm(scenario: str) -> None:
+    assert find_false_alarm(scenario, 1) is None  # one seed; `netsim selftest` runs the full budget
 
 
-def test_there_are_enough_bugs_with_names_of_their_own() -> None:
+def test_there_are_at_least_15_planted_bugs_with_unique_names() -> None:
     assert len({bug.name for bug in BUGS}) == len(BUGS) >= 15
 
 
-def test_a_wrong_pay_table_meets_no_rules_worked_out_before_it_and_leaves_none_behind() -> None:
-    [bug] = [one for one in BUGS if one.name == "place-pay"]
-    before = _place_six()
+def test_planted_payout_bug_bypasses_cached_rules_and_is_fully_undone() -> None:
+    [bug] = [bug for bug in BUGS if bug.name == "wrong-place-payout"]
+    before = _place_six_exposure()
     with planted(bug):
-        assert _place_six() != before
-    assert _place_six() == before
+        assert _place_six_exposure() != before
+    assert _place_six_exposure() == before
 
 
-def _place_six() -> tuple[int, ...]:
+def _place_six_exposure() -> tuple[int, ...]:
     rules = load_rules(b"")
     assert isinstance(rules, CrapsRules)
     return rules.exposure(rules.opening_board(), BetKey(CrapsBet.PLACE, 6), working=1).per_unit

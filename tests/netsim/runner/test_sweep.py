@@ -1,4 +1,4 @@
-"""Sweeps: all seeds, twice where it is promised; who dies or hangs is named; what fails is kept."""
+"""Seed sweeps: determinism reruns, worker failures, progress output and shrinking."""
 
 import json
 import os
@@ -16,137 +16,167 @@ from types import SimpleNamespace
 
 import pytest
 
-from netsim.runner import sweep as campaign
+from netsim.runner import sweep as sweep_module
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import simulate
-from netsim.runner.sweep import LocalEngine, Sweep, broken_result, parse_seeds, run_seed, save_sweep
+from netsim.runner.sweep import (
+    LocalEngine,
+    Sweep,
+    parse_seeds,
+    run_seed,
+    save_sweep,
+    worker_failure_result,
+)
 from netsim.scenario.schema import parse_scenario
-from tests.netsim.runner.test_report import STUCK
-from tests.netsim.test_cli import QUICK, netsim
+from tests.netsim.runner.test_report import LIVENESS_FAILURE_SCENARIO
+from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
 
-SHORT = QUICK.replace('"6s"', '"2s"') + "[expect]\nbets = 0\nrolls = 0\n[liveness]\nrolls = 0\n"
-
-
-def swept(seeds: range, text: str = SHORT) -> Sweep:
-    found = Sweep(parse_scenario(text), len(seeds))
-    engine = LocalEngine(found.scenario, 2)
-    engine.run(seeds, lambda seed, result, again: found.take(seed, result, again=again))
-    return found
+SHORT_SCENARIO = (
+    QUICK_SCENARIO.replace('"6s"', '"2s"')
+    + "[expect]\nbets = 0\nrolls = 0\n[liveness]\nrolls = 0\n"
+)
 
 
-def test_a_sweep_runs_each_seed_and_one_in_twenty_in_two_processes(tmp_path: Path) -> None:
-    found = swept(range(38, 46))
-    assert sorted(found.results) == list(range(38, 46))
-    assert list(found.again) == [40]
-    assert found.mismatches == []
-    assert found.plain()["violated"] == 0
-    folder = save_sweep(tmp_path, found, range(38, 46))
-    with closing(sqlite3.connect(folder / "results.sqlite")) as db:
-        rows = db.execute("SELECT seed, verdict, again = digest FROM seed WHERE again != ''")
+def sweep_seeds(seeds: range, text: str = SHORT_SCENARIO) -> Sweep:
+    sweep = Sweep(parse_scenario(text), len(seeds))
+    engine = LocalEngine(sweep.scenario, 2)
+    engine.run(
+        seeds, lambda seed, result, is_rerun: sweep.add_result(seed, result, is_rerun=is_rerun)
+    )
+    return sweep
+
+
+@pytest.mark.process
+def test_sweep_runs_every_seed_and_reruns_one_in_twenty(tmp_path: Path) -> None:
+    sweep = sweep_seeds(range(38, 46))
+    assert sorted(sweep.results) == list(range(38, 46))
+    assert list(sweep.rerun_digests) == [40]
+    assert sweep.mismatches == []
+    assert sweep.to_dict()["violated"] == 0
+    run_dir = save_sweep(tmp_path, sweep, range(38, 46))
+    with closing(sqlite3.connect(run_dir / "results.sqlite")) as db:
+        rows = db.execute(
+            "SELECT seed, verdict, rerun_digest = digest FROM seed WHERE rerun_digest != ''"
+        )
         assert rows.fetchall() == [(40, "ok", 1)]
 
 
-def test_a_sweep_is_proven_by_what_its_scenario_expects_and_by_no_more() -> None:
-    found = swept(range(1, 2))
-    assert not found.marks.get("bets_settled")
-    assert found.verdict == "ok"
-    assert swept(range(1, 2), SHORT.replace("bets = 0", "bets = 1")).verdict == "unknown"
+@pytest.mark.process
+def test_sweep_verdict_requires_only_the_coverage_that_its_scenario_expects() -> None:
+    sweep = sweep_seeds(range(1, 2))
+    assert not sweep.counters.get("bets_settled")
+    assert sweep.verdict == "ok"
+    assert (
+        sweep_seeds(range(1, 2), SHORT_SCENARIO.replace("bets = 0", "bets = 1")).verdict
+        == "unknown"
+    )
 
 
-def test_two_runs_that_differ_are_a_finding() -> None:
-    found = swept(range(40, 41))
-    assert found.verdict != "violated"
-    found.again[40] = "0" * 32
-    assert found.mismatches == [40]
-    assert found.verdict == "violated"
+@pytest.mark.process
+def test_rerun_with_different_digest_is_a_violation() -> None:
+    sweep = sweep_seeds(range(40, 41))
+    assert sweep.verdict != "violated"
+    sweep.rerun_digests[40] = "0" * 32
+    assert sweep.mismatches == [40]
+    assert sweep.verdict == "violated"
 
 
-def test_the_seed_whose_worker_dies_is_named_and_the_others_go_on(
+@pytest.mark.process
+def test_seed_whose_worker_dies_is_reported_and_other_seeds_still_run(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    dies = (
+    worker_code = (
         "import os, netsim.runner.sweep as c\n"
         "run = c.run_seed\n"
-        f"c.run_seed = lambda t, s: os.kill(os.getpid(), {signal.SIGKILL}) if s == 3 else run(t, s)\n"
-        "c.work()"
+        f"c.run_seed = lambda t, s: os.kill(os.getpid(), {signal.SIGKILL}) "
+        "if s == 3 else run(t, s)\n"
+        "c.run_worker()"
     )
-    monkeypatch.setattr(campaign, "_WORKER", dies)
-    found = swept(range(1, 6))
-    assert sorted(found.results) == [1, 2, 3, 4, 5]
-    [failure] = found.plain()["failures"]
+    monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
+    sweep = sweep_seeds(range(1, 6))
+    assert sorted(sweep.results) == [1, 2, 3, 4, 5]
+    [failure] = sweep.to_dict()["failures"]
     assert (failure["seed"], failure["rule"]) == (3, "died")
 
 
-def test_a_seed_that_hangs_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    hangs = (
+@pytest.mark.process
+def test_seed_that_exceeds_timeout_is_reported_as_hung(monkeypatch: pytest.MonkeyPatch) -> None:
+    worker_code = (
         "import time, netsim.runner.sweep as c\n"
         "run = c.run_seed\n"
         "c.run_seed = lambda t, s: time.sleep(60) if s == 2 else run(t, s)\n"
-        "c.work()"
+        "c.run_worker()"
     )
-    monkeypatch.setattr(campaign, "_WORKER", hangs)
-    monkeypatch.setattr(campaign, "SEED_SECONDS_MAX", 8)
-    found = swept(range(1, 4))
-    [failure] = found.plain()["failures"]
+    monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
+    monkeypatch.setattr(sweep_module, "SEED_TIMEOUT_SECONDS", 8)
+    sweep = sweep_seeds(range(1, 4))
+    [failure] = sweep.to_dict()["failures"]
     assert (failure["seed"], failure["rule"]) == (2, "hung")
 
 
-def test_a_second_run_that_dies_is_no_run_that_differs() -> None:
-    found = Sweep(parse_scenario(SHORT), 1)
-    found.take(20, run_seed(SHORT, 20), again=False)
-    assert found.verdict == "ok"
-    found.take(20, broken_result(20, "died", "a worker process died"), again=True)
-    assert found.mismatches == []
-    assert [one["rule"] for one in found.plain()["failures"]] == ["died"]
+@pytest.mark.simulation
+def test_worker_death_during_rerun_is_not_reported_as_digest_mismatch() -> None:
+    sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
+    sweep.add_result(20, run_seed(SHORT_SCENARIO, 20), is_rerun=False)
+    assert sweep.verdict == "ok"
+    sweep.add_result(20, worker_failure_result(20, "died", "a worker process died"), is_rerun=True)
+    assert sweep.mismatches == []
+    assert [failure["rule"] for failure in sweep.to_dict()["failures"]] == ["died"]
 
 
-def test_a_sweep_that_is_stopped_for_a_while_takes_no_seed_for_hung(
+@pytest.mark.process
+def test_suspending_and_resuming_sweep_does_not_mark_seeds_as_hung(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    found = Sweep(parse_scenario(SHORT), 2)
-    engine = LocalEngine(found.scenario, 1)
+    sweep = Sweep(parse_scenario(SHORT_SCENARIO), 2)
+    engine = LocalEngine(sweep.scenario, 1)
     select, stopped_s = engine._selector.select, 0.0
 
     def interrupted(timeout: float) -> object:
         nonlocal stopped_s
         if stopped_s:
             return select(timeout)
-        select(None)  # the worker goes on and answers
-        stopped_s = campaign.SEED_SECONDS_MAX + 1
-        return []  # what a wait returns that Ctrl-Z and `fg` ended
+        select(None)  # the worker keeps running and responds
+        stopped_s = sweep_module.SEED_TIMEOUT_SECONDS + 1
+        return []  # select() returns no events after Ctrl-Z and `fg`
 
     monkeypatch.setattr(engine._selector, "select", interrupted)
     clock = SimpleNamespace(perf_counter=lambda: time.perf_counter() + stopped_s)
-    monkeypatch.setattr(campaign, "time", clock)
-    engine.run([1, 2], lambda seed, result, again: found.take(seed, result, again=again))
-    assert [one["verdict"] for one in found.results.values()] == ["ok", "ok"]
+    monkeypatch.setattr(sweep_module, "time", clock)
+    engine.run(
+        [1, 2], lambda seed, result, is_rerun: sweep.add_result(seed, result, is_rerun=is_rerun)
+    )
+    assert [result["verdict"] for result in sweep.results.values()] == ["ok", "ok"]
 
 
 @contextmanager
-def sweeping(
-    folder: Path, scenario: str, *words: str
+def sweep_on_terminal(
+    run_dir: Path, scenario: str, *args: str
 ) -> Iterator[tuple[BufferedReader, "subprocess.Popen[bytes]"]]:
-    """Sweep a scenario at a terminal; yield what it shows there, and the process."""
-    file = folder / "scenario.toml"
+    """Start a sweep with stderr on a pseudo-terminal; yield the terminal and the process."""
+    file = run_dir / "scenario.toml"
     file.write_text(scenario)
-    command = [sys.executable, "-m", "netsim", "sweep", str(file), "--runs", str(folder), *words]
-    near, far = os.openpty()
+    command = [sys.executable, "-m", "netsim", "sweep", str(file), "--runs", str(run_dir), *args]
+    reader_fd, writer_fd = os.openpty()
     with (
-        os.fdopen(near, "rb") as terminal,
-        subprocess.Popen(command, stderr=far, stdout=subprocess.PIPE) as run,
+        os.fdopen(reader_fd, "rb") as terminal,
+        subprocess.Popen(command, stderr=writer_fd, stdout=subprocess.PIPE) as run,
     ):
-        os.close(far)
+        os.close(writer_fd)
         yield terminal, run
 
 
-def test_a_terminal_shows_how_far_how_fast_and_what_broke_meanwhile(tmp_path: Path) -> None:
-    shown = b""
-    with sweeping(tmp_path, STUCK, "--seeds", "1..3", "--jobs", "1") as (terminal, run):
-        with suppress(OSError):  # the end of a terminal
-            while piece := terminal.read1():
-                shown += piece
+@pytest.mark.process
+def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -> None:
+    output = b""
+    with sweep_on_terminal(
+        tmp_path, LIVENESS_FAILURE_SCENARIO, "--seeds", "1..3", "--jobs", "1"
+    ) as (terminal, run):
+        with suppress(OSError):  # reading a closed pseudo-terminal raises OSError
+            while chunk := terminal.read1():
+                output += chunk
         run.communicate()
-    text = shown.decode()
+    text = output.decode()
     assert run.returncode == 1
     assert re.search(
         r"\r\d of 3 seeds, \d violated, [\d.]+ seeds/s, [\d.]+ simulated s/s, \d+ s left", text
@@ -154,33 +184,38 @@ def test_a_terminal_shows_how_far_how_fast_and_what_broke_meanwhile(tmp_path: Pa
     assert "seed 2: L " in text
 
 
-def test_a_sweep_that_is_interrupted_tells_and_keeps_what_it_found(tmp_path: Path) -> None:
-    shown = b""
-    with sweeping(tmp_path, QUICK, "--seeds", "1..9999", "--json") as (terminal, run):
-        while not re.search(rb"\r[1-9]\d* of 9,999 seeds", shown):
-            shown += terminal.read1()
+@pytest.mark.process
+def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path) -> None:
+    output = b""
+    with sweep_on_terminal(tmp_path, QUICK_SCENARIO, "--seeds", "1..9999", "--json") as (
+        terminal,
+        run,
+    ):
+        while not re.search(rb"\r[1-9]\d* of 9,999 seeds", output):
+            output += terminal.read1()
         run.send_signal(signal.SIGINT)
         out, _ = run.communicate()
-    told = json.loads(out)
-    assert (run.returncode, told["verdict"]) == (2, "unknown")
-    assert 0 < told["seeds"] < 9_999
-    assert (Path(told["run"]) / "results.sqlite").exists()
+    summary = json.loads(out)
+    assert (run.returncode, summary["verdict"]) == (2, "unknown")
+    assert 0 < summary["seeds"] < 9_999
+    assert (Path(summary["run"]) / "results.sqlite").exists()
 
 
-def test_the_command_tells_its_verdict_and_where_it_kept_everything(tmp_path: Path) -> None:
+@pytest.mark.process
+def test_sweep_command_prints_summary_and_results_directory(tmp_path: Path) -> None:
     file = tmp_path / "short.toml"
-    file.write_text(QUICK)
-    words = ("sweep", str(file), "--seeds", "0..2", "--jobs", "2", "--json")
-    code, out, err = netsim(*words, "--runs", str(tmp_path))
+    file.write_text(QUICK_SCENARIO)
+    args = ("sweep", str(file), "--seeds", "0..2", "--jobs", "2", "--json")
+    code, out, err = run_netsim(*args, "--runs", str(tmp_path))
     assert (code, err) == (0, "")
-    told = json.loads(out)
-    assert (told["seeds"], told["ok"], told["run_twice"]) == (3, 3, 1)
-    assert (Path(told["run"]) / "results.sqlite").exists()
-    assert netsim("sweep", str(file), "--seeds", "3..1")[0] == 64
-    assert netsim("sweep", str(file), "--engine", "dask")[0] == 64
+    summary = json.loads(out)
+    assert (summary["seeds"], summary["ok"], summary["run_twice"]) == (3, 3, 1)
+    assert (Path(summary["run"]) / "results.sqlite").exists()
+    assert run_netsim("sweep", str(file), "--seeds", "3..1")[0] == 64
+    assert run_netsim("sweep", str(file), "--engine", "dask")[0] == 64
 
 
-def test_seeds_are_a_number_or_a_range() -> None:
+def test_parse_seeds_accepts_number_or_range_and_rejects_other_text() -> None:
     assert parse_seeds("0..3") == range(4)
     assert parse_seeds("7") == range(7, 8)
     for text in ("", "..", "3..1", "a..b", "1..", "-1"):
@@ -188,7 +223,9 @@ def test_seeds_are_a_number_or_a_range() -> None:
             parse_seeds(text)
 
 
-def test_a_failing_run_shrinks_to_what_matters() -> None:
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_shrinking_removes_faults_that_are_irrelevant_to_the_violation() -> None:
     text = (
         'name = "stuck"\nduration = "4s"\n[nodes]\ncount = 5\nfaulty = 4\n[link]\nloss = 0.01\n'
         '[liveness]\nwithin = "9s"\n[[byzantine]]\nstrategy = "silent"\nnodes = [0, 1]\n'
@@ -198,8 +235,8 @@ def test_a_failing_run_shrinks_to_what_matters() -> None:
     scenario = parse_scenario(text)
     outcome, _ = simulate(scenario, 1)
     assert outcome.violations[0].rule == "L"
-    found = shrink(scenario, 1, runs_max=60)
-    assert found is not None
-    assert found.scenario.fault == ()
-    assert found.outcome.violations[0].rule == "L"
-    assert len(found.scenario.byzantine) == 2 or found.scenario.nodes.count < 5
+    shrunk = shrink(scenario, 1, runs_max=60)
+    assert shrunk is not None
+    assert shrunk.scenario.fault == ()
+    assert shrunk.outcome.violations[0].rule == "L"
+    assert len(shrunk.scenario.byzantine) == 2 or shrunk.scenario.nodes.count < 5

@@ -1,17 +1,17 @@
-"""Tokens: they hold all of a run, and one that cannot be used is refused with the reason."""
+"""Parsing of replay tokens, which contain everything needed to repeat a run."""
 
 import pytest
 
-from netsim.scenario.replay_token import TokenError, describe_scenario, parse_token
+from netsim.scenario.replay_token import TokenError, encode_scenario, parse_token
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
-from tests.netsim.test_cli import QUICK
+from tests.netsim.test_cli import QUICK_SCENARIO
 
-PARTY = describe_scenario(load_scenario("party"))
+PARTY = encode_scenario(load_scenario("party"))
 
 
-@pytest.mark.parametrize("scenario", [load_scenario("party"), parse_scenario(QUICK)])
-def test_a_token_holds_a_scenario_whole(scenario: Scenario) -> None:
-    token = parse_token(f"netsim1:{describe_scenario(scenario)}:7:abc:3.11:00")
+@pytest.mark.parametrize("scenario", [load_scenario("party"), parse_scenario(QUICK_SCENARIO)])
+def test_token_round_trips_scenario_seed_and_digest(scenario: Scenario) -> None:
+    token = parse_token(f"netsim1:{encode_scenario(scenario)}:7:abc:3.11:00")
     assert (token.scenario, token.seed, token.digest) == (scenario, 7, "00")
 
 
@@ -21,12 +21,12 @@ def test_a_token_holds_a_scenario_whole(scenario: Scenario) -> None:
         ("party", "'party' is not a token"),
         (f"netsim2:{PARTY}:7:abc:3.11:00", "is not a token"),
         (f"netsim1:{PARTY}:x:abc:3.11:00", "'x' is not a seed"),
-        ("netsim1:party:7:abc:3.11:00", "names 'party', and no such scenario is shipped"),
-        ("netsim1:./own.toml:7:abc:3.11:00", "names './own.toml', and no such"),
-        (f"netsim1:{PARTY}0:7:abc:3.11:00", "party has changed since the token was made"),
+        ("netsim1:party:7:abc:3.11:00", "names 'party', which is not a built-in"),
+        ("netsim1:./own.toml:7:abc:3.11:00", "names './own.toml', which is not"),
+        (f"netsim1:{PARTY}0:7:abc:3.11:00", "party has changed since the token was created"),
         ("netsim1:z.eNqr:7:abc:3.11:00", "is damaged"),
     ],
 )
-def test_a_token_that_cannot_be_used_is_refused_with_the_reason(token: str, reason: str) -> None:
+def test_invalid_token_is_rejected_with_reason(token: str, reason: str) -> None:
     with pytest.raises(TokenError, match=reason):
         parse_token(token)

@@ -1,25 +1,29 @@
-"""PROTOCOL 10: who missed thousands of blocks, and who comes with nothing, learn from one honest peer.
+"""A lagging node and a new member both catch up from one honest peer (PROTOCOL 10).
 
-`make absence` does the same with 10,000 blocks and the distances of real tables.
+`make catch-up` runs the same test with 10,000 blocks and the default sync thresholds.
 """
 
 import pytest
 
-from netsim.stress.catch_up import Absence
+from netsim.stress.catch_up import CatchUpRun
 from node.replica import replica as replica_module, state_sync
 
 BLOCKS = 100
 
 
+@pytest.mark.simulation
 @pytest.mark.slow
-@pytest.mark.parametrize("states", [True, False])
-def test_one_honest_peer_is_enough_for_who_was_away_and_for_who_is_new(
-    states: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("use_state_sync", [True, False])
+def test_lagging_node_and_new_member_catch_up_from_single_honest_peer(
+    use_state_sync: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(state_sync, "BEHIND_BLOCKS", BLOCKS // 2)
+    monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", BLOCKS // 2)
     monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", BLOCKS // 4)
-    absent = Absence(4, states=states).run(BLOCKS)
-    assert absent.late.blocks >= BLOCKS
-    assert (absent.late.by_state, absent.newcomer.by_state) == (states, states)
-    assert absent.epochs >= 3
-    assert absent.faults, "the bent bytes were noticed"
+    result = CatchUpRun(4, state_sync=use_state_sync).run(BLOCKS)
+    assert result.offline.blocks >= BLOCKS
+    assert (result.offline.used_state_sync, result.newcomer.used_state_sync) == (
+        use_state_sync,
+        use_state_sync,
+    )
+    assert result.epochs >= 3
+    assert result.faults, "the corrupted responses should be reported as peer faults"

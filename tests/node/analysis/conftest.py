@@ -1,4 +1,4 @@
-"""What the tests of `bitcraps log` have in common."""
+"""Shared fixtures for the tests of `bitcraps log`."""
 
 import time
 from collections.abc import Iterator
@@ -6,32 +6,37 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.analysis.recordings import CALM, ROUGH, Spoken, simulated
+from tests.node.analysis.recordings import (
+    FAULTY_SCENARIO,
+    HEALTHY_SCENARIO,
+    LogCommand,
+    record_scenario,
+)
 
 
 @pytest.fixture(scope="session")
-def calm(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An evening without trouble: the folder of four nodes' folders."""
-    return simulated(CALM, tmp_path_factory.mktemp("calm"))
+def healthy_table(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory with the recordings of four simulated nodes that had no faults."""
+    return record_scenario(HEALTHY_SCENARIO, tmp_path_factory.mktemp("calm"))
 
 
 @pytest.fixture(scope="session")
-def rough(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An evening with a stall, a restart and a wrong clock."""
-    return simulated(ROUGH, tmp_path_factory.mktemp("rough"))
+def faulty_table(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A directory with the recordings of four nodes with a stall, a restart and clock skew."""
+    return record_scenario(FAULTY_SCENARIO, tmp_path_factory.mktemp("rough"))
 
 
 @pytest.fixture(autouse=True)
-def kept(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return where this test alone keeps what it has worked out of recordings."""
-    folder = tmp_path_factory.mktemp("kept")
-    monkeypatch.setenv("XDG_CACHE_HOME", str(folder))
-    return folder / "bitcraps"
+def cache_dir(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Give each test its own cache for analysis results, and return its directory."""
+    directory = tmp_path_factory.mktemp("kept")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(directory))
+    return directory / "bitcraps"
 
 
 @pytest.fixture(autouse=True)
 def _utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Let the time of the day be that of simulated clocks, wherever this machine is."""
+    """Use UTC, so that printed times do not depend on this machine's time zone."""
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     yield
@@ -40,5 +45,5 @@ def _utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 @pytest.fixture
-def log(capsys: pytest.CaptureFixture[str]) -> Spoken:
-    return Spoken(capsys)
+def log(capsys: pytest.CaptureFixture[str]) -> LogCommand:
+    return LogCommand(capsys)

@@ -1,4 +1,4 @@
-"""Evenings for tests of `bitcraps log`: simulated ones, written down as real nodes do."""
+"""Simulated recordings and helpers for the tests of `bitcraps log`."""
 
 import re
 import shutil
@@ -9,51 +9,53 @@ import pytest
 from netsim.runner.record import record_table
 from netsim.scenario.schema import parse_scenario
 from node.cli.main import run_command
-from node.recording.ring_buffer import RING_FOLDER, ring_files
+from node.recording.ring_buffer import RING_DIR, ring_files
 
-CALM = 'name = "calm"\nduration = "9s"\n[nodes]\ncount = 4\n[workload]\nthink = "300ms"\n'
-"""Nothing goes wrong."""
-ROUGH = CALM.replace("9s", "26s") + (
+HEALTHY_SCENARIO = (
+    'name = "calm"\nduration = "9s"\n[nodes]\ncount = 4\n[workload]\nthink = "300ms"\n'
+)
+"""A scenario without faults."""
+FAULTY_SCENARIO = HEALTHY_SCENARIO.replace("9s", "26s") + (
     '[[fault]]\nkind = "pause"\nat = "4s"\nfor = "9s"\nnodes = [1, 2]\n'
     '[[fault]]\nkind = "crash"\nat = "15s"\nfor = "1500ms"\nnodes = [3]\neffects = 0\n'
     '[[fault]]\nkind = "clock"\nat = "0s"\nfor = "99s"\nstep = "7m"\nnodes = [2]\n'
 )
-"""Two stand still, one crashes, one has a wrong clock."""
+"""A scenario in which two nodes pause, one crashes and one has a skewed clock."""
 
 
-def simulated(text: str, folder: Path) -> Path:
-    """Let a table of this scenario play; return the folder with its nodes' folders."""
-    ended = record_table(parse_scenario(text, "test"), 1, 0, folder)
-    assert ended.violation is None
-    return folder
+def record_scenario(text: str, directory: Path) -> Path:
+    """Run a scenario and return `directory`, which then holds each node's data directory."""
+    outcome = record_table(parse_scenario(text, "test"), 1, 0, directory)
+    assert outcome.violation is None
+    return directory
 
 
-def flipped(node: Path, to: Path, share: float) -> Path:
-    """Copy a node's folder, and flip a bit of its recording at some share of it; return the copy."""
-    shutil.copytree(node, to)
-    path, *_ = ring_files(to / RING_FOLDER)
+def copy_with_flipped_bit(node: Path, destination: Path, fraction: float) -> Path:
+    """Copy a data directory, flip one bit at `fraction` of its recording, and return the copy."""
+    shutil.copytree(node, destination)
+    path, *_ = ring_files(destination / RING_DIR)
     data = bytearray(path.read_bytes())
-    data[int(len(data) * share)] ^= 1
+    data[int(len(data) * fraction)] ^= 1
     path.write_bytes(data)
-    return to
+    return destination
 
 
-class Spoken:
-    """Runs `bitcraps log` here, and returns its exit code and what it said."""
+class LogCommand:
+    """Runs `bitcraps log` in this process and returns its exit code and combined output."""
 
     def __init__(self, capsys: pytest.CaptureFixture[str]) -> None:
         self._capsys = capsys
 
-    def __call__(self, *words: object) -> tuple[int, str]:
-        code = run_command(["log", *map(str, words)])
+    def __call__(self, *args: object) -> tuple[int, str]:
+        code = run_command(["log", *map(str, args)])
         out, err = self._capsys.readouterr()
         return code, out + err
 
 
-def named_otherwise(told: str) -> str:
-    """Return what is told of simulated players as a bundle tells it."""
-    return re.sub(r"player (\d)", _pseudonym, told)
+def pseudonymized(output: str) -> str:
+    """Replace the simulated players' names in `output` with their bundle pseudonyms."""
+    return re.sub(r"player (\d)", _pseudonym, output)
 
 
-def _pseudonym(found: re.Match[str]) -> str:
-    return (chr(ord("a") + int(found[1])) * len(found[0])).capitalize()
+def _pseudonym(match: re.Match[str]) -> str:
+    return (chr(ord("a") + int(match[1])) * len(match[0])).capitalize()

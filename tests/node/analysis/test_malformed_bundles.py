@@ -1,4 +1,4 @@
-"""A bundle can come from anybody: whatever stands in it, it is told or refused with a sentence."""
+"""A bundle is untrusted input: `bitcraps log` shows it safely or rejects it with a message."""
 
 import zipfile
 from collections.abc import Callable
@@ -11,70 +11,83 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from node.analysis.sources import find_sources
-from node.recording.entries import RUN_TOLD, RunBegins
-from node.recording.ring_buffer import RING_FOLDER, read_entries, ring_of
+from node.recording.entries import RUN_REPORT, RunStart
+from node.recording.ring_buffer import RING_DIR, build_ring_files, read_entries
 from node.recording.run_summary import NodeReport, NodeRun, RunReport
-from tests.node.analysis.recordings import Spoken
+from tests.node.analysis.recordings import LogCommand
 
 
-def told(**fields: Any) -> bytes:
-    run = {"runs": [NodeRun(1_000, 2_000, "stopped")], "names": ("ann",), "voters": (0,)}
-    account = RunReport(NodeReport(**{**run, **fields}), False, (1, 1_000), (2, 2_000))
-    return encode([(RUN_TOLD, encode([account]))])
+def report_segment(**fields: Any) -> bytes:
+    run = {"runs": [NodeRun(1_000, 2_000, "stopped")], "names": ("ann",), "validators": (0,)}
+    run_report = RunReport(NodeReport(**{**run, **fields}), False, (1, 1_000), (2, 2_000))
+    return encode([(RUN_REPORT, encode([run_report]))])
 
 
 @pytest.mark.parametrize(
-    "lie",
+    "segment",
     [
-        told(names=("\x1b[2Jann",)),
-        told(voters=(77,)),
-        told(runs=[NodeRun(10**18, 10**18, "\x1b[2J")]),
+        report_segment(names=("\x1b[2Jann",)),
+        report_segment(validators=(77,)),
+        report_segment(runs=[NodeRun(10**18, 10**18, "\x1b[2J")]),
         b"\x90",
         b"",
     ],
 )
-def test_what_a_node_says_of_itself_may_be_false(lie: bytes, log: Spoken, tmp_path: Path) -> None:
-    code, text = log(bundle_of([lie], tmp_path))
+def test_forged_run_report_causes_no_crash_and_no_terminal_escapes(
+    segment: bytes, log: LogCommand, tmp_path: Path
+) -> None:
+    code, text = log(bundle_of([segment], tmp_path))
     assert code in {0, 1, 2}
     assert "\x1b" not in text
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize(
     "change",
     [
-        lambda begun: replace(begun, voters=(99,)),
-        lambda begun: replace(begun, members=()),
-        lambda begun: replace(begun, slots=1 << 40),
-        lambda begun: replace(begun, recovered=((3, b"\x80"),)),
+        lambda start: replace(start, validators=(99,)),
+        lambda start: replace(start, members=()),
+        lambda start: replace(start, slots=1 << 40),
+        lambda start: replace(start, recovered=((3, b"\x80"),)),
     ],
 )
-def test_how_a_run_began_may_be_false(
-    change: Callable[[RunBegins], RunBegins], calm: Path, log: Spoken, tmp_path: Path
+def test_forged_run_start_makes_the_replay_inconclusive(
+    change: Callable[[RunStart], RunStart], healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    (source,) = find_sources([calm / "node-0"])
-    begun, *inputs = read_entries(source.files)
-    assert isinstance(begun, RunBegins)
-    entries = [to_builtins(one, builtin_types=(bytes,)) for one in (change(begun), *inputs[:99])]
+    (source,) = find_sources([healthy_table / "node-0"])
+    start, *inputs = read_entries(source.files)
+    assert isinstance(start, RunStart)
+    entries = [
+        to_builtins(entry, builtin_types=(bytes,)) for entry in (change(start), *inputs[:99])
+    ]
     code, text = log(bundle_of([encode(entries)], tmp_path), "--replay")
     assert code == 2
-    assert "bitcraps: " in text or "unread " in text or "Error: " in text
+    assert "bitcraps: " in text or "gap  " in text or "Error: " in text
 
 
-def bundle_of(pieces: list[bytes], folder: Path) -> Path:
-    with zipfile.ZipFile(folder / "evil.zip", "w") as bundle:
-        for name, content in ring_of(pieces):
-            bundle.writestr(f"0/{RING_FOLDER}/{name}", content)
-    return folder / "evil.zip"
+def bundle_of(segments: list[bytes], directory: Path) -> Path:
+    with zipfile.ZipFile(directory / "evil.zip", "w") as bundle:
+        for name, content in build_ring_files(segments):
+            bundle.writestr(f"0/{RING_DIR}/{name}", content)
+    return directory / "evil.zip"
 
 
-def test_a_damaged_bundle_is_refused_with_a_sentence(
-    calm: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_corrupt_bundle_is_rejected_with_an_error_message(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    whole = tmp_path / "whole.zip"
-    assert log("bundle", whole, calm / "node-0")[0] == 0
-    content = whole.read_bytes()
-    for at in range(60, len(content), len(content) // 40):
+    intact = tmp_path / "whole.zip"
+    assert log("bundle", intact, healthy_table / "node-0")[0] == 0
+    content = intact.read_bytes()
+    for offset in range(60, len(content), len(content) // 40):
         damaged = tmp_path / "damaged.zip"
-        damaged.write_bytes(content[:at] + bytes((content[at] ^ 0x55,)) + content[at + 1 :])
+        damaged.write_bytes(
+            content[:offset] + bytes((content[offset] ^ 0x55,)) + content[offset + 1 :]
+        )
         code, text = log(damaged)
-        assert (code, "no bundle of recordings, or damaged" in text) in {(2, True), (0, False)}
+        assert (code, "not a bundle of recordings, or it is corrupt" in text) in {
+            (2, True),
+            (0, False),
+        }

@@ -1,4 +1,4 @@
-"""A recording that is given away: other names in it, and it is played again all the same."""
+"""A bundled recording has pseudonyms instead of player names, and still replays."""
 
 import os
 import re
@@ -11,137 +11,166 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from consensus.encoding import decode_as, encode
-from node.analysis.pseudonyms import invent
-from node.analysis.sources import find_sources, play
-from node.recording.entries import INPUT, Kind, RunBegins
-from node.recording.hash_substitution import heard
+from node.analysis.pseudonyms import generate_pseudonyms
+from node.analysis.sources import find_sources, replay_entries
+from node.recording.entries import INPUT, InputKind, RunStart
+from node.recording.hash_substitution import observe_hashes
 from node.recording.ring_buffer import RecordingRing, read_entries
 from node.replica.genesis import Join, MemberKeys
-from tests.node.analysis.recordings import CALM, Spoken, flipped, named_otherwise, simulated
+from tests.node.analysis.recordings import (
+    HEALTHY_SCENARIO,
+    LogCommand,
+    copy_with_flipped_bit,
+    pseudonymized,
+    record_scenario,
+)
 
-JOINED = CALM.replace("count = 4\n", "count = 4\nnewcomers = 1\n") + (
+JOIN_SCENARIO = HEALTHY_SCENARIO.replace("count = 4\n", "count = 4\nnewcomers = 1\n") + (
     '[[fault]]\nkind = "join"\nat = "2s"\n'
 )
 
 
 def content_of(bundle: Path) -> bytes:
-    with zipfile.ZipFile(bundle) as opened:
-        return b"".join(map(opened.read, opened.namelist()))
+    with zipfile.ZipFile(bundle) as archive:
+        return b"".join(map(archive.read, archive.namelist()))
 
 
 @pytest.fixture(scope="module")
-def joined(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An evening on which somebody joins the table."""
-    return simulated(JOINED, tmp_path_factory.mktemp("joined"))
+def joined_table(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Recordings of a table that a fifth player joins."""
+    return record_scenario(JOIN_SCENARIO, tmp_path_factory.mktemp("joined"))
 
 
-def test_a_bundle_names_nobody_and_tells_the_same(
-    joined: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_bundle_contains_no_real_names_and_gives_the_same_summary(
+    joined_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    code, told = log(joined, "--replay")
+    code, output = log(joined_table, "--replay")
     assert code == 0
-    assert "player 4" in told
-    bundle, whole = tmp_path / "evening.zip", tmp_path / "whole.zip"
-    assert log("bundle", bundle, joined)[0] == 0
-    assert log(bundle, "--replay") == log(bundle) == (0, named_otherwise(told))
+    assert "player 4" in output
+    bundle, real_names_bundle = tmp_path / "bundle.zip", tmp_path / "real-names.zip"
+    assert log("bundle", bundle, joined_table)[0] == 0
+    assert log(bundle, "--replay") == log(bundle) == (0, pseudonymized(output))
     assert b"player" not in content_of(bundle)
     assert (
-        "names and addresses of the players are in it" in log("bundle", whole, joined, "--names")[1]
+        "contains the players' real names and addresses"
+        in log("bundle", real_names_bundle, joined_table, "--names")[1]
     )
-    assert log(whole, "--replay") == (0, told)
+    assert log(real_names_bundle, "--replay") == (0, output)
 
 
-def test_every_moment_is_as_it_was_but_for_the_names(
-    joined: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_bundle_timeline_equals_the_original_except_for_names(
+    joined_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    bundle = tmp_path / "evening.zip"
-    log("bundle", bundle, joined / "node-1")
-    told = log("show", joined / "node-1")[1]
-    assert len(told.splitlines()) > 1_000
-    assert log("show", bundle)[1] == named_otherwise(told)
+    bundle = tmp_path / "bundle.zip"
+    log("bundle", bundle, joined_table / "node-1")
+    output = log("show", joined_table / "node-1")[1]
+    assert len(output.splitlines()) > 1_000
+    assert log("show", bundle)[1] == pseudonymized(output)
 
 
-def test_a_bundle_of_a_bundle_is_played_again(joined: Path, log: Spoken, tmp_path: Path) -> None:
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_bundle_made_from_a_bundle_replays_identically(
+    joined_table: Path, log: LogCommand, tmp_path: Path
+) -> None:
     first, second = tmp_path / "1.zip", tmp_path / "2.zip"
-    assert log("bundle", first, joined / "node-0")[0] == 0
+    assert log("bundle", first, joined_table / "node-0")[0] == 0
     assert log("bundle", second, first)[0] == 0
     assert log(second, "--replay") == log(first, "--replay")
 
 
-def test_what_is_damaged_is_still_found_in_the_bundle(
-    joined: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_gap_in_a_recording_is_still_reported_from_its_bundle(
+    joined_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    damaged = flipped(joined / "node-2", tmp_path / "node", 0.5)
-    assert log("bundle", tmp_path / "evening.zip", damaged)[0] == 0
-    code, told = log(tmp_path / "evening.zip")
+    damaged = copy_with_flipped_bit(joined_table / "node-2", tmp_path / "node", 0.5)
+    assert log("bundle", tmp_path / "bundle.zip", damaged)[0] == 0
+    code, output = log(tmp_path / "bundle.zip")
     assert code == 2
-    assert "missing" in told
+    assert "missing" in output
 
 
-def test_names_go_also_where_the_beginning_cannot_be_read(
-    rough: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_names_are_replaced_even_if_the_start_of_the_recording_is_corrupt(
+    faulty_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    damaged = flipped(rough / "node-0", tmp_path / "node", 0.0005)
-    assert log("bundle", tmp_path / "evening.zip", damaged)[0] == 0
-    assert b"player" not in content_of(tmp_path / "evening.zip")
+    damaged = copy_with_flipped_bit(faulty_table / "node-0", tmp_path / "node", 0.0005)
+    assert log("bundle", tmp_path / "bundle.zip", damaged)[0] == 0
+    assert b"player" not in content_of(tmp_path / "bundle.zip")
 
 
-def test_why_a_node_ended_names_no_place_and_nobody(tmp_path: Path, log: Spoken) -> None:
-    folder = simulated(CALM, tmp_path / "calm") / "node-3"
-    ring, shown = (
-        RecordingRing(folder),
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_bundle_redacts_paths_and_names_from_error_messages(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    data_dir = record_scenario(HEALTHY_SCENARIO, tmp_path / "calm") / "node-3"
+    ring, error_text = (
+        RecordingRing(data_dir),
         "OperatorError: player 1 cannot write /srv/ann smith/x: full",
     )
-    ring.keep((INPUT, int(Kind.END), 10_000, 1_700_000_010_000, [(0, b"")], (), (), shown))
+    ring.append(
+        (INPUT, int(InputKind.END), 10_000, 1_700_000_010_000, [(0, b"")], (), (), error_text)
+    )
     ring.close()
-    assert log("bundle", tmp_path / "evening.zip", folder)[0] == 0
-    told = log("show", tmp_path / "evening.zip", "--kind", "end")[1]
-    assert "OperatorError: Bbbbbbbb cannot write ... full" in told
-    assert not re.search(b"player|smith|srv", content_of(tmp_path / "evening.zip"))
+    assert log("bundle", tmp_path / "bundle.zip", data_dir)[0] == 0
+    output = log("show", tmp_path / "bundle.zip", "--kind", "end")[1]
+    assert "OperatorError: Bbbbbbbb cannot write ... full" in output
+    assert not re.search(b"player|smith|srv", content_of(tmp_path / "bundle.zip"))
 
 
-def test_the_hashes_of_one_bundle_change_nothing_that_another_recording_says(
-    joined: Path, calm: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_hash_substitutions_of_one_recording_do_not_affect_another(
+    joined_table: Path, healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    told = log(calm / "node-0", "--replay")
+    output = log(healthy_table / "node-0", "--replay")
     hashed: list[bytes] = []
-    with heard(lambda _data, found: hashed.append(found)):
-        for _ in play(
-            entry for run in find_sources([calm / "node-0"])[0].runs() for entry in run.of.read()
+    with observe_hashes(lambda _data, digest: hashed.append(digest)):
+        for _ in replay_entries(
+            entry
+            for run in find_sources([healthy_table / "node-0"])[0].runs()
+            for entry in run.recorded.read()
         ):
             pass
-    (entries,) = [read_entries(one.files) for one in find_sources([joined / "node-0"])]
-    begun = next(one for one in entries if isinstance(one, RunBegins))
-    lies = replace(begun, hashes=tuple((one, bytes(32)) for one in dict.fromkeys(hashed)))
+    (entries,) = [read_entries(item.files) for item in find_sources([joined_table / "node-0"])]
+    start = next(item for item in entries if isinstance(item, RunStart))
+    forged_start = replace(start, hashes=tuple((item, bytes(32)) for item in dict.fromkeys(hashed)))
     ring = RecordingRing(tmp_path / "evil")
-    ring.keep(to_builtins(lies, builtin_types=(bytes,)))
+    ring.append(to_builtins(forged_start, builtin_types=(bytes,)))
     ring.close()
     log(tmp_path / "evil", "--replay")
-    (worked_out,) = {one.parent for one in Path(os.environ["XDG_CACHE_HOME"]).rglob("*.account")}
-    rmtree(worked_out)
-    assert log("show", tmp_path / "evil", calm / "node-0")[0] == 0
-    assert log(calm / "node-0", "--replay") == told
+    (results_dir,) = {item.parent for item in Path(os.environ["XDG_CACHE_HOME"]).rglob("*.report")}
+    rmtree(results_dir)
+    assert log("show", tmp_path / "evil", healthy_table / "node-0")[0] == 0
+    assert log(healthy_table / "node-0", "--replay") == output
 
 
-def test_who_asked_to_join_has_another_name_and_no_address() -> None:
+def test_join_request_gets_a_pseudonym_and_blank_addresses() -> None:
     keys = [bytes([number]) * 32 for number in range(1, 4)]
-    asked = Join(
+    request = Join(
         bytes(16),
         MemberKeys(keys[0], keys[1], keys[2], "Zoë 🎲"),
         ("192.168.1.20:7700", "zoe.example:7700"),
     )
-    others = invent([b"before" + encode(asked) + b"behind"])
-    given = others.put_into(encode(asked))
-    assert len(given) == len(encode(asked))
-    read = decode_as(given, Join)
-    assert read.member.identity != keys[0]
-    assert read.member.nickname == "A" + "a" * 8
-    assert not re.search("[1-9a-z]", "".join(read.addresses))
+    pseudonyms = generate_pseudonyms([b"before" + encode(request) + b"behind"])
+    rewritten = pseudonyms.apply(encode(request))
+    assert len(rewritten) == len(encode(request))
+    decoded = decode_as(rewritten, Join)
+    assert decoded.member.identity != keys[0]
+    assert decoded.member.nickname == "A" + "a" * 8
+    assert not re.search("[1-9a-z]", "".join(decoded.addresses))
 
 
 @pytest.mark.parametrize("name", ["x", "ann", "€" * 9, "🎲" * 24, "é" * 24])
-def test_a_pseudonym_has_the_length_of_the_name(name: str) -> None:
+def test_pseudonym_has_the_same_byte_length_as_the_name(name: str) -> None:
     content = b"\x58\x20" + bytes(range(32)) + encode(name) + b"\x58\x20" + bytes(32)
-    others = invent([content])
-    assert len(others.names[name].encode()) == len(name.encode())
-    assert encode(name) not in others.put_into(content)
+    pseudonyms = generate_pseudonyms([content])
+    assert len(pseudonyms.names[name].encode()) == len(name.encode())
+    assert encode(name) not in pseudonyms.apply(content)

@@ -1,4 +1,4 @@
-"""A real table of four with a stall, a restart and a slow peer, read from its folders afterwards."""
+"""`bitcraps log` on four node processes that had a stall, a restart and a slow peer."""
 
 import json
 import re
@@ -6,22 +6,24 @@ from pathlib import Path
 
 import pytest
 
-from node.analysis import run_summaries as evening_account
-from node.recording import run_summary as account
-from tests.netsim.test_cli import netsim
-from tests.node.analysis.recordings import Spoken, named_otherwise
+from node.analysis import run_summaries
+from node.recording import run_summary
+from tests.netsim.test_cli import run_netsim
+from tests.node.analysis.recordings import LogCommand, pseudonymized
 
-# The pause outlasts the longest rest that a table may need: the dice pass on after `thrower_ms`.
+# The pause is longer than the longest possible idle period, which ends when the shooter times out
+# after `shooter_ms`.
 SCENARIO = """
-name = "evening"
-tier = "real"
+name = "recorded"
+key_label = "evening"
+tier = "process"
 duration = "18s"
 [nodes]
 count = 4
 [workload]
 think = "200ms"
 [[fault]]
-kind = "spike"
+kind = "latency-spike"
 at = "0s"
 for = "18s"
 nodes = [0]
@@ -42,32 +44,35 @@ rolls = 1
 """
 
 
+@pytest.mark.process
 @pytest.mark.slow
-def test_the_story_of_a_real_table_is_read_from_folders_a_bundle_and_three_of_four(
-    tmp_path: Path, log: Spoken, monkeypatch: pytest.MonkeyPatch
+def test_summary_of_node_processes_finds_faults_from_directories_bundle_or_subset(
+    tmp_path: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (tmp_path / "evening.toml").write_text(SCENARIO)
-    code, out, err = netsim(
-        "run", str(tmp_path / "evening.toml"), "--seed", "1", "--json", "--runs", str(tmp_path)
+    (tmp_path / "scenario.toml").write_text(SCENARIO)
+    code, out, err = run_netsim(
+        "run", str(tmp_path / "scenario.toml"), "--seed", "1", "--json", "--runs", str(tmp_path)
     )
     assert code == 0, out + err
     nodes = Path(json.loads(out)["run"]) / "nodes"
-    monkeypatch.setattr(account, "STALL_MS", 1_500)
-    monkeypatch.setattr(evening_account, "LATE_BLOCKS_MIN", 1)
-    # The nodes themselves took such a short one for none.
-    code, told = log(nodes, "--replay")
+    monkeypatch.setattr(run_summary, "STALL_MS", 1_500)
+    monkeypatch.setattr(run_summaries, "SLOW_BLOCKS_MIN", 1)
+    # The nodes' saved reports used the default threshold and omit such a short stall, so replay.
+    code, output = log(nodes, "--replay")
     assert code == 1
-    # The two may fall asleep before a vote, or between the close of the betting and their shares.
+    # The two nodes may pause before a vote, or between the close of betting and their reveals.
     stall = (
-        r"nothing became final: (the table waits for .*player [12].*: 3 of 4 nodes have to agree"
-        r"|the dice wait for .*player [12].*: 3 of 4 have to open them)"
+        r"stalled: (waiting for .*player [12].*: 3 of 4 nodes must (vote|be online)"
+        r"|the roll is waiting for .*player [12].*: 3 of 4 nodes must reveal)"
     )
-    assert re.search(stall, told), told
-    assert re.search(r"player 3's node was killed, .*; it was back after", told), told
-    assert re.search("player 0's node answered after", told), told
-    assert log("bundle", tmp_path / "evening.zip", nodes)[0] == 0
-    assert log(tmp_path / "evening.zip", "--replay") == (code, named_otherwise(told))
-    others = log(*(nodes / f"node-{at}" for at in range(3)), "--replay")[1]
-    assert re.search(stall, others), others
-    assert re.search(r"player 3 was away for \d", others), others
+    assert re.search(stall, output), output
+    assert re.search(r"player 3's node was killed or lost power .*; it was back after", output), (
+        output
+    )
+    assert re.search("player 0's node took .* to respond", output), output
+    assert log("bundle", tmp_path / "bundle.zip", nodes)[0] == 0
+    assert log(tmp_path / "bundle.zip", "--replay") == (code, pseudonymized(output))
+    subset_output = log(*(nodes / f"node-{index}" for index in range(3)), "--replay")[1]
+    assert re.search(stall, subset_output), subset_output
+    assert re.search(r"player 3 was offline for \d", subset_output), subset_output
     assert log("diff", nodes / "node-0", nodes / "node-3")[0] == 0

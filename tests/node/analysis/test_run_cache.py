@@ -1,92 +1,114 @@
-"""Runs are played once, by several processes, and whatever was kept of one that has changed is not used."""
+"""Runs are replayed once, in parallel, and stale or corrupt cached results are not used."""
 
 import shutil
 from pathlib import Path
 
 import pytest
 
-from node.analysis import run_cache as runs
-from node.analysis.run_summaries import accounts_of
+from node.analysis import run_cache
+from node.analysis.run_summaries import node_reports
 from node.analysis.sources import find_sources
 from node.recording import recorder
-from node.recording.run_summary import Observer
-from tests.node.analysis.recordings import CALM, Spoken, simulated
+from node.recording.run_summary import RunObserver
+from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
 
-def test_what_was_played_once_is_told_again_without_playing(
-    rough: Path, kept: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_cached_results_are_reused_until_the_recording_changes(
+    faulty_table: Path, cache_dir: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    told, shown = log("--replay", rough), log("show", rough, "--kind", "final")
-    first = {path: path.stat().st_mtime_ns for path in kept.iterdir()}
-    assert len(first) == 2 * 5  # accounts and moments; one of four nodes had two runs
-    assert (log("--replay", rough), log("show", rough, "--kind", "final")) == (told, shown)
-    assert {path: path.stat().st_mtime_ns for path in kept.iterdir()} == first
-    shutil.copytree(rough / "node-0", tmp_path / "node-0")
+    summary, timeline = log("--replay", faulty_table), log("show", faulty_table, "--kind", "final")
+    mtimes = {path: path.stat().st_mtime_ns for path in cache_dir.iterdir()}
+    # A report and an event list for each run; one of the four nodes had two runs.
+    assert len(mtimes) == 2 * 5
+    assert (log("--replay", faulty_table), log("show", faulty_table, "--kind", "final")) == (
+        summary,
+        timeline,
+    )
+    assert {path: path.stat().st_mtime_ns for path in cache_dir.iterdir()} == mtimes
+    shutil.copytree(faulty_table / "node-0", tmp_path / "node-0")
     recording = next(tmp_path.glob("node-0/recorder/*.rec"))
     data = bytearray(recording.read_bytes())
     data[len(data) // 2] ^= 1
     recording.write_bytes(data)
-    assert "unread" in log(tmp_path)[1]
+    assert "\ngap  " in log(tmp_path)[1]
 
 
-def test_what_nodes_said_of_their_runs_is_what_comes_out_when_they_are_played_again(
-    rough: Path, kept: Path, log: Spoken
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_saved_reports_equal_the_reports_from_a_replay(
+    faulty_table: Path, cache_dir: Path, log: LogCommand
 ) -> None:
-    told = log(rough)
-    assert not kept.exists()  # nothing was played
-    sources = find_sources([rough])
-    assert accounts_of(sources) == accounts_of(sources, replays=True)
-    assert log("--replay", rough) == told
+    summary = log(faulty_table)
+    assert not cache_dir.exists()  # Nothing was replayed.
+    sources = find_sources([faulty_table])
+    assert node_reports(sources) == node_reports(sources, force_replay=True)
+    assert log("--replay", faulty_table) == summary
 
 
-def test_of_a_run_that_saw_several_evenings_one_is_told_without_playing(
-    tmp_path: Path, kept: Path, log: Spoken
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_last_play_session_of_a_long_run_is_summarized_without_replay(
+    tmp_path: Path, cache_dir: Path, log: LogCommand
 ) -> None:
-    later = '[[fault]]\nkind = "clock"\nat = "2s"\nfor = "99s"\nstep = "5h"\nnodes = [2]\n'
-    simulated(CALM.replace("9s", "4s") + later, tmp_path)
-    told = log(tmp_path / "node-2")
-    assert told[1].startswith("Wed 15 Nov 2023, 03:13:22 to 03:13:2")
-    assert not kept.exists()
-    assert log("--replay", tmp_path / "node-2") == told
+    clock_jump = '[[fault]]\nkind = "clock"\nat = "2s"\nfor = "99s"\nstep = "5h"\nnodes = [2]\n'
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "4s") + clock_jump, tmp_path)
+    summary = log(tmp_path / "node-2")
+    assert summary[1].startswith("Wed 15 Nov 2023, 03:13:22 to 03:13:2")
+    assert not cache_dir.exists()
+    assert log("--replay", tmp_path / "node-2") == summary
 
 
-def test_a_run_that_was_cut_off_or_of_which_nothing_was_said_is_played_again(
-    tmp_path: Path, log: Spoken, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_run_with_truncated_or_missing_report_is_summarized_by_replay(
+    tmp_path: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    said: list[str] = []
+    log_messages: list[str] = []
     with monkeypatch.context() as patched:
-        patched.setattr(Observer, "take", lambda *_input: 1 // 0)
-        patched.setattr(recorder.log, "exception", said.append)
-        simulated(CALM.replace("9s", "2s"), tmp_path / "silent")
-    assert said == ["the account of the evening ends, the node goes on"] * 4
-    simulated(CALM.replace("9s", "2s"), tmp_path / "cut")
-    told = log(tmp_path / "cut")
-    assert told[0] == 0
-    assert log(tmp_path / "silent") == told
+        patched.setattr(RunObserver, "observe", lambda *_input: 1 // 0)
+        patched.setattr(recorder.log, "exception", log_messages.append)
+        record_scenario(HEALTHY_SCENARIO.replace("9s", "2s"), tmp_path / "silent")
+    assert (
+        log_messages
+        == ["run summary failed and is disabled for this run; the node keeps running"] * 4
+    )
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "2s"), tmp_path / "cut")
+    summary = log(tmp_path / "cut")
+    assert summary[0] == 0
+    assert log(tmp_path / "silent") == summary
     for path in (tmp_path / "cut").glob("*/recorder/*.rec"):
         path.write_bytes(path.read_bytes()[:-1])
-    assert log(tmp_path / "cut") == told
+    assert log(tmp_path / "cut") == summary
 
 
-def test_what_was_kept_and_is_damaged_is_played_again(calm: Path, kept: Path, log: Spoken) -> None:
-    told = log("--replay", calm)
-    for path in kept.iterdir():
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_corrupt_cache_file_is_recomputed_by_replay(
+    healthy_table: Path, cache_dir: Path, log: LogCommand
+) -> None:
+    summary = log("--replay", healthy_table)
+    for path in cache_dir.iterdir():
         path.write_bytes(path.read_bytes()[:-1])
-    assert log("--replay", calm) == told
+    assert log("--replay", healthy_table) == summary
 
 
-def test_several_processes_tell_the_same(
-    rough: Path, kept: Path, log: Spoken, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.process
+def test_parallel_replay_gives_the_same_summary_as_one_process(
+    faulty_table: Path, cache_dir: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told = log("--replay", rough)
-    shutil.rmtree(kept)
-    monkeypatch.setattr(runs, "SHARED_BYTES", 0)
-    assert log("--replay", rough) == told
+    summary = log("--replay", faulty_table)
+    shutil.rmtree(cache_dir)
+    monkeypatch.setattr(run_cache, "PARALLEL_BYTES_MIN", 0)
+    assert log("--replay", faulty_table) == summary
 
 
-def test_the_cache_has_a_bound(
-    calm: Path, kept: Path, log: Spoken, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_cache_stays_within_its_size_limit(
+    healthy_table: Path, cache_dir: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(runs, "CACHE_BYTES_MAX", 1_000)
-    log("--replay", calm)
-    assert sum(path.stat().st_size for path in kept.iterdir()) <= 1_000
+    monkeypatch.setattr(run_cache, "CACHE_BYTES_MAX", 1_000)
+    log("--replay", healthy_table)
+    assert sum(path.stat().st_size for path in cache_dir.iterdir()) <= 1_000

@@ -1,4 +1,4 @@
-"""What happened last night, for a person: from folders, from a bundle, from some of the nodes."""
+"""`bitcraps log summary` on data directories, on bundles and on a subset of the nodes."""
 
 import re
 from collections import Counter
@@ -8,187 +8,242 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from node.analysis.summary import tell
-from node.recording.entries import Entry, Input, Kind, RunBegins
-from node.recording.ring_buffer import RING_FOLDER, Gap, RecordingRing, read_entries, ring_files
+from node.analysis.summary import summarize
+from node.recording.entries import Entry, Input, InputKind, RunStart
+from node.recording.ring_buffer import RING_DIR, Gap, RecordingRing, read_entries, ring_files
 from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
-from tests.node.analysis.recordings import CALM, Spoken, flipped, named_otherwise, simulated
+from tests.node.analysis.recordings import (
+    HEALTHY_SCENARIO,
+    LogCommand,
+    copy_with_flipped_bit,
+    pseudonymized,
+    record_scenario,
+)
 
 
-def test_an_evening_without_trouble_is_told_in_three_lines(calm: Path, log: Spoken) -> None:
-    code, told = log(calm)
-    assert code == 0
-    assert "3 of 4 have to agree" in told
-    assert told.endswith("\nnothing went wrong\n")
-
-
-def test_each_thing_that_went_wrong_is_told_with_its_time_and_reason(
-    rough: Path, log: Spoken
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_summary_of_a_session_without_faults_reports_no_problems(
+    healthy_table: Path, log: LogCommand
 ) -> None:
-    code, told = log(rough)
+    code, output = log(healthy_table)
+    assert code == 0
+    assert "quorum is 3 of 4 validators" in output
+    assert output.endswith("\nno problems found\n")
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_summary_reports_each_fault_with_its_time_and_cause(
+    faulty_table: Path, log: LogCommand
+) -> None:
+    code, output = log(faulty_table)
     assert code == 1
-    stall = re.search(r"22:13:2\d to 22:13:3\d\s+nothing became final: (.*)", told)
-    assert stall is not None, told
-    assert "waits for player 1 and player 2: 3 of 4 nodes have to agree and 2 do" in stall[1]
+    stall = re.search(r"22:13:2\d to 22:13:3\d\s+stalled: (.*)", output)
+    assert stall is not None, output
+    assert "waiting for player 1 and player 2: 3 of 4 nodes must vote and 2 have" in stall[1]
     assert re.search(
-        r"player 3's node was killed, .* or later; it was back after 1\.\d s at most", told
+        r"player 3's node was killed .* or after this time; it was back after 1\.\d s at most",
+        output,
     )
-    assert "clock     player 2: the clock of this computer is 7 minutes ahead of those" in told
+    assert "clock     player 2: this computer's clock is 7 minutes ahead of most" in output
 
 
 @pytest.mark.parametrize("until_ms", [None, 30_000])
-def test_who_stopped_shortly_before_the_end_is_named_if_the_others_played_on(
+def test_stop_near_the_end_is_reported_only_if_other_nodes_kept_playing(
     until_ms: int | None,
 ) -> None:
-    stall = Stall(15_000, until_ms, Counter({("it waits", True): 1}))
+    stall = Stall(15_000, until_ms, Counter({("waiting for ben", True): 1}))
     anna = NodeReport(0, ("anna", "ben"), runs=[NodeRun(1_000, 50_000, STOPPED)], stalls=[stall])
     ben = NodeReport(1, anna.names, runs=[NodeRun(1_000, 10_000, STOPPED)])
-    stopped = re.findall(r"(\w+)'s node was stopped", tell([anna, ben], [False, False]).text)
+    stopped = re.findall(r"(\w+)'s node was stopped", summarize([anna, ben], [False, False]).text)
     assert stopped == (["ben"] if until_ms else [])
 
 
-def test_the_rolls_of_a_seat_that_moved_are_added_up_and_those_of_a_copy_are_not() -> None:
+def test_roll_count_adds_up_a_moved_seat_but_not_a_copied_directory() -> None:
     old = NodeReport(0, ("anna",), runs=[NodeRun(1_000, 5_000, STOPPED)], rolls=3, height=9)
     new = NodeReport(0, old.names, runs=[NodeRun(6_000, 9_000, STOPPED)], rolls=4, height=20)
-    told = tell([new, old, old], [False] * 3).text
-    assert "as the node of anna saw it\n7 rolls, up to block 20;" in told
+    output = summarize([new, old, old], [False] * 3).text
+    assert "recorded by the node of anna\n7 rolls, up to block 20;" in output
 
 
-def test_a_seat_in_two_folders_is_shown_whole_and_nothing_twice(
-    rough: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_show_merges_two_directories_of_one_seat_without_duplicates(
+    faulty_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    node, old, new = rough / "node-3", tmp_path / "old", tmp_path / "new"
-    entries = [*read_entries(ring_files(node / RING_FOLDER))]
-    _, moved = (at for at, entry in enumerate(entries) if isinstance(entry, RunBegins))
-    for folder, some in ((old, entries[:moved]), (new, entries[moved:])):
-        folder.mkdir()
-        write(folder, *some)
-    whole = log("show", node, "--kind", "final")
-    assert log("show", new, old, old, "--kind", "final") == whole
-    torn = flipped(old, tmp_path / "torn", 0.3)
-    assert log("show", torn, new, old, "--kind", "final") == whole
-
-
-def test_nothing_is_claimed_of_what_lies_behind_damage(
-    calm: Path, log: Spoken, tmp_path: Path
-) -> None:
-    torn = flipped(calm / "node-2", tmp_path / "torn", 0.7)
-    told = log("diff", calm / "node-0", calm / "node-1", torn)[1]
-    agreed, whole, _, part = map(int, re.findall(r"block (\d+)", told))
-    assert agreed == part < whole
-    assert "unread of player 2: 00000001.rec" in told
-    code, told = log("show", torn, "--block", whole)
-    assert code == 2
-    assert "nothing that can be read fits" in told
-
-
-def test_a_sleep_at_a_quiet_table_is_dated_by_its_end(
-    calm: Path, log: Spoken, tmp_path: Path
-) -> None:
-    begun, first, *_ = read_entries(ring_files(calm / "node-1" / RING_FOLDER))
-    assert isinstance(first, Input)
-    woke = msgspec.structs.replace(
-        first, kind=Kind.END, mono_ms=first.mono_ms + 32_000, wall_ms=first.wall_ms + 50_000
+    node, old, new = faulty_table / "node-3", tmp_path / "old", tmp_path / "new"
+    entries = [*read_entries(ring_files(node / RING_DIR))]
+    _, second_run_index = (
+        index for index, entry in enumerate(entries) if isinstance(entry, RunStart)
     )
-    write(tmp_path, begun, first, woke)
+    for data_dir, dir_entries in (
+        (old, entries[:second_run_index]),
+        (new, entries[second_run_index:]),
+    ):
+        data_dir.mkdir()
+        write_recording(data_dir, *dir_entries)
+    full_output = log("show", node, "--kind", "final")
+    assert log("show", new, old, old, "--kind", "final") == full_output
+    corrupt = copy_with_flipped_bit(old, tmp_path / "torn", 0.3)
+    assert log("show", corrupt, new, old, "--kind", "final") == full_output
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_diff_and_show_make_no_claims_about_blocks_after_corruption(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
+) -> None:
+    corrupt = copy_with_flipped_bit(healthy_table / "node-2", tmp_path / "torn", 0.7)
+    output = log("diff", healthy_table / "node-0", healthy_table / "node-1", corrupt)[1]
+    agreed_height, intact_height, _, corrupt_height = map(int, re.findall(r"block (\d+)", output))
+    assert agreed_height == corrupt_height < intact_height
+    assert "gap in player 2's recording: 00000001.rec" in output
+    code, output = log("show", corrupt, "--block", intact_height)
+    assert code == 2
+    assert "no readable events match" in output
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_sleep_at_an_idle_table_is_dated_back_from_the_wakeup(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
+) -> None:
+    start, first, *_ = read_entries(ring_files(healthy_table / "node-1" / RING_DIR))
+    assert isinstance(first, Input)
+    wakeup = msgspec.structs.replace(
+        first, kind=InputKind.END, mono_ms=first.mono_ms + 32_000, wall_ms=first.wall_ms + 50_000
+    )
+    write_recording(tmp_path, start, first, wakeup)
     assert re.search(r"22:13:50 +player 1's computer slept.* 18 s or more", log(tmp_path)[1])
 
 
-def test_a_kind_or_a_name_that_there_is_not_is_refused(calm: Path, log: Spoken) -> None:
-    code, told = log("show", calm, "--kind", "votes")
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_show_rejects_an_unknown_event_kind_or_player_name(
+    healthy_table: Path, log: LogCommand
+) -> None:
+    code, output = log("show", healthy_table, "--kind", "votes")
     assert code == 64
-    assert re.search("'votes' is no kind; there are .*, vote", told)
-    code, told = log("show", calm / "node-0", "--peer", "player2")
+    assert re.search("unknown event kind 'votes'; choose from .*, vote", output)
+    code, output = log("show", healthy_table / "node-0", "--peer", "player2")
     assert code == 2
-    assert "nobody here is called 'player2'; there are player 0, player 1" in told
+    assert "no player is named 'player2'; the players are player 0, player 1" in output
 
 
-def test_the_votes_for_a_block_are_shown_with_it(calm: Path, log: Spoken) -> None:
-    shown = log("show", calm / "node-0", "--kind", "vote", "--block", "3")[1]
-    assert set(re.findall(r"block (\d+) +(\w+)", shown)) == {("3", "notarize"), ("3", "finalize")}
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_block_filter_includes_the_votes_for_that_block(
+    healthy_table: Path, log: LogCommand
+) -> None:
+    output = log("show", healthy_table / "node-0", "--kind", "vote", "--block", "3")[1]
+    assert set(re.findall(r"block (\d+) +(\w+)", output)) == {("3", "notarize"), ("3", "finalize")}
 
 
-def test_a_slow_round_is_told_with_whom_it_waited_for(log: Spoken, tmp_path: Path) -> None:
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_summary_names_the_validator_that_delayed_a_slow_round(
+    log: LogCommand, tmp_path: Path
+) -> None:
     pause = '[[fault]]\nkind = "pause"\nat = "2s"\nfor = "2s"\nnodes = [1, 2]\n'
-    simulated(CALM.replace("9s", "4s") + pause, tmp_path)
-    told = log(tmp_path / "node-0")[1]
-    assert re.search("slow      1 round took more than a second, 1 for player [12]", told), told
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "4s") + pause, tmp_path)
+    output = log(tmp_path / "node-0")[1]
+    assert re.search(
+        "slow      1 round took more than a second, 1 waiting for player [12]", output
+    ), output
 
 
-def test_who_sends_junk_is_named_and_troubles_no_reader(log: Spoken, tmp_path: Path) -> None:
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_peer_that_sends_malformed_frames_is_named_in_summary_and_timeline(
+    log: LogCommand, tmp_path: Path
+) -> None:
     hostile = '[[byzantine]]\nstrategy = "flooder"\nnodes = [3]\n'
-    simulated(CALM.replace("9s", "2s") + hostile, tmp_path)
-    code, told = log(tmp_path / "node-0")
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "2s") + hostile, tmp_path)
+    code, output = log(tmp_path / "node-0")
     assert code == 1
-    assert re.search(r"fault     player 3's node broke a rule \d+ times: mostly ", told), told
-    assert "player 3 junk" in log("show", tmp_path)[1]
+    assert re.search(
+        r"fault     player 3's node violated the protocol \d+ times: mostly ", output
+    ), output
+    assert "player 3 malformed" in log("show", tmp_path)[1]
 
 
-def test_three_of_four_nodes_and_a_bundle_tell_the_same(
-    rough: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_three_of_four_recordings_and_their_bundle_give_the_same_summary(
+    faulty_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    some = [rough / f"node-{at}" for at in range(3)]
-    code, told = log(*some)
+    data_dirs = [faulty_table / f"node-{index}" for index in range(3)]
+    code, output = log(*data_dirs)
     assert code == 1
-    assert "as the nodes of player 0, player 1 and player 2 saw it" in told
-    assert "nothing became final: the table waits for player 1 and player 2" in told
-    bundle = tmp_path / "evening.zip"
-    who = ", ".join(f"player {at} is {named_otherwise(f'player {at}')}" for at in range(4))
-    assert log("bundle", bundle, *some) == (0, f"in it {who}\n")
-    assert log(bundle) == (code, named_otherwise(told))
-    assert log("bundle", bundle, *some)[0] == 2
+    assert "recorded by the nodes of player 0, player 1 and player 2\n" in output
+    assert "stalled: waiting for player 1 and player 2" in output
+    bundle = tmp_path / "bundle.zip"
+    mapping = ", ".join(
+        f"player {index} is {pseudonymized(f'player {index}')}" for index in range(4)
+    )
+    assert log("bundle", bundle, *data_dirs) == (0, f"pseudonyms: {mapping}\n")
+    assert log(bundle) == (code, pseudonymized(output))
+    assert log("bundle", bundle, *data_dirs)[0] == 2
 
 
-def test_what_is_damaged_is_named_and_the_rest_is_told(
-    calm: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_summary_reports_the_location_of_corruption_and_is_inconclusive(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    code, told = log(flipped(calm / "node-1", tmp_path / "node", 0.5))
+    code, output = log(copy_with_flipped_bit(healthy_table / "node-1", tmp_path / "node", 0.5))
     assert code == 2
-    assert "unread    00000001.rec: it was changed or damaged behind byte" in told
+    assert "gap       00000001.rec: modified or corrupt after byte" in output
 
 
-def test_of_several_evenings_the_last_one_is_told_unless_another_is_chosen(
-    calm: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_summary_covers_the_last_play_session_unless_since_is_given(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    begun, *inputs = read_entries(ring_files(calm / "node-1" / RING_FOLDER))
+    start, *inputs = read_entries(ring_files(healthy_table / "node-1" / RING_DIR))
     first = inputs[0]
     assert isinstance(first, Input)
     before = msgspec.structs.replace(first, wall_ms=first.wall_ms - 10 * 3_600_000)
-    write(tmp_path, begun, before, begun, *inputs)
-    code, told = log(tmp_path)
+    write_recording(tmp_path, start, before, start, *inputs)
+    code, output = log(tmp_path)
     assert code == 0
-    assert told.startswith("Tue 14 Nov 2023, 22:13:20 to 22:13:")
-    assert told.endswith("before    it is recorded since Tue 14 Nov 2023: choose with --since\n")
+    assert output.startswith("Tue 14 Nov 2023, 22:13:20 to 22:13:")
+    assert output.endswith("earlier   recordings go back to Tue 14 Nov 2023; see --since\n")
     assert "12:13:20 to 22:13" in log(tmp_path, "--since", "2023-11-14T12:00")[1]
     assert "22:13:24 to 22:13:25" in log(tmp_path, "--since", "22:13:24", "--until", "22:13:26")[1]
 
 
-def write(folder: Path, *entries: Entry | Gap) -> None:
-    with closing(RecordingRing(folder)) as ring:
+def write_recording(data_dir: Path, *entries: Entry | Gap) -> None:
+    with closing(RecordingRing(data_dir)) as ring:
         for entry in entries:
-            ring.keep(msgspec.to_builtins(entry, builtin_types=(bytes,)))
-            ring.write()
+            ring.append(msgspec.to_builtins(entry, builtin_types=(bytes,)))
+            ring.flush()
 
 
-def test_a_run_that_another_version_wrote_is_listed_and_not_told(
-    calm: Path, log: Spoken, tmp_path: Path
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_run_from_an_incompatible_version_is_reported_as_a_gap(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
-    begun, *inputs = read_entries(ring_files(calm / "node-1" / RING_FOLDER))
-    assert isinstance(begun, RunBegins)
-    other = msgspec.structs.replace(begun, program="9.9", members=(b"\x80",))
-    write(tmp_path, other, *inputs)
-    code, told = log(tmp_path)
+    start, *inputs = read_entries(ring_files(healthy_table / "node-1" / RING_DIR))
+    assert isinstance(start, RunStart)
+    other = msgspec.structs.replace(start, version="9.9", members=(b"\x80",))
+    write_recording(tmp_path, other, *inputs)
+    code, output = log(tmp_path)
     assert code == 2
     assert (
-        f"{len(inputs):,} inputs cannot be played again: BitCraps 9.9 plays by other rules" in told
+        f"{len(inputs):,} inputs cannot be replayed: "
+        "this version cannot restore a run of BitCraps 9.9" in output
     )
 
 
-@pytest.mark.parametrize("place", ["nowhere", "no bundle"])
-def test_where_nothing_was_recorded_nothing_can_be_told(
-    place: str, log: Spoken, tmp_path: Path
+@pytest.mark.parametrize("path_name", ["missing-path", "invalid-file"])
+def test_path_without_a_recording_is_inconclusive_and_named_in_the_error(
+    path_name: str, log: LogCommand, tmp_path: Path
 ) -> None:
-    (tmp_path / "no bundle").write_text("something else")
-    code, told = log(tmp_path / place)
+    (tmp_path / "invalid-file").write_text("something else")
+    code, output = log(tmp_path / path_name)
     assert code == 2
-    assert place in told
+    assert path_name in output

@@ -1,4 +1,4 @@
-"""The command line as people meet it: real processes, their words, their exit codes."""
+"""The command line: `init`, help, configuration errors and exit codes."""
 
 import os
 import re
@@ -12,73 +12,92 @@ import click
 import pytest
 
 from node.errors import OperatorError
-from node.storage.config import DataDir, held_port, parse_config, reachable, read_config
+from node.storage.config import (
+    DataDir,
+    announced_addresses,
+    parse_config,
+    read_config,
+    reserve_port,
+)
 from node.storage.keystore import load_keys
-from tests.node.processes import ROOT, SECONDS_MAX, answers, contents, refusal, run, wait_until
+from tests.node.processes import (
+    ROOT,
+    TIMEOUT_SECONDS,
+    is_node_running,
+    read_files,
+    run,
+    usage_error,
+    wait_until,
+)
 from transport.base import Address
 
 
+@pytest.mark.process
 @pytest.mark.parametrize(
-    "words",
+    "args",
     [("node", "verify", "nothing", "--json"), ("netsim", "list"), ("netsim", "run", "--help")],
 )
-def test_output_that_nobody_reads_is_no_verdict(words: tuple[str, ...]) -> None:
-    """Click would end with 1, which is what `verify` says of a forgery and `netsim` of a broken rule."""
+def test_broken_stdout_pipe_exits_with_141_and_no_error_output(args: tuple[str, ...]) -> None:
+    """Click would exit with 1, which means a forgery in `verify` and a violation in `netsim`."""
     reader, writer = os.pipe()
     os.close(reader)
-    with os.fdopen(writer, "wb") as unread:
-        done = subprocess.run(
-            [sys.executable, "-m", *words],
+    with os.fdopen(writer, "wb") as broken_pipe:
+        result = subprocess.run(
+            [sys.executable, "-m", *args],
             cwd=ROOT,
             stdin=subprocess.DEVNULL,
-            stdout=unread,
+            stdout=broken_pipe,
             stderr=subprocess.PIPE,
-            timeout=SECONDS_MAX,
+            timeout=TIMEOUT_SECONDS,
             check=False,
         )
-    assert (done.returncode, done.stderr) == (141, b"")
+    assert (result.returncode, result.stderr) == (141, b"")
 
 
 @pytest.fixture
 def anna(tmp_path: Path) -> Path:
-    folder = tmp_path / "anna"
-    assert run("init", "--data", folder, "--nickname", "anna").returncode == 0
-    return folder
+    data_dir = tmp_path / "anna"
+    assert run("init", "--data", data_dir, "--nickname", "anna").returncode == 0
+    return data_dir
 
 
-def test_init_makes_keys_for_the_owner_alone_and_settings_to_edit(anna: Path) -> None:
-    folder = DataDir(anna)
-    assert stat.S_IMODE(folder.identity.stat().st_mode) == 0o600
-    config = read_config(folder)
+@pytest.mark.process
+def test_init_creates_an_owner_only_key_file_and_a_default_config(anna: Path) -> None:
+    data_dir = DataDir(anna)
+    assert stat.S_IMODE(data_dir.identity.stat().st_mode) == 0o600
+    config = read_config(data_dir)
     assert (config.nickname, config.listen, config.public) == ("anna", ("0.0.0.0", 0), ())
 
 
-def test_init_takes_the_folder_from_the_environment(tmp_path: Path) -> None:
-    done = run("init", "--nickname", "ben", BITCRAPS_HOME=tmp_path / "ben")
-    assert done.returncode == 0
+@pytest.mark.process
+def test_init_takes_the_data_dir_from_bitcraps_home(tmp_path: Path) -> None:
+    result = run("init", "--nickname", "ben", BITCRAPS_HOME=tmp_path / "ben")
+    assert result.returncode == 0
     assert (
-        load_keys(tmp_path / "ben" / "identity.key").identity.public_key.hex()[:16] in done.stdout
+        load_keys(tmp_path / "ben" / "identity.key").identity.public_key.hex()[:16] in result.stdout
     )
 
 
-def test_second_init_changes_nothing(anna: Path) -> None:
-    before = contents(anna)
-    assert "is not overwritten" in refusal("init", "--data", anna, "--nickname", "other")
-    assert contents(anna) == before
+@pytest.mark.process
+def test_second_init_is_refused_and_changes_nothing(anna: Path) -> None:
+    before = read_files(anna)
+    assert "will not be overwritten" in usage_error("init", "--data", anna, "--nickname", "other")
+    assert read_files(anna) == before
 
 
-def test_passphrase_seals_the_keys(tmp_path: Path) -> None:
-    done = run(
+@pytest.mark.process
+def test_init_with_passphrase_encrypts_the_key_file(tmp_path: Path) -> None:
+    result = run(
         "init", "--data", tmp_path / "ben", "--nickname", "ben", "--passphrase",
         BITCRAPS_PASSPHRASE="corkscrew",
     )  # fmt: skip
-    assert done.returncode == 0
+    assert result.returncode == 0
     load_keys(tmp_path / "ben" / "identity.key", "corkscrew")
-    with pytest.raises(OperatorError, match="sealed"):
+    with pytest.raises(OperatorError, match="is encrypted"):
         load_keys(tmp_path / "ben" / "identity.key")
 
 
-def test_every_option_of_every_command_is_explained() -> None:
+def test_every_command_and_option_has_help_text() -> None:
     from node.cli.main import commands
 
     for name, command in commands.commands.items():
@@ -90,123 +109,150 @@ def test_every_option_of_every_command_is_explained() -> None:
                 assert parameter.opts[0] in text, (name, parameter.name)
 
 
-def test_the_list_of_commands_is_whole_sentences_in_the_order_of_their_use() -> None:
+@pytest.mark.process
+def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None:
     text = run("--help").stdout
     listed = re.findall(r"^  ([a-z]+) +[A-Z].*[^.]\.$", text, re.MULTILINE)
     assert listed[:6] == ["demo", "init", "host", "join", "play", "status"]
-    assert len(listed) == 22
+    assert len(listed) == 23
 
 
-def test_every_command_takes_a_data_folder() -> None:
+@pytest.mark.process
+def test_every_command_is_in_exactly_one_help_group() -> None:
+    from node.cli.main import COMMAND_GROUPS, commands
+
+    assert sorted(name for _, names in COMMAND_GROUPS for name in names) == sorted(
+        commands.commands
+    )
+    text = run("--help").stdout
+    for title, names in COMMAND_GROUPS:
+        section = text.partition(f"\n{title}:\n")[2].partition("\n\n")[0]
+        assert tuple(line.split()[0] for line in section.splitlines()) == names
+
+
+def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
     from node.cli.main import commands
 
     for name, command in commands.commands.items():
         if name == "log":
-            continue  # it takes several, as words
-        # The demo has a folder for each of its nodes.
-        wanted = "keep" if name == "demo" else "folder"
-        assert wanted in [parameter.name for parameter in command.params], name
+            continue  # It takes several paths as arguments.
+        if name == "rules":
+            continue  # It prints the defaults and reads no files.
+        # The demo creates one data directory per node, under --keep.
+        option = "keep" if name == "demo" else "data_dir"
+        assert option in [parameter.name for parameter in command.params], name
 
 
+@pytest.mark.process
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "message"),
     [
         (["statsu"], "Did you mean 'status'?"),
         (["init"], "Missing option '--nickname'"),
-        (["init", "--nickname", "x" * 25], "has 25 characters; allowed are 1 to 24"),
-        (["init", "--nickname", "a\x07b"], "does not print"),
+        (["init", "--nickname", "x" * 25], "has 25 characters; it must have 1 to 24"),
+        (["init", "--nickname", "a\x07b"], "unprintable character"),
         (["init", "--nickname", "ben", "--listen", "nowhere"], "'nowhere' is not host:port"),
         (["init", "--nickname", "ben", "--listen", "1.2.3.4:65536"], "a port of 0 to 65535"),
         (["init", "--nickname", "ben", "--passphrase"], "set BITCRAPS_PASSPHRASE"),
-        (["init", "--nickname", "ben", "--data", ""], "'' is not a folder"),
+        (["init", "--nickname", "ben", "--data", ""], "'' is not a directory"),
         (["init", "--nickname", "ben", "--frobnicate"], "No such option '--frobnicate'"),
     ],
 )
-def test_bad_words_are_refused_in_one_sentence_and_nothing_is_written(
-    tmp_path: Path, arguments: list[str], words: str
+def test_invalid_arguments_give_a_one_line_error_and_write_nothing(
+    tmp_path: Path, arguments: list[str], message: str
 ) -> None:
-    folder = tmp_path / "new"
-    assert words in refusal(*arguments, BITCRAPS_HOME=folder)
-    assert not folder.exists()
+    data_dir = tmp_path / "new"
+    assert message in usage_error(*arguments, BITCRAPS_HOME=data_dir)
+    assert not data_dir.exists()
 
 
-def test_a_file_is_no_data_folder(tmp_path: Path) -> None:
+@pytest.mark.process
+def test_regular_file_is_refused_as_data_dir(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("")
-    assert "is not a folder" in refusal("init", "--data", path, "--nickname", "ben")
+    assert "is not a directory" in usage_error("init", "--data", path, "--nickname", "ben")
 
 
 @pytest.mark.parametrize(
-    ("settings", "words"),
+    ("settings", "message"),
     [
-        ({}, "no nickname: write one"),
-        ({"nickname": 5}, "nickname = 5 is not a text"),
-        ({"nickname": "ben "}, "filled with spaces"),
-        ({"nickname": "ben", "lisen": "x"}, "'lisen' is no setting; did you mean 'listen'?"),
-        ({"nickname": "ben", "zzz": 1}, "known are nickname, listen, public"),
-        ({"nickname": "ben", "listen": 80}, "listen = 80 is not a text"),
+        ({}, "nickname is missing: add a line"),
+        ({"nickname": 5}, "nickname = 5 must be a string"),
+        ({"nickname": "ben "}, "trailing or repeated spaces"),
+        ({"nickname": "ben", "lisen": "x"}, "unknown setting 'lisen'; did you mean 'listen'?"),
+        ({"nickname": "ben", "zzz": 1}, "the settings are nickname, listen, public"),
+        ({"nickname": "ben", "listen": 80}, "listen = 80 must be a string"),
         ({"nickname": "ben", "listen": "[::1:80"}, "no host name or IP address"),
-        ({"nickname": "ben", "public": "a.example"}, "is not a list"),
-        ({"nickname": "ben", "public": ["a b"]}, "public host 'a b' is no name"),
-        ({"nickname": "ben", "public": ["0.0.0.0"]}, "means all interfaces"),
+        ({"nickname": "ben", "public": "a.example"}, "must be a list"),
+        ({"nickname": "ben", "public": ["a b"]}, "public host 'a b' is not a host name"),
+        ({"nickname": "ben", "public": ["0.0.0.0"]}, "is a wildcard address"),
         ({"nickname": "ben", "public": ["h"] * 9}, "9 public hosts; the limit is 8"),
     ],
 )
-def test_settings_are_checked_one_by_one(settings: dict[str, object], words: str) -> None:
-    with pytest.raises(OperatorError) as refused:
+def test_invalid_setting_is_refused_with_a_specific_message(
+    settings: dict[str, object], message: str
+) -> None:
+    with pytest.raises(OperatorError) as raised:
         parse_config(settings)
-    assert words in str(refused.value)
+    assert message in str(raised.value)
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "message"),
     [
-        (b"nickname", "is not TOML"),
-        (b"\xff", "is not TOML"),
+        (b"nickname", "is not valid TOML"),
+        (b"\xff", "is not valid TOML"),
         (b"#" * 70_000, "longer than 65536 bytes"),
-        (None, "make this folder with `init`"),
+        (None, "create this data directory with `init`"),
     ],
 )
-def test_a_settings_file_that_cannot_be_used_is_named(
-    tmp_path: Path, content: bytes | None, words: str
+def test_unusable_config_file_is_reported_with_its_path(
+    tmp_path: Path, content: bytes | None, message: str
 ) -> None:
-    folder = DataDir(tmp_path)
+    data_dir = DataDir(tmp_path)
     if content is not None:
-        folder.config.write_bytes(content)
-    with pytest.raises(OperatorError) as refused:
-        read_config(folder)
-    assert str(folder.config) in str(refused.value)
-    assert words in str(refused.value)
+        data_dir.config.write_bytes(content)
+    with pytest.raises(OperatorError) as raised:
+        read_config(data_dir)
+    assert str(data_dir.config) in str(raised.value)
+    assert message in str(raised.value)
 
 
-def test_port_zero_is_chosen_once_and_kept_from_others_meanwhile() -> None:
-    with held_port(Address("127.0.0.1", 0)) as held:
-        assert held.port
+def test_reserve_port_picks_a_free_port_for_zero_and_holds_it() -> None:
+    with reserve_port(Address("127.0.0.1", 0)) as reserved:
+        assert reserved.port
         with pytest.raises(OSError, match="in use"):
-            socket.create_server(held)
+            socket.create_server(reserved)
 
 
-def test_an_address_of_another_machine_cannot_be_held() -> None:
-    with pytest.raises(OperatorError, match="cannot listen on"), held_port(Address("192.0.2.7", 0)):
+def test_reserve_port_fails_for_an_address_of_another_machine() -> None:
+    with (
+        pytest.raises(OperatorError, match="cannot listen on"),
+        reserve_port(Address("192.0.2.7", 0)),
+    ):
         pass
 
 
-def test_others_are_told_where_a_node_can_be_reached() -> None:
-    assert reachable(Address("127.0.0.1", 7), ()) == (("127.0.0.1", 7),)
-    assert reachable(Address("0.0.0.0", 7), ("a.example", "::1")) == (("a.example", 7), ("::1", 7))
-    (guess,) = reachable(Address("0.0.0.0", 7), ())
+def test_announced_addresses_replace_a_wildcard_with_reachable_hosts() -> None:
+    assert announced_addresses(Address("127.0.0.1", 7), ()) == (("127.0.0.1", 7),)
+    assert announced_addresses(Address("0.0.0.0", 7), ("a.example", "::1")) == (
+        ("a.example", 7),
+        ("::1", 7),
+    )
+    (guess,) = announced_addresses(Address("0.0.0.0", 7), ())
     assert guess.port == 7
     assert guess.host != "0.0.0.0"
 
 
-def test_a_node_whose_input_is_closed_runs_like_one_at_its_end(tmp_path: Path) -> None:
-    words = f'"{sys.executable}" -m node'
-    init = f'{words} init --data "{tmp_path}" --nickname anna --listen 127.0.0.1:0'
+@pytest.mark.process
+def test_node_keeps_running_when_started_with_stdin_closed(tmp_path: Path) -> None:
+    program = f'"{sys.executable}" -m node'
+    init = f'{program} init --data "{tmp_path}" --nickname anna --listen 127.0.0.1:0'
     subprocess.run(["/bin/sh", "-c", init], check=True, capture_output=True, cwd=ROOT)
-    host = f'exec {words} host --data "{tmp_path}" --name z --seats 1 <&-'
+    host = f'exec {program} host --data "{tmp_path}" --name z --seats 1 <&-'
     node = subprocess.Popen(["/bin/sh", "-c", host], stderr=subprocess.PIPE, text=True, cwd=ROOT)
     try:
-        wait_until(lambda: answers(tmp_path) or node.poll() is not None)
+        wait_until(lambda: is_node_running(tmp_path) or node.poll() is not None)
         assert node.poll() is None, node.communicate()[1]
     finally:
         node.terminate()

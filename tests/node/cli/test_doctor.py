@@ -1,4 +1,4 @@
-"""`bitcraps doctor`: each thing that can be wrong with a computer's ways to others, and the way out."""
+"""`bitcraps doctor` reports connectivity problems and how to fix them."""
 
 import json
 import socket
@@ -9,45 +9,53 @@ import pytest
 
 from node.network.diagnostics import DiagnosticResult, run_diagnostics
 from node.storage.config import Config
-from tests.namespaces import own_network
-from tests.node.processes import command, once
+from tests.namespaces import needs_network_namespaces
+from tests.node.processes import command, run_checked
 from transport.base import Address
 
 
-async def found(listen: Address) -> dict[str, DiagnosticResult]:
+async def diagnostics_for(listen: Address) -> dict[str, DiagnosticResult]:
     config = Config(nickname="anna", listen=listen)
-    return {ability.what: ability async for ability in run_diagnostics(config, 0, None)}
+    return {check.name: check async for check in run_diagnostics(config, 0, None)}
 
 
 @pytest.mark.parametrize(
-    ("kind", "what"), [(socket.SOCK_STREAM, "TCP"), (socket.SOCK_DGRAM, "UDP")]
+    ("kind", "check_name"), [(socket.SOCK_STREAM, "TCP"), (socket.SOCK_DGRAM, "UDP")]
 )
-async def test_a_port_that_another_program_has_is_named(kind: socket.SocketKind, what: str) -> None:
+async def test_port_used_by_another_program_is_reported_with_its_address(
+    kind: socket.SocketKind, check_name: str
+) -> None:
     with socket.socket(socket.AF_INET, kind) as other:
         other.bind(("127.0.0.1", 0))
         if kind == socket.SOCK_STREAM:
             other.listen()
         address = Address(*other.getsockname())
-        ability = (await found(address))[what]
-    assert not ability.works
-    assert str(address) in ability.told
-    assert (await found(address))[what].works
+        check = (await diagnostics_for(address))[check_name]
+    assert not check.works
+    assert str(address) in check.message
+    assert (await diagnostics_for(address))[check_name].works
 
 
-def test_a_node_that_listens_to_its_computer_alone_is_told_how_to_be_reached(
+@pytest.mark.process
+def test_loopback_only_node_is_advised_to_change_its_listen_address(
     tmp_path: Path,
 ) -> None:
-    once("init", "--data", tmp_path / "a", "--nickname", "anna", "--listen", "127.0.0.1:0")
-    output, _ = once("doctor", "--data", tmp_path / "a", code=1)
-    assert "no   This node listens to this computer alone" in output
-    assert '"0.0.0.0:0"` in bitcraps.toml' in output
+    run_checked("init", "--data", tmp_path / "a", "--nickname", "anna", "--listen", "127.0.0.1:0")
+    output, _ = run_checked("doctor", "--data", tmp_path / "a", code=1)
+    assert "no   This node listens on loopback only" in output
+    assert '"0.0.0.0:0"` in bitcraps.toml' in " ".join(output.split())
 
 
-@own_network
-def test_a_computer_without_a_network_is_told_so(tmp_path: Path) -> None:
-    words = ["unshare", "-rn", *command("doctor", "--json", "--data", tmp_path)]
-    done = subprocess.run(words, check=False, capture_output=True, text=True)
-    assert done.returncode == 1, done.stderr
-    told = {one["what"]: one for one in map(json.loads, done.stdout.splitlines())}
-    assert told["network"]["told"] == "this computer is in no network"
-    assert [told[way]["works"] for way in ("TCP", "network", "Bluetooth")] == [True, False, False]
+@pytest.mark.namespace
+@needs_network_namespaces
+def test_machine_without_a_network_is_reported(tmp_path: Path) -> None:
+    argv = ["unshare", "-rn", *command("doctor", "--json", "--data", tmp_path)]
+    result = subprocess.run(argv, check=False, capture_output=True, text=True)
+    assert result.returncode == 1, result.stderr
+    checks = {check["name"]: check for check in map(json.loads, result.stdout.splitlines())}
+    assert checks["network"]["message"] == "this computer is not connected to a network"
+    assert [checks[name]["works"] for name in ("TCP", "network", "Bluetooth")] == [
+        True,
+        False,
+        False,
+    ]

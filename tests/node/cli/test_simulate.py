@@ -1,4 +1,4 @@
-"""Strategies over many hands: the same every time, and what the exact odds foretell."""
+"""`bitcraps simulate` is deterministic, and its results match the exact odds."""
 
 import json
 import os
@@ -14,19 +14,19 @@ import pytest
 from node.cli.simulate import percentile
 from node.client.simulation import SimulationPlan, simulate
 from node.client.strategies import STRATEGIES
-from node.game.odds import analyse_wagers
+from node.game.odds import analyze_wagers
 from node.game.params import GameParams
 from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
-from tests.node.processes import ROOT, once, refusal
+from tests.node.processes import ROOT, run_checked, usage_error
 
 
-def plan(game: int, names: Iterable[str], **changes: Any) -> SimulationPlan:
+def make_plan(game: int, names: Iterable[str], **changes: Any) -> SimulationPlan:
     fields: dict[str, Any] = {
         "params": GameParams(),
         "rules": rules_of_table(encode_choice(game)),
         "names": tuple(names),
         "hands": 100,
-        "sitting": 10,
+        "session_hands": 10,
         "buy_in": 500,
         "seed": 1,
         **changes,
@@ -34,26 +34,29 @@ def plan(game: int, names: Iterable[str], **changes: Any) -> SimulationPlan:
     return SimulationPlan(**fields)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_the_same_plan_has_the_same_result_and_another_seed_another(game: int) -> None:
+def test_simulation_result_is_reproducible_and_depends_on_the_seed(game: int) -> None:
     names = list(STRATEGIES[game])
-    first, again, other = (simulate(plan(game, names, seed=seed)) for seed in (3, 3, 4))
-    assert first == again
+    first, repeated, other = (simulate(make_plan(game, names, seed=seed)) for seed in (3, 3, 4))
+    assert first == repeated
     assert first != other
     assert first.hands == 100
-    assert all(len(outcome.money) == 10 for outcome in first.outcomes)
-    assert all(len(sitting) == 11 for outcome in first.outcomes for sitting in outcome.money)
+    assert all(len(outcome.bankrolls) == 10 for outcome in first.outcomes)
+    assert all(len(bankroll) == 11 for outcome in first.outcomes for bankroll in outcome.bankrolls)
 
 
-def test_the_dice_do_not_depend_on_who_plays() -> None:
-    alone = simulate(plan(CRAPS, ["pass"]))
-    company = simulate(plan(CRAPS, ["pass", "random", "dont"]))
-    assert alone.rolls == company.rolls
-    assert alone.outcomes[0] == company.outcomes[0]
+@pytest.mark.slow
+def test_dice_do_not_depend_on_the_simulated_strategies() -> None:
+    alone = simulate(make_plan(CRAPS, ["pass"]))
+    together = simulate(make_plan(CRAPS, ["pass", "random", "dont"]))
+    assert alone.rolls == together.rolls
+    assert alone.outcomes[0] == together.outcomes[0]
 
 
-def test_only_the_tester_is_refused_for_more_than_an_empty_rack() -> None:
-    result = simulate(plan(CRAPS, [name for name in STRATEGIES[CRAPS] if name != "random"]))
+@pytest.mark.slow
+def test_only_the_illegal_strategy_is_refused_for_reasons_other_than_lack_of_chips() -> None:
+    result = simulate(make_plan(CRAPS, [name for name in STRATEGIES[CRAPS] if name != "random"]))
     assert [o.name for o in result.outcomes if o.refused] == ["illegal"]
 
 
@@ -65,85 +68,106 @@ def test_only_the_tester_is_refused_for_more_than_an_empty_rack() -> None:
         (SICBO, "numbers", ["single 2:5", "single 4:5", "single 6:5", "pair 2 4:2"], 0),
     ],
 )
-def test_what_is_lost_on_average_is_what_the_exact_edge_says(
+def test_average_loss_matches_the_exact_house_edge(
     game: int, name: str, wagers: list[str], rake_bp: int
 ) -> None:
-    terms = GameParams(rake_bp=rake_bp)
-    played = plan(game, [name], params=terms, hands=10_000, sitting=10_000, buy_in=10**6)
-    (outcome,) = simulate(played).outcomes
-    found = analyse_wagers(played.rules, wagers, rake_bp)
-    assert not isinstance(found, str), found
-    (odds,) = found
+    params = GameParams(rake_bp=rake_bp)
+    simulation_plan = make_plan(
+        game, [name], params=params, hands=10_000, session_hands=10_000, buy_in=10**6
+    )
+    (outcome,) = simulate(simulation_plan).outcomes
+    analysis = analyze_wagers(simulation_plan.rules, wagers, rake_bp)
+    assert not isinstance(analysis, str), analysis
+    (odds,) = analysis
     stake = sum(int(text.rpartition(":")[2]) for text in wagers)
-    lost = outcome.money[0][0] - outcome.money[0][-1]
-    expected = Fraction(odds.house_edge) * stake * played.hands
-    deviation = float(odds.standard_deviation) * stake * played.hands**0.5
+    lost = outcome.bankrolls[0][0] - outcome.bankrolls[0][-1]
+    expected = Fraction(odds.house_edge) * stake * simulation_plan.hands
+    deviation = float(odds.standard_deviation) * stake * simulation_plan.hands**0.5
     assert abs(lost - expected) < 4 * deviation
 
 
-def test_ruin_is_having_nothing_left_to_bet() -> None:
-    (outcome,) = simulate(plan(CRAPS, ["pass"], buy_in=30, sitting=50, hands=500)).outcomes
-    ruined = [money for money in outcome.money if money[-1] < 10]
+@pytest.mark.slow
+def test_session_counts_as_ruined_if_the_bankroll_cannot_cover_a_bet() -> None:
+    (outcome,) = simulate(
+        make_plan(CRAPS, ["pass"], buy_in=30, session_hands=50, hands=500)
+    ).outcomes
+    ruined = [bankroll for bankroll in outcome.bankrolls if bankroll[-1] < 10]
     assert 0 < outcome.ruined == len(ruined)
-    assert all(chips >= 0 for money in outcome.money for chips in money)
+    assert all(chips >= 0 for bankroll in outcome.bankrolls for chips in bankroll)
 
 
-def test_percentiles_are_of_the_nearest_rank() -> None:
+def test_percentile_uses_the_nearest_rank_method() -> None:
     values = list(range(1, 101))
     assert [percentile(values, p) for p in (5, 25, 50, 75, 95)] == [5, 25, 50, 75, 95]
     assert percentile([7], 5) == percentile([7], 95) == 7
 
 
+@pytest.mark.process
 def test_command_prints_percentiles_and_ruin_as_json_and_as_a_table(tmp_path: Path) -> None:
-    words = ("simulate", "--strategy", "pass,dont", "--hands", "40", "--seed", "9")
-    output, errors = once(*words, "--json", BITCRAPS_HOME=tmp_path)
+    args = ("simulate", "--strategy", "pass,dont", "--hands", "40", "--seed", "9")
+    output, errors = run_checked(*args, "--json", BITCRAPS_HOME=tmp_path)
     assert errors == ""
-    facts = json.loads(output)
-    assert (facts["hands"], facts["sittings"], facts["seed"]) == (40, 2, 9)
-    for figures in facts["strategies"].values():
+    report = json.loads(output)
+    assert (report["hands"], report["sessions"], report["seed"]) == (40, 2, 9)
+    for figures in report["strategies"].values():
         assert figures["p5"] <= figures["p25"] <= figures["median"] <= figures["p75"]
         assert figures["p75"] <= figures["p95"]
         assert 0 <= figures["ruin"] <= 1
-    assert json.loads(once(*words, "--json", BITCRAPS_HOME=tmp_path)[0]) == facts
-    table, _ = once(*words, BITCRAPS_HOME=tmp_path)
-    assert str(facts["strategies"]["pass"]["median"]) in table
+    assert json.loads(run_checked(*args, "--json", BITCRAPS_HOME=tmp_path)[0]) == report
+    table, _ = run_checked(*args, BITCRAPS_HOME=tmp_path)
+    assert str(report["strategies"]["pass"]["median"]) in table
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.process
 @pytest.mark.parametrize(
-    ("words", "sentence"),
+    ("args", "message"),
     [
-        (["--strategy", "lucky"], "'lucky' is no strategy of craps; try pass, place"),
-        (["--strategy", "pass", "--game", "sicbo"], "'pass' is no strategy of sicbo"),
+        (["--strategy", "lucky"], "craps has no strategy 'lucky'; choose from pass, place"),
+        (["--strategy", "pass", "--game", "sicbo"], "sicbo has no strategy 'pass'"),
         (["--strategy", "pass,pass"], "name each strategy once"),
         (["--strategy", "pass", "--hands", "0"], "0 is not in the range"),
         (["--strategy", "pass", "--table", "nowhere"], "does not exist"),
-        (["--strategy", "pass", "--rule", "odds=200x"], "rule odds: '200x' is over the most, 100x"),
+        (
+            ["--strategy", "pass", "--rule", "odds=200x"],
+            "rule odds: '200x' exceeds the maximum of 100x",
+        ),
         ([], "Missing option '--strategy'"),
     ],
 )
-def test_words_that_cannot_be_used_are_refused_in_one_sentence(
-    tmp_path: Path, words: list[str], sentence: str
+def test_invalid_simulate_arguments_give_a_one_line_error(
+    tmp_path: Path, args: list[str], message: str
 ) -> None:
-    assert sentence in refusal("simulate", *words, BITCRAPS_HOME=tmp_path)
+    assert message in usage_error("simulate", *args, BITCRAPS_HOME=tmp_path)
 
 
-def test_drawing_without_its_library_is_refused_in_one_sentence(tmp_path: Path) -> None:
-    words = ["simulate", "--strategy", "pass", "--hands", "9", "--plot", str(tmp_path / "x.png")]
+@pytest.mark.process
+def test_plot_without_matplotlib_gives_a_one_line_error(tmp_path: Path) -> None:
+    args = ["simulate", "--strategy", "pass", "--hands", "9", "--plot", str(tmp_path / "x.png")]
     code = "import sys; sys.modules['matplotlib'] = None; from node.__main__ import main; main()"
-    done = subprocess.run(
-        [sys.executable, "-c", code, *words],
+    result = subprocess.run(
+        [sys.executable, "-c", code, *args],
         cwd=ROOT, env={**os.environ, "BITCRAPS_HOME": str(tmp_path)}, stdin=subprocess.DEVNULL,
         capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
-    assert (done.returncode, done.stdout) == (2, "")
-    assert done.stderr == (
+    assert (result.returncode, result.stdout) == (2, "")
+    assert result.stderr == (
         "bitcraps: --plot needs matplotlib, which is not installed: pip install 'bitcraps[plots]'\n"
     )
 
 
-def test_a_drawing_is_a_picture(tmp_path: Path) -> None:
+@pytest.mark.process
+def test_plot_option_writes_a_png_file(tmp_path: Path) -> None:
     path = tmp_path / "x.png"
-    words = ("--strategy", "pass,dont", "--hands", "40", "--sitting", "10", "--plot", str(path))
-    once("simulate", *words, BITCRAPS_HOME=tmp_path)
+    args = (
+        "--strategy",
+        "pass,dont",
+        "--hands",
+        "40",
+        "--session-hands",
+        "10",
+        "--plot",
+        str(path),
+    )
+    run_checked("simulate", *args, BITCRAPS_HOME=tmp_path)
     assert path.read_bytes().startswith(b"\x89PNG")

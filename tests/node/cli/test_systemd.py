@@ -1,4 +1,4 @@
-"""The service of systemd that the operators' document shows: systemd takes it, and it runs a node."""
+"""The systemd unit in docs/how-to/run-as-a-service.md is valid and runs a node."""
 
 import os
 import re
@@ -12,12 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.processes import ROOT, answers, new_folder, start, wait_until
+from tests.node.processes import ROOT, is_node_running, new_data_dir, start, wait_until
+
+pytestmark = pytest.mark.process
 
 
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
-    """Return the home of a user who has installed the program as the readme says."""
+    """Return a home directory in which BitCraps is installed as the README describes."""
     installed = tmp_path / "bitcraps/.venv/bin"
     installed.mkdir(parents=True)
     (installed / "bitcraps").symlink_to(Path(sys.executable).with_name("bitcraps"))
@@ -26,33 +28,33 @@ def home(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def unit(home: Path) -> Path:
-    """Return a file with the unit of the document."""
-    text = (ROOT / "docs/operating.md").read_text(encoding="utf-8")
-    shown = re.search(r"^    \[Unit\]\n(?:(?:    .*)?\n)+", text, re.MULTILINE)
-    assert shown is not None
+    """Write the documented unit to a file and return its path."""
+    text = (ROOT / "docs/how-to/run-as-a-service.md").read_text(encoding="utf-8")
+    match = re.search(r"^    \[Unit\]\n(?:(?:    .*)?\n)+", text, re.MULTILINE)
+    assert match is not None
     file = home / "bitcraps.service"
-    file.write_text(textwrap.dedent(shown[0]))
+    file.write_text(textwrap.dedent(match[0]))
     return file
 
 
-def test_systemd_understands_the_unit(home: Path, unit: Path) -> None:
+def test_documented_unit_passes_systemd_analyze_verify(home: Path, unit: Path) -> None:
     if not shutil.which("systemd-analyze"):
-        pytest.skip("there is no systemd here")
-    told = subprocess.run(
+        pytest.skip("systemd-analyze is not installed")
+    result = subprocess.run(
         ["systemd-analyze", "--user", "--man=no", "verify", unit],
         env={**os.environ, "HOME": str(home), "XDG_RUNTIME_DIR": str(home)},
         capture_output=True, text=True, check=False,
     )  # fmt: skip
-    assert (told.returncode, told.stderr) == (0, "")
+    assert (result.returncode, result.stderr) == (0, "")
 
 
 @pytest.mark.slow
-def test_what_the_unit_starts_is_the_users_node_and_it_ends_as_systemd_ends_it(
+def test_unit_command_runs_the_users_node_and_exits_cleanly_on_sigterm(
     home: Path, unit: Path
 ) -> None:
-    folder = new_folder(home / ".bitcraps")
-    with start("host", "--data", folder, "--name", "alone", "--seats", 1) as host:
-        wait_until(lambda: answers(folder))
+    data_dir = new_data_dir(home / ".bitcraps")
+    with start("host", "--data", data_dir, "--name", "alone", "--seats", 1) as host:
+        wait_until(lambda: is_node_running(data_dir))
         host.terminate()
     (line,) = re.findall(r"^ExecStart=(.*)$", unit.read_text(), re.MULTILINE)
     environment = {name: value for name, value in os.environ.items() if name != "BITCRAPS_HOME"}
@@ -60,7 +62,7 @@ def test_what_the_unit_starts_is_the_users_node_and_it_ends_as_systemd_ends_it(
         shlex.split(line.replace("%h", str(home))),
         env={**environment, "HOME": str(home)}, stdin=subprocess.DEVNULL, process_group=0,
     ) as service:  # fmt: skip
-        wait_until(lambda: answers(folder))
-        os.killpg(service.pid, signal.SIGTERM)  # as it does to all processes of a service
+        wait_until(lambda: is_node_running(data_dir))
+        os.killpg(service.pid, signal.SIGTERM)  # systemd signals every process of a service
     assert service.returncode == 0
-    assert not answers(folder)
+    assert not is_node_running(data_dir)

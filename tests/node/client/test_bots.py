@@ -1,4 +1,4 @@
-"""Bots at a real table, without a network: what they type is taken, and the game goes on."""
+"""Bots play on the real game state without a network, legally and without stalling."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -22,7 +22,7 @@ ROUNDS_MAX = 12 * ROLLS
 
 
 class InstantTable:
-    """A table whose blocks are final at once, with every rule of its receipts in force."""
+    """Table that applies the real game rules but finalizes every block immediately."""
 
     def __init__(self, game: int, players: int, seed: bytes = b"seed") -> None:
         self.state = GameState.genesis(GameParams(rules=encode_choice(game)), players)
@@ -31,7 +31,7 @@ class InstantTable:
         self.seed = seed
         self.rolls: list[RollResult] = []
         self.refusals: list[tuple[int, Move, str]] = []
-        self.done: list[tuple[int, Move]] = []
+        self.accepted: list[tuple[int, Move]] = []
 
     def view(self, me: int) -> TableView:
         return build_view(
@@ -39,22 +39,22 @@ class InstantTable:
         )
 
     def play_block(self, moves: Mapping[int, tuple[Move, ...]]) -> None:
-        """Apply what each player does; close and settle what is due."""
+        """Apply the players' moves in one block, then settle each closed roll in its own block."""
         state = self.state.fork()
         state.begin_block(state.height + 1, state.time_ms + 100, can_close=True)
         index = 0
-        for me, own in moves.items():
+        for me, player_moves in moves.items():
             view = self.view(me)
-            for move in own:
+            for move in player_moves:
                 operations = operations_of([move], view, self.rules)
-                assert operations, f"{move!r} means nothing"
+                assert operations, f"{move!r} produced no operation"
                 for operation in operations:
                     receipt = state.apply(me, operation, index)
                     index += 1
                     if receipt.code:
                         self.refusals.append((me, move, describe(receipt, self.rules)))
                     else:
-                        self.done.append((me, move))
+                        self.accepted.append((me, move))
         closed = state.end_block()
         state.accounts_root(), state.sessions_root()
         self.state = state
@@ -68,89 +68,109 @@ class InstantTable:
             self.state = settled
 
 
-def play_bots(number: int, styles: Sequence[str], rolls: int) -> InstantTable:
-    """Let bots play until so many rolls are settled; fail if they come to a stop."""
-    game = InstantTable(number, len(styles))
+def play_bots(game_number: int, strategy_names: Sequence[str], rolls: int) -> InstantTable:
+    """Run one bot per strategy until `rolls` rolls are settled. Fail if play stalls."""
+    game = InstantTable(game_number, len(strategy_names))
     strategies = [
-        STRATEGIES[number][style].make(game.rules, seed) for seed, style in enumerate(styles)
+        STRATEGIES[game_number][strategy_name].make(game.rules, seed)
+        for seed, strategy_name in enumerate(strategy_names)
     ]
-    bet_for = dict.fromkeys(range(len(styles)), -1)
+    last_bet_roll = dict.fromkeys(range(len(strategy_names)), -1)
     for _ in range(ROUNDS_MAX):
         moves: dict[int, tuple[Move, ...]] = {}
         for me, strategy in enumerate(strategies):
             view = game.view(me)
             if view.session < 0 and me > 0:
                 continue
-            own = next_moves(strategy, view, game.rules, bet_for[me])
-            if own:
-                moves[me] = own
-            if own and own[-1] == "ready":
-                bet_for[me] = view.rolls
-        assert moves, f"nobody does anything after {len(game.rolls)} rolls"
+            player_moves = next_moves(strategy, view, game.rules, last_bet_roll[me])
+            if player_moves:
+                moves[me] = player_moves
+            if player_moves and player_moves[-1] == "ready":
+                last_bet_roll[me] = view.rolls
+        assert moves, f"no bot has a move after {len(game.rolls)} rolls"
         game.play_block(moves)
         if len(game.rolls) >= rolls:
             return game
-    raise AssertionError(f"{len(game.rolls)} rolls in {ROUNDS_MAX} blocks")
+    raise AssertionError(f"only {len(game.rolls)} rolls were settled in {ROUNDS_MAX} blocks")
 
 
-ALL = [
-    (game, style) for game, styles in STRATEGIES.items() for style in styles if style != "illegal"
+LEGAL_STRATEGIES = [
+    (game, strategy_name)
+    for game, strategy_names in STRATEGIES.items()
+    for strategy_name in strategy_names
+    if strategy_name != "illegal"
 ]
 
 
-@pytest.mark.parametrize(("game", "style"), ALL)
-def test_a_strategy_alone_plays_on_and_is_never_refused(game: int, style: str) -> None:
-    assert play_bots(game, [style], ROLLS).refusals == []
+@pytest.mark.slow
+@pytest.mark.parametrize(("game", "strategy_name"), LEGAL_STRATEGIES)
+def test_each_strategy_playing_alone_is_never_refused(game: int, strategy_name: str) -> None:
+    assert play_bots(game, [strategy_name], ROLLS).refusals == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_all_strategies_together_play_on_and_are_never_refused(game: int) -> None:
-    styles = [style for style in STRATEGIES[game] if style != "illegal"]
-    played = play_bots(game, styles, ROLLS)
+def test_all_strategies_playing_together_are_never_refused(game: int) -> None:
+    strategy_names = [
+        strategy_name for strategy_name in STRATEGIES[game] if strategy_name != "illegal"
+    ]
+    played = play_bots(game, strategy_names, ROLLS)
     assert played.refusals == []
-    # The dice went round: more than one of them has thrown.
-    assert len({roll.thrower for roll in played.rolls}) > 1
+    # More than one bot has been the shooter.
+    assert len({roll.shooter for roll in played.rolls}) > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_all_that_the_illegal_one_asks_for_is_refused(game: int) -> None:
-    styles = list(STRATEGIES[game])
-    tester = styles.index("illegal")
-    played = play_bots(game, styles, ROLLS)
-    asked = [move for me, move in [*played.done, *(r[:2] for r in played.refusals)] if me == tester]
-    own = {"sit", "ready", "roll"} | {line for line in asked if isinstance(line, str)}
-    done = [move for me, move in played.done if me == tester]
-    assert all(move in own for move in done)
-    refused = {sentence for me, _, sentence in played.refusals if me == tester}
+def test_invalid_operations_of_the_illegal_strategy_are_all_refused(game: int) -> None:
+    strategy_names = list(STRATEGIES[game])
+    illegal_bot = strategy_names.index("illegal")
+    played = play_bots(game, strategy_names, ROLLS)
+    attempted = [
+        move
+        for me, move in [*played.accepted, *(r[:2] for r in played.refusals)]
+        if me == illegal_bot
+    ]
+    allowed = {"sit", "ready", "roll"} | {line for line in attempted if isinstance(line, str)}
+    accepted_moves = [move for me, move in played.accepted if me == illegal_bot]
+    assert all(move in allowed for move in accepted_moves)
+    refused = {message for me, _, message in played.refusals if me == illegal_bot}
     assert len(refused) > 20
-    assert {me for me, *_ in played.refusals} == {tester}
+    assert {me for me, *_ in played.refusals} == {illegal_bot}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_the_random_one_makes_most_bets_of_the_game(game: int) -> None:
+def test_random_strategy_makes_most_kinds_of_bet(game: int) -> None:
     played = play_bots(game, ["random", "random"], 400)
-    made = {row.kind for roll in played.rolls for row in roll.bets}
-    assert len(made) > len(played.rules.kind_names) * 3 // 4
+    kinds = {row.kind for roll in played.rolls for row in roll.bets}
+    assert len(kinds) > len(played.rules.kind_names) * 3 // 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_strategies_differ_in_what_they_bet(game: int) -> None:
-    styles = [style for style in STRATEGIES[game] if style not in {"illegal", "martingale"}]
-    played = play_bots(game, styles, ROLLS)
-    bet = {
+def test_no_two_strategies_make_the_same_set_of_bets(game: int) -> None:
+    strategy_names = [
+        strategy_name
+        for strategy_name in STRATEGIES[game]
+        if strategy_name not in {"illegal", "martingale"}
+    ]
+    played = play_bots(game, strategy_names, ROLLS)
+    bets_by_player = {
         player: {
             (row.kind, row.number)
             for roll in played.rolls
             for row in roll.bets
             if row.player == player
         }
-        for player in range(len(styles))
+        for player in range(len(strategy_names))
     }
-    assert len({frozenset(kinds) for kinds in bet.values()}) == len(styles)
+    assert len({frozenset(kinds) for kinds in bets_by_player.values()}) == len(strategy_names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_a_martingale_doubles_after_a_loss_and_begins_anew_after_a_win(game: int) -> None:
+def test_martingale_doubles_after_a_loss_and_resets_after_a_win(game: int) -> None:
     played = play_bots(game, ["martingale"], ROLLS)
     kind = 1 if game == CRAPS else 2
     stakes = [row for roll in played.rolls for row in roll.bets if row.kind == kind]
@@ -163,34 +183,35 @@ def test_a_martingale_doubles_after_a_loss_and_begins_anew_after_a_win(game: int
     assert max(row.lost for row in stakes) >= 40
 
 
-def test_what_rolls_pay_is_shown_in_full() -> None:
+@pytest.mark.slow
+def test_displayed_payouts_add_up_to_the_change_in_the_players_chips() -> None:
     game = play_bots(CRAPS, ["pass", "place", "dont", "field"], ROLLS)
     view = game.view(0)
     assert view.rolls == len(game.rolls)
-    assert view.last[-1].dice == game.rolls[-1].dice
+    assert view.recent_rolls[-1].dice == game.rolls[-1].dice
     assert view.chips == view.minted == game.state.minted
     won = sum(
-        paid.chips
+        payout.chips
         for roll in game.rolls
-        for paid in game_view_of(game, roll).paid
-        if paid.player == 0
+        for payout in roll_view_of(game, roll).payouts
+        if payout.player == 0
     )
     layout = sum(bet.stake + bet.vig for bet in view.players[0].bets)
     assert view.players[0].rack + layout == GameParams().buy_in + won
 
 
-def game_view_of(game: InstantTable, roll: RollResult) -> RollView:
-    """Return the shown form of any settled roll."""
+def roll_view_of(game: InstantTable, roll: RollResult) -> RollView:
+    """Return the `RollView` of any settled roll."""
     view = build_view(
         game.state, [roll], table="t", names=game.names, me=0, state_root=Digest(bytes(32))
     )
-    return view.last[0]
+    return view.recent_rolls[0]
 
 
-def test_a_bot_gives_who_sits_out_no_more_than_the_least_time() -> None:
+def test_bot_waits_only_the_minimum_betting_time_for_a_player_who_sits_out() -> None:
     def moves(other: PlayerView, clock_ms: int) -> tuple[Move, ...]:
-        view = replace(TABLE, me=0, players=(ANNA, other), throw_ms=5, clock_ms=clock_ms)
+        view = replace(TABLE, me=0, players=(ANNA, other), roll_allowed_ms=5, clock_ms=clock_ms)
         return next_moves(lambda _view: (), view, RULES, view.rolls)
 
-    gone = replace(BEN, sits_out=True)
-    assert (moves(BEN, 5), moves(gone, 4), moves(gone, 5)) == ((), (), ("roll",))
+    sitting_out = replace(BEN, sits_out=True)
+    assert (moves(BEN, 5), moves(sitting_out, 4), moves(sitting_out, 5)) == ((), (), ("roll",))

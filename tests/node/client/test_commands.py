@@ -1,4 +1,4 @@
-"""What people type at a craps table, and what it means at that moment."""
+"""Parsing of the phrases that players type at a craps table, given the current game state."""
 
 import re
 from collections.abc import Iterator
@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from node.client.commands import Command, Play, Say, parse_line
-from node.client.strategies import LINES_TO_THROW
-from node.client.terminal import TABLE_WORDS, help_text
+from node.client.commands import Command, Message, Play, parse_line
+from node.client.strategies import SHOOTER_BETS
+from node.client.terminal import COMMAND_HELP, help_text
 from node.game.craps.bets import ALL_KEYS, FLAT_OF, CrapsBet
 from node.game.craps.board import OPENING
 from node.game.craps.params import CrapsParams
@@ -19,13 +19,13 @@ from node.game.operations import Operation, PlaceBet, Working, bets_of
 from node.game.options import StakeLimits
 from node.game.registry import CRAPS
 from node.game.rules import Bet, BetKey, Board
-from node.views.table import BetView, PaidView, RollView, TableView
+from node.views.table import BetView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, RULES, TABLE
 
-PAGE = Path(__file__).parents[3] / "docs" / "craps.md"
-CODE = re.compile(r"`([^`]+)`")
+CRAPS_DOC = Path(__file__).parents[3] / "docs" / "craps.md"
+CODE_SPAN = re.compile(r"`([^`]+)`")
 
-SAYINGS = """
+PHRASES = """
 press 6                    | 5: pass 10, place 6 12       | place 6 12
 PRESS THE 6                | 5: place 6 12                | place 6 12
 press it                   | 5: place 6 12                | place 6 12
@@ -100,139 +100,164 @@ down place 8 6             | 5: place 6 12, place 8 12    | down place 8 6
 shoot the dice             | 0: pass 10                   | roll
 pass the dice              | 0: pass 10                   | decline
 """
-"""A typed line; the point (0: none) with what its player has up; what it is the same as."""
+"""Rows of: typed phrase | point (0 for none) and the player's bets | equivalent commands."""
 
 
-def moment(point: int, up: str) -> TableView:
-    """Return a table with the puck there, and bets as `NAME CHIPS` of the player at it."""
-    lines = (line.rpartition(" ") for line in filter(None, up.split(", ")))
+def view_at(point: int, open_bets: str) -> TableView:
+    """Return a view with this point and the player's bets, given as `NAME CHIPS, ...`."""
+    lines = (line.rpartition(" ") for line in filter(None, open_bets.split(", ")))
     keys = {RULES.bet_name(key): key for key in ALL_KEYS}
     bets = {keys[name]: Bet(int(chips), 0) for name, _, chips in lines}
-    return view_of((point, *OPENING[1:]), bets)
+    return make_view((point, *OPENING[1:]), bets)
 
 
-def view_of(board: Board, bets: dict[BetKey, Bet]) -> TableView:
-    own = tuple(
+def make_view(board: Board, bets: dict[BetKey, Bet]) -> TableView:
+    bet_views = tuple(
         BetView(kind=k.kind, number=k.number, name=RULES.bet_name(k), stake=bet.stake, vig=bet.vig)
         for k, bet in bets.items()
     )
-    return replace(TABLE, board=board, players=(ANNA, replace(BEN, bets=own)), last=())
+    return replace(
+        TABLE, board=board, players=(ANNA, replace(BEN, bets=bet_views)), recent_rolls=()
+    )
 
 
-def done(command: Command) -> list[Operation]:
-    """Return what a line asks for, a bet of several parts as its parts."""
+def operations_in(command: Command) -> list[Operation]:
+    """Return the operations of a command, with multi-part bets split into their parts."""
     assert isinstance(command, Play), command
-    return [part for one in command.operations for part in bets_of(one) or (one,)]  # type: ignore[misc]
+    return [part for operation in command.operations for part in bets_of(operation) or (operation,)]  # type: ignore[misc]
 
 
-def check_saying(typed: str, view: TableView, same: list[str]) -> None:
-    means = [part for line in same for part in done(parse_line(line, view, RULES))]
-    assert sorted(map(repr, done(parse_line(typed, view, RULES)))) == sorted(map(repr, means))
+def check_phrase(typed: str, view: TableView, equivalent: list[str]) -> None:
+    """Assert that `typed` parses to the same operations as the `equivalent` commands."""
+    expected = [
+        part for line in equivalent for part in operations_in(parse_line(line, view, RULES))
+    ]
+    assert sorted(map(repr, operations_in(parse_line(typed, view, RULES)))) == sorted(
+        map(repr, expected)
+    )
 
 
-@pytest.mark.parametrize("row", SAYINGS.strip().splitlines(), ids=lambda row: row.split("  ")[0])
-def test_what_is_said_at_a_table_is_understood(row: str) -> None:
-    typed, when, same = (cell.strip() for cell in row.split("|"))
-    point, _, up = when.partition(":")
-    check_saying(typed, moment(int(point), up.strip()), same.split(", "))
+@pytest.mark.parametrize("row", PHRASES.strip().splitlines(), ids=lambda row: row.split("  ")[0])
+def test_craps_phrase_parses_like_its_equivalent_commands(row: str) -> None:
+    typed, game_state, equivalent = (cell.strip() for cell in row.split("|"))
+    point, _, open_bets = game_state.partition(":")
+    check_phrase(typed, view_at(int(point), open_bets.strip()), equivalent.split(", "))
 
 
-def sayings_of_page() -> Iterator[tuple[str, str, str]]:
-    table = PAGE.read_text(encoding="utf-8").partition("<!-- begin sayings -->")[2]
-    for row in table.partition("<!-- end sayings -->")[0].strip().splitlines()[2:]:
-        typed, when, same = row.strip("| ").split(" | ")
-        yield typed, when, same
+def documented_phrases() -> Iterator[tuple[str, str, str]]:
+    """Yield (phrase, game state, equivalent commands) from the table in docs/craps.md."""
+    table = CRAPS_DOC.read_text(encoding="utf-8").partition("<!-- begin phrases -->")[2]
+    for row in table.partition("<!-- end phrases -->")[0].strip().splitlines()[2:]:
+        typed, game_state, equivalent = row.strip("| ").split(" | ")
+        yield typed, game_state, equivalent
 
 
-@pytest.mark.parametrize(("typed", "when", "same"), [*sayings_of_page()])
-def test_what_the_page_of_rules_says_is_understood(typed: str, when: str, same: str) -> None:
-    point = re.search(r"point (\d+)", when)
-    view = moment(int(point[1]) if point else 0, ", ".join(CODE.findall(when)))
-    check_saying(typed.strip("`"), view, CODE.findall(same))
+@pytest.mark.parametrize(("typed", "game_state", "equivalent"), [*documented_phrases()])
+def test_documented_phrase_parses_like_its_equivalent_commands(
+    typed: str, game_state: str, equivalent: str
+) -> None:
+    point = re.search(r"point (\d+)", game_state)
+    view = view_at(int(point[1]) if point else 0, ", ".join(CODE_SPAN.findall(game_state)))
+    check_phrase(typed.strip("`"), view, CODE_SPAN.findall(equivalent))
 
 
 @pytest.mark.parametrize(
-    ("typed", "when", "sentence"),
+    ("typed", "game_state", "hint"),
     [
         ("plcae 6 12", "5:", "Did you mean `place 6 12`?"),
         ("pas 10", "0:", "Did you mean `pass 10`?"),
-        ("pas 10", "6:", "Did you mean 'pass'? pass is made on the come-out; the puck is on 6"),
-        ("dance 5", "0:", "'dance' is no bet; `help` lists them. Now you could type `pass 10`"),
-        ("dance 5", "6:", "'dance' is no bet; `help` lists them. Now you could type `come 10`"),
+        (
+            "pas 10",
+            "6:",
+            "Did you mean 'pass'? pass can only be bet on the come-out; the point is 6",
+        ),
+        (
+            "dance 5",
+            "0:",
+            "'dance' is not a bet; `help` lists the bets. You could type `pass 10`",
+        ),
+        (
+            "dance 5",
+            "6:",
+            "'dance' is not a bet; `help` lists the bets. You could type `come 10`",
+        ),
         ("rol", "0:", "Did you mean `roll`?"),
         ("place 6", "5:", "place 6 for how many chips? Type `place 6 12`"),
         ("across", "5:", "across for how many chips? Type `across 32`"),
         ("across 30", "6:", "try `across 32`, or `across 26` without the 6"),
-        ("pass", "6:", "pass is made on the come-out; the puck is on 6"),
+        ("pass", "6:", "pass can only be bet on the come-out; the point is 6"),
         ("press 6", "5: place 8 12", "no bet there to press; you could type `place 6 12`"),
         ("press it", "5: place 6 12, place 8 12", "Type `press place 6` or `press place 8`"),
-        ("max odds", "6: pass 10, odds 50", "your odds are as many as your bet carries"),
-        ("max odds", "0:", "there is no pass bet with a point to stand behind"),
+        ("max odds", "6: pass 10, odds 50", "you already have max odds"),
+        ("max odds", "0:", "you need a pass bet and a point to take odds"),
         ("hard ways 5", "0:", "5 chips do not split into 4 parts; try 4 or 8"),
         ("two-way yo", "0:", "there are no dealers here"),
-        ("pass 10 field 5", "0:", "'pass' and 'field' are two bets: type one a line"),
-        ("pass 10 slowly", "0:", "'slowly' means nothing beside 'pass'"),
-        ("take down the 6", "5: place 8 12", "you have no bet 'the 6'; yours are: place 8"),
-        ("down place 6", "5: place 8 12", "you have no bet 'place 6'; yours are: place 8"),
-        ("down pass", "5: pass 10", "pass is a contract: it stays up until it is decided"),
+        ("pass 10 field 5", "0:", "'pass' and 'field' are two bets: type one per line"),
+        ("pass 10 slowly", "0:", "'slowly' doesn't go with 'pass'"),
+        ("take down the 6", "5: place 8 12", "you have no bet 'the 6'; your bets: place 8"),
+        ("down place 6", "5: place 8 12", "you have no bet 'place 6'; your bets: place 8"),
+        ("down pass", "5: pass 10", "pass is a contract bet: it stays up until it is decided"),
         ("all off", "5: field 5", "field cannot be called on or off"),
-        ("down", "5:", "you have no bet up"),
+        ("down", "5:", "you have no bets up"),
     ],
 )
-def test_what_is_not_understood_is_answered_for_the_present_moment(
-    typed: str, when: str, sentence: str
+def test_invalid_input_gets_a_hint_that_fits_the_current_game_state(
+    typed: str, game_state: str, hint: str
 ) -> None:
-    point, _, up = when.partition(":")
-    said = parse_line(typed, moment(int(point), up.strip()), RULES)
-    assert isinstance(said, Say)
-    assert sentence in said.text
+    point, _, open_bets = game_state.partition(":")
+    reply = parse_line(typed, view_at(int(point), open_bets.strip()), RULES)
+    assert isinstance(reply, Message)
+    assert hint in reply.text
 
 
-def test_taking_all_down_says_which_bets_stay() -> None:
-    command = parse_line("take me down", moment(6, "pass 10, place 8 12"), RULES)
+def test_take_me_down_reports_the_contract_bets_that_stay_up() -> None:
+    command = parse_line("take me down", view_at(6, "pass 10, place 8 12"), RULES)
     assert isinstance(command, Play)
-    assert command.note == "pass is a contract: it stays up until it is decided"
+    assert command.note == "pass is a contract bet: it stays up until it is decided"
 
 
-def decided(number: int, *paid: tuple[str, int, int]) -> RollView:
-    views = (PaidView(player=1, name=name, stake=stake, chips=won) for name, stake, won in paid)
-    other = PaidView(player=0, name="field", stake=50, chips=-50)
-    return RollView(serial=0, number=number, dice=(3, 4), paid=(*views, other))
+def roll_with_payouts(number: int, *payouts: tuple[str, int, int]) -> RollView:
+    """Return a roll with the player's (name, stake, chips won) payouts and another player's."""
+    views = (
+        PayoutView(player=1, name=name, stake=stake, chips=won) for name, stake, won in payouts
+    )
+    other = PayoutView(player=0, name="field", stake=50, chips=-50)
+    return RollView(serial=0, number=number, dice=(3, 4), payouts=(*views, other))
 
 
-def test_same_bet_makes_again_what_the_last_decision_took() -> None:
-    seven = decided(
+def test_same_bet_repeats_the_bets_that_the_last_deciding_roll_resolved() -> None:
+    seven = roll_with_payouts(
         7, ("pass", 10, -10), ("odds", 20, -20), ("place 6", 12, -12), ("come 9", 5, -5)
     )
-    rolls = (decided(6, ("field", 5, -5)), seven, decided(8))
-    command = parse_line("same bet", replace(moment(0, "place 6 6"), last=rolls), RULES)
-    assert done(command) == [PlaceBet(0, 1, 0, 10), PlaceBet(0, 9, 6, 6)]
+    rolls = (roll_with_payouts(6, ("field", 5, -5)), seven, roll_with_payouts(8))
+    command = parse_line("same bet", replace(view_at(0, "place 6 6"), recent_rolls=rolls), RULES)
+    assert operations_in(command) == [PlaceBet(0, 1, 0, 10), PlaceBet(0, 9, 6, 6)]
     assert isinstance(command, Play)
-    assert command.note.startswith("left out: odds: there is no pass bet with a point")
+    assert command.note.startswith("skipped: odds: you need a pass bet and a point")
     assert "come needs a point" in command.note
-    up = replace(moment(0, "pass 10"), last=(decided(7, ("pass", 10, 10)),))
-    assert parse_line("same bet", up, RULES) == Say("your bets are up as they were")
-    assert isinstance(parse_line("same bet", moment(0, "pass 10"), RULES), Say)
+    view = replace(view_at(0, "pass 10"), recent_rolls=(roll_with_payouts(7, ("pass", 10, 10)),))
+    assert parse_line("same bet", view, RULES) == Message("those bets are already up")
+    assert isinstance(parse_line("same bet", view_at(0, "pass 10"), RULES), Message)
 
 
-# Whatever is said: what the answers offer is understood, and taken where they say so.
+# Property tests: every suggested command must parse, and every suggested bet must be legal.
 
-TABLES = [
+RULE_VARIANTS = [
     RULES,
     CrapsRules(CrapsParams(crapless=1)),
     CrapsRules(CrapsParams(odds=(25,) * 5, vig_minimum=3, number=StakeLimits(25, 500))),
     CrapsRules(CrapsParams(closed=(CrapsBet.COME, CrapsBet.FIELD), line=StakeLimits(15, 1_000))),
 ]
-SPOKEN = sorted(
-    {word for row in SAYINGS.splitlines() for word in row.partition("|")[0].split()}
-    | {form.split()[0] for form, _ in RULES.bet_words}
+VOCABULARY = sorted(
+    {word for row in PHRASES.splitlines() for word in row.partition("|")[0].split()}
+    | {form.split()[0] for form, _ in RULES.bet_help}
 )
 
 
 @st.composite
-def moments(draw: st.DrawFn) -> tuple[CrapsRules, TableView]:
-    """Return a table after some rolls, with bets that its rules took one after the other."""
-    rules = draw(st.sampled_from(TABLES))
+def game_states(draw: st.DrawFn) -> tuple[CrapsRules, TableView]:
+    """Draw house rules and a view after a few rolls, with bets that those rules accept."""
+    rules = draw(st.sampled_from(RULE_VARIANTS))
     board, bets = rules.opening_board(), dict[BetKey, Bet]()
     for outcome in draw(st.lists(st.integers(0, 20), max_size=3)):
         board = rules.advance(board, outcome)[0]
@@ -241,93 +266,110 @@ def moments(draw: st.DrawFn) -> tuple[CrapsRules, TableView]:
     for key in draw(st.lists(st.sampled_from(sorted(ALL_KEYS)), max_size=4)):
         if rules.check_bet(board, bets, key, 60) is None:
             bets[key] = Bet(60, 0)
-    return rules, view_of(board, bets)
+    return rules, make_view(board, bets)
 
 
 def check_examples(text: str, rules: CrapsRules, view: TableView) -> None:
-    for example in CODE.findall(text):
+    """Assert that the commands quoted in `text` parse and that suggested bets are legal."""
+    for example in CODE_SPAN.findall(text):
         if example.split()[0] not in {"help", "sit"}:
-            assert not isinstance(parse_line(example, view, rules), Say), (text, example)
-    for offered in re.findall(r"(?:could type|Type|Did you mean) `([^`]+)`", text):
+            assert not isinstance(parse_line(example, view, rules), Message), (text, example)
+    for suggestion in re.findall(r"(?:could type|Type|Did you mean) `([^`]+)`", text):
         bets = dict(view.own_bets)
-        for part in done(parse_line(offered, view, rules)):
+        for part in operations_in(parse_line(suggestion, view, rules)):
             if isinstance(part, PlaceBet):
                 key = BetKey(part.kind, part.number)
                 assert rules.check_bet(view.board, bets, key, part.amount) is None, text
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
-@given(moments(), st.lists(st.sampled_from(SPOKEN), min_size=1, max_size=4))
-def test_every_answer_offers_only_what_is_understood(
+@given(game_states(), st.lists(st.sampled_from(VOCABULARY), min_size=1, max_size=4))
+def test_error_messages_suggest_only_valid_commands(
     table: tuple[CrapsRules, TableView], words: list[str]
 ) -> None:
     rules, view = table
     command = parse_line(" ".join(words), view, rules)
-    if isinstance(command, Say):
+    if isinstance(command, Message):
         check_examples(command.text, rules, view)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
-@given(moments(), st.text(max_size=40))
-def test_no_line_breaks_the_terminal(table: tuple[CrapsRules, TableView], line: str) -> None:
+@given(game_states(), st.text(max_size=40))
+def test_parser_does_not_crash_on_arbitrary_text(
+    table: tuple[CrapsRules, TableView], line: str
+) -> None:
     rules, view = table
     command = parse_line(line, view, rules)
     assert not isinstance(command, Play) or command.operations
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
-@given(moments(), st.sampled_from(sorted(ALL_KEYS)))
-def test_the_name_of_every_bet_makes_it_and_finds_it(
+@given(game_states(), st.sampled_from(sorted(ALL_KEYS)))
+def test_every_bet_can_be_placed_and_called_off_by_its_name(
     table: tuple[CrapsRules, TableView], key: BetKey
 ) -> None:
     rules, view = table
     name = rules.bet_name(key)
     if rules.check_bet(view.board, view.own_bets, key, 600) is None:
-        (part,) = done(parse_line(f"{name} 600", view, rules))
+        (part,) = operations_in(parse_line(f"{name} 600", view, rules))
         assert isinstance(part, PlaceBet)
         assert (part.kind, part.number, part.amount) == (*key, 600)
-    for own in view.own_bets:
-        if rules.check_working(view.board, view.own_bets, own, 2) is None:
-            (call,) = done(parse_line(f"off {rules.bet_name(own)}", view, rules))
-            assert call == Working(0, *own, 2)
+    for key_of_bet in view.own_bets:
+        if rules.check_working(view.board, view.own_bets, key_of_bet, 2) is None:
+            (call,) = operations_in(parse_line(f"off {rules.bet_name(key_of_bet)}", view, rules))
+            assert call == Working(0, *key_of_bet, 2)
 
 
-def test_every_form_of_the_help_is_understood() -> None:
-    view = moment(6, "pass 10, place 8 12, come 9 10")
-    filled = {"NUMBER": "9", "DIE": "3", "CHIPS": "60", "BET": "place 8", "N": "0"}
-    for form, _ in (*RULES.bet_words, *TABLE_WORDS):
+def test_every_command_form_in_the_help_parses() -> None:
+    view = view_at(6, "pass 10, place 8 12, come 9 10")
+    placeholders = {"NUMBER": "9", "DIE": "3", "CHIPS": "60", "BET": "place 8", "N": "0"}
+    for form, _ in (*RULES.bet_help, *COMMAND_HELP):
         if form.startswith(("admit", "retire", "open", "press")):
             continue
         number = {"hornhigh": "12", "hard": "8", "big": "8"}.get(form.split()[0], "9")
-        for one in re.sub(r"[\[\]]", "", form).split(", "):
-            line = " ".join((filled | {"NUMBER": number}).get(word, word) for word in one.split())
-            assert "means nothing" not in str(parse_line(line, view, RULES)), line
-            assert "is no bet" not in str(parse_line(line, view, RULES)), line
+        for variant in re.sub(r"[\[\]]", "", form).split(", "):
+            line = " ".join(
+                (placeholders | {"NUMBER": number}).get(word, word) for word in variant.split()
+            )
+            assert "can't understand" not in str(parse_line(line, view, RULES)), line
+            assert "is not a bet" not in str(parse_line(line, view, RULES)), line
+            assert "doesn't go with" not in str(parse_line(line, view, RULES)), line
 
 
-def test_refusals_and_documents_show_only_what_is_understood() -> None:
+def test_example_bets_in_refusals_and_documents_all_parse() -> None:
     texts = [
         RULES.describe(refusal)
         for key in ALL_KEYS
         if ALL_KEYS[key] in FLAT_OF and (refusal := RULES.check_bet(OPENING, {}, key, 10))
     ]
     assert len(texts) > 10
-    pages = [PAGE, PAGE.parent.parent / "README.md", PAGE.parent / "operating.md"]
-    texts += [page.read_text(encoding="utf-8") for page in pages]
-    words = {form.split()[0] for form, _ in RULES.bet_words}
+    documents = [
+        CRAPS_DOC,
+        CRAPS_DOC.parent.parent / "README.md",
+        *CRAPS_DOC.parent.glob("tutorials/*.md"),
+        *CRAPS_DOC.parent.glob("how-to/*.md"),
+        *CRAPS_DOC.parent.glob("reference/*.md"),
+    ]
+    texts += [page.read_text(encoding="utf-8") for page in documents]
+    bet_words = {form.split()[0] for form, _ in RULES.bet_help}
     lines = {
         line
         for text in texts
-        for line in CODE.findall(text)
-        if line.split()[:1] and line.split()[0] in words
+        for line in CODE_SPAN.findall(text)
+        if line.split()[:1] and line.split()[0] in bet_words
     }
-    shown = {line for line in lines if line[-1].isdigit() and " " in line}
-    assert {"pass 10", "hornhigh 12 5", "dontcome 10"} <= shown
-    view = moment(6, "pass 10, place 6 12")
-    assert {line for line in shown if isinstance(parse_line(line, view, RULES), Say)} == set()
+    examples = {line for line in lines if line[-1].isdigit() and " " in line}
+    assert {"pass 10", "hornhigh 12 5", "dontcome 10"} <= examples
+    view = view_at(6, "pass 10, place 6 12")
+    assert {
+        line for line in examples if isinstance(parse_line(line, view, RULES), Message)
+    } == set()
 
 
-def test_help_knows_a_bet_by_its_other_names() -> None:
+def test_help_finds_a_bet_by_its_alternative_names() -> None:
     for topic in ("any craps", "craps", "C&E", "eleven"):
-        assert "no word" not in help_text(RULES, topic.lower())
-    assert LINES_TO_THROW[CRAPS] in help_text(RULES)
+        assert "unknown topic" not in help_text(RULES, topic.lower())
+    assert SHOOTER_BETS[CRAPS] in help_text(RULES)

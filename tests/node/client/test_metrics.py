@@ -1,4 +1,4 @@
-"""What programs read of a node that runs: its counts as Prometheus reads them, and its health."""
+"""The Prometheus metrics and health endpoints of a running node."""
 
 from pathlib import Path
 
@@ -7,17 +7,18 @@ import pytest
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
-from node.client.metrics import health_of, serve_metrics
+from node.client.metrics import check_health, serve_metrics
 from node.errors import NODE_ENDED, OperatorError
 from node.game.operations import CreateSession
 from node.runtime.control import Control
+from node.runtime.reporting import diagnose
 from node.views.diagnosis import Cause
 from tests.e2e.test_catching_up import RestartableNode
 from tests.node.runtime.test_control import real_node
 
 
 async def get(port: int, path: str) -> tuple[int, str]:
-    """Return status and body of a page, read as any client of HTTP would."""
+    """Send an HTTP GET request to the local port and return the status code and body."""
     http = h11.Connection(h11.CLIENT)
     request = h11.Request(method="GET", target=path, headers=[("Host", "localhost")])
     stream = await trio.open_tcp_stream("127.0.0.1", port)
@@ -34,7 +35,7 @@ async def get(port: int, path: str) -> tuple[int, str]:
     return status, body.decode()
 
 
-async def test_a_program_reads_what_a_node_counts_and_how_it_is(tmp_path: Path) -> None:
+async def test_metrics_and_health_endpoints_reflect_the_node_status(tmp_path: Path) -> None:
     async with real_node(tmp_path) as client, trio.open_nursery() as nursery:
         port = await nursery.start(serve_metrics, client, 0)
         await client.submit([CreateSession(1)])
@@ -44,11 +45,11 @@ async def test_a_program_reads_what_a_node_counts_and_how_it_is(tmp_path: Path) 
             for family in text_string_to_metric_families(text)
             for sample in family.samples
         }
-        told = await client.status()
+        node_status = await client.status()
         assert status == 200
-        assert samples["bitcraps_operations_total",] == told["operations"] > 0
-        assert samples["bitcraps_height",] == told["height"] > 0
-        assert samples["bitcraps_latency_seconds", "0.5"] == told["latency_p50_us"] / 1e6 > 0
+        assert samples["bitcraps_operations_total",] == node_status["operations"] > 0
+        assert samples["bitcraps_height",] == node_status["height"] > 0
+        assert samples["bitcraps_latency_seconds", "0.5"] == node_status["latency_p50_us"] / 1e6 > 0
         assert ("bitcraps_peer_up", "player 0") in samples
         assert await get(port, "/health") == (200, (await client.why())["player"] + "\n")
         assert (await get(port, "/"))[0] == 404
@@ -61,20 +62,21 @@ async def test_a_program_reads_what_a_node_counts_and_how_it_is(tmp_path: Path) 
         nursery.cancel_scope.cancel()
 
 
-async def test_to_wait_for_votes_is_trouble_only_if_they_do_not_come(
+@pytest.mark.slow
+async def test_health_check_fails_only_if_awaited_votes_do_not_arrive_in_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, *others = (RestartableNode(tmp_path, at) for at in range(3))
+    first, *others = (RestartableNode(tmp_path, index) for index in range(3))
     async with trio.open_nursery() as nursery:
         runtime = await nursery.start(first.run)
         nursery.start_soon(runtime.submit, [CreateSession(1)])
-        monkeypatch.setattr("node.client.metrics.PATIENCE_SECONDS", 0.1)
-        answer = await health_of(Control(runtime))
-        assert answer.status == 503
-        assert answer.body == f"{runtime.diagnosis().player}\n".encode()
-        assert runtime.diagnosis().cause is Cause.VOTES
-        monkeypatch.setattr("node.client.metrics.PATIENCE_SECONDS", 60)
+        monkeypatch.setattr("node.client.metrics.STALL_TIMEOUT_SECONDS", 0.1)
+        response = await check_health(Control(runtime))
+        assert response.status == 503
+        assert response.body == f"{diagnose(runtime).player}\n".encode()
+        assert diagnose(runtime).cause is Cause.VOTES
+        monkeypatch.setattr("node.client.metrics.STALL_TIMEOUT_SECONDS", 60)
         for node in others:
             nursery.start_soon(nursery.start, node.run)
-        assert (await health_of(Control(runtime))).status == 200
+        assert (await check_health(Control(runtime))).status == 200
         nursery.cancel_scope.cancel()

@@ -1,4 +1,4 @@
-"""Around the game: several games at a table, who only watches, and a table that waits for voters."""
+"""Terminal text for multiple games, spectators and a table that has lost its quorum."""
 
 import contextlib
 from collections.abc import AsyncIterator, Sequence
@@ -9,70 +9,72 @@ import pytest
 import trio
 
 from node.cli.demo_table import DemoPlan, NodeProcess, open_table, prepare
-from node.client.commands import Command, Look, Play, Players, Say, parse_line
+from node.client.commands import Command, ListPlayers, Message, Play, WatchGame, parse_line
 from node.client.play import Terminal
-from node.client.status_text import STAYS, games_text, listed
-from node.client.terminal import WIDTH, changes, turn_text
+from node.client.status_text import QUIT_DETACHES, games_text, join_names
+from node.client.terminal import WIDTH, describe_changes, turn_text
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
 from node.runtime.control_socket import ControlClient, open_control
 from node.storage.config import DataDir
 from node.views.players import PlayerSession, players_text
 from node.views.table import GameView
-from tests.node.runtime.test_saved_statistics import folder, node_on, play  # noqa: F401  (a fixture)
+from tests.node.runtime.test_saved_statistics import data_dir, play, running_node  # noqa: F401  (a fixture)
 from tests.node.view_fixtures import RULES, TABLE
 
-FIRST = GameView(session=0, opener=0, seated=(0, 1, 2), betting=True, rolls=17, layout=92)
-OTHER = GameView(session=4, opener=2, seated=(), betting=False, rolls=2, layout=1_500)
-BOTH = replace(TABLE, games=(FIRST, OTHER))
+FIRST_GAME = GameView(session=0, opener=0, seated=(0, 1, 2), betting=True, rolls=17, layout=92)
+SECOND_GAME = GameView(session=4, opener=2, seated=(), betting=False, rolls=2, layout=1_500)
+TWO_GAMES = replace(TABLE, games=(FIRST_GAME, SECOND_GAME))
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 
 
 @pytest.mark.parametrize(
     ("names", "text"), [((), ""), (("a",), "a"), (("a", "b"), "a and b"), ("abc", "a, b and c")]
 )
-def test_names_are_listed_as_in_a_sentence(names: Sequence[str], text: str) -> None:
-    assert listed(names) == text
+def test_join_names_uses_commas_and_a_final_and(names: Sequence[str], text: str) -> None:
+    assert join_names(names) == text
 
 
 @pytest.mark.parametrize(
-    ("waits_for", "away", "text"),
+    ("shortfall", "offline", "text"),
     [
-        (1, ("ben", "carla"), "The table waits for 1 more voter: ben and carla are away."),
-        (2, ("ben", "carla"), "The table waits for 2 more voters: ben and carla are away."),
-        (1, ("ben",), "The table waits for 1 more voter: ben is away."),
+        (1, ("ben", "carla"), "Waiting for 1 more voting player: ben and carla are offline."),
+        (2, ("ben", "carla"), "Waiting for 2 more voting players: ben and carla are offline."),
+        (1, ("ben",), "Waiting for 1 more voting player: ben is offline."),
     ],
 )
-def test_a_table_that_waits_says_for_whom_and_when_it_goes_on(
-    waits_for: int, away: tuple[str, ...], text: str
+def test_lost_quorum_is_announced_with_the_offline_players_and_so_is_its_return(
+    shortfall: int, offline: tuple[str, ...], text: str
 ) -> None:
-    waiting = replace(TABLE, waits_for=waits_for, away=away)
+    waiting = replace(TABLE, quorum_shortfall=shortfall, offline=offline)
     assert turn_text(waiting) == text
-    assert changes(TABLE, waiting) == [f"  {text}"]
-    assert changes(waiting, waiting) == []
-    assert changes(waiting, TABLE) == [
-        "  Enough voters are back: the table goes on.",
-        "  anna has the dice. Type your bets, then `ready`.",
+    assert describe_changes(TABLE, waiting) == [f"  {text}"]
+    assert describe_changes(waiting, waiting) == []
+    assert describe_changes(waiting, TABLE) == [
+        "  Enough players are back online. Play resumes.",
+        "  anna is the shooter. Place your bets, then type `ready`.",
     ]
-    assert "`sit`" in changes(waiting, replace(TABLE, me=3))[-1]
+    assert "`sit`" in describe_changes(waiting, replace(TABLE, me=3))[-1]
 
 
-def test_one_that_is_away_while_enough_are_there_is_not_worth_a_line() -> None:
-    assert changes(TABLE, replace(TABLE, away=("ben",))) == []
+def test_offline_player_is_not_announced_while_there_is_a_quorum() -> None:
+    assert describe_changes(TABLE, replace(TABLE, offline=("ben",))) == []
 
 
-def test_games_are_listed_with_the_shown_one_marked() -> None:
+def test_game_list_marks_the_displayed_game() -> None:
     assert games_text(TABLE) == "no game is open: `sit` opens one"
-    assert games_text(BOTH).splitlines() == [
+    assert games_text(TWO_GAMES).splitlines() == [
         "* game 0: anna, ben and carla; roll 17, 92 chips on the layout",
         "    game 4: nobody; roll 2, the dice are out",
     ]
 
 
-def test_games_that_come_and_go_are_told() -> None:
-    (line,) = changes(replace(TABLE, games=(FIRST,)), BOTH)
-    assert line == "  Game 4 is open, by carla: `sit 4` to play, `game 4` to watch."
-    assert changes(BOTH, replace(TABLE, games=(FIRST,))) == ["  Game 4 has ended."]
+def test_opened_and_ended_games_are_announced() -> None:
+    (line,) = describe_changes(replace(TABLE, games=(FIRST_GAME,)), TWO_GAMES)
+    assert line == "  carla opened game 4: `sit 4` to play, `game 4` to watch."
+    assert describe_changes(TWO_GAMES, replace(TABLE, games=(FIRST_GAME,))) == [
+        "  Game 4 has ended."
+    ]
 
 
 @pytest.mark.parametrize(
@@ -80,25 +82,29 @@ def test_games_that_come_and_go_are_told() -> None:
     [
         ("open", Play((CreateSession(1),))),
         ("sit 4", Play((Sit(4),), shows=4)),
-        ("sit 0", Look(0)),  # ben sits there
-        ("game 4", Look(4)),
+        ("sit 0", WatchGame(0)),  # ben already has a seat in game 0
+        ("game 4", WatchGame(4)),
         ("finish 4", Play((Finish(4),))),
-        ("game 3", Say("there is no game '3'; open are: 0, 4")),
-        ("sit x", Say("there is no game 'x'; open are: 0, 4")),
-        ("players", Players()),
+        ("game 3", Message("there is no game '3'; open games: 0, 4")),
+        ("sit x", Message("there is no game 'x'; open games: 0, 4")),
+        ("players", ListPlayers()),
     ],
 )
-def test_words_about_games(line: str, command: Command) -> None:
-    assert parse_line(line, BOTH, RULES) == command
+def test_commands_that_open_join_watch_and_finish_games_are_parsed(
+    line: str, command: Command
+) -> None:
+    assert parse_line(line, TWO_GAMES, RULES) == command
 
 
-class Typist:
-    """A terminal over a client, and its text."""
+class TerminalDriver:
+    """Runs a `Terminal` on a control client, types lines into it and collects its output."""
 
     def __init__(self, client: ControlClient) -> None:
         self.text = ""
         self.lines, self._typed = trio.open_memory_channel[str](100)
-        self._terminal = Terminal(client, RULES, self._show, columns=lambda: WIDTH, parting=STAYS)
+        self._terminal = Terminal(
+            client, RULES, self._show, columns=lambda: WIDTH, quit_texts=QUIT_DETACHES
+        )
         self._changed = trio.Event()
 
     def _show(self, text: str) -> None:
@@ -108,67 +114,67 @@ class Typist:
 
     async def run(self) -> None:
         with contextlib.suppress(trio.Cancelled):
-            await self._terminal.run(self._typed.receive, in_turn=False)
+            await self._terminal.run(self._typed.receive, sequential=False)
 
     def type(self, line: str) -> None:
         self.lines.send_nowait(f"{line}\n")
 
-    async def read(self, words: str) -> None:
-        """Wait for words, and forget everything up to them."""
+    async def expect(self, expected: str) -> None:
+        """Wait until `expected` appears in the output, then discard the output through it."""
         with trio.move_on_after(20):
-            while words not in self.text:
+            while expected not in self.text:
                 await self._changed.wait()
-        assert words in self.text
-        self.text = self.text.partition(words)[2]
+        assert expected in self.text
+        self.text = self.text.partition(expected)[2]
 
 
 @contextlib.asynccontextmanager
-async def typing(client: ControlClient) -> AsyncIterator[Typist]:
+async def open_terminal(client: ControlClient) -> AsyncIterator[TerminalDriver]:
     async with trio.open_nursery() as nursery:
-        typist = Typist(client)
-        nursery.start_soon(typist.run)
-        yield typist
+        driver = TerminalDriver(client)
+        nursery.start_soon(driver.run)
+        yield driver
         nursery.cancel_scope.cancel()
 
 
-async def test_one_player_opens_joins_and_ends_several_games_in_a_terminal(
-    folder: DataDir,  # noqa: F811
+async def test_player_opens_joins_and_finishes_a_second_game_in_the_terminal(
+    data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with node_on(folder) as client, typing(client) as typist:
-        await typist.read("No game is open yet")
-        typist.type("sit")
-        await typist.read("you take a seat")
-        typist.type("pass 10")
-        await typist.read("you bet pass 10")
-        typist.type("open")
-        await typist.read("Game 1 is open, by player 0")
-        typist.type("sit 1")
-        await typist.read("roll 0")
-        typist.type("pass 25")
-        await typist.read("you bet pass 25")
-        typist.type("games")
-        await typist.read("game 0: player 0; roll 0, 10 chips on the layout")
-        await typist.read("* game 1: player 0; roll 0, 25 chips on the layout")
-        typist.type("finish 1")
-        await typist.read("finish 1:")
-        typist.type("down pass")
-        await typist.read("you take pass down")
-        typist.type("leave")
-        await typist.read("you leave the game")
-        typist.type("finish 1")
-        await typist.read("Game 1 has ended.")
-        typist.type("players")
-        await typist.read("player 0")
+    async with running_node(data_dir) as client, open_terminal(client) as driver:
+        await driver.expect("No game is open yet")
+        driver.type("sit")
+        await driver.expect("you take a seat")
+        driver.type("pass 10")
+        await driver.expect("you bet pass 10")
+        driver.type("open")
+        await driver.expect("player 0 opened game 1")
+        driver.type("sit 1")
+        await driver.expect("roll 0")
+        driver.type("pass 25")
+        await driver.expect("you bet pass 25")
+        driver.type("games")
+        await driver.expect("game 0: player 0; roll 0, 10 chips on the layout")
+        await driver.expect("* game 1: player 0; roll 0, 25 chips on the layout")
+        driver.type("finish 1")
+        await driver.expect("finish 1:")
+        driver.type("down pass")
+        await driver.expect("you take pass down")
+        driver.type("leave")
+        await driver.expect("you leave the game")
+        driver.type("finish 1")
+        await driver.expect("Game 1 has ended.")
+        driver.type("players")
+        await driver.expect("player 0")
         assert [game.session for game in (await client.view()).games] == [0]
 
 
-async def test_players_are_shown_as_agreed_and_as_known_here(
-    folder: DataDir,  # noqa: F811
+async def test_player_status_separates_replicated_fields_from_local_ones(
+    data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with node_on(folder) as client:
+    async with running_node(data_dir) as client:
         view = await play(client, 3)
-        (facts,) = (await client.status())["players"]
-        agreed, local = facts["agreed"], facts["local"]
+        (player,) = (await client.status())["players"]
+        agreed, local = player["agreed"], player["local"]
         assert (agreed["name"], agreed["games"], agreed["votes"]) == ("player 0", [0], True)
         assert agreed["balance"] + agreed["at_stake"] == view.own.rack + view.layout
         assert agreed["open_bets"] == len(view.own.bets)
@@ -176,11 +182,11 @@ async def test_players_are_shown_as_agreed_and_as_known_here(
             won - lost for *_, won, lost in agreed["history"]
         )
         assert len(agreed["history"]) == agreed["rolls"] == 3
-        assert local["is_here"]
+        assert local["is_local"]
         assert not agreed.keys() & local.keys()
     import msgspec
 
-    session = msgspec.convert(facts, PlayerSession)
+    session = msgspec.convert(player, PlayerSession)
     assert agreed["key"] in players_text([session])
 
 
@@ -194,7 +200,8 @@ async def kill(node: NodeProcess) -> None:
         await stream.aclose()
 
 
-async def test_a_table_of_processes_pauses_without_quorum_and_resumes_by_itself(
+@pytest.mark.process
+async def test_table_of_processes_pauses_without_a_quorum_and_resumes_automatically(
     tmp_path: Path,
 ) -> None:
     plan = DemoPlan(root=tmp_path, names=("anna", "ben", "carla", "dmitri"), you=None, rolls=0,
@@ -202,60 +209,63 @@ async def test_a_table_of_processes_pauses_without_quorum_and_resumes_by_itself(
     nodes = prepare(plan)
     anna, ben, carla, dmitri = nodes
     with trio.fail_after(45):
-        async with open_table(plan, nodes), contextlib.AsyncExitStack() as held:
-            first = await held.enter_async_context(await open_control(anna.folder.root))
-            last = await held.enter_async_context(await open_control(dmitri.folder.root))
-            typist = await held.enter_async_context(typing(first))
-            watcher = await held.enter_async_context(typing(last))
-            # A terminal tells what happens after its first look, not what led to it.
-            await typist.read("No game is open yet")
-            await watcher.read("No game is open yet")
+        async with open_table(plan, nodes), contextlib.AsyncExitStack() as stack:
+            first = await stack.enter_async_context(await open_control(anna.data_dir.root))
+            last = await stack.enter_async_context(await open_control(dmitri.data_dir.root))
+            driver = await stack.enter_async_context(open_terminal(first))
+            spectator = await stack.enter_async_context(open_terminal(last))
+            # A terminal announces only changes after its first view, so wait for that view.
+            await driver.expect("No game is open yet")
+            await spectator.expect("No game is open yet")
             await first.submit([CreateSession(1), Sit(0), PASS])
-            await typist.read("you bet pass 10")
-            assert (await first.view()).waits_for == 0
-            # Until the dice are dealt the table waits for these first.
-            while (await first.why())["cause"] == "dealings":  # noqa: ASYNC110  (nodes deal)
+            await driver.expect("you bet pass 10")
+            assert (await first.view()).quorum_shortfall == 0
+            # Until the dealings for the dice are complete, the diagnosis reports those instead.
+            while (await first.why())["cause"] == "dealings":  # noqa: ASYNC110  (polls another process)
                 await trio.sleep(0.05)
 
-            for gone in (ben, carla):
-                await kill(gone)
+            for node in (ben, carla):
+                await kill(node)
             for _ in range(3):
-                typist.type("pass 5")
-            # It is told at once, not done three times, and nobody is left to guess.
-            await typist.read("pass 5: that waits already, and is not done a second time")
-            await typist.read("pass 5: waiting. The table waits for ")
-            async with typing(first) as another:  # a terminal that knows of nothing
-                await another.read("pending  pass 5\n")
-                another.type("pass 5")
-                await another.read("pass 5: that waits already")
-            await watcher.read("The table waits for 1 more voter: ben and carla are away.")
+                driver.type("pass 5")
+            # The player gets immediate feedback, and the repeated bet is submitted only once.
+            await driver.expect("pass 5: already pending, so it was not sent again")
+            await driver.expect("pass 5: pending. Waiting for ")
+            async with open_terminal(
+                first
+            ) as new_driver:  # a new terminal sees the pending bet too
+                await new_driver.expect("pending  pass 5\n")
+                new_driver.type("pass 5")
+                await new_driver.expect("pass 5: already pending")
+            await spectator.expect("Waiting for 1 more voting player: ben and carla are offline.")
             assert (await first.view()).own.bets[0].stake == 10
             status = await first.status()
-            assert (status["waits_for"], sorted(status["away"])) == (1, ["ben", "carla"])
+            assert (status["quorum_shortfall"], sorted(status["offline"])) == (1, ["ben", "carla"])
 
             await carla.start()
-            view = await first.see(lambda view: view.own.bets[0].stake == 15)
-            assert (view.waits_for, view.own.bets[0].stake) == (0, 15)
-            await typist.read("Enough voters are back: the table goes on.")
+            view = await first.wait_for_view(lambda view: view.own.bets[0].stake == 15)
+            assert (view.quorum_shortfall, view.own.bets[0].stake) == (0, 15)
+            await driver.expect("Enough players are back online. Play resumes.")
             await ben.start()
 
-            # Who has no seat watches: the bets, the dice, and what they paid.
-            await watcher.read("anna bets pass 5")
+            # A spectator without a seat sees the bets, the dice and the payouts.
+            await spectator.expect("anna bets pass 5")
             assert not (await last.view()).own.seated
-            while (await first.submit([Roll(0)]))[0].receipt.code:  # noqa: ASYNC110  (dice are prepared)
+            while (await first.submit([Roll(0)]))[0].receipt.code:  # noqa: ASYNC110  (waits for the dice)
                 await trio.sleep(0.1)
-            await watcher.read("    1  ")
-            watcher.type("pass 10")
-            await watcher.read("needs a seat: type `sit` first")
+            await spectator.expect("    1  ")
+            spectator.type("pass 10")
+            await spectator.expect("needs a seat: type `sit` first")
 
 
-async def test_a_terminal_that_stood_still_tells_every_roll_that_it_missed(
-    folder: DataDir,  # noqa: F811
+@pytest.mark.slow
+async def test_terminal_that_fell_behind_prints_every_missed_roll(
+    data_dir: DataDir,  # noqa: F811
 ) -> None:
-    async with node_on(folder) as client:
-        typist = Typist(client)
-        before = typist._terminal._view = await play(client, 2)
+    async with running_node(data_dir) as client:
+        driver = TerminalDriver(client)
+        before = driver._terminal._view = await play(client, 2)
         after = await play(client, 9)
-        await typist._terminal._look()
-    told = [int(line[:7]) for line in typist.text.splitlines() if line[:7].strip().isdigit()]
-    assert told == [*range(before.rolls + 1, after.rolls + 1)]
+        await driver._terminal._refresh()
+    printed = [int(line[:7]) for line in driver.text.splitlines() if line[:7].strip().isdigit()]
+    assert printed == [*range(before.rolls + 1, after.rolls + 1)]

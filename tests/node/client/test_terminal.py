@@ -1,4 +1,4 @@
-"""What the terminal shows for a view, and what typed words mean."""
+"""Rendering of table views in the terminal, and parsing of typed commands."""
 
 import re
 from dataclasses import replace
@@ -6,17 +6,17 @@ from pathlib import Path
 
 import pytest
 
-from node.cli.demo import ENDS
-from node.client.commands import Command, Help, Play, Quit, Say, Show, parse_line
-from node.client.status_text import STAYS, STOPS, QuitTexts, parting_texts
+from node.cli.demo import QUIT_ENDS_DEMO
+from node.client.commands import Command, Help, Message, Play, Quit, Redraw, parse_line
+from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts, quit_messages
 from node.client.terminal import (
     WIDTH,
-    absence_text,
-    changes,
-    fitted,
+    describe_changes,
+    fault_tolerance_text,
     help_text,
     render_table,
     turn_text,
+    wrap_lines,
 )
 from node.game.operations import (
     Leave,
@@ -32,7 +32,7 @@ from node.game.operations import (
     Working,
 )
 from node.replica.membership import Retire
-from node.views.table import BetView, PaidView, RollView, TableView
+from node.views.table import BetView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
 GOLDEN = Path(__file__).parents[2] / "data" / "terminal"
@@ -46,12 +46,18 @@ def parse(line: str, view: TableView = TABLE) -> Command:
     ("name", "view", "pending"),
     [
         ("point_on", TABLE, ()),
-        ("pending", replace(TABLE, thrower=1), ("place 6 12", "ready")),
+        ("pending", replace(TABLE, shooter=1), ("place 6 12", "ready")),
         (
             "come_out_of_two",
             replace(
-                TABLE, players=(replace(ANNA, bets=()), replace(BEN, bets=())), tolerated=0,
-                board_texts=RULES.board_texts(RULES.opening_board()), rolls=0, last=(), thrower=-1, bank=0,
+                TABLE,
+                players=(replace(ANNA, bets=()), replace(BEN, bets=())),
+                tolerated=0,
+                board_texts=RULES.board_labels(RULES.opening_board()),
+                rolls=0,
+                recent_rolls=(),
+                shooter=-1,
+                bank=0,
             ),
             (),
         ),
@@ -68,62 +74,72 @@ def parse(line: str, view: TableView = TABLE) -> Command:
                         ),
                     ),
                 ),
-                me=0, tolerated=0, last=(), thrower=0,
+                me=0,
+                tolerated=0,
+                recent_rolls=(),
+                shooter=0,
             ),
             (),
         ),
     ],
-)  # fmt: skip
-def test_table_looks_as_it_did(name: str, view: TableView, pending: tuple[str, ...]) -> None:
-    drawn = render_table(view, pending)
-    assert drawn == (GOLDEN / f"{name}.txt").read_text(encoding="utf-8")
-    assert max(map(len, drawn.splitlines())) <= WIDTH
+)
+def test_rendered_table_matches_the_golden_file(
+    name: str, view: TableView, pending: tuple[str, ...]
+) -> None:
+    rendered = render_table(view, pending)
+    assert rendered == (GOLDEN / f"{name}.txt").read_text(encoding="utf-8")
+    assert max(map(len, rendered.splitlines())) <= WIDTH
 
 
-def test_every_roll_shown_says_what_each_bet_was_paid() -> None:
-    drawn = render_table(TABLE)
+def test_rendered_roll_lists_the_payout_of_each_bet() -> None:
+    rendered = render_table(TABLE)
     assert "anna: pass -10, odds -20 · ben: pass -10 · carla: dont +10, lay +12" in " ".join(
-        drawn.split()
+        rendered.split()
     )
 
 
 @pytest.mark.parametrize(
-    ("members", "tolerated", "words"),
+    ("members", "tolerated", "expected"),
     [
         (1, 0, "alone"),
-        (2, 0, "every one of them must agree: one who is absent stops the table"),
-        (3, 0, "every one of them must agree: one who is absent stops the table"),
-        (4, 1, "up to 1 player absent"),
-        (7, 2, "up to 2 players absent"),
+        (2, 0, "players, the game pauses if anyone goes offline"),
+        (3, 0, "players, the game pauses if anyone goes offline"),
+        (4, 1, "up to 1 player offline"),
+        (7, 2, "up to 2 players offline"),
     ],
 )
-def test_players_read_what_one_absent_player_means(
-    members: int, tolerated: int, words: str
+def test_fault_tolerance_text_states_how_many_players_can_go_offline(
+    members: int, tolerated: int, expected: str
 ) -> None:
-    assert words in absence_text(members, tolerated)
+    assert expected in fault_tolerance_text(members, tolerated)
 
 
 @pytest.mark.parametrize(
-    ("view", "words"),
+    ("view", "expected"),
     [
         (replace(TABLE, session=-1), "type `sit` to open one"),
-        (replace(TABLE, me=3), "You are watching"),
+        (replace(TABLE, me=3), "You're watching"),
         (replace(TABLE, betting=False), "the dice are out"),
-        (replace(TABLE, thrower=-1), "Nobody can throw"),
-        (TABLE, "anna has the dice. Type your bets"),
+        (replace(TABLE, shooter=-1), "No shooter yet"),
+        (TABLE, "anna is the shooter. Place your bets"),
         (
             replace(TABLE, me=0),
-            "You have the dice: `roll`, soon or when all are ready. Not yet: ben and carla.",
+            "You're the shooter. Type `roll` when betting is done. Not ready: ben and carla.",
         ),
         (
             replace(TABLE, me=0, players=(ANNA, replace(BEN, ready=True))),
-            "all are ready: type `roll`",
+            "everyone is ready: type `roll`",
         ),
-        (replace(TABLE, players=(ANNA, replace(BEN, ready=True))), "You are ready; anna has"),
+        (
+            replace(TABLE, players=(ANNA, replace(BEN, ready=True))),
+            "You're ready. anna is the shooter",
+        ),
     ],
 )
-def test_player_is_told_what_the_table_waits_for(view: TableView, words: str) -> None:
-    assert words in turn_text(view)
+def test_turn_text_describes_the_next_step_for_each_table_state(
+    view: TableView, expected: str
+) -> None:
+    assert expected in turn_text(view)
 
 
 @pytest.mark.parametrize(
@@ -145,120 +161,135 @@ def test_player_is_told_what_the_table_waits_for(view: TableView, words: str) ->
         ("odds 20", (PlaceBet(0, 5, 0, 20),)),
     ],
 )
-def test_words_become_operations(line: str, operations: tuple[Operation, ...]) -> None:
+def test_typed_commands_parse_to_operations(line: str, operations: tuple[Operation, ...]) -> None:
     assert parse(line) == Play(operations)
 
 
-def test_leaving_for_good_takes_more_than_one_word() -> None:
-    said = parse("retire")
-    assert isinstance(said, Say)
-    assert "nobody comes back from that: say `retire for good`" in said.text
-    assert parse("retire for good") == Play((Retire(),))
+def test_retire_requires_typing_retire_permanently() -> None:
+    reply = parse("retire")
+    assert isinstance(reply, Message)
+    assert "this can't be undone: type `retire permanently`" in reply.text
+    assert parse("retire permanently") == Play((Retire(),))
 
 
-def test_one_voter_votes_and_several_vote() -> None:
+def test_validator_change_announcement_uses_singular_or_plural_verb() -> None:
     alone = [replace(player, votes=player is BEN) for player in TABLE.players]
     after = replace(TABLE, epoch=1, players=tuple(alone))
-    assert "  From now on ben votes." in changes(TABLE, after)
+    assert "  From now on ben votes." in describe_changes(TABLE, after)
     assert any(
         "and Dmitri-with-a-long-name vote." in line
-        for line in changes(after, replace(TABLE, epoch=2))
+        for line in describe_changes(after, replace(TABLE, epoch=2))
     )
 
 
-def test_a_newcomer_reads_what_to_do_next() -> None:
+def test_new_member_is_prompted_to_sit_after_catching_up() -> None:
     catching_up = replace(TABLE, me=-1, players=TABLE.players[:3])
-    assert changes(catching_up, replace(TABLE, me=3)) == [
+    assert describe_changes(catching_up, replace(TABLE, me=3)) == [
         "  Dmitri-with-a-long-name joins the table.",
-        "  You are watching: type `sit` to take a seat.",
+        "  You're watching: type `sit` to take a seat.",
     ]
-    assert changes(catching_up, replace(catching_up, height=TABLE.height + 1)) == []
+    assert describe_changes(catching_up, replace(catching_up, height=TABLE.height + 1)) == []
 
 
-def test_who_has_the_dice_and_no_bet_is_not_told_to_throw() -> None:
+def test_shooter_without_a_bet_is_prompted_to_bet_before_rolling() -> None:
     alone = replace(TABLE, me=0, players=(replace(ANNA, bets=()), replace(BEN, ready=True)))
-    assert turn_text(alone) == "Type a bet, then `roll`."
+    assert turn_text(alone) == "Place a bet, then type `roll`."
 
 
-def test_dice_that_are_only_offered_are_nobodys_until_a_bet_settles_it() -> None:
-    needs = "a pass or don't pass bet"
-    nobody = replace(
-        TABLE, me=0, thrower_open=True, may_throw=False, players=(replace(ANNA, ready=False), BEN)
+def test_tentative_shooter_is_not_announced_until_a_bet_confirms_the_shooter() -> None:
+    requirement = "a pass or don't pass bet"
+    tentative = replace(
+        TABLE,
+        me=0,
+        shooter_tentative=True,
+        may_shoot=False,
+        players=(replace(ANNA, ready=False), BEN),
     )
-    offered = f"The next in turn with {needs} throws. Type your bets, then `ready`."
-    assert turn_text(nobody) == offered
-    assert changes(nobody, replace(nobody, thrower=1)) == []
-    assert " * " not in render_table(nobody)
-    assert turn_text(replace(nobody, may_throw=True)).startswith("Unless somebody before you bets")
-    assert changes(nobody, replace(nobody, thrower=1, thrower_open=False)) == [
-        "  ben has the dice. Type your bets, then `ready`."
+    prompt = f"The next player with {requirement} shoots. Place your bets, then type `ready`."
+    assert turn_text(tentative) == prompt
+    assert describe_changes(tentative, replace(tentative, shooter=1)) == []
+    assert " * " not in render_table(tentative)
+    assert turn_text(replace(tentative, may_shoot=True)).startswith(
+        "You're the shooter, unless a player ahead of you bets"
+    )
+    assert describe_changes(tentative, replace(tentative, shooter=1, shooter_tentative=False)) == [
+        "  ben is the shooter. Place your bets, then type `ready`."
     ]
-    assert turn_text(replace(nobody, thrower=1, players=(ANNA, BEN, CARLA))) == (
-        "You are ready. Not yet: carla."
+    assert turn_text(replace(tentative, shooter=1, players=(ANNA, BEN, CARLA))) == (
+        "You're ready. Not ready: carla."
     )
 
 
-def test_who_sits_out_is_told_so_and_keeps_nobody_waiting() -> None:
-    there = replace(TABLE, me=0)
-    away = replace(TABLE, players=(ANNA, replace(BEN, sits_out=True), CARLA, DMITRI))
-    assert turn_text(away) == "You sit out until you bet or type `ready`."
-    assert re.search("ben +1,005  sits out  ", render_table(away, (), WIDTH))
+def test_player_who_sits_out_is_shown_as_such_and_is_not_waited_for() -> None:
+    before = replace(TABLE, me=0)
+    sitting_out = replace(TABLE, players=(ANNA, replace(BEN, sits_out=True), CARLA, DMITRI))
+    assert turn_text(sitting_out) == "You're sitting out. Bet or type `ready` to rejoin."
+    assert re.search("ben +1,005  sits out  ", render_table(sitting_out, (), WIDTH))
     assert (
-        turn_text(replace(away, me=0))
-        == "You have the dice: `roll`, soon or when all are ready. Not yet: carla."
+        turn_text(replace(sitting_out, me=0))
+        == "You're the shooter. Type `roll` when betting is done. Not ready: carla."
     )
-    assert changes(there, replace(away, me=0))[0] == "  ben sits out"
+    assert describe_changes(before, replace(sitting_out, me=0))[0] == "  ben sits out"
 
 
 def test_sit_opens_a_game_or_takes_a_seat_in_one() -> None:
     assert parse("sit", replace(TABLE, session=-1, me=3)) == Play((Sit(0),))
     assert parse("sit", replace(TABLE, me=3)) == Play((Sit(0),))
-    assert parse("sit") == Say("you have a seat already")
+    assert parse("sit") == Message("you already have a seat")
 
 
-@pytest.mark.parametrize(("line", "command"), [
-    ("", Show()), ("table", Show()), ("help", Help()), ("?", Help()), ("help bets", Help("bets")), ("quit", Quit()), ("q", Quit()),
-])  # fmt: skip
-def test_words_without_an_operation(line: str, command: Command) -> None:
+@pytest.mark.parametrize(
+    ("line", "command"),
+    [
+        ("", Redraw()),
+        ("table", Redraw()),
+        ("help", Help()),
+        ("?", Help()),
+        ("help bets", Help("bets")),
+        ("quit", Quit()),
+        ("q", Quit()),
+    ],
+)
+def test_local_commands_parse_without_an_operation(line: str, command: Command) -> None:
     assert parse(line) == command
 
 
 @pytest.mark.parametrize(
-    ("line", "words"),
+    ("line", "expected"),
     [
-        ("down place 6", "you have no bet 'place 6'; yours are: pass, place 8"),
-        ("down place 8 13", "'13' is not a number of chips from 1 to the 12 of place 8"),
+        ("down place 6", "you have no bet 'place 6'; your bets: pass, place 8"),
+        ("down place 8 13", "'13' is not an amount from 1 to 12, your bet on place 8"),
         ("down place 8 0", "'0' is not"),
         ("down place 8 -1", "'-1' is not"),
         ("down place 8 ٣", "'٣' is not"),
-        ("down place 8 " + "9" * 60, "is not a number of chips"),
+        ("down place 8 " + "9" * 60, "is not an amount"),
         ("off hard 8", "you have no bet 'hard 8'"),
-        ("dance 5", "'dance' is no bet; `help` lists them"),
-        ("open now", "'open now' means nothing: `help open` says how 'open' is used"),
-        ("ready 5", "'ready 5' means nothing: `help ready`"),
-        ("place 6 1e3", "'1e3' is no number of chips (digits alone, 1 or more)"),
-        ("x" * 201, "a line of 201 characters; the limit is 200"),
+        ("dance 5", "'dance' is not a bet; `help` lists the bets"),
+        ("open now", "can't understand 'open now': type `help open` to see how to use it"),
+        ("ready 5", "can't understand 'ready 5': type `help ready`"),
+        ("place 6 1e3", "'1e3' is not a valid amount (use a whole number, 1 or more)"),
+        ("x" * 201, "that line has 201 characters; the limit is 200"),
     ],
 )
-def test_words_that_cannot_be_used_are_named_with_the_limit(line: str, words: str) -> None:
-    said = parse(line)
-    assert isinstance(said, Say)
-    assert words in said.text
+def test_invalid_command_error_names_the_bad_value_and_the_limit(line: str, expected: str) -> None:
+    reply = parse(line)
+    assert isinstance(reply, Message)
+    assert expected in reply.text
 
 
-def test_the_game_reads_the_own_bets() -> None:
+def test_odds_command_lays_odds_if_the_player_has_a_dont_pass_bet() -> None:
     dont = replace(TABLE, players=(ANNA, CARLA), me=1)
     assert parse("odds 20", dont) == Play((PlaceBet(0, 6, 0, 20),))
 
 
 @pytest.mark.parametrize("line", ["roll", "pass 5", "down", "leave"])
-def test_without_a_seat_nothing_is_submitted(line: str) -> None:
-    assert parse(line, replace(TABLE, me=3)) == Say(
+def test_game_commands_are_refused_without_a_seat(line: str) -> None:
+    assert parse(line, replace(TABLE, me=3)) == Message(
         f"{line.split(maxsplit=1)[0]!r} needs a seat: type `sit` first"
     )
 
 
-def test_help_is_a_screen_and_names_every_word_that_is_no_bet() -> None:
+def test_help_lists_the_main_commands_and_fits_on_one_screen() -> None:
     text = help_text(RULES)
     for word in ("pass 10", "roll", "ready", "down", "off", "decline", "sit", "table", "quit"):
         assert f"\n  {word}" in f"\n{text}"
@@ -267,58 +298,66 @@ def test_help_is_a_screen_and_names_every_word_that_is_no_bet() -> None:
     assert max(map(len, text.splitlines())) <= WIDTH
 
 
-def test_help_on_bets_names_each_and_help_on_a_word_it_alone() -> None:
+def test_help_bets_lists_every_bet_and_help_on_a_topic_shows_only_that_topic() -> None:
     text = help_text(RULES, "bets")
-    assert len(re.findall(r"^  \S", text, re.MULTILINE)) == len(RULES.bet_words)
+    assert len(re.findall(r"^  \S", text, re.MULTILINE)) == len(RULES.bet_help)
     assert "quit" not in text
-    assert help_text(RULES, "leave") == "  sit, leave  take a seat, or leave it\n"
+    assert help_text(RULES, "leave") == "  sit, leave  take a seat, or give it up\n"
     assert help_text(RULES, "field").startswith("  field CHIPS  ")
     assert help_text(RULES, "dance") == (
-        "  no word 'dance': `help` lists them, `help bets` the bets\n"
+        "  unknown topic 'dance': `help` lists the commands, `help bets` the bets\n"
     )
 
 
-@pytest.mark.parametrize("parting", [STAYS, STOPS, ENDS])
-def test_help_says_what_becomes_of_the_table_on_quitting(parting: QuitTexts) -> None:
-    assert f"quit  {parting.about}\n" in help_text(RULES, "quit", quitting=parting.about)
+@pytest.mark.parametrize("quit_texts", [QUIT_DETACHES, QUIT_STOPS_NODE, QUIT_ENDS_DEMO])
+def test_help_for_quit_describes_what_quitting_does_in_each_mode(quit_texts: QuitTexts) -> None:
+    assert f"quit  {quit_texts.help}\n" in help_text(RULES, "quit", quit_help=quit_texts.help)
 
 
 @pytest.mark.parametrize("width", [30, 40, 60, WIDTH])
-def test_nothing_drawn_is_wider_than_the_terminal(width: int) -> None:
+def test_no_output_line_is_wider_than_the_terminal(width: int) -> None:
     many = tuple(BetView(kind=9, number=n, name=f"place {n}", stake=1_000_000) for n in range(9))
     wide = replace(TABLE, players=(replace(ANNA, bets=many), BEN, CARLA, DMITRI))
-    drawn = render_table(wide, ("place 6 12", "ready", "field 10"), width)
-    told = fitted("\n".join(changes(replace(wide, last=(), rolls=0), wide, width)), width)
-    for text in (drawn, told, help_text(RULES, width=width), help_text(RULES, "bets", width=width)):
+    rendered = render_table(wide, ("place 6 12", "ready", "field 10"), width)
+    changes = wrap_lines(
+        "\n".join(describe_changes(replace(wide, recent_rolls=(), rolls=0), wide, width)), width
+    )
+    for text in (
+        rendered,
+        changes,
+        help_text(RULES, width=width),
+        help_text(RULES, "bets", width=width),
+    ):
         assert max(map(len, text.splitlines())) <= width
-    assert " ".join(drawn.split()).count("place 8 1,000,000") == 1
-    assert "bank 9,983" in drawn
+    assert " ".join(rendered.split()).count("place 8 1,000,000") == 1
+    assert "bank 9,983" in rendered
 
 
-def test_a_long_sentence_breaks_between_words_and_stays_indented() -> None:
-    assert fitted("  pass 5: the dice are out-of-hand\n", 20) == (
+def test_long_line_wraps_between_words_and_stays_indented() -> None:
+    assert wrap_lines("  pass 5: the dice are out-of-hand\n", 20) == (
         "  pass 5: the dice\n    are out-of-hand\n"
     )
-    assert fitted("  short\n\n  kept\n", 40) == "  short\n\n  kept\n"
+    assert wrap_lines("  short\n\n  line\n", 40) == "  short\n\n  line\n"
 
 
 @pytest.mark.parametrize(
-    ("bets", "sentence"),
+    ("bets", "expected"),
     [
-        (BEN.bets[:1], "  pass 10 rides on: once it is decided, what it pays is yours"),
-        (BEN.bets, "  pass 10 and place 8 12 ride on: once they are decided, what they pay is yours"),
+        (BEN.bets[:1], "  pass 10 stays up until it is decided; any winnings are yours"),
+        (
+            BEN.bets,
+            "  pass 10 and place 8 12 stay up until they are decided; any winnings are yours",
+        ),
         ((), None),
     ],
-)  # fmt: skip
-def test_who_leaves_reads_which_bets_ride_on(
-    bets: tuple[BetView, ...], sentence: str | None
+)
+def test_leaving_player_sees_which_bets_stay_up(
+    bets: tuple[BetView, ...], expected: str | None
 ) -> None:
     left = replace(TABLE, players=(ANNA, replace(BEN, seated=False, bets=bets), CARLA, DMITRI))
-    told = changes(TABLE, left)
-    assert told[0] == "  you leave the game"
-    assert [line for line in told if "rides on" in line or "ride on" in line] == (
-        [sentence] if sentence else []
-    )
+    changes = describe_changes(TABLE, left)
+    assert changes[0] == "  you leave the game"
+    assert [line for line in changes if " up until " in line] == ([expected] if expected else [])
 
 
 @pytest.mark.parametrize(
@@ -327,14 +366,24 @@ def test_who_leaves_reads_which_bets_ride_on(
         (TABLE, []),
         (
             replace(
-                TABLE, rolls=18, board_texts=("puck OFF",), thrower=1,
-                last=(RollView(serial=0, number=18, dice=(3, 3), paid=(PaidView(player=0, name="pass", chips=10),)),),
+                TABLE,
+                rolls=18,
+                board_texts=("puck OFF",),
+                shooter=1,
+                recent_rolls=(
+                    RollView(
+                        serial=0,
+                        number=18,
+                        dice=(3, 3),
+                        payouts=(PayoutView(player=0, name="pass", chips=10),),
+                    ),
+                ),
                 players=(replace(ANNA, bets=()), BEN, CARLA, DMITRI),
             ),
             [
                 "     18  3 3  = 6   anna: pass +10",
                 "  puck OFF",
-                "  You have the dice: `roll`, soon or when all are ready. Not yet: carla.",
+                "  You're the shooter. Type `roll` when betting is done. Not ready: carla.",
             ],
         ),
         (
@@ -342,7 +391,9 @@ def test_who_leaves_reads_which_bets_ride_on(
                 TABLE,
                 players=(
                     replace(ANNA, bets=ANNA.bets[:2]),
-                    replace(BEN, bets=(*BEN.bets, BetView(kind=16, number=0, name="field", stake=5))),
+                    replace(
+                        BEN, bets=(*BEN.bets, BetView(kind=16, number=0, name="field", stake=5))
+                    ),
                     replace(CARLA, bets=(replace(CARLA.bets[0], stake=4),)),
                     replace(DMITRI, seated=True),
                 ),
@@ -354,66 +405,77 @@ def test_who_leaves_reads_which_bets_ride_on(
                 "  Dmitri-with-a-long-name takes a seat",
             ],
         ),
-        (replace(TABLE, betting=False, thrower=-1), ["  No more bets: the dice are out."]),
-        (replace(TABLE, thrower=2), []),  # ben had no dice, and has none
-        (replace(TABLE, thrower=1), ["  You have the dice: `roll`, soon or when all are ready. Not yet: carla."]),
+        (replace(TABLE, betting=False, shooter=-1), ["  No more bets: the dice are out."]),
+        (replace(TABLE, shooter=2), []),  # the viewer, ben, is not the shooter before or after
+        (
+            replace(TABLE, shooter=1),
+            ["  You're the shooter. Type `roll` when betting is done. Not ready: carla."],
+        ),
         (
             replace(TABLE, players=(ANNA, BEN, replace(CARLA, seated=False), DMITRI)),
             ["  carla leaves the game"],
         ),
     ],
-)  # fmt: skip
-def test_what_is_new_is_told_in_lines(after: TableView, lines: list[str]) -> None:
-    assert changes(TABLE, after) == lines
+)
+def test_changes_between_two_views_are_described_line_by_line(
+    after: TableView, lines: list[str]
+) -> None:
+    assert describe_changes(TABLE, after) == lines
 
 
 @pytest.mark.parametrize(
-    ("after", "told"),
+    ("after", "expected"),
     [
-        (replace(TABLE, thrower=2), "  carla has the dice. Type your bets, then `ready`."),
-        (replace(TABLE, thrower=-1), "  Nobody can throw: it takes a line bet."),
+        (replace(TABLE, shooter=2), "  carla is the shooter. Place your bets, then type `ready`."),
+        (replace(TABLE, shooter=-1), "  No shooter yet: the shooter needs a line bet."),
         (
             replace(TABLE, players=(ANNA, replace(BEN, seated=False, bets=()), CARLA, DMITRI)),
-            "  You are watching: type `sit` to take a seat.",
+            "  You're watching: type `sit` to take a seat.",
         ),
-        (replace(TABLE, session=-1, thrower=-1), "  No game is open yet: type `sit` to open one."),
+        (replace(TABLE, session=-1, shooter=-1), "  No game is open yet: type `sit` to open one."),
     ],
 )
-def test_who_had_the_dice_reads_when_that_is_over(after: TableView, told: str) -> None:
-    assert told in changes(replace(TABLE, thrower=1, thrower_needs="a line bet"),
-                           replace(after, thrower_needs="a line bet"))  # fmt: skip
+def test_former_shooter_gets_a_new_prompt_on_losing_the_dice(
+    after: TableView, expected: str
+) -> None:
+    assert expected in describe_changes(
+        replace(TABLE, shooter=1, shooter_requirement="a line bet"),
+        replace(after, shooter_requirement="a line bet"),
+    )
 
 
-def test_who_quits_reads_what_becomes_of_chips_and_bets() -> None:
-    assert list(parting_texts(TABLE, (), STAYS)) == [
+def test_quit_messages_explain_what_happens_to_chips_and_bets() -> None:
+    assert list(quit_messages(TABLE, (), QUIT_DETACHES)) == [
         f"Your {BEN.rack:,} chips and your bets, pass 10 and place 8 12, stay at the table.",
-        "If you stay away, your seat is given up after a while: bets that may come down go back to "
-        "you, the others are paid to you when they are decided.",
-        "This node goes on, and `play` brings you back.",
+        "Idle players lose their seat. Removable bets then go back to your stack, "
+        "and the others are paid to you if they win.",
+        "Your node keeps running. Come back with `bitcraps play`.",
     ]
-    few = replace(TABLE, players=(ANNA, replace(BEN, bets=())), tolerated=0)
-    assert list(parting_texts(few, ("pass 5",), STOPS)) == [
+    no_tolerance = replace(TABLE, players=(ANNA, replace(BEN, bets=())), tolerated=0)
+    assert list(quit_messages(no_tolerance, ("pass 5",), QUIT_STOPS_NODE)) == [
         f"Your {BEN.rack:,} chips stay at the table.",
-        "Still done when the table goes on: pass 5.",
-        "The table needs every voter, so the others wait until you are back.",
-        STOPS.after,
+        "Still pending, and will go through when play resumes: pass 5.",
+        "This table needs every voting player, so the game pauses until you are back.",
+        QUIT_STOPS_NODE.farewell,
     ]
-    assert list(parting_texts(TABLE, (), ENDS)) == [ENDS.after]
+    assert list(quit_messages(TABLE, (), QUIT_ENDS_DEMO)) == [QUIT_ENDS_DEMO.farewell]
 
 
-def test_a_bet_that_is_called_off_or_on_is_told() -> None:
+def test_calling_a_bet_off_or_back_to_default_is_announced() -> None:
     off = replace(BEN, bets=(BEN.bets[0], replace(BEN.bets[1], working=2)))
     called = replace(TABLE, players=(ANNA, off, CARLA, DMITRI))
-    assert changes(TABLE, called) == ["  you call place 8 off"]
-    assert changes(called, TABLE) == ["  you call place 8 as the rules say"]
-    assert changes(replace(TABLE, me=0), replace(called, me=0)) == ["  ben calls place 8 off"]
+    assert describe_changes(TABLE, called) == ["  you call place 8 off"]
+    assert describe_changes(called, TABLE) == ["  you call place 8 back to default"]
+    assert describe_changes(replace(TABLE, me=0), replace(called, me=0)) == [
+        "  ben calls place 8 off"
+    ]
 
 
-def test_who_was_caught_is_named_with_what_was_proven_when_it_is_and_from_then_on() -> None:
+def test_cheater_is_announced_once_with_the_offence_and_stays_listed_in_the_table() -> None:
     carla = replace(CARLA, cheated=True, votes=False, wants_vote=False, offence="dealt twice")
     after = replace(TABLE, players=(ANNA, BEN, carla, DMITRI))
-    told = "carla was caught cheating and loses the vote: carla dealt twice."
-    assert changes(TABLE, after) == [f"  {told}"]
-    assert changes(after, after) == []
-    stands = "carla was caught cheating and votes no more: carla dealt twice."
-    assert f"  {stands}" in render_table(after, ()).splitlines()
+    announcement = "carla was caught cheating and will lose their vote: carla dealt twice."
+    assert describe_changes(TABLE, after) == [f"  {announcement}"]
+    assert describe_changes(after, after) == []
+    notice = "carla was caught cheating and can no longer vote: carla dealt twice."
+    assert f"  {notice}" in render_table(after, ()).splitlines()

@@ -1,4 +1,4 @@
-"""A table to play at in tests: blocks of operations on forks, everything checked after each one."""
+"""Test harness that runs blocks against a `GameState` and checks invariants after each."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -17,11 +17,13 @@ from node.game.snapshot import GameLeaves
 from node.game.state import GameState
 from tests.node.game.tiny import GAME, GAMES
 
-FAST = GameParams(betting_min_ms=2_000, betting_max_ms=30_000, thrower_ms=10_000, absent_ms=90_000)
+SHORT_TIMERS = GameParams(
+    betting_min_ms=2_000, betting_max_ms=30_000, shooter_ms=10_000, absent_ms=90_000
+)
 
 
-def chips_in_sight(state: GameState) -> int:
-    """Count every chip where it lies, without asking the books."""
+def count_chips(state: GameState) -> int:
+    """Count the chips in racks, bets and the bank, without using the ledger's totals."""
     racks = sum(account.chips for account in state.accounts)
     bets = sum(
         bet.stake + bet.vig
@@ -34,16 +36,17 @@ def chips_in_sight(state: GameState) -> int:
     return racks + bets + state.bank
 
 
-def standing(state: GameState) -> list[int]:
-    """Return the chips of bank, layout and racks, by the number that postings give each."""
+def ledger_balances(state: GameState) -> list[int]:
+    """Return the balances of bank, layout and racks, indexed by ledger account number."""
     return [state.bank, state.treasury.layout, *(account.chips for account in state.accounts)]
 
 
 def roots_of(leaves: GameLeaves) -> tuple[Digest, Digest] | None:
-    """Return accounts and sessions root of leaves from anybody, None if they do not fit together.
+    """Return the accounts root and sessions root of untrusted leaves.
 
-    Whoever fetched a state compares these, and `leaves.treasury`, with a certified header before
-    `GameState.from_leaves` reads further.
+    The result is None if a session's leaf does not match its seats. A node that has fetched a state
+    compares these roots, and `leaves.treasury`, with a certified header before it calls
+    `GameState.from_leaves`.
     """
     for leaf, seats in leaves.sessions:
         if leaf and seats_root_of(leaf) != merkle_root(seats):
@@ -57,31 +60,36 @@ Roots: TypeAlias = tuple[bytes, bytes, tuple[int, ...]]
 
 
 def roots(state: GameState) -> Roots:
-    """Everything that a header commits to of the game, but for the height and time of the block."""
-    return state.accounts_root(), state.sessions_root(), books(state.leaf())
+    """Return the game state that a header commits to, except the block height and time."""
+    return state.accounts_root(), state.sessions_root(), treasury_totals(state.leaf())
 
 
-def books(leaf: bytes) -> tuple[int, ...]:
-    """Bank, minted chips, vig and rake of a treasury's leaf."""
-    _height, _time_ms, *rest = decode_as(leaf, tuple[int, ...])
-    return tuple(rest)
+def treasury_totals(leaf: bytes) -> tuple[int, ...]:
+    """Return the bank, minted chips, vig and rake stored in a treasury leaf."""
+    _height, _time_ms, *totals = decode_as(leaf, tuple[int, ...])
+    return tuple(totals)
 
 
 def roots_from_scratch(state: GameState) -> Roots:
-    """The same, with every tree built anew from the leaves."""
+    """Return the same values as `roots`, but rebuild every Merkle tree from its leaves."""
     leaves = state.leaves()
-    found = roots_of(leaves)
-    assert found is not None, "a seat was written to behind the back of its session"
-    return *found, books(leaves.treasury)
+    tree_roots = roots_of(leaves)
+    assert tree_roots is not None, "a seat changed without its session's leaf being updated"
+    return *tree_roots, treasury_totals(leaves.treasury)
 
 
-class Game:
-    """A state and its blocks. Each block is applied to a fork, as the execution layer does."""
+class GameHarness:
+    """Runs blocks against a game state, each on a new fork as the execution layer does.
+
+    Attributes:
+        results: The result of every roll settled so far.
+        closed: The slots of the sessions whose betting closed in the last block.
+    """
 
     def __init__(
         self,
         players: int = 4,
-        params: GameParams = FAST,
+        params: GameParams = SHORT_TIMERS,
         games: Mapping[int, GameFactory] = GAMES,
     ) -> None:
         self.games = games
@@ -99,7 +107,7 @@ class Game:
         return session
 
     def bets(self, player: int, slot: int = 0) -> dict[tuple[int, int], int]:
-        """Stakes of a player by (kind, number)."""
+        """Return a player's stakes, keyed by (kind, number)."""
         session = self.session(slot)
         index = session.seat_of.get(player)
         seat = None if index is None else session.seats[index]
@@ -107,47 +115,56 @@ class Game:
             {} if seat is None else {(k.kind, k.number): bet.stake for k, bet in seat.bets.items()}
         )
 
-    def block(
+    def run_block(
         self,
         *actions: tuple[int, Operation],
         ms: int = 1_000,
         can_close: bool = True,
-        faces: Sequence[tuple[int, int]] = (),
+        outcomes: Sequence[tuple[int, int]] = (),
     ) -> list[Receipt]:
-        """Settle `faces` (slot, outcome), apply the operations; return their receipts."""
-        before = self.state
-        was = roots(before)
-        state = before.fork()
-        state.begin_block(before.height + 1, before.time_ms + ms, can_close)
-        for slot, outcome in faces:
-            chips = standing(state)
+        """Run one block, check the invariants and return the receipts of its operations.
+
+        Args:
+            actions: The (player, operation) pairs to apply, in order.
+            ms: The time since the previous block.
+            can_close: Whether the dice beacon is ready, so that a roll can be called.
+            outcomes: The (session slot, outcome index) pairs to settle before the operations.
+        """
+        parent = self.state
+        roots_before = roots(parent)
+        state = parent.fork()
+        state.begin_block(parent.height + 1, parent.time_ms + ms, can_close)
+        for slot, outcome in outcomes:
+            balances = ledger_balances(state)
             self.results.append(state.settle(slot, seed_for(state, slot, outcome)))
             for posting in self.results[-1].postings:
-                chips[posting.debit] -= posting.amount
-                chips[posting.credit] += posting.amount
-            assert chips == standing(state), "a roll moved chips that its result does not tell of"
-            assert chips_in_sight(state) == state.minted
+                balances[posting.debit] -= posting.amount
+                balances[posting.credit] += posting.amount
+            assert balances == ledger_balances(state), (
+                "the roll's postings do not match the balances"
+            )
+            assert count_chips(state) == state.minted
         receipts = []
         for index, (player, operation) in enumerate(actions):
             receipts.append(state.apply(player, operation, index))
-            assert chips_in_sight(state) == state.minted
+            assert count_chips(state) == state.minted
             assert min(account.chips for account in state.accounts) >= 0
         self.closed = state.end_block()
-        assert roots_from_scratch(before) == was, "a fork wrote to its parent"
+        assert roots_from_scratch(parent) == roots_before, "a fork modified its parent state"
         self.state = state
-        self.check()
+        self.check_invariants()
         return receipts
 
-    def check(self) -> None:
-        """Assert that roots, caches and leaves agree with the parts."""
+    def check_invariants(self) -> None:
+        """Assert that roots and cached totals match those of a state rebuilt from its leaves."""
         state = self.state
         assert roots(state) == roots_from_scratch(state)
-        again = GameState.from_leaves(state.params, state.leaves(), self.games)
-        assert roots(again) == roots(state)
-        assert again.leaf() == state.leaf()
-        assert again.treasury.prizes == state.treasury.prizes
-        assert again.exposed() <= state.treasury.prizes
-        assert state.treasury.covers(again.exposed())
+        rebuilt = GameState.from_leaves(state.params, state.leaves(), self.games)
+        assert roots(rebuilt) == roots(state)
+        assert rebuilt.leaf() == state.leaf()
+        assert rebuilt.treasury.prizes == state.treasury.prizes
+        assert rebuilt.total_exposure() <= state.treasury.prizes
+        assert state.treasury.covers(rebuilt.total_exposure())
         seats = [seat for session in state.sessions if session for seat in session.seats if seat]
         bets = Counter(seat.player for seat in seats for _ in seat.bets)
         assert [account.open_bets for account in state.accounts] == [
@@ -156,72 +173,78 @@ class Game:
         for slot, session in enumerate(state.sessions):
             if session is None:
                 continue
-            fresh = again.sessions[slot]
-            assert fresh is not None
-            # What the session has not worked out is not asked for: the next bet does without.
-            assert session.known in (None, (fresh.exposure, fresh.worst))
-            assert (fresh.prizes, fresh.layout) == (session.prizes, session.layout)
+            rebuilt_session = rebuilt.sessions[slot]
+            assert rebuilt_session is not None
+            # Reading `session.exposure` would fill the cache and change the next bet's code path.
+            assert session.exposure_cache in (
+                None,
+                (rebuilt_session.exposure, rebuilt_session.worst_case),
+            )
+            assert (rebuilt_session.prizes, rebuilt_session.layout) == (
+                session.prizes,
+                session.layout,
+            )
             for seat in session.seats:
                 if seat is not None and seat.position is not None:
-                    plain = {k: replace(bet, id=0) for k, bet in seat.bets.items()}
-                    assert seat.position.bets == plain
-            assert fresh.worst <= fresh.prizes
-            assert fresh.seat_of == session.seat_of
-            assert fresh.due_ms(state.params) == session.due_ms(state.params)
+                    bets_without_ids = {k: replace(bet, id=0) for k, bet in seat.bets.items()}
+                    assert seat.position.bets == bets_without_ids
+            assert rebuilt_session.worst_case <= rebuilt_session.prizes
+            assert rebuilt_session.seat_of == session.seat_of
+            assert rebuilt_session.due_ms(state.params) == session.due_ms(state.params)
             assert (session.layout == 0) == (session.phase == Phase.OPEN)
 
-    def done(self, *actions: tuple[int, Operation], ms: int = 1_000) -> list[tuple[int, ...]]:
-        """Apply operations that must all be done; return the values of their receipts."""
-        receipts = self.block(*actions, ms=ms)
+    def expect_ok(self, *actions: tuple[int, Operation], ms: int = 1_000) -> list[tuple[int, ...]]:
+        """Run a block whose operations must all succeed, and return their receipt values."""
+        receipts = self.run_block(*actions, ms=ms)
         assert [receipt.code for receipt in receipts] == [0] * len(receipts), receipts
         return [receipt.values for receipt in receipts]
 
-    def refusal(self, player: int, operation: Operation, *, ms: int = 1_000) -> Receipt:
-        """Apply one operation that must be refused and change nothing; return its receipt."""
-        was = roots(self.state)
-        (receipt,) = self.block((player, operation), ms=ms)
+    def expect_refusal(self, player: int, operation: Operation, *, ms: int = 1_000) -> Receipt:
+        """Run one operation that must be refused without any effect, and return its receipt."""
+        roots_before = roots(self.state)
+        (receipt,) = self.run_block((player, operation), ms=ms)
         assert receipt.code != 0
-        assert roots(self.state) == was
+        assert roots(self.state) == roots_before
         return receipt
 
-    def seated(self, *players: int, game: int = GAME) -> "Game":
-        """Open a session and seat players, in this order."""
-        slot = self.done((players[0], CreateSession(game)))[0][0]
-        self.done(*((player, Sit(slot)) for player in players))
+    def open_session(self, *players: int, game: int = GAME) -> "GameHarness":
+        """Create a session, seat the players in the given order and return `self`."""
+        slot = self.expect_ok((players[0], CreateSession(game)))[0][0]
+        self.expect_ok(*((player, Sit(slot)) for player in players))
         return self
 
     def bet(self, player: int, kind: int, amount: int, number: int = 0, slot: int = 0) -> None:
-        self.done((player, PlaceBet(slot, kind, number, amount)))
+        self.expect_ok((player, PlaceBet(slot, kind, number, amount)))
 
-    def throw(self, outcome: int, slot: int = 0, *, ms: int = 1_000) -> RollResult:
-        """All say ready, the thrower rolls, the dice show `outcome`; return what it did."""
+    def roll(self, outcome: int, slot: int = 0, *, ms: int = 1_000) -> RollResult:
+        """Mark the other players ready, have the shooter roll, and settle with `outcome`."""
         session = self.session(slot)
-        thrower = self.state.thrower(slot)
-        assert thrower is not None
+        shooter = self.state.shooter(slot)
+        assert shooter is not None
         others = [
             seat.player
             for seat in session.seats
-            if seat is not None and not seat.riding and seat.player != thrower
+            if seat is not None and not seat.riding and seat.player != shooter
         ]
         ready = [(player, Ready(slot)) for player in others]
-        self.done(*ready, (thrower, Roll(slot)), ms=ms)
+        self.expect_ok(*ready, (shooter, Roll(slot)), ms=ms)
         assert self.closed == (slot,)
-        self.block(faces=[(slot, outcome)], ms=ms)
+        self.run_block(outcomes=[(slot, outcome)], ms=ms)
         return self.results[-1]
 
 
 def seed_for(state: GameState, slot: int, outcome: int) -> bytes:
-    """Find a beacon seed that gives the session this outcome on its next roll."""
+    """Search for a beacon seed that gives the session this outcome on its next roll."""
     session = state.sessions[slot]
     assert session is not None
-    name = session.serial.to_bytes(8, "big") + (session.rolls + 1).to_bytes(8, "big")
+    roll_id = session.serial.to_bytes(8, "big") + (session.rolls + 1).to_bytes(8, "big")
     for number in range(1 << 16):
         seed = number.to_bytes(32, "big")
-        if session.rules.outcome(digest("dice", seed + name))[0] == outcome:
+        if session.rules.outcome(digest("dice", seed + roll_id))[0] == outcome:
             return seed
     raise AssertionError(f"no seed gives outcome {outcome}")
 
 
 def banker_params(banker: int = 0) -> GameParams:
-    """Terms under which one player is the bank."""
+    """Return table parameters under which one player is the bank."""
     return GameParams(bank=0, bank_mode=BankMode.BANKER, banker=banker)

@@ -1,4 +1,4 @@
-"""A game whose rules fail while they pay loses its round; table and other games play on."""
+"""If a game's rules fail during a payout, its bets are refunded and play continues."""
 
 from collections.abc import Callable
 
@@ -9,28 +9,28 @@ from node.game.receipts import RollResult
 from node.game.rules import BetKey, Bets, Board, Settlement
 from node.game.session import Phase
 from node.game.state import GameState
-from tests.node.game.tables import FAST, Game, roots
+from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
 from tests.node.game.tiny import GAME, LAY, RIDE, SIDE, TinyGame
 
-Breakpoint = Callable[["Failing"], None]
+Breakpoint = Callable[["FaultyGame"], None]
 
 
-class Failing(TinyGame):
-    """The tiny game, which fails on a 6 in the way that `what` names."""
+class FaultyGame(TinyGame):
+    """A `TinyGame` that fails on a roll of 6, in the way that `fault` names."""
 
-    def __init__(self, what: str) -> None:
-        self.what = what
+    def __init__(self, fault: str) -> None:
+        self.fault = fault
 
-    # `typing.override` came with Python 3.12.
+    # The ignores are needed because `typing.override` requires Python 3.12.
     def settle(  # type: ignore[explicit-override]
         self, board: Board, bets: Bets, outcome: int
     ) -> tuple[Settlement, ...]:
         rows = super().settle(board, bets, outcome)
-        if outcome == 5 and self.what == "raises" and BetKey(SIDE, 0) in bets:
+        if outcome == 5 and self.fault == "raises" and BetKey(SIDE, 0) in bets:
             raise KeyError("side")
-        if outcome == 5 and self.what == "mints":
+        if outcome == 5 and self.fault == "creates chips":
             return tuple(Settlement(r.before, 0, 0, 0, 10**6, r.key, 0, 0) for r in rows)
-        if outcome == 5 and self.what == "empties the bank":
+        if outcome == 5 and self.fault == "empties the bank":
             return tuple(
                 Settlement(r.before, 0, 10**7, 0, 10**7 + bets[r.before].stake, r.key, 0, 0)
                 for r in rows
@@ -40,37 +40,49 @@ class Failing(TinyGame):
     def advance(  # type: ignore[explicit-override]
         self, board: Board, outcome: int
     ) -> tuple[Board, bool]:
-        assert outcome != 5 or self.what != "ends badly", "no such board"
+        assert outcome != 5 or self.fault != "fails to advance", "no such board"
         return super().advance(board, outcome)
 
 
-def played(what: str) -> tuple[Game, RollResult]:
-    """Two seats and their bets in game 0, one in game 1; both are thrown a 6 in one block."""
-    game = Game(players=3, params=FAST, games={GAME: lambda _options: Failing(what)})
-    game.seated(0, 1).seated(2)
+def roll_with_fault(fault: str) -> tuple[GameHarness, RollResult]:
+    """Settle two sessions in one block: a 6 that triggers the fault in 0, and a 5 in 1.
+
+    Returns the harness and the roll result of session 0.
+    """
+    game = GameHarness(
+        players=3, params=SHORT_TIMERS, games={GAME: lambda _options: FaultyGame(fault)}
+    )
+    game.open_session(0, 1).open_session(2)
     game.bet(0, RIDE, 10)
     game.bet(1, RIDE, 30)
     game.bet(1, SIDE, 5)
     game.bet(1, LAY, 20)
     game.bet(2, RIDE, 7, slot=1)
-    game.done((1, Ready(0)), (0, Roll(0)), (2, Roll(1)))
-    game.block(faces=[(0, 5), (1, 4)])
+    game.expect_ok((1, Ready(0)), (0, Roll(0)), (2, Roll(1)))
+    game.run_block(outcomes=[(0, 5), (1, 4)])
     return game, game.results[0]
 
 
 @pytest.mark.parametrize(
-    ("what", "name"),
+    ("fault", "exception_name"),
     [
         ("raises", "KeyError"),
-        ("mints", "AssertionError"),
+        ("creates chips", "AssertionError"),
         ("empties the bank", "AssertionError"),
-        ("ends badly", "AssertionError"),
+        ("fails to advance", "AssertionError"),
     ],
 )
-def test_a_game_that_fails_gives_all_bets_back_and_the_others_play_on(what: str, name: str) -> None:
-    game, result = played(what)
-    assert (result.failure, result.dice, result.bets, result.hand_ended) == (name, (6,), (), 0)
-    assert [(back.player, back.kind, back.chips) for back in result.returned] == [
+def test_failure_in_the_rules_refunds_the_sessions_bets_and_spares_other_sessions(
+    fault: str, exception_name: str
+) -> None:
+    game, result = roll_with_fault(fault)
+    assert (result.failure, result.dice, result.bets, result.hand_ended) == (
+        exception_name,
+        (6,),
+        (),
+        0,
+    )
+    assert [(refund.player, refund.kind, refund.chips) for refund in result.returned] == [
         (0, RIDE, 10),
         (1, RIDE, 30),
         (1, SIDE, 5),
@@ -80,25 +92,27 @@ def test_a_game_that_fails_gives_all_bets_back_and_the_others_play_on(what: str,
     assert (game.session(0).phase, game.session(0).board) == (Phase.OPEN, (0, 0))
     assert game.results[1].failure == ""
     assert game.bets(2, slot=1) == {(RIDE, 0): 7}
-    (told,) = game.state.failures
-    assert told.startswith(f"tiny game=0 roll=1: {name}(")
-    # The same game goes on from its beginning.
+    (failure,) = game.state.failures
+    assert failure.startswith(f"tiny game=0 roll=1: {exception_name}(")
+    # The session restarts from its opening board.
     game.bet(0, RIDE, 4)
-    assert game.throw(0).failure == ""
+    assert game.roll(0).failure == ""
     assert game.racks[0] == 9_996
 
 
-def test_everybody_agrees_on_a_failure_whatever_was_paid_before_it() -> None:
-    """In one block another game pays the same players first; that stays."""
+def test_failure_in_one_session_keeps_earlier_payouts_of_the_same_block() -> None:
+    """Another session pays the same player first. The resulting roots must be reproducible."""
     game = (
-        Game(players=2, games={GAME: lambda _options: Failing("raises")}).seated(0, 1).seated(0, 1)
+        GameHarness(players=2, games={GAME: lambda _options: FaultyGame("raises")})
+        .open_session(0, 1)
+        .open_session(0, 1)
     )
     game.bet(0, RIDE, 10, slot=0)
     for kind in (RIDE, SIDE):
         game.bet(0, kind, 10, slot=1)
-    game.done((1, Ready(0)), (1, Ready(1)), (0, Roll(0)), (0, Roll(1)))
-    game.block((0, PlaceBet(1, RIDE, 0, 1)), faces=[(0, 5), (1, 5)])
+    game.expect_ok((1, Ready(0)), (1, Ready(1)), (0, Roll(0)), (0, Roll(1)))
+    game.run_block((0, PlaceBet(1, RIDE, 0, 1)), outcomes=[(0, 5), (1, 5)])
     assert [result.failure for result in game.results] == ["", "KeyError"]
     assert game.racks[0] == 10_000 + 10 - 1
-    again = GameState.from_leaves(game.state.params, game.state.leaves(), game.games)
-    assert roots(again) == roots(game.state)
+    rebuilt = GameState.from_leaves(game.state.params, game.state.leaves(), game.games)
+    assert roots(rebuilt) == roots(game.state)

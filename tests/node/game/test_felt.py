@@ -1,4 +1,4 @@
-"""What the felt says of a bet is what the rules then do with it."""
+"""The limits shown for each betting area match what the rules accept."""
 
 from collections.abc import Iterable
 
@@ -6,10 +6,10 @@ import pytest
 
 from node.game.craps.bets import CrapsBet, bet_key
 from node.game.craps.board import OPENING
-from node.game.craps.felt import prints
+from node.game.craps.felt import box_labels
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
-from node.game.felt import Box, BoxLabel, boxes, prints_of
+from node.game.felt import BettingArea, BoxLabel, boxes, static_box_labels
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import SicboBet, make_rules
@@ -24,57 +24,61 @@ BETS: Bets = {
 }
 
 
-def felt(board: Board, bets: Bets) -> dict[str, Box]:
-    return {box.name: box for box in boxes(RULES, board, bets, prints(RULES, board, bets))}
+def areas_by_name(board: Board, bets: Bets) -> dict[str, BettingArea]:
+    return {area.name: area for area in boxes(RULES, board, bets, box_labels(RULES, board, bets))}
 
 
-def check_stakes(rules: GameRules, board: Board, bets: Bets, printed: Iterable[BoxLabel]) -> None:
-    for box in boxes(rules, board, bets, printed):
-        key = BetKey(box.kind, box.number)
-        lies = bets[key].stake if key in bets else 0
+def check_stakes(rules: GameRules, board: Board, bets: Bets, labels: Iterable[BoxLabel]) -> None:
+    """Assert that the rules accept each area's minimum and maximum, and nothing beyond them."""
+    for area in boxes(rules, board, bets, labels):
+        key = BetKey(area.kind, area.number)
+        stake = bets[key].stake if key in bets else 0
 
-        def is_taken(chips: int, key: BetKey = key) -> bool:
+        def is_accepted(chips: int, key: BetKey = key) -> bool:
             return rules.check_bet(board, bets, key, chips) is None
 
-        if box.closed:
-            assert not is_taken(box.step), box.name
+        if area.closed_reason:
+            assert not is_accepted(area.step), area.name
             continue
-        assert is_taken(box.least), box.name
-        assert is_taken(box.least + box.step), box.name
-        assert not is_taken(box.least - box.step), box.name
-        assert is_taken(box.most - lies), box.name
-        assert not is_taken(box.most - lies + box.step), box.name
+        assert is_accepted(area.min_bet), area.name
+        assert is_accepted(area.min_bet + area.step), area.name
+        assert not is_accepted(area.min_bet - area.step), area.name
+        assert is_accepted(area.max_bet - stake), area.name
+        assert not is_accepted(area.max_bet - stake + area.step), area.name
 
 
 @pytest.mark.parametrize("board", [OPENING, ON_SIX], ids=["come-out", "point"])
-@pytest.mark.parametrize("bets", [{}, BETS], ids=["nothing", "some"])
-def test_stakes_of_an_open_bet_are_taken_and_no_others(board: Board, bets: Bets) -> None:
-    check_stakes(RULES, board, bets, prints(RULES, board, bets))
+@pytest.mark.parametrize("bets", [{}, BETS], ids=["no-bets", "with-bets"])
+def test_craps_rules_accept_exactly_the_stakes_shown_for_each_betting_area(
+    board: Board, bets: Bets
+) -> None:
+    check_stakes(RULES, board, bets, box_labels(RULES, board, bets))
 
 
-def test_a_game_without_memory_has_a_felt_as_well() -> None:
+def test_sic_bo_rules_accept_exactly_the_stakes_shown_for_each_betting_area() -> None:
     rules = make_rules(SicboParams())
     bets = {BetKey(SicboBet.SMALL, 0): Bet(10, 1)}
-    check_stakes(rules, (), bets, prints_of(rules))
-    assert len(prints_of(rules)) == 52
+    check_stakes(rules, (), bets, static_box_labels(rules))
+    assert len(static_box_labels(rules)) == 52
 
 
-def test_odds_stand_behind_their_flat_bets_alone() -> None:
-    behind = {"odds 9", "layodds 4"}
-    assert behind <= felt(ON_SIX, BETS).keys()
-    assert not behind & felt(ON_SIX, {}).keys()
-    assert felt(ON_SIX, {})["odds"].closed
-    assert felt(ON_SIX, BETS)["odds"].most == 50
+def test_come_odds_areas_appear_only_when_their_flat_bet_is_up() -> None:
+    odds_areas = {"odds 9", "layodds 4"}
+    assert odds_areas <= areas_by_name(ON_SIX, BETS).keys()
+    assert not odds_areas & areas_by_name(ON_SIX, {}).keys()
+    assert areas_by_name(ON_SIX, {})["odds"].closed_reason
+    assert areas_by_name(ON_SIX, BETS)["odds"].max_bet == 50
 
 
-def test_a_full_bet_says_how_much_lies_there_at_most() -> None:
-    full = {**BETS, bet_key(CrapsBet.PASS_ODDS, 0): Bet(50, 1)}
-    assert felt(ON_SIX, full)["odds"].closed
-    assert felt(ON_SIX, full)["odds"].most == 50
-    assert felt(ON_SIX, full)["pass"].most == 0
-    assert not felt(OPENING, {})["pass"].closed
+def test_betting_area_at_its_maximum_is_closed_and_still_shows_the_maximum() -> None:
+    bets_at_max = {**BETS, bet_key(CrapsBet.PASS_ODDS, 0): Bet(50, 1)}
+    assert areas_by_name(ON_SIX, bets_at_max)["odds"].closed_reason
+    assert areas_by_name(ON_SIX, bets_at_max)["odds"].max_bet == 50
+    assert areas_by_name(ON_SIX, bets_at_max)["pass"].max_bet == 0
+    assert not areas_by_name(OPENING, {})["pass"].closed_reason
 
 
-def test_every_bet_of_the_felt_has_a_row_in_the_table_of_odds() -> None:
-    known = {offer.name for offer in RULES.offers()}
-    assert felt(ON_SIX, BETS).keys() - known == {"odds", "lay"}  # they have one for each point
+def test_every_betting_area_has_an_entry_in_the_bet_catalog() -> None:
+    catalog_names = {offer.name for offer in RULES.bet_catalog()}
+    # The catalog lists these two once for each point.
+    assert areas_by_name(ON_SIX, BETS).keys() - catalog_names == {"odds", "lay"}

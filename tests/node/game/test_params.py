@@ -1,4 +1,4 @@
-"""The terms of a table: their encoding, their bounds, what cannot be agreed to."""
+"""Table parameters: encoding, bounds and validation."""
 
 import msgspec
 import pytest
@@ -13,19 +13,19 @@ from node.game.params import (
     validate_params,
 )
 
-USUAL = GameParams()
+DEFAULTS = GameParams()
 
 
-def but(**changes: object) -> GameParams:
-    return msgspec.structs.replace(USUAL, **changes)
+def params_with(**changes: object) -> GameParams:
+    return msgspec.structs.replace(DEFAULTS, **changes)
 
 
-def test_terms_survive_their_encoding() -> None:
-    params = but(buy_in=77, rake_bp=5, rules=b"\x80")
+def test_table_parameters_round_trip_through_their_encoding() -> None:
+    params = params_with(buy_in=77, rake_bp=5, rules=b"\x80")
     assert decode_params(encode_params(params)) == params
 
 
-def test_terms_with_fields_left_out_have_a_second_encoding_and_are_refused() -> None:
+def test_table_parameters_with_omitted_fields_are_rejected_as_non_canonical() -> None:
     with pytest.raises(DecodeError):
         decode_params(encode((1,)))
 
@@ -46,30 +46,32 @@ def test_terms_with_fields_left_out_have_a_second_encoding_and_are_refused() -> 
         {"rules": bytes(2_049)},
     ],
 )
-def test_terms_out_of_bounds_do_not_decode(changes: dict[str, object]) -> None:
+def test_table_parameters_out_of_bounds_fail_to_decode(changes: dict[str, object]) -> None:
     with pytest.raises(DecodeError):
-        decode_params(encode_params(but(**changes)))
+        decode_params(encode_params(params_with(**changes)))
 
 
 @pytest.mark.parametrize(
-    ("changes", "players", "word"),
+    ("changes", "players", "message"),
     [
         ({}, 0, "0 players"),
         ({}, 1_025, "1025 players"),
-        ({"bank": CHIPS_MAX - 10, "buy_in": 6}, 2, "chips in all"),
-        ({"bank": 0, "buy_in": 0}, 2, "0 chips in all"),
-        ({"bank_mode": BankMode.BANKER}, 2, "no player owns"),
-        ({"bank_mode": BankMode.POOL}, 2, "no player owns"),
+        ({"bank": CHIPS_MAX - 10, "buy_in": 6}, 2, "chips in total"),
+        ({"bank": 0, "buy_in": 0}, 2, "0 chips in total"),
+        ({"bank_mode": BankMode.BANKER}, 2, "must be 0 when players fund"),
+        ({"bank_mode": BankMode.POOL}, 2, "must be 0 when players fund"),
         ({"bank_mode": BankMode.BANKER, "bank": 0, "banker": 2}, 2, "only 2"),
-        ({"banker": 1}, 2, "bank mode has none"),
+        ({"banker": 1}, 2, "bank mode has no banker"),
         ({"betting_min_ms": 21_000}, 2, "20000 ms is shorter"),
-        ({"thrower_ms": 61_000}, 2, "never comes"),
+        ({"shooter_ms": 61_000}, 2, "never expires"),
     ],
 )
-def test_impossible_terms_are_named(changes: dict[str, object], players: int, word: str) -> None:
-    problem = validate_params(but(**changes), players)
-    assert problem is not None
-    assert word in problem
+def test_invalid_table_parameters_return_an_error_message(
+    changes: dict[str, object], players: int, message: str
+) -> None:
+    error = validate_params(params_with(**changes), players)
+    assert error is not None
+    assert message in error
 
 
 @pytest.mark.parametrize(
@@ -83,5 +85,5 @@ def test_impossible_terms_are_named(changes: dict[str, object], players: int, wo
         ({"betting_min_ms": 20_000, "betting_max_ms": 20_000}, 2),
     ],
 )
-def test_possible_terms_have_no_problem(changes: dict[str, object], players: int) -> None:
-    assert validate_params(but(**changes), players) is None
+def test_valid_table_parameters_pass_validation(changes: dict[str, object], players: int) -> None:
+    assert validate_params(params_with(**changes), players) is None

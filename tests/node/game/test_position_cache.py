@@ -1,4 +1,4 @@
-"""What is remembered of a seat's bets is what would be worked out, and it is not much."""
+"""The position cache returns the same results as direct computation, in bounded memory."""
 
 import random
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ from node.game.operations import (
     Working,
 )
 from node.game.params import TIMER_MS_MAX, GameParams
-from node.game.position_cache import Positions, Restaked
+from node.game.position_cache import PositionCache, StakeChange
 from node.game.receipts import Receipt, RollResult
 from node.game.registry import CRAPS, encode_choice
 from node.game.rules import Bet, BetKey, Board
@@ -31,11 +31,11 @@ from node.game.session import Phase
 from node.game.state import GameState
 
 PLAYERS, BLOCKS = 6, 400
-CHOICES = {
-    "as usual": CrapsParams(),
-    "for new shooters": CrapsParams(new_shooter_only=1, vig_on_win=1, hard_off_come_out=1),
+HOUSE_RULES = {
+    "default rules": CrapsParams(),
+    "new shooters only": CrapsParams(new_shooter_only=1, vig_on_win=1, hard_off_come_out=1),
 }
-KEPT = "node.game.position_cache.REMEMBERED"
+CACHE_SIZE_TARGET = "node.game.position_cache.CACHE_SIZE_MAX"
 
 
 def params(options: CrapsParams) -> GameParams:
@@ -46,39 +46,47 @@ def params(options: CrapsParams) -> GameParams:
         operations_per_block=64,
         betting_min_ms=0,
         betting_max_ms=TIMER_MS_MAX,
-        thrower_ms=TIMER_MS_MAX,
+        shooter_ms=TIMER_MS_MAX,
         absent_ms=TIMER_MS_MAX,
         rules=encode_choice(CRAPS, options),
     )
 
 
-STEADY = ((1, 0, 10), (5, 0, 20), (3, 0, 10), (12, 4, 20), (17, 6, 5), (11, 10, 20), (7, 6, 10))
-"""Pass with odds, come with odds, lay, buy and a hardway: bets that stay, move and have a vig."""
+REPEATED_BETS = (
+    (1, 0, 10),
+    (5, 0, 20),
+    (3, 0, 10),
+    (12, 4, 20),
+    (17, 6, 5),
+    (11, 10, 20),
+    (7, 6, 10),
+)
+"""Pass and come with odds, lay, buy and a hardway: bets that stay up, travel or pay a vig."""
 
 
-def moves(chance: random.Random, state: GameState) -> Iterator[tuple[int, Operation]]:
-    """Yield bets of every player, half of whom make the same again and again, and changes."""
+def random_operations(rng: random.Random, state: GameState) -> Iterator[tuple[int, Operation]]:
+    """Yield random bets and bet changes. Half of the players keep repeating the same bets."""
     session = state.sessions[0]
     assert session is not None
     for player in range(PLAYERS):
         seat = session.seats[player]
         bets = [] if seat is None else sorted(seat.bets)
         if player % 2:
-            for kind, number, chips in STEADY[: 2 + player]:
-                if (kind, number) not in bets or chance.random() < 0.01:
+            for kind, number, chips in REPEATED_BETS[: 2 + player]:
+                if (kind, number) not in bets or rng.random() < 0.01:
                     yield player, PlaceBet(0, kind, number, chips)
         else:
-            for key in chance.sample([*ALL_KEYS], 3):
-                yield player, PlaceBet(0, *key, chance.choice([12, 20, 60]))
-        if bets and chance.random() < 0.1:
-            key, chips = chance.choice(bets), chance.choice([6, 10, 20])
-            changes: list[Operation] = [Working(0, *key, chance.randrange(3)), TakeDown(0, *key)]
-            yield player, chance.choice([*changes, Reduce(0, *key, chips)])
+            for key in rng.sample([*ALL_KEYS], 3):
+                yield player, PlaceBet(0, *key, rng.choice([12, 20, 60]))
+        if bets and rng.random() < 0.1:
+            key, chips = rng.choice(bets), rng.choice([6, 10, 20])
+            changes: list[Operation] = [Working(0, *key, rng.randrange(3)), TakeDown(0, *key)]
+            yield player, rng.choice([*changes, Reduce(0, *key, chips)])
 
 
 def play(options: CrapsParams, seed: int) -> tuple[GameState, list[Receipt], list[RollResult]]:
-    """Play a script that hangs on the seed and on nothing that a state remembers."""
-    chance, dice = random.Random(seed), digest("dice", seed.to_bytes(8, "big"))
+    """Play a random game whose operations depend on the seed but not on any cache contents."""
+    rng, dice = random.Random(seed), digest("dice", seed.to_bytes(8, "big"))
     state = GameState.genesis(params(options), PLAYERS)
     state.begin_block(1, 1_000, can_close=True)
     receipts, rolls = [state.apply(0, CreateSession(CRAPS), 0)], []
@@ -92,37 +100,38 @@ def play(options: CrapsParams, seed: int) -> tuple[GameState, list[Receipt], lis
         if session.phase == Phase.CLOSED:
             dice = digest("dice", dice)
             rolls.append(state.settle(0, dice))
-        actions = list(moves(chance, state))
-        thrower = state.thrower(0)
-        assert thrower is not None
-        for index, (player, operation) in enumerate([*actions, (thrower, Roll(0))]):
+        actions = list(random_operations(rng, state))
+        shooter = state.shooter(0)
+        assert shooter is not None
+        for index, (player, operation) in enumerate([*actions, (shooter, Roll(0))]):
             receipts.append(state.apply(player, operation, index))
         state.end_block()
     return state, receipts, rolls
 
 
-@pytest.mark.parametrize("name", CHOICES)
-def test_a_table_that_remembers_plays_as_one_that_does_not(
+@pytest.mark.slow
+@pytest.mark.parametrize("name", HOUSE_RULES)
+def test_random_game_has_the_same_results_with_and_without_the_position_cache(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    options = CHOICES[name]
+    options = HOUSE_RULES[name]
     for seed in range(3):
         with monkeypatch.context() as patch:
-            patch.setattr(KEPT, 0)
-            bare, *told = play(options, seed)
-        state, *retold = play(options, seed)
-        assert retold == told
-        assert state.leaves() == bare.leaves()
-        positions = state._games[CRAPS]
-        assert len(positions._known) > 20
-        assert len(positions._restaked) >= 40
-        assert sum(map(len, positions._settled.values())) > 20
+            patch.setattr(CACHE_SIZE_TARGET, 0)
+            uncached_state, *uncached_results = play(options, seed)
+        state, *cached_results = play(options, seed)
+        assert cached_results == uncached_results
+        assert state.leaves() == uncached_state.leaves()
+        cache = state._games[CRAPS]
+        assert len(cache._positions) > 20
+        assert len(cache._stake_changes) >= 40
+        assert sum(map(len, cache._settlements.values())) > 20
 
 
 @pytest.mark.parametrize(
     "change", [Working(0, 9, 6, 2), Reduce(0, 9, 6, 6), TakeDown(0, 9, 6), Leave(0)], ids=str
 )
-def test_a_bet_that_is_changed_is_no_longer_in_the_position_it_was_in(change: Operation) -> None:
+def test_changing_a_bet_invalidates_the_cached_position_of_its_seat(change: Operation) -> None:
     state = GameState.genesis(params(CrapsParams()), 1)
     state.begin_block(1, 1_000, can_close=True)
     place, six = PlaceBet(0, 9, 6, 12), BetKey(9, 6)
@@ -133,88 +142,99 @@ def test_a_bet_that_is_changed_is_no_longer_in_the_position_it_was_in(change: Op
     assert state.apply(0, place, 90).code == 0
     session = state.sessions[0]
     assert session is not None
-    seat = session.own_seat(0)
+    seat = session.writable_seat(0)
     assert seat.position is not None
     assert seat.position.bets == {six: Bet(12, 0)}
     assert state.apply(0, change, 91).code == 0
     assert seat.position is (state._games[CRAPS]._empty if type(change) is TakeDown else None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bank", [2_000, 100_000_000])
-def test_bets_changed_at_once_and_from_memory_are_as_if_worked_out_one_by_one(
+def test_cached_batch_of_bet_changes_matches_uncached_changes_applied_one_by_one(
     bank: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    terms = replace(params(CrapsParams()), buy_in=300, bank=bank, bets_per_seat=3)
-    state, chance, codes = GameState.genesis(terms, 2), random.Random(bank), set[int]()
+    table_params = replace(params(CrapsParams()), buy_in=300, bank=bank, bets_per_seat=3)
+    state, rng, codes = GameState.genesis(table_params, 2), random.Random(bank), set[int]()
     state.begin_block(1, 1_000, can_close=True)
     for player in range(2):
         for operation in (CreateSession(CRAPS), Sit(0), Sit(1)):
             state.apply(player, operation, 0)
     for height in range(2, BLOCKS):
-        quick, slow, player = state.fork(), GameState.from_leaves(terms, state.leaves()), height % 2
-        slow._games = {CRAPS: Positions(slow._games[CRAPS].rules, 0)}
+        cached, uncached, player = (
+            state.fork(),
+            GameState.from_leaves(table_params, state.leaves()),
+            height % 2,
+        )
+        uncached._games = {CRAPS: PositionCache(uncached._games[CRAPS].rules, 0)}
         operations: list[Operation] = []
-        for kind, number, chips in chance.choices(STEADY, k=12):
-            where, many = (
-                (chance.choice([0, 0, 1, 2]), kind, number),
-                chips * chance.choice([1, 1, 9]),
+        for kind, number, chips in rng.choices(REPEATED_BETS, k=12):
+            target, amount = (
+                (rng.choice([0, 0, 1, 2]), kind, number),
+                chips * rng.choice([1, 1, 9]),
             )
-            choices: list[Operation] = [PlaceBet(*where, many), Reduce(*where, many)]
-            operations.append(chance.choice([*choices, TakeDown(*where)]))
-        for one in (quick, slow):
-            one.begin_block(height, height * 1_000, can_close=True)
+            choices: list[Operation] = [PlaceBet(*target, amount), Reduce(*target, amount)]
+            operations.append(rng.choice([*choices, TakeDown(*target)]))
+        for fork in (cached, uncached):
+            fork.begin_block(height, height * 1_000, can_close=True)
         with monkeypatch.context() as patch:
-            patch.setattr(KEPT, 0)
-            receipts = [slow.apply(player, one, at) for at, one in enumerate(operations, 5)]
-        assert quick.apply_batch(player, operations, 5) == receipts
-        assert (quick.end_block(), quick.leaves()) == (slow.end_block(), slow.leaves())
-        assert (quick.exposed(), quick.due()) == (slow.exposed(), slow.due())
-        state = quick
+            patch.setattr(CACHE_SIZE_TARGET, 0)
+            receipts = [uncached.apply(player, op, index) for index, op in enumerate(operations, 5)]
+        assert cached.apply_batch(player, operations, 5) == receipts
+        assert (cached.end_block(), cached.leaves()) == (uncached.end_block(), uncached.leaves())
+        assert (cached.total_exposure(), cached.due()) == (
+            uncached.total_exposure(),
+            uncached.due(),
+        )
+        state = cached
         codes |= {receipt.code for receipt in receipts}
     assert len(codes) >= 8
     assert state.apply_batch(0, [Roll(0)], 0) is None
     assert state.apply_batch(player, [TakeDown(0, 9, 6)] * (64 - 12 + 1), 20) is None
 
 
-def boards(options: CrapsParams) -> list[Board]:
-    """Boards of a long game, and the first of all."""
-    rules, chance, board = CrapsRules(options), random.Random(1), OPENING
-    found = {board: None}
+def sample_boards(options: CrapsParams) -> list[Board]:
+    """Return the opening board and the distinct boards reached in 60 random rolls."""
+    rules, rng, board = CrapsRules(options), random.Random(1), OPENING
+    boards = {board: None}
     for _ in range(60):
-        (outcome,) = chance.choices(range(21), rules.outcome_weights)
+        (outcome,) = rng.choices(range(21), rules.outcome_weights)
         board, _ended = rules.advance(board, outcome)
-        found[board] = None
-    return list(found)
+        boards[board] = None
+    return list(boards)
 
 
-@pytest.mark.parametrize("name", CHOICES)
-def test_the_puck_is_all_that_a_bet_sees_that_is_not_far_sighted(name: str) -> None:
-    rules, found = CrapsRules(CHOICES[name]), boards(CHOICES[name])
-    near, far = [key for key in ALL_KEYS if rules.params.takes(key)], 0
-    for key in near:
+@pytest.mark.slow
+@pytest.mark.parametrize("name", HOUSE_RULES)
+def test_bets_not_marked_history_dependent_behave_alike_on_boards_with_equal_keys(
+    name: str,
+) -> None:
+    rules, boards = CrapsRules(HOUSE_RULES[name]), sample_boards(HOUSE_RULES[name])
+    allowed_keys, history_dependent = [key for key in ALL_KEYS if rules.params.allows(key)], 0
+    for key in allowed_keys:
         flat = bet_key(FLAT_OF[ALL_KEYS[key]], key.number) if ALL_KEYS[key] in FLAT_OF else key
-        seen: dict[object, object] = {}
-        differ = False
-        for board in found:
+        results_by_key: dict[object, object] = {}
+        differs = False
+        for board in boards:
             off = not board[POINT] and flat != key and not key.number
             stake = 1 if off else rules.exposure(board, key, 0).unit
             bets = {flat: Bet(stake, 0), key: Bet(stake, 0, 0, rules.vig(key, stake))}
-            checks = [rules.check_bet(board, lying, key, stake) for lying in ({}, bets)]
+            checks = [rules.check_bet(board, existing, key, stake) for existing in ({}, bets)]
             checks.append(rules.check_reduce(board, bets, key, stake))
             rows = [] if off else [rules.settle(board, bets, outcome) for outcome in range(21)]
-            said = checks, rows
-            differ |= seen.setdefault(rules.glance(board), said) != said
-        far += differ
-        assert key in rules.history_dependent_bets or not differ, key
-    assert far > 5
+            results = checks, rows
+            differs |= results_by_key.setdefault(rules.board_key(board), results) != results
+        history_dependent += differs
+        assert key in rules.history_dependent_bets or not differs, key
+    assert history_dependent > 5
 
 
-def test_bets_that_differ_in_anything_but_order_and_ids_are_other_positions() -> None:
-    positions = Positions(CrapsRules(CrapsParams()), 0)
+def test_bets_share_a_cached_position_only_if_they_differ_just_in_order_and_ids() -> None:
+    cache = PositionCache(CrapsRules(CrapsParams()), 0)
     line, odds, lay, fire = (BetKey(*key) for key in ((1, 0), (5, 0), (12, 4), (26, 0)))
     bets = {line: Bet(10, 1), odds: Bet(20, 2), lay: Bet(40, 3, 0, 1)}
-    position = positions._of(bets)
-    assert position is positions._of({lay: Bet(40, 9, 0, 1), odds: Bet(20, 8), line: Bet(10, 7)})
+    position = cache._intern(bets)
+    assert position is cache._intern({lay: Bet(40, 9, 0, 1), odds: Bet(20, 8), line: Bet(10, 7)})
     others: tuple[dict[BetKey, Bet], ...] = (
         {line: Bet(10, 1), lay: Bet(40, 3, 0, 1)},
         {**bets, odds: Bet(30, 2)},
@@ -223,49 +243,53 @@ def test_bets_that_differ_in_anything_but_order_and_ids_are_other_positions() ->
         {**bets, BetKey(5, 4): Bet(20, 4)},
         {},
     )
-    found = {id(positions._of(other)) for other in others}
-    assert len(found) == len(others)
-    assert id(position) not in found
-    assert positions._of({}) is positions._empty
-    assert positions._of({**bets, fire: Bet(5, 4)}) is None
+    position_ids = {id(cache._intern(other)) for other in others}
+    assert len(position_ids) == len(others)
+    assert id(position) not in position_ids
+    assert cache._intern({}) is cache._empty
+    assert cache._intern({**bets, fire: Bet(5, 4)}) is None
 
 
-def size(positions: Positions) -> int:
-    """What a memory holds, counted as it counts."""
+def recount_size(cache: PositionCache) -> int:
+    """Recompute the cache's size from its contents, in the units that `_size` uses."""
     return (
-        sum(1 + len(position.bets) for position in positions._known.values())
-        + len(positions._restaked)
-        + sum(1 + len(page) for page in positions._settled.values())
-        + sum(len(one.rows) for page in positions._settled.values() for one in page.values())
-        + len(positions._asked)
+        sum(1 + len(position.bets) for position in cache._positions.values())
+        + len(cache._stake_changes)
+        + sum(1 + len(by_position) for by_position in cache._settlements.values())
+        + sum(
+            len(settlement.rows)
+            for by_position in cache._settlements.values()
+            for settlement in by_position.values()
+        )
+        + len(cache._requested_once)
     )
 
 
-def test_memory_is_bounded_and_begins_anew_when_it_misses_too_much(
+def test_position_cache_is_bounded_and_is_cleared_after_too_many_misses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(KEPT, 200)
-    monkeypatch.setattr("node.game.position_cache.MISSED", 500)
-    positions, most = Positions(CrapsRules(CrapsParams()), 0), 0
+    monkeypatch.setattr(CACHE_SIZE_TARGET, 200)
+    monkeypatch.setattr("node.game.position_cache.MISSES_BEFORE_RESET", 500)
+    cache, peak_size = PositionCache(CrapsRules(CrapsParams()), 0), 0
 
-    def ask(chips: int) -> bool:
-        """Bet and roll, as a seat does; say whether there was a position."""
-        placed = positions.restake({}, None, OPENING, PlaceBet(0, 1, 0, chips))
-        assert type(placed) is Restaked
-        position = placed.after
+    def bet_and_roll(chips: int) -> bool:
+        """Bet and roll as a seat does, and return True if the bet had a cached position."""
+        change = cache.stake_change({}, None, OPENING, PlaceBet(0, 1, 0, chips))
+        assert type(change) is StakeChange
+        position = change.after
         if position is not None:
-            rows = positions.rules.settle(OPENING, position.bets, 14)
-            positions.learn(position, OPENING, 14, rows)
+            rows = cache.rules.settle(OPENING, position.bets, 14)
+            cache.cache_settlement(position, OPENING, 14, rows)
         return position is not None
 
     for chips in range(1, 2_000):
         for _ in range(4):
-            ask(chips)
-            assert size(positions) == positions._kept
-            most = max(most, size(positions))
-    assert 200 <= most < 210
-    while positions._kept < 200:
-        ask(positions._kept)
-    positions._missed = 498
-    assert [ask(2_000) for _ in range(4)] == [False, False, True, True]
-    assert size(positions) < 20
+            bet_and_roll(chips)
+            assert recount_size(cache) == cache._size
+            peak_size = max(peak_size, recount_size(cache))
+    assert 200 <= peak_size < 210
+    while cache._size < 200:
+        bet_and_roll(cache._size)
+    cache._misses = 498
+    assert [bet_and_roll(2_000) for _ in range(4)] == [False, False, True, True]
+    assert recount_size(cache) < 20

@@ -1,4 +1,4 @@
-"""Sessions and their seats: create, sit, leave, finish, the limits, and what they cost when over."""
+"""Sessions and seats: creating, sitting, leaving, finishing, limits and cleanup."""
 
 import msgspec
 import pytest
@@ -19,80 +19,83 @@ from node.game.operations import (
     Working,
 )
 from node.game.params import GameParams
-from node.game.position_cache import Positions, move
+from node.game.position_cache import PositionCache, apply_settlement
 from node.game.receipts import ReceiptCode
 from node.game.rules import Bet, BetKey, Settlement, ordinal
 from node.game.session import Phase
-from tests.node.game.tables import FAST, Game, roots
+from tests.node.game.tables import SHORT_TIMERS, GameHarness, roots
 from tests.node.game.tiny import FIELD, GAME, LAY, MOVE, RIDE, SIDE, STAY, TinyGame
 
 
-def many(sessions: int = 100, per_player: int = 1_024) -> GameParams:
-    return msgspec.structs.replace(FAST, max_sessions=sessions, sessions_per_player=per_player)
+def session_limits(sessions: int = 100, per_player: int = 1_024) -> GameParams:
+    return msgspec.structs.replace(
+        SHORT_TIMERS, max_sessions=sessions, sessions_per_player=per_player
+    )
 
 
-def test_a_session_is_named_by_the_height_and_index_of_its_creation() -> None:
-    game = Game()
-    game.done((0, CreateSession(GAME)), (2, CreateSession(GAME)))
+def test_session_serial_is_derived_from_the_height_and_index_of_its_creation() -> None:
+    game = GameHarness()
+    game.expect_ok((0, CreateSession(GAME)), (2, CreateSession(GAME)))
     assert [game.session(slot).serial for slot in (0, 1)] == [1 << 16, 1 << 16 | 1]
     assert game.session(1).creator == 2
 
 
-def test_seats_are_taken_lowest_first_and_once_each() -> None:
-    game = Game()
-    game.done((0, CreateSession(GAME)))
-    assert game.done((3, Sit(0)), (1, Sit(0))) == [(0,), (1,)]
-    assert game.refusal(3, Sit(0)).code == ReceiptCode.SEATED
-    game.done((3, Leave(0)))
-    assert game.done((2, Sit(0))) == [(0,)]
+def test_player_gets_the_lowest_free_seat_and_cannot_sit_twice() -> None:
+    game = GameHarness()
+    game.expect_ok((0, CreateSession(GAME)))
+    assert game.expect_ok((3, Sit(0)), (1, Sit(0))) == [(0,), (1,)]
+    assert game.expect_refusal(3, Sit(0)).code == ReceiptCode.ALREADY_SEATED
+    game.expect_ok((3, Leave(0)))
+    assert game.expect_ok((2, Sit(0))) == [(0,)]
 
 
-def test_one_hundred_games_run_at_once_and_the_next_is_refused() -> None:
-    game = Game(players=8, params=many())
-    slots = game.done(*((i % 8, CreateSession(GAME)) for i in range(100)))
+def test_one_hundred_sessions_run_at_once_and_one_more_is_refused() -> None:
+    game = GameHarness(players=8, params=session_limits())
+    slots = game.expect_ok(*((i % 8, CreateSession(GAME)) for i in range(100)))
     assert slots == [(i,) for i in range(100)]
-    game.done(
+    game.expect_ok(
         *((player, Sit(slot)) for slot in range(100) for player in (slot % 8, (slot + 1) % 8))
     )
-    game.done(*((slot % 8, PlaceBet(slot, RIDE, 0, 10)) for slot in range(100)))
-    game.done(*(((slot + 1) % 8, Ready(slot)) for slot in range(100)))
-    game.done(*((slot % 8, Roll(slot)) for slot in range(100)))
+    game.expect_ok(*((slot % 8, PlaceBet(slot, RIDE, 0, 10)) for slot in range(100)))
+    game.expect_ok(*(((slot + 1) % 8, Ready(slot)) for slot in range(100)))
+    game.expect_ok(*((slot % 8, Roll(slot)) for slot in range(100)))
     assert game.closed == tuple(range(100))
-    game.block(faces=[(slot, slot % 6) for slot in range(100)])
+    game.run_block(outcomes=[(slot, slot % 6) for slot in range(100)])
     assert [result.dice for result in game.results] == [(slot % 6 + 1,) for slot in range(100)]
-    assert game.refusal(0, CreateSession(GAME)).code == ReceiptCode.SESSIONS
+    assert game.expect_refusal(0, CreateSession(GAME)).code == ReceiptCode.TOO_MANY_SESSIONS
 
 
-def test_sessions_with_one_seed_roll_dice_of_their_own() -> None:
-    game = Game(players=2, params=many())
-    game.done(*((0, CreateSession(GAME)) for _ in range(24)))
-    game.done(*((0, Sit(slot)) for slot in range(24)))
-    game.done(*((0, PlaceBet(slot, RIDE, 0, 1)) for slot in range(24)))
-    game.done(*((0, Roll(slot)) for slot in range(24)))
+def test_sessions_settled_with_the_same_seed_roll_different_dice() -> None:
+    game = GameHarness(players=2, params=session_limits())
+    game.expect_ok(*((0, CreateSession(GAME)) for _ in range(24)))
+    game.expect_ok(*((0, Sit(slot)) for slot in range(24)))
+    game.expect_ok(*((0, PlaceBet(slot, RIDE, 0, 1)) for slot in range(24)))
+    game.expect_ok(*((0, Roll(slot)) for slot in range(24)))
     state = game.state.fork()
     state.begin_block(state.height + 1, state.time_ms + 1, can_close=True)
     dice = [state.settle(slot, bytes(32)).dice for slot in range(24)]
     assert len(dict.fromkeys(dice)) == 6
 
 
-def test_a_player_who_opened_enough_games_opens_no_more() -> None:
-    game = Game(params=many(per_player=3))
-    game.done(*((1, CreateSession(GAME)) for _ in range(3)))
-    assert game.refusal(1, CreateSession(GAME)).code == ReceiptCode.SESSIONS_OF_PLAYER
-    game.done((2, CreateSession(GAME)))
-    game.done((1, Finish(1)))
-    assert game.done((1, CreateSession(GAME))) == [(1,)]
+def test_player_cannot_have_more_open_sessions_than_the_per_player_limit() -> None:
+    game = GameHarness(params=session_limits(per_player=3))
+    game.expect_ok(*((1, CreateSession(GAME)) for _ in range(3)))
+    assert game.expect_refusal(1, CreateSession(GAME)).code == ReceiptCode.TOO_MANY_OWN_SESSIONS
+    game.expect_ok((2, CreateSession(GAME)))
+    game.expect_ok((1, Finish(1)))
+    assert game.expect_ok((1, CreateSession(GAME))) == [(1,)]
 
 
-def test_a_thousand_finished_sessions_leave_no_growth() -> None:
-    game = Game(players=2, params=many(sessions=4))
+@pytest.mark.slow
+def test_state_does_not_grow_after_a_thousand_finished_sessions() -> None:
+    game = GameHarness(players=2, params=session_limits(sessions=4))
     sizes, serials = [], []
     for _ in range(250):
-        game.done(*((0, CreateSession(GAME)) for _ in range(4)))
-        game.done(*((1, Sit(slot)) for slot in range(4)))
+        game.expect_ok(*((0, CreateSession(GAME)) for _ in range(4)))
+        game.expect_ok(*((1, Sit(slot)) for slot in range(4)))
         serials += [game.session(slot).serial for slot in range(4)]
-        game.done(*((1, Leave(slot)) for slot in range(4)))
-        game.done(*((0, Finish(slot)) for slot in range(4)))
+        game.expect_ok(*((1, Leave(slot)) for slot in range(4)))
+        game.expect_ok(*((0, Finish(slot)) for slot in range(4)))
         leaves = game.state.leaves()
         sizes.append(len(encode((leaves.accounts, leaves.sessions))))
         assert leaves.sessions == ((b"", ()),) * 4
@@ -100,126 +103,133 @@ def test_a_thousand_finished_sessions_leave_no_growth() -> None:
     assert len(dict.fromkeys(serials)) == 1_000
 
 
-def test_only_an_empty_game_is_finished() -> None:
-    game = Game().seated(0, 1)
+def test_session_with_seats_or_bets_cannot_be_finished() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
-    receipt = game.refusal(0, Finish(0))
+    receipt = game.expect_refusal(0, Finish(0))
     assert (receipt.code, receipt.values) == (ReceiptCode.NOT_EMPTY, (2, 10))
-    game.done((0, TakeDown(0, RIDE, 0)))
-    receipt = game.refusal(0, Finish(0))
+    game.expect_ok((0, TakeDown(0, RIDE, 0)))
+    receipt = game.expect_refusal(0, Finish(0))
     assert (receipt.code, receipt.values) == (ReceiptCode.NOT_EMPTY, (2, 0))
-    game.done((0, Leave(0)), (1, Leave(0)), (0, Finish(0)))
+    game.expect_ok((0, Leave(0)), (1, Leave(0)), (0, Finish(0)))
     assert game.state.sessions == [None]
 
 
-def test_an_empty_game_is_its_openers_to_end_until_it_is_idle() -> None:
-    game = Game()
-    game.done((0, CreateSession(GAME)))
-    receipt = game.refusal(1, Finish(0), ms=89_999)
+def test_only_the_creator_can_finish_an_empty_session_before_the_idle_timeout() -> None:
+    game = GameHarness()
+    game.expect_ok((0, CreateSession(GAME)))
+    receipt = game.expect_refusal(1, Finish(0), ms=89_999)
     assert (receipt.code, receipt.values) == (ReceiptCode.NOT_IDLE, (1,))
-    game.done((1, Finish(0)), ms=1)
+    game.expect_ok((1, Finish(0)), ms=1)
 
 
-def test_an_empty_game_is_idle_from_when_the_last_player_left() -> None:
-    game = Game().seated(0)
-    game.done((0, Leave(0)), ms=80_000)
-    receipt = game.refusal(1, Finish(0), ms=80_000)
+def test_idle_timeout_of_an_empty_session_starts_when_the_last_player_leaves() -> None:
+    game = GameHarness().open_session(0)
+    game.expect_ok((0, Leave(0)), ms=80_000)
+    receipt = game.expect_refusal(1, Finish(0), ms=80_000)
     assert (receipt.code, receipt.values) == (ReceiptCode.NOT_IDLE, (10_000,))
-    game.done((1, Finish(0)), ms=10_000)
+    game.expect_ok((1, Finish(0)), ms=10_000)
 
 
-def test_a_full_table_gives_the_slot_of_an_abandoned_game_away() -> None:
-    game = Game(params=many(sessions=2))
-    game.done((0, CreateSession(GAME)), (0, CreateSession(GAME)))
-    game.done((0, Sit(0)), (1, Sit(1)))
-    game.done((1, Ready(1)), ms=50_000)
-    assert game.refusal(2, CreateSession(GAME), ms=39_999).code == ReceiptCode.SESSIONS
-    old = game.session(0).serial
-    assert game.done((2, CreateSession(GAME)), ms=1) == [(0,)]
-    assert game.session(0).serial != old
+def test_table_at_its_session_limit_reuses_the_slot_of_an_abandoned_session() -> None:
+    game = GameHarness(params=session_limits(sessions=2))
+    game.expect_ok((0, CreateSession(GAME)), (0, CreateSession(GAME)))
+    game.expect_ok((0, Sit(0)), (1, Sit(1)))
+    game.expect_ok((1, Ready(1)), ms=50_000)
+    assert (
+        game.expect_refusal(2, CreateSession(GAME), ms=39_999).code == ReceiptCode.TOO_MANY_SESSIONS
+    )
+    old_serial = game.session(0).serial
+    assert game.expect_ok((2, CreateSession(GAME)), ms=1) == [(0,)]
+    assert game.session(0).serial != old_serial
     assert game.session(0).seats == []
-    assert game.refusal(2, CreateSession(GAME)).code == ReceiptCode.SESSIONS
+    assert game.expect_refusal(2, CreateSession(GAME)).code == ReceiptCode.TOO_MANY_SESSIONS
 
 
-def test_a_game_with_a_bet_is_never_given_away() -> None:
-    game = Game(params=many(sessions=1)).seated(0)
+def test_slot_of_a_session_with_a_bet_is_never_reused() -> None:
+    game = GameHarness(params=session_limits(sessions=1)).open_session(0)
     game.bet(0, RIDE, 10)
-    assert game.refusal(2, CreateSession(GAME), ms=10_000_000).code == ReceiptCode.SESSIONS
+    assert (
+        game.expect_refusal(2, CreateSession(GAME), ms=10_000_000).code
+        == ReceiptCode.TOO_MANY_SESSIONS
+    )
 
 
-def test_who_leaves_takes_what_may_come_down_and_lets_the_rest_ride() -> None:
-    game = Game().seated(0, 1)
+def test_leaving_refunds_removable_bets_and_contract_bets_stay_until_decided() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
     game.bet(1, MOVE, 5)
-    game.throw(2)  # ride is a contract now, move has travelled to the 3
+    game.roll(2)  # RIDE is now a contract bet, and MOVE has traveled to the 3.
     game.bet(0, SIDE, 4)
     game.bet(0, FIELD, 3)
     rack = game.racks[0]
-    assert game.done((0, Leave(0))) == [(7,)]
+    assert game.expect_ok((0, Leave(0))) == [(7,)]
     assert game.racks[0] == rack + 7
     assert game.bets(0) == {(RIDE, 0): 10}
-    assert game.refusal(0, PlaceBet(0, FIELD, 0, 3)).code == ReceiptCode.NOT_SEATED
-    assert game.refusal(0, TakeDown(0, RIDE, 0)).code == ReceiptCode.NOT_SEATED
-    game.throw(5)
+    assert game.expect_refusal(0, PlaceBet(0, FIELD, 0, 3)).code == ReceiptCode.NOT_SEATED
+    assert game.expect_refusal(0, TakeDown(0, RIDE, 0)).code == ReceiptCode.NOT_SEATED
+    game.roll(5)
     assert game.racks[0] == rack + 7 + 20
     assert game.session().seats[0] is None
     assert game.session().seat_of == {1: 1}
 
 
-def test_who_comes_back_finds_the_riding_bets() -> None:
-    game = Game().seated(0, 1)
+def test_returning_player_gets_back_the_seat_with_their_contract_bets() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
-    game.throw(2)
-    game.done((0, Leave(0)))
-    assert game.done((2, Sit(0)), (0, Sit(0))) == [(2,), (0,)]
+    game.roll(2)
+    game.expect_ok((0, Leave(0)))
+    assert game.expect_ok((2, Sit(0)), (0, Sit(0))) == [(2,), (0,)]
     assert game.bets(0) == {(RIDE, 0): 10}
-    game.done((0, PlaceBet(0, RIDE, 0, 5)))
+    game.expect_ok((0, PlaceBet(0, RIDE, 0, 5)))
 
 
-def test_who_left_is_neither_given_the_dice_nor_heard_about_them() -> None:
-    game = Game().seated(0, 1, 2)
+def test_player_who_left_with_contract_bets_up_cannot_be_the_shooter() -> None:
+    game = GameHarness().open_session(0, 1, 2)
     for player in (1, 2):
         game.bet(player, RIDE, 10)
-    game.throw(2)  # the bets are contracts now
-    assert game.state.thrower(0) == 1
-    game.done((1, Leave(0)))
+    game.roll(2)  # The bets are now contract bets.
+    assert game.state.shooter(0) == 1
+    game.expect_ok((1, Leave(0)))
     assert game.bets(1) == {(RIDE, 0): 10}
-    assert game.state.thrower(0) == 2
-    assert game.refusal(1, Roll(0)).code == ReceiptCode.NOT_SEATED
+    assert game.state.shooter(0) == 2
+    assert game.expect_refusal(1, Roll(0)).code == ReceiptCode.NOT_SEATED
 
 
-def test_a_tick_by_which_only_somebody_absent_leaves_has_done_that() -> None:
-    game = Game(params=msgspec.structs.replace(FAST, absent_ms=5_000)).seated(0, 1)
+def test_tick_that_only_removes_an_absent_player_succeeds() -> None:
+    game = GameHarness(params=msgspec.structs.replace(SHORT_TIMERS, absent_ms=5_000)).open_session(
+        0, 1
+    )
     game.bet(0, RIDE, 10)
     game.bet(1, RIDE, 10)
-    game.done((1, Ready(0)), ms=4_000)
-    assert game.done((2, Tick(0)), ms=1_500) == [(1,)]
+    game.expect_ok((1, Ready(0)), ms=4_000)
+    assert game.expect_ok((2, Tick(0)), ms=1_500) == [(1,)]
     assert game.session().seat_of == {1: 1}
 
 
-def test_a_game_of_riding_bets_alone_is_thrown_by_its_timer_and_paid() -> None:
-    game = Game().seated(0)
+def test_contract_bets_are_rolled_automatically_and_paid_after_all_players_left() -> None:
+    game = GameHarness().open_session(0)
     game.bet(0, RIDE, 10)
-    game.throw(2)
-    game.done((0, Leave(0)))
-    assert game.state.thrower(0) is None
+    game.roll(2)
+    game.expect_ok((0, Leave(0)))
+    assert game.state.shooter(0) is None
     assert game.state.due() == (game.state.time_ms - 1_000 + 30_000, 0)
-    game.done((3, Tick(0)), ms=29_000)
+    game.expect_ok((3, Tick(0)), ms=29_000)
     assert game.closed == (0,)
-    game.block(faces=[(0, 5)])
+    game.run_block(outcomes=[(0, 5)])
     result = game.results[-1]
-    assert (result.thrower, result.next_thrower) == ((), ())
+    assert (result.shooter, result.next_shooter) == ((), ())
     assert game.racks[0] == 10_010
     assert game.session().phase == Phase.OPEN
     assert game.session().seats == [None]
 
 
-def test_a_bet_between_two_ticks_of_a_block_starts_the_timer_that_the_second_one_hears_of() -> None:
-    game = Game().seated(0, 1)
+def test_bet_between_two_ticks_in_one_block_starts_the_shooter_timer_for_the_second() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
-    # Somebody else would throw from now on, so the thrower may be too slow.
+    # This bet qualifies another seat to shoot, which starts the shooter timeout.
     bet = PlaceBet(0, RIDE, 0, 10)
-    receipts = game.block((0, Ready(0)), (2, Tick(0)), (1, bet), (2, Tick(0)))
+    receipts = game.run_block((0, Ready(0)), (2, Tick(0)), (1, bet), (2, Tick(0)))
     assert [(receipt.code, receipt.values) for receipt in receipts[1::2]] == [
         (ReceiptCode.NOT_DUE, (29_000,)),
         (ReceiptCode.NOT_DUE, (9_000,)),
@@ -240,21 +250,21 @@ def test_a_bet_between_two_ticks_of_a_block_starts_the_timer_that_the_second_one
         Tick(0),
     ],
 )
-def test_between_close_and_settle_nothing_changes(operation: object) -> None:
-    game = Game().seated(0, 1)
+def test_operations_are_refused_between_closing_and_settling_a_roll(operation: object) -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
     game.bet(1, STAY, 6, 2)
-    game.done((1, Ready(0)), (0, Roll(0)))
-    receipt = game.refusal(1, operation, ms=10_000_000)  # type: ignore[arg-type]
+    game.expect_ok((1, Ready(0)), (0, Roll(0)))
+    receipt = game.expect_refusal(1, operation, ms=10_000_000)  # type: ignore[arg-type]
     assert receipt.code == ReceiptCode.NO_MORE_BETS
-    # A newcomer may sit down to wait for the next window.
-    game.done((2, Sit(0)))
+    # A new player can still sit down and wait for the next betting window.
+    game.expect_ok((2, Sit(0)))
 
 
-def test_bets_are_taken_until_the_block_of_the_roll_ends() -> None:
-    game = Game().seated(0, 1)
+def test_bets_are_accepted_until_the_end_of_the_block_that_calls_the_roll() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
-    game.done((1, Ready(0)), (0, Roll(0)), (1, PlaceBet(0, FIELD, 0, 3)))
+    game.expect_ok((1, Ready(0)), (0, Roll(0)), (1, PlaceBet(0, FIELD, 0, 3)))
     assert game.closed == (0,)
     assert game.bets(1) == {(FIELD, 0): 3}
 
@@ -263,10 +273,10 @@ def test_bets_are_taken_until_the_block_of_the_roll_ends() -> None:
     "operation",
     [PlaceBet(0, FIELD, 0, 1), Reduce(0, RIDE, 0, 5), TakeDown(0, RIDE, 0), Leave(0)],
 )
-def test_who_called_the_roll_changes_nothing_more(operation: object) -> None:
-    game = Game().seated(0)
+def test_shooter_cannot_change_bets_or_leave_after_calling_the_roll(operation: object) -> None:
+    game = GameHarness().open_session(0)
     game.bet(0, RIDE, 10)
-    receipts = game.block((0, Roll(0)), (0, operation), (0, Roll(0)))  # type: ignore[arg-type]
+    receipts = game.run_block((0, Roll(0)), (0, operation), (0, Roll(0)))  # type: ignore[arg-type]
     assert [r.code for r in receipts] == [
         ReceiptCode.DONE,
         ReceiptCode.OWN_ROLL,
@@ -274,137 +284,144 @@ def test_who_called_the_roll_changes_nothing_more(operation: object) -> None:
     ]
 
 
-def test_a_roll_is_off_when_the_block_ends_with_an_empty_layout() -> None:
-    game = Game().seated(0, 1)
+def test_called_roll_is_canceled_if_no_bets_remain_at_the_end_of_the_block() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
-    game.throw(2)
+    game.roll(2)
     game.bet(1, FIELD, 1)
-    game.throw(5)  # ride has won, only the board remembers the hand
+    game.roll(5)  # RIDE has won, so the hand continues with no bets up.
     game.bet(1, FIELD, 1)
-    game.done((1, Ready(0)), (0, Roll(0)), (1, TakeDown(0, FIELD, 0)))
+    game.expect_ok((1, Ready(0)), (0, Roll(0)), (1, TakeDown(0, FIELD, 0)))
     assert game.closed == ()
     assert game.session().phase == Phase.OPEN
-    game.bet(0, FIELD, 1)  # nobody is remembered as the caller
+    game.bet(0, FIELD, 1)  # Player 0 can bet again, because the canceled roll has no caller.
 
 
-def test_a_bet_after_ready_takes_ready_back() -> None:
-    game = Game().seated(0, 1)
+def test_placing_a_bet_clears_the_players_ready_flag() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
-    game.done((1, Ready(0)))
-    game.done((1, PlaceBet(0, FIELD, 0, 1)), ms=1)
-    assert game.refusal(0, Roll(0), ms=1).code == ReceiptCode.TOO_EARLY
-    game.done((1, Ready(0)), (0, Roll(0)), ms=1)
+    game.expect_ok((1, Ready(0)))
+    game.expect_ok((1, PlaceBet(0, FIELD, 0, 1)), ms=1)
+    assert game.expect_refusal(0, Roll(0), ms=1).code == ReceiptCode.TOO_EARLY
+    game.expect_ok((1, Ready(0)), (0, Roll(0)), ms=1)
 
 
-def test_ready_holds_for_one_roll() -> None:
-    game = Game().seated(0, 1)
+def test_ready_flag_is_cleared_after_each_roll() -> None:
+    game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
-    game.throw(2)
-    assert game.refusal(0, Roll(0), ms=1).code == ReceiptCode.TOO_EARLY
+    game.roll(2)
+    assert game.expect_refusal(0, Roll(0), ms=1).code == ReceiptCode.TOO_EARLY
 
 
-def test_a_seat_holds_no_more_bets_than_the_table_allows() -> None:
-    game = Game(params=msgspec.structs.replace(FAST, bets_per_seat=2)).seated(0)
+def test_seat_at_its_bet_limit_can_raise_a_bet_but_not_make_a_new_one() -> None:
+    game = GameHarness(params=msgspec.structs.replace(SHORT_TIMERS, bets_per_seat=2)).open_session(
+        0
+    )
     game.bet(0, RIDE, 10)
     game.bet(0, FIELD, 10)
-    assert game.refusal(0, PlaceBet(0, STAY, 6, 6)).code == ReceiptCode.BETS
+    assert game.expect_refusal(0, PlaceBet(0, STAY, 6, 6)).code == ReceiptCode.TOO_MANY_BETS
     game.bet(0, FIELD, 5)
     assert game.bets(0) == {(RIDE, 0): 10, (FIELD, 0): 15}
 
 
-def test_operations_of_one_player_in_one_block_are_bounded() -> None:
-    game = Game(params=msgspec.structs.replace(FAST, operations_per_block=3)).seated(0, 1)
+def test_operations_beyond_a_players_limit_for_one_block_are_refused() -> None:
+    game = GameHarness(
+        params=msgspec.structs.replace(SHORT_TIMERS, operations_per_block=3)
+    ).open_session(0, 1)
     bets = [(0, PlaceBet(0, FIELD, 0, 1))] * 5
-    receipts = game.block(*bets, (1, PlaceBet(0, FIELD, 0, 1)))
-    limit = ReceiptCode.OPERATIONS
+    receipts = game.run_block(*bets, (1, PlaceBet(0, FIELD, 0, 1)))
+    limit = ReceiptCode.TOO_MANY_OPERATIONS
     assert [r.code for r in receipts] == [0, 0, 0, limit, limit, 0]
     assert receipts[3].values == (3,)
-    game.done(bets[0])
+    game.expect_ok(bets[0])
     assert game.bets(0) == {(FIELD, 0): 4}
 
 
-def test_bets_of_one_kind_and_number_are_one_bet_named_by_its_first_chip() -> None:
-    game = Game().seated(0)
+def test_raising_or_reducing_a_bet_keeps_its_original_id() -> None:
+    game = GameHarness().open_session(0)
     game.bet(0, FIELD, 3)
     height = game.state.height
     game.bet(0, FIELD, 4)
     (bet,) = game.session().seats[0].bets.values()  # type: ignore[union-attr]
     assert (bet.stake, bet.id) == (7, height << 16)
-    game.done((0, Reduce(0, FIELD, 0, 2)))
+    game.expect_ok((0, Reduce(0, FIELD, 0, 2)))
     (bet,) = game.session().seats[0].bets.values()  # type: ignore[union-attr]
     assert (bet.stake, bet.id) == (5, height << 16)
 
 
-def test_a_bet_that_won_and_stays_up_is_a_new_one_and_others_are_not() -> None:
-    """Also the second and third time, when the answer is remembered (`Positions`)."""
-    game = Game().seated(0)
+def test_bet_that_wins_and_stays_up_gets_a_new_id_and_other_bets_keep_theirs() -> None:
+    """Roll four times, so that the later results come from the `PositionCache`."""
+    game = GameHarness().open_session(0)
     game.bet(0, RIDE, 10)
     game.bet(0, STAY, 6, 4)
     seat = game.session().seats[0]
     assert seat is not None
-    made = seat.bets[BetKey(RIDE, 0)].id
+    ride_id = seat.bets[BetKey(RIDE, 0)].id
     for _ in range(4):
-        game.throw(3)
+        game.roll(3)
         seat = game.session().seats[0]
         assert seat is not None
         assert seat.bets[BetKey(STAY, 4)].id == ordinal(game.state.height)
-        assert seat.bets[BetKey(RIDE, 0)].id == made
+        assert seat.bets[BetKey(RIDE, 0)].id == ride_id
 
 
-def test_what_depends_on_a_bet_comes_down_with_it() -> None:
-    game = Game().seated(0)
+def test_taking_down_a_bet_also_takes_down_the_bets_that_depend_on_it() -> None:
+    game = GameHarness().open_session(0)
     game.bet(0, RIDE, 10)
     game.bet(0, SIDE, 4)
-    assert game.done((0, TakeDown(0, RIDE, 0))) == [(14,)]
+    assert game.expect_ok((0, TakeDown(0, RIDE, 0))) == [(14,)]
     assert game.bets(0) == {}
     assert game.state.accounts[0].open_bets == 0
 
 
-def test_a_moved_bet_joins_the_one_that_stays_on_its_number() -> None:
-    game = Game().seated(0)
+def test_traveling_bet_replaces_the_bet_that_just_won_on_its_number() -> None:
+    game = GameHarness().open_session(0)
     game.bet(0, RIDE, 1)
     game.bet(0, MOVE, 5)
-    game.throw(2)
+    game.roll(2)
     assert game.bets(0) == {(RIDE, 0): 1, (MOVE, 3): 5}
     game.bet(0, MOVE, 7)
     rack = game.racks[0]
-    game.throw(2)  # the first wins and goes, the second takes its place
+    game.roll(2)  # The first bet wins and comes down, and the second replaces it.
     assert game.bets(0) == {(RIDE, 0): 1, (MOVE, 3): 7}
     assert game.racks[0] == rack + 10
 
 
-def test_a_call_stays_with_a_bet_that_stays_and_ends_with_one_that_moves() -> None:
-    game = Game().seated(0)
+def test_bet_called_on_stays_on_after_a_win_but_resets_when_it_travels() -> None:
+    game = GameHarness().open_session(0)
     game.bet(0, RIDE, 1)
     game.bet(0, STAY, 6, 4)
-    game.done((0, Working(0, STAY, 4, 1)))
-    game.throw(3)
+    game.expect_ok((0, Working(0, STAY, 4, 1)))
+    game.roll(3)
     seat = game.session().seats[0]
     assert seat is not None
     key, moved = BetKey(STAY, 4), BetKey(STAY, 5)
     bet, bets = seat.bets[key], dict(seat.bets)
     assert (bet.stake, bet.working) == (6, 1)
-    move(bets, Settlement(key, 0, 0, 0, 0, moved, 6, 0), 99)
+    apply_settlement(bets, Settlement(key, 0, 0, 0, 0, moved, 6, 0), 99)
     assert bets[moved] == Bet(6, 99, 0, 0)
 
 
-def test_a_bet_that_moves_to_one_still_there_becomes_part_of_it() -> None:
-    there, lay = BetKey(STAY, 4), BetKey(LAY, 0)
-    bets = {there: Bet(6, 70, 1), lay: Bet(20, 71, 2, 1)}
-    settled = Positions(TinyGame(), 0).apply(bets, [Settlement(lay, 0, 0, 0, 0, there, 20, 1)], 99)
-    assert bets == {there: Bet(26, 70, 1, 1)}
-    # A lay of 20 can win 10 and the stays before 7; together they lie as 26, of which 24 pay.
+def test_bet_that_travels_to_an_existing_bet_is_merged_with_it() -> None:
+    stay, lay = BetKey(STAY, 4), BetKey(LAY, 0)
+    bets = {stay: Bet(6, 70, 1), lay: Bet(20, 71, 2, 1)}
+    settled = PositionCache(TinyGame(), 0).apply(
+        bets, [Settlement(lay, 0, 0, 0, 0, stay, 20, 1)], 99
+    )
+    assert bets == {stay: Bet(26, 70, 1, 1)}
+    # The prizes were 10 for the LAY and 7 for the STAY. The merged stake of 26 has four whole units
+    # of 6, so its prize is 28.
     assert (settled.chips, settled.bets, settled.prizes) == (0, -1, 28 - 10 - 7)
 
 
-def test_a_row_that_makes_or_loses_a_chip_is_a_fault_of_the_rules() -> None:
-    key, positions = BetKey(FIELD, 0), Positions(TinyGame(), 0)
-    with pytest.raises(AssertionError, match="makes 6 of 5 chips"):
-        positions.apply({key: Bet(5, 70)}, [Settlement(key, 0, 0, 0, 6, key, 0, 0)], 99)
+def test_settlement_that_does_not_conserve_chips_fails_an_assertion() -> None:
+    key, cache = BetKey(FIELD, 0), PositionCache(TinyGame(), 0)
+    with pytest.raises(AssertionError, match="turns 5 chips into 6"):
+        cache.apply({key: Bet(5, 70)}, [Settlement(key, 0, 0, 0, 6, key, 0, 0)], 99)
 
 
-def test_a_session_shares_its_seats_with_the_state_it_was_forked_from() -> None:
-    game = Game(players=8).seated(*range(8))
+def test_forked_state_shares_unchanged_seats_and_accounts_with_its_parent() -> None:
+    game = GameHarness(players=8).open_session(*range(8))
     before = game.state
     game.bet(5, FIELD, 1)
     old, new = before.sessions[0], game.session()
@@ -414,6 +431,6 @@ def test_a_session_shares_its_seats_with_the_state_it_was_forked_from() -> None:
     assert [before.accounts[i] is game.state.accounts[i] for i in range(8)] == shared
 
 
-def test_states_with_other_histories_have_other_roots() -> None:
-    one, two = Game().seated(0, 1), Game().seated(1, 0)
-    assert roots(one.state) != roots(two.state)
+def test_different_seating_orders_give_different_state_roots() -> None:
+    first, second = GameHarness().open_session(0, 1), GameHarness().open_session(1, 0)
+    assert roots(first.state) != roots(second.state)

@@ -1,4 +1,4 @@
-"""What every game shares names none of them: a word of craps stays with craps."""
+"""Code that all games share must not import a specific game or use its vocabulary."""
 
 import ast
 import io
@@ -11,43 +11,48 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 REGISTRIES = ("node/game/registry.py", "node/client/strategies/__init__.py")
-"""Where the games are listed, so that nothing else has to know them."""
-OWN = (
+"""The modules that list all games, so that no other module has to import them."""
+GAME_SPECIFIC = (
     "node/game/craps",
     "node/game/sicbo",
     "node/client/strategies/craps.py",
     "node/client/strategies/sicbo.py",
-    "node/client/web/feed.py",  # the page shows where the puck is
+    "node/client/web/feed.py",  # The web UI shows the puck.
 )
-CRAPS_WORDS = re.compile(
-    r"\b(?:craps|crapless|puck|come-?outs?|seven-?outs?|shooters?|hardways?|line bets?|pass lines?"
+GAME_TERMS = re.compile(
+    r"\b(?:craps|crapless|puck|come-?outs?|seven-?outs?|hardways?|line bets?|pass lines?"
     r"|don'?t pass|dont|point ?on|points? is|makes? (?:a|the) point"
-    r"|may shoot|sic ?bo)\b",
+    r"|sic ?bo)\b",
     re.IGNORECASE,
 )
+"""Terms that belong to one game. "Shooter" is not among them, because every game has one."""
+
+ALLOWED_PHRASES = re.compile(r"docs/craps\.md|Play craps with friends")
+"""The path of the rules document, and the product description in `bitcraps --help`."""
 
 
 def shared_modules() -> list[PurePosixPath]:
-    """Return the modules of the node that serve any game."""
-    found = (PurePosixPath(path.relative_to(ROOT).as_posix()) for path in ROOT.glob("node/**/*.py"))
+    """Return the paths of the node's modules that must work with any game."""
+    paths = (PurePosixPath(path.relative_to(ROOT).as_posix()) for path in ROOT.glob("node/**/*.py"))
     return sorted(
         path
-        for path in found
-        if str(path) not in REGISTRIES and not any(path.is_relative_to(own) for own in OWN)
+        for path in paths
+        if str(path) not in REGISTRIES
+        and not any(path.is_relative_to(prefix) for prefix in GAME_SPECIFIC)
     )
 
 
-def named(source: str) -> Iterator[str]:
-    """Yield the words of craps in names, texts and comments of a module, with their lines."""
+def game_terms(source: str) -> Iterator[str]:
+    """Yield each game-specific term in a module's names, strings and comments, with its line."""
     for token in tokenize.generate_tokens(io.StringIO(source).readline):
-        # Names are split, so that `shooter_ms` is read as well; the program itself is BitCraps.
+        # Split names at underscores, so that `puck_width` matches. "BitCraps" does not match.
         text = token.string.replace("_", " ") if token.type == tokenize.NAME else token.string
-        for match in CRAPS_WORDS.finditer(text):
+        for match in GAME_TERMS.finditer(ALLOWED_PHRASES.sub("", text)):
             yield f"line {token.start[0]}: {match.group()}"
 
 
-def imported(source: str) -> Iterator[str]:
-    """Yield the games that a module imports."""
+def game_imports(source: str) -> Iterator[str]:
+    """Yield the game-specific modules that a module imports."""
     for node in ast.walk(ast.parse(source)):
         names = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
         if isinstance(node, ast.ImportFrom):
@@ -58,22 +63,22 @@ def imported(source: str) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("path", shared_modules(), ids=str)
-def test_shared_module_knows_no_single_game(path: PurePosixPath) -> None:
+def test_shared_module_does_not_mention_or_import_a_specific_game(path: PurePosixPath) -> None:
     source = (ROOT / path).read_text(encoding="utf-8")
-    assert [*named(source), *imported(source)] == []
+    assert [*game_terms(source), *game_imports(source)] == []
 
 
-def test_the_check_finds_what_it_looks_for() -> None:
+def test_game_term_and_import_detectors_match_known_examples() -> None:
     assert len(shared_modules()) > 40
-    assert list(named("# the puck is off\n")) == ["line 1: puck"]
-    assert list(named('x = "a line bet"\n')) == ["line 1: line bet"]
-    assert list(named("shooter_ms = 1\n")) == ["line 1: shooter"]
-    assert list(named('"""`bitcraps demo` of BitCraps."""\n')) == []
-    assert list(imported("from node.game.craps import dice\n")) == ["node.game.craps.dice"]
-    assert list(imported("from node.game import craps\n")) == ["node.game.craps"]
+    assert list(game_terms("# the puck is off\n")) == ["line 1: puck"]
+    assert list(game_terms('x = "a line bet"\n')) == ["line 1: line bet"]
+    assert list(game_terms("puck_width = 1\n")) == ["line 1: puck"]
+    assert list(game_terms('"""`bitcraps demo` of BitCraps."""\n')) == []
+    assert list(game_imports("from node.game.craps import dice\n")) == ["node.game.craps.dice"]
+    assert list(game_imports("from node.game import craps\n")) == ["node.game.craps"]
 
 
-def test_the_games_themselves_would_be_found() -> None:
+def test_game_term_and_import_detectors_flag_the_craps_modules() -> None:
     for path in ("node/game/craps/rules.py", "node/client/strategies/craps.py"):
         source = (ROOT / path).read_text(encoding="utf-8")
-        assert [*named(source), *imported(source)]
+        assert [*game_terms(source), *game_imports(source)]

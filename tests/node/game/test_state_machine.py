@@ -1,4 +1,4 @@
-"""The generic state machine, and the one table of a session walked pair by pair."""
+"""The generic state machine, and every entry of the session's transition table."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from node.game.rules import Refusal
 from node.game.session import (
     MACHINE,
     NOBODY,
-    TABLE,
+    TRANSITIONS,
     GameSession,
     GuardContext,
     Phase,
@@ -19,49 +19,51 @@ from node.game.state_machine import StateMachine, Transition
 from tests.node.game.tiny import GAME, TinyGame
 
 
-def too_small(size: int) -> Refusal | None:
+def guard_minimum_size(size: int) -> Refusal | None:
     return Refusal(90, (size,)) if size < 10 else None
 
 
-def odd(size: int) -> Refusal | None:
+def guard_even_size(size: int) -> Refusal | None:
     return Refusal(91) if size % 2 else None
 
 
-DOOR: StateMachine[str, str, int, str] = StateMachine(
+SWITCH: StateMachine[str, str, int, str] = StateMachine(
     {
-        ("closed", "push"): Transition("open", (too_small, odd), ("creak", "light")),
-        ("open", "push"): Refusal(92),
-        ("open", "pull"): Transition("closed"),
+        ("off", "start"): Transition(
+            "on", (guard_minimum_size, guard_even_size), ("beep", "light")
+        ),
+        ("on", "start"): Refusal(92),
+        ("on", "stop"): Transition("off"),
     }
 )
 
 
-def test_machine_returns_target_and_effects_in_order() -> None:
-    step = DOOR.fire("closed", "push", 12)
-    assert step == Transition("open", (too_small, odd), ("creak", "light"))
+def test_fire_returns_the_target_state_and_effects_in_order() -> None:
+    transition = SWITCH.fire("off", "start", 12)
+    assert transition == Transition("on", (guard_minimum_size, guard_even_size), ("beep", "light"))
 
 
-def test_machine_returns_the_first_refusal_of_its_guards() -> None:
-    assert DOOR.fire("closed", "push", 7) == Refusal(90, (7,))
-    assert DOOR.fire("closed", "push", 11) == Refusal(91)
+def test_fire_returns_the_refusal_of_the_first_failing_guard() -> None:
+    assert SWITCH.fire("off", "start", 7) == Refusal(90, (7,))
+    assert SWITCH.fire("off", "start", 11) == Refusal(91)
 
 
-def test_machine_returns_the_refusal_that_the_table_names() -> None:
-    assert DOOR.fire("open", "push", 12) == Refusal(92)
+def test_fire_returns_a_refusal_listed_in_the_transition_table() -> None:
+    assert SWITCH.fire("on", "start", 12) == Refusal(92)
 
 
-def test_machine_asserts_that_an_impossible_event_does_not_come() -> None:
-    with pytest.raises(AssertionError, match="pull cannot happen in closed"):
-        DOOR.fire("closed", "pull", 12)
+def test_fire_fails_an_assertion_for_an_event_missing_from_the_transition_table() -> None:
+    with pytest.raises(AssertionError, match="stop cannot happen in off"):
+        SWITCH.fire("off", "stop", 12)
 
 
 OP, BE, CL, XX, SE, FI = Phase
 R = ReceiptCode
-# Every phase (row) and event (column): the target, the refusal, or None for what cannot happen.
-#                   BET EMPTIED ROLL            WINDOW_OVER    THROWER_SLOW   DECLINE
-#                   BLOCK_END DICE PAID FINISH
+# Rows are phases and columns are events. An entry is the target phase, the refusal code, or None
+# for an impossible pair. The columns are BET, EMPTIED, ROLL, WINDOW_OVER, SHOOTER_TIMEOUT, DECLINE,
+# BLOCK_END, DICE, PAID and FINISH.
 EXPECTED: dict[Phase, tuple[Phase | ReceiptCode | None, ...]] = {
-    OP: (BE, None, R.NOTHING_LIES, R.NO_TIMER, R.NO_TIMER, OP, None, None, None, FI),
+    OP: (BE, None, R.NO_BETS_PLACED, R.NO_TIMER, R.NO_TIMER, OP, None, None, None, FI),
     BE: (None, OP, CL, CL, BE, BE, None, None, None, R.NOT_EMPTY),
     CL: (None, OP, R.ROLL_CALLED, R.ROLL_CALLED, R.ROLL_CALLED, R.ROLL_CALLED, XX, None, None,
          R.NOT_EMPTY),
@@ -74,15 +76,17 @@ EXPECTED: dict[Phase, tuple[Phase | ReceiptCode | None, ...]] = {
 
 @pytest.mark.parametrize("phase", Phase)
 @pytest.mark.parametrize("event", SessionEvent)
-def test_every_pair_of_phase_and_event_is_decided(phase: Phase, event: SessionEvent) -> None:
+def test_every_pair_of_session_phase_and_event_has_the_expected_transition(
+    phase: Phase, event: SessionEvent
+) -> None:
     expected = EXPECTED[phase][list(SessionEvent).index(event)]
-    match TABLE.get((phase, event)):
+    match TRANSITIONS.get((phase, event)):
         case None:
             assert expected is None
         case Refusal(code=code):
             assert expected == ReceiptCode(code)
-        case step:
-            assert expected == step.target
+        case transition:
+            assert expected == transition.target
 
 
 @pytest.mark.parametrize("phase", [OP, BE, CL, XX])
@@ -91,22 +95,22 @@ def test_every_pair_of_phase_and_event_is_decided(phase: Phase, event: SessionEv
     [
         SessionEvent.ROLL,
         SessionEvent.WINDOW_OVER,
-        SessionEvent.THROWER_SLOW,
+        SessionEvent.SHOOTER_TIMEOUT,
         SessionEvent.DECLINE,
         SessionEvent.FINISH,
     ],
 )
-def test_what_players_may_ask_for_is_decided_in_every_phase_they_meet(
+def test_every_player_triggered_event_is_handled_in_every_phase_that_players_see(
     phase: Phase, event: SessionEvent
 ) -> None:
-    assert (phase, event) in TABLE
+    assert (phase, event) in TRANSITIONS
 
 
-def test_a_refused_event_leaves_the_session_as_it_was() -> None:
-    session = GameSession.opened(TinyGame(), GAME, 1 << 16, 0, 500)
+def test_refused_event_does_not_modify_the_session() -> None:
+    session = GameSession.create(TinyGame(), GAME, 1 << 16, 0, 500)
     session.sit(3, 500)
     session.leaf()
-    moment = GuardContext(session, 0, 600, can_close=True, params=GameParams())
+    context = GuardContext(session, 0, 600, can_close=True, params=GameParams())
     fields = {name: getattr(session, name) for name in session.__struct_fields__}
     for event in (
         SessionEvent.ROLL,
@@ -114,26 +118,26 @@ def test_a_refused_event_leaves_the_session_as_it_was() -> None:
         SessionEvent.DECLINE,
         SessionEvent.FINISH,
     ):
-        assert isinstance(MACHINE.fire(session.phase, event, moment), Refusal)
+        assert isinstance(MACHINE.fire(session.phase, event, context), Refusal)
     assert {name: getattr(session, name) for name in session.__struct_fields__} == fields
 
 
-def test_effects_are_performed_in_the_order_of_the_table() -> None:
-    session = GameSession.opened(TinyGame(), GAME, 1 << 16, 0, 500)
+def test_session_performs_the_effects_of_a_transition_in_order() -> None:
+    session = GameSession.create(TinyGame(), GAME, 1 << 16, 0, 500)
     session.sit(3, 500)
     session.sit(4, 500)
     session.dice = 1
-    moment = GuardContext(session, 1, 900, can_close=True, params=GameParams())
-    # The dice are taken by the seat that has them at that moment, before the roll is noted.
+    context = GuardContext(session, 1, 900, can_close=True, params=GameParams())
+    # TAKE_DICE runs after MOVE_DICE, so it sees the new dice seat. SET_CALLER runs last.
     session.perform(
         Transition(
             Phase.CLOSING,
             (),
-            (SessionEffect.MOVE_DICE, SessionEffect.TAKE_DICE, SessionEffect.NOTE_CALLER),
+            (SessionEffect.MOVE_DICE, SessionEffect.TAKE_DICE, SessionEffect.SET_CALLER),
         ),
-        moment,
+        context,
     )
     assert (session.phase, session.dice, session.dice_ms) == (Phase.CLOSING, 0, 900)
     assert session.caller == 1
-    session.perform(Transition(Phase.CLOSED, (), (SessionEffect.FORGET_CALLER,)), moment)
+    session.perform(Transition(Phase.CLOSED, (), (SessionEffect.CLEAR_CALLER,)), context)
     assert session.caller == NOBODY

@@ -1,17 +1,22 @@
-"""A small game that exercises every path of a session: one die, six outcomes.
+"""A small one-die game that exercises every code path of a session.
 
-A throw of 1 ends the hand and takes nearly everything. The board is (throws of this hand, last
-throw). Kinds: RIDE is the contract bet that lets its seat throw (6 pays 1:1, 1 loses), SIDE hangs
-on it (6 pays 2:1), FIELD is decided by each throw, STAY wins 7:6 on its number and stays up, LAY
-wins 1:2 on a 1 with 5 % vig up front, MOVE travels to the number thrown and then rides. ACE wins
-4:1 on a 1 and loses otherwise: what it loses stands against what others win.
+Rolling a 1 ends the hand, and most bets lose on it. The board is (number of rolls in this hand,
+last roll). An outcome index is the die's face minus 1. The kinds of bet are:
+
+- RIDE is a contract bet that qualifies its seat to shoot. It pays 1:1 on a 6 and loses on a 1.
+- SIDE requires a RIDE bet, as odds require a line bet. It pays 2:1 on a 6.
+- FIELD is decided by every roll.
+- STAY pays 7:6 on its number and stays up.
+- LAY pays 1:2 on a 1, with a 5% vig paid up front.
+- MOVE travels to the number rolled, and is then a contract bet.
+- ACE pays 4:1 on a 1 and loses otherwise, so it loses when other bets win.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from node.game.options import NoOptions
-from node.game.rules import Bet, BetKey, Bets, Board, Exposure, Offer, Refusal, Settlement
+from node.game.rules import Bet, BetKey, Bets, Board, CatalogEntry, Exposure, Refusal, Settlement
 
 RIDE, SIDE, FIELD, STAY, LAY, MOVE, ACE = range(1, 8)
 ODD, UNIT, NO_FLAT, CONTRACT, NUMBER, CALL = range(100, 106)
@@ -20,8 +25,8 @@ STAY_UNIT, LAY_UNIT = 6, 20
 OFF = 2
 
 
-class TinyFate(NamedTuple):
-    """What a throw does to one unit of a bet."""
+class UnitResult(NamedTuple):
+    """The result of one roll for one unit of a bet."""
 
     lost: int = 0
     profit: int = 0
@@ -30,12 +35,12 @@ class TinyFate(NamedTuple):
 
 
 class TinyGame:
-    """`GameRules` of the game above."""
+    """The `GameRules` implementation of the game described in the module docstring."""
 
     name = "tiny"
     options = NoOptions()
     allows_unsound = False
-    thrower_needs = "a ride"
+    shooter_requirement = "a ride bet"
     history_dependent_bets = frozenset[BetKey]()
     outcome_names = ("1", "2", "3", "4", "5", "6")
     outcome_weights = (1,) * 6
@@ -48,12 +53,12 @@ class TinyGame:
         MOVE: "move",
         ACE: "ace",
     }
-    bet_words: Sequence[tuple[str, str]] = ()
+    bet_help: Sequence[tuple[str, str]] = ()
 
     def opening_board(self) -> Board:
         return (0, 0)
 
-    def glance(self, board: Board) -> bool:
+    def board_key(self, board: Board) -> bool:
         return board[0] > 0
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
@@ -89,7 +94,7 @@ class TinyGame:
         side = BetKey(SIDE, 0)
         return (side,) if key.kind == RIDE and side in bets else ()
 
-    def may_throw(self, board: Board, bets: Bets) -> bool:
+    def may_shoot(self, board: Board, bets: Bets) -> bool:
         return board[0] > 0 or BetKey(RIDE, 0) in bets
 
     def may_pass_dice(self, board: Board) -> bool:
@@ -98,66 +103,75 @@ class TinyGame:
     def is_contract(self, board: Board, key: BetKey) -> bool:
         return (key.kind == RIDE and board[0] > 0) or (key.kind == MOVE and key.number > 0)
 
-    def fate(self, key: BetKey, working: int, face: int) -> TinyFate:
-        """What a throw does to one unit of stake."""
+    def resolve(self, key: BetKey, working: int, face: int) -> UnitResult:
+        """Return the result of rolling `face` for one unit of the bet."""
         unit = self.unit(key)
-        lose, stay = TinyFate(lost=unit, stays=False), TinyFate()
+        lose, stay = UnitResult(lost=unit, stays=False), UnitResult()
         match key.kind:
             case k if k == RIDE:
                 return (
-                    lose if face == 1 else TinyFate(profit=unit, stays=False) if face == 6 else stay
+                    lose
+                    if face == 1
+                    else UnitResult(profit=unit, stays=False)
+                    if face == 6
+                    else stay
                 )
             case k if k == SIDE:
-                return lose if face == 1 else TinyFate(profit=2, stays=False) if face == 6 else stay
+                return (
+                    lose if face == 1 else UnitResult(profit=2, stays=False) if face == 6 else stay
+                )
             case k if k == FIELD:
-                return lose if face < 5 else TinyFate(profit=1, stays=False)
+                return lose if face < 5 else UnitResult(profit=1, stays=False)
             case k if k == ACE:
-                return TinyFate(profit=4, stays=False) if face == 1 else lose
+                return UnitResult(profit=4, stays=False) if face == 1 else lose
             case k if k == STAY and working == OFF:
                 return stay
             case k if k == STAY:
-                return lose if face == 1 else TinyFate(profit=7) if face == key.number else stay
+                return lose if face == 1 else UnitResult(profit=7) if face == key.number else stay
             case k if k == LAY:
                 return (
-                    TinyFate(profit=10, stays=False) if face == 1 else lose if face == 6 else stay
+                    UnitResult(profit=10, stays=False) if face == 1 else lose if face == 6 else stay
                 )
             case _ if key.number == 0:
-                return lose if face == 1 else TinyFate(moves_to=face)
+                return lose if face == 1 else UnitResult(moves_to=face)
         return (
-            lose if face == 1 else TinyFate(profit=1, stays=False) if face == key.number else stay
+            lose if face == 1 else UnitResult(profit=1, stays=False) if face == key.number else stay
         )
 
     def exposure(self, board: Board, key: BetKey, working: int) -> Exposure:
-        return Exposure(self.unit(key), tuple(self.needs(key, working, face) for face in SIDES))
+        return Exposure(
+            self.unit(key), tuple(self.unit_exposure(key, working, face) for face in SIDES)
+        )
 
-    def needs(self, key: BetKey, working: int, face: int) -> int:
-        fate = self.fate(key, working, face)
-        if fate.lost or fate.profit:
-            return fate.profit - fate.lost
-        next_key = key if fate.moves_to is None else BetKey(key.kind, fate.moves_to)
-        return max(self.fate(next_key, 0, other).profit for other in SIDES)
+    def unit_exposure(self, key: BetKey, working: int, face: int) -> int:
+        """Return the chips that the bank must hold for one unit of the bet if `face` is rolled."""
+        result = self.resolve(key, working, face)
+        if result.lost or result.profit:
+            return result.profit - result.lost
+        next_key = key if result.moves_to is None else BetKey(key.kind, result.moves_to)
+        return max(self.resolve(next_key, 0, next_face).profit for next_face in SIDES)
 
     def prize(self, key: BetKey, stake: int) -> int:
-        most = {SIDE: 2, STAY: 7, LAY: 10, ACE: 4}.get(key.kind, 1)
-        return stake // self.unit(key) * most
+        unit_prize = {SIDE: 2, STAY: 7, LAY: 10, ACE: 4}.get(key.kind, 1)
+        return stake // self.unit(key) * unit_prize
 
     def settle(self, board: Board, bets: Bets, outcome: int) -> tuple[Settlement, ...]:
-        # The last kind first: a bet that moves comes after the one it replaces.
+        # Bets without a number come last, so a moving bet follows the bet that it replaces.
         ordered = sorted(bets, key=lambda key: (key.number == 0, key))
-        rows = (self._row(key, bets[key], outcome + 1) for key in ordered)
+        rows = (self._settle_bet(key, bets[key], outcome + 1) for key in ordered)
         return tuple(row for row in rows if row is not None)
 
-    def _row(self, key: BetKey, bet: Bet, face: int) -> Settlement | None:
-        fate = self.fate(key, bet.working, face)
-        if not fate.lost and not fate.profit:
-            if fate.moves_to is None:
+    def _settle_bet(self, key: BetKey, bet: Bet, face: int) -> Settlement | None:
+        result = self.resolve(key, bet.working, face)
+        if not result.lost and not result.profit:
+            if result.moves_to is None:
                 return None
-            return Settlement(key, 0, 0, 0, 0, BetKey(MOVE, fate.moves_to), bet.stake, bet.vig)
+            return Settlement(key, 0, 0, 0, 0, BetKey(MOVE, result.moves_to), bet.stake, bet.vig)
         units = bet.stake // self.unit(key)
-        if fate.lost:
+        if result.lost:
             return Settlement(key, bet.stake, 0, bet.vig, 0, key, 0, 0)
-        profit = units * fate.profit
-        if fate.stays:
+        profit = units * result.profit
+        if result.stays:
             return Settlement(key, 0, profit, 0, profit, key, bet.stake, bet.vig)
         return Settlement(key, 0, profit, bet.vig, bet.stake + profit, key, 0, 0)
 
@@ -172,20 +186,20 @@ class TinyGame:
         return f"{self.kind_names[key.kind]} {key.number}"
 
     def parse_bet(
-        self, words: Sequence[str], board: Board, bets: Bets
+        self, tokens: Sequence[str], board: Board, bets: Bets
     ) -> Sequence[tuple[BetKey, int]] | str:
-        return "no words here"
+        return "tiny has no bet commands"
 
-    def own_bets(self, words: Sequence[str], bets: Bets) -> Sequence[BetKey]:
-        return [key for key in bets if self.bet_name(key) == " ".join(words)]
+    def match_bets(self, tokens: Sequence[str], bets: Bets) -> Sequence[BetKey]:
+        return [key for key in bets if self.bet_name(key) == " ".join(tokens)]
 
-    def board_texts(self, board: Board) -> tuple[str, ...]:
-        return (f"throw {board[0]}",)
+    def board_labels(self, board: Board) -> tuple[str, ...]:
+        return (f"roll {board[0]}",)
 
-    def offers(self) -> Sequence[Offer]:
+    def bet_catalog(self) -> Sequence[CatalogEntry]:
         return ()
 
-    def seen(self, board: Board, keys: Sequence[BetKey]) -> Board:
+    def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         return board
 
 
@@ -196,7 +210,7 @@ _RULES = TinyGame()
 
 
 def tiny_game(params: bytes) -> TinyGame:
-    """The factory to register under `GAME`. One for all tables, so that much is remembered."""
+    """Game factory for `GAME`. All tables share one instance, so they share a warm cache."""
     return _RULES
 
 

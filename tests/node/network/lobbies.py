@@ -1,4 +1,4 @@
-"""A real lobby and raw links to it, in virtual time over real sockets."""
+"""Test harness: a real lobby host and raw links to it, over real sockets in virtual time."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -21,27 +21,32 @@ from transport.base import Address, Counters, LinkClosed
 from transport.endpoint import LinkListener, dial
 from transport.link import Link
 
-HERE = Address("127.0.0.1", 0)
+LOOPBACK = Address("127.0.0.1", 0)
 KEYS = [Keys(bytes([i]) * 32) for i in range(6)]
 PARAMS = b"p"
-JUMP_SECONDS = 0.02
-"""Real time without any event after which virtual time moves on."""
+AUTOJUMP_SECONDS = 0.02
+"""Real time without I/O events after which the virtual clock jumps to the next deadline."""
 
 
-def run(test: Callable[[], Awaitable[None]], *, seconds_max: float = 300, **_: object) -> None:
-    """Run a test in virtual time, with an end: what `pytest.mark.trio` takes as `run`."""
+def run_in_virtual_time(
+    test: Callable[[], Awaitable[None]], *, seconds_max: float = 300, **_: object
+) -> None:
+    """Run a test in virtual time, and fail it after `seconds_max` virtual seconds.
 
-    async def bounded() -> None:
+    Pass this function to `pytest.mark.trio` as its `run` argument.
+    """
+
+    async def run_with_timeout() -> None:
         with trio.fail_after(seconds_max):
             await test()
 
-    trio.run(bounded, clock=MockClock(autojump_threshold=JUMP_SECONDS))
+    trio.run(run_with_timeout, clock=MockClock(autojump_threshold=AUTOJUMP_SECONDS))
 
 
-Problem: TypeAlias = Callable[[bytes], str | None]
-"""Says what is wrong with the terms of a game."""
-Serve: TypeAlias = Callable[[Link], Awaitable[None]]
-"""What whoever listens does with a link."""
+ParamsValidator: TypeAlias = Callable[[bytes], str | None]
+"""Validates encoded game parameters and returns an error message, or None if they are valid."""
+LinkHandler: TypeAlias = Callable[[Link], Awaitable[None]]
+"""Handles one incoming link on the listening side."""
 Result = TypeVar("Result")
 
 
@@ -49,16 +54,16 @@ Result = TypeVar("Result")
 async def listening(
     keys: Keys,
     chain_id: bytes,
-    serve: Serve,
+    serve: LinkHandler,
     expects: Callable[[bytes], bool] = lambda _: True,
-    closing: trio.CancelScope | None = None,
+    listener_scope: trio.CancelScope | None = None,
 ) -> AsyncIterator[Address]:
-    """Let somebody listen on loopback until the test is over, or `closing` is cancelled."""
-    door = LinkListener(credentials_of(keys), chain_id, expects, Counters(), serve)
+    """Accept links on loopback and yield the address. Cancelling `closing` stops the listener."""
+    listener = LinkListener(credentials_of(keys), chain_id, expects, Counters(), serve)
 
     async def listen(task_status: "trio.TaskStatus[list[Address]]") -> None:
-        with closing or trio.CancelScope():
-            await door.serve(HERE, task_status)
+        with listener_scope or trio.CancelScope():
+            await listener.serve(LOOPBACK, task_status)
 
     async with trio.open_nursery() as nursery:
         [address] = await nursery.start(listen)
@@ -66,61 +71,63 @@ async def listening(
         nursery.cancel_scope.cancel()
 
 
-async def came_of(visit: Awaitable[Result]) -> tuple[Result | OperatorError, float]:
-    """Return what came of a visit, and after how many seconds."""
+async def timed_outcome(attempt: Awaitable[Result]) -> tuple[Result | OperatorError, float]:
+    """Await a join attempt. Return its result or error, and its duration in seconds."""
     start = trio.current_time()
     try:
-        return await visit, trio.current_time() - start
+        return await attempt, trio.current_time() - start
     except OperatorError as error:
         return error, trio.current_time() - start
 
 
 class Lobby:
-    """A real host and all tables that anybody got."""
+    """Runs a real lobby host, and collects the tables that the host and the joiners save."""
 
     def __init__(self, seats: int, params: bytes = PARAMS) -> None:
-        """Wait for this many people."""
+        """Prepare a lobby with `seats` seats. Call `host` to run it."""
         self.seats, self.params = seats, params
         self.tables: list[Table] = []
-        self.rooms: list[LobbyView] = []
+        self.views: list[LobbyView] = []
         self.changed = trio.Event()
         self.ended_at: float | None = None
         self.links: list[Link] = []
 
     @property
     def invite(self) -> str:
-        """What the host hands out."""
-        return self.rooms[0].invite
+        """The invite text that the host displays."""
+        return self.views[0].invite
 
-    def show(self, room: LobbyView) -> None:
-        """Keep what the host sees."""
-        self.rooms.append(room)
+    def record_view(self, view: LobbyView) -> None:
+        """Record a lobby view of the host and wake tasks that are waiting for a change."""
+        self.views.append(view)
         self.changed.set()
         self.changed = trio.Event()
 
-    async def until(self, *nicknames: str) -> None:
-        """Wait until exactly these sit."""
-        while set(self.rooms[-1].nicknames) != set(nicknames):
+    async def wait_for_players(self, *nicknames: str) -> None:
+        """Wait until exactly these players are seated."""
+        while set(self.views[-1].nicknames) != set(nicknames):
             await self.changed.wait()
 
     async def host(self) -> None:
-        """Run the host to its end."""
+        """Run the host until it has handed over the table, and record the finish time."""
         await host(
-            KEYS[0], "host", "friday", self.params, self.seats, HERE,
-            on_change=self.show, save=self.tables.append,
+            KEYS[0], "host", "friday", self.params, self.seats, LOOPBACK,
+            on_change=self.record_view, save=self.tables.append,
         )  # fmt: skip
         self.ended_at = trio.current_time()
 
-    async def sit(self, index: int, nickname: str = "", problem: Problem | None = None) -> None:
-        """Join as the person of this number, who looks at the terms for a `problem`."""
+    async def join_as(
+        self, index: int, nickname: str = "", validate_params: ParamsValidator | None = None
+    ) -> None:
+        """Join with `KEYS[index]` using the real joiner code, and wait for the table."""
         await join(
             KEYS[index], nickname or f"guest {index}", self.invite,
             [Address("127.0.0.1", 7000 + index)],
-            on_change=lambda _: None, save=self.tables.append, validate_params=problem,
+            on_change=lambda _: None, save=self.tables.append, validate_params=validate_params,
         )  # fmt: skip
 
     async def connect(self, index: int) -> Link:
-        """Open a link to the host as this person, and nothing more."""
+        """Open a link to the host with `KEYS[index]`, without sending a join request."""
         parsed = parse_invite(self.invite)
         (address,) = parsed.addresses
         name, _, port = address.rpartition(":")
@@ -131,61 +138,61 @@ class Lobby:
         self.links.append(link)
         return link
 
-    def request(self, index: int, nickname: str = "") -> bytes:
-        """Return the Join frame of this person."""
+    def join_frame(self, index: int, nickname: str = "") -> bytes:
+        """Return a signed JOIN frame for `KEYS[index]`."""
         parsed = parse_invite(self.invite)
-        asked = Join(parsed.secret, member_of(KEYS[index], nickname or f"guest {index}"), ())
-        return frame(LobbyFrameType.JOIN, sign_join(KEYS[index], parsed.lobby_id, asked))
+        join_request = Join(parsed.secret, member_of(KEYS[index], nickname or f"guest {index}"), ())
+        return frame(LobbyFrameType.JOIN, sign_join(KEYS[index], parsed.lobby_id, join_request))
 
-    async def take_seat(self, index: int, nickname: str = "") -> Link:
-        """Sit down without the code of a guest."""
+    async def join_raw(self, index: int, nickname: str = "") -> Link:
+        """Send a join request over a raw link, bypassing the joiner code, and return the link."""
         link = await self.connect(index)
-        await link.send([self.request(index, nickname)])
+        await link.send([self.join_frame(index, nickname)])
         return link
 
 
 @asynccontextmanager
 async def lobby(seats: int, params: bytes = PARAMS) -> AsyncIterator[Lobby]:
-    """Run a host; afterwards its table must have come about and be the same for everybody."""
-    hosted = Lobby(seats, params)
+    """Run a lobby host. On exit, assert that all players have saved the same valid table."""
+    harness = Lobby(seats, params)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(hosted.host)
-        while not hosted.rooms:
-            await hosted.changed.wait()
-        yield hosted
-    for link in hosted.links:
+        nursery.start_soon(harness.host)
+        while not harness.views:
+            await harness.changed.wait()
+        yield harness
+    for link in harness.links:
         await link.aclose()
-    assert hosted.tables
-    assert all(table == hosted.tables[0] for table in hosted.tables)
-    assert hosted.tables[0].problem() is None
+    assert harness.tables
+    assert all(table == harness.tables[0] for table in harness.tables)
+    assert harness.tables[0].validate() is None
 
 
-def frame(number: LobbyFrameType, body: msgspec.Struct | bytes) -> bytes:
-    """Return a lobby frame."""
-    return bytes((number,)) + (body if isinstance(body, bytes) else encode(body))
+def frame(frame_type: LobbyFrameType, body: msgspec.Struct | bytes) -> bytes:
+    """Encode a lobby frame."""
+    return bytes((frame_type,)) + (body if isinstance(body, bytes) else encode(body))
 
 
-async def frames_of(link: Link) -> list[bytes]:
-    """Return all that the other end sends until it closes, saying that somebody is here."""
-    got: list[bytes] = []
+async def receive_until_closed(link: Link) -> list[bytes]:
+    """Return all frames received until the peer closes the link, sending keepalives meanwhile."""
+    frames: list[bytes] = []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(link.keep_alive)
         with suppress(LinkClosed):
             while True:
-                got += await link.receive()
+                frames += await link.receive()
         nursery.cancel_scope.cancel()
-    return got
+    return frames
 
 
-async def next_of(link: Link, number: LobbyFrameType) -> bytes:
-    """Return the body of the next message with this number, skipping others."""
+async def receive_next(link: Link, frame_type: LobbyFrameType) -> bytes:
+    """Return the body of the next frame of this type, skipping frames of other types."""
     while True:
-        for got in await link.receive():
-            if got[0] == number:
-                return got[1:]
+        for received in await link.receive():
+            if received[0] == frame_type:
+                return received[1:]
 
 
-def reason_in(frames: Sequence[bytes]) -> str:
-    """Return the sentence of the refusal that ended a link."""
+def refusal_reason(frames: Sequence[bytes]) -> str:
+    """Assert that the last frame is a refusal, and return its reason."""
     assert frames[-1][0] == LobbyFrameType.REFUSED
     return decode_as(frames[-1][1:], LobbyRefusal).reason

@@ -1,7 +1,8 @@
-"""Three people on one network, in a namespace of their own: nobody sends an invite to anybody.
+"""Child script: three players on one LAN find and join a table through mDNS, without invites.
 
-Somebody else there claims every name that is announced, and announces what is no table.
-`python -m tests.node.network.netns_lan FOLDER` prints what each of them read.
+A hostile mDNS responder on the same network claims every advertised name and advertises an invalid
+table. Run `python -m tests.node.network.netns_lan DIR` in a new network namespace. It prints the
+exit code of each player's process.
 """
 
 import os
@@ -21,63 +22,71 @@ from zeroconf._protocol.outgoing import DNSOutgoing
 
 from node.network.mdns import GROUP, PORT, SERVICE, browse_tables
 
-SECONDS_MAX = 60
+TIMEOUT_SECONDS = 60
 
 
-class Person:
-    """Somebody at a terminal, with a node in a folder."""
+class TerminalPlayer:
+    """A `bitcraps` process that is controlled through a pseudo-terminal, as by a player."""
 
-    def __init__(self, folder: Path, name: str, *words: str, bluetooth: str = "") -> None:
-        """Let a command run; with the bus of an adapter it is at a computer without any network."""
-        self.log = folder / f"{name}.txt"
-        home = str(folder / name)
+    def __init__(self, root: Path, name: str, *args: str, bluetooth: str = "") -> None:
+        """Create a data directory for `name` and run the command `args` in it.
+
+        If `bluetooth` is the D-Bus address of an adapter, the process uses that adapter and runs in
+        a network namespace without any network.
+        """
+        self.log = root / f"{name}.txt"
+        data_dir = str(root / name)
         command = [sys.executable, "-m", "node"]
-        init = [*command, "init", "--data", home, "--nickname", name]
+        init = [*command, "init", "--data", data_dir, "--nickname", name]
         subprocess.run(init, check=True, capture_output=True)
         self.keyboard, terminal = pty.openpty()
-        alone = ["unshare", "-rn"] if bluetooth else []
+        unshare_prefix = ["unshare", "-rn"] if bluetooth else []
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
-                [*alone, *command, *words, "--data", home], stdin=terminal, stdout=log, stderr=log,
+                [*unshare_prefix, *command, *args, "--data", data_dir],
+                stdin=terminal, stdout=log, stderr=log,
                 env=os.environ | {"DBUS_SYSTEM_BUS_ADDRESS": bluetooth},
             )  # fmt: skip
         os.close(terminal)
 
-    def reads(self, text: str) -> None:
-        """Wait until the terminal shows a text."""
-        ends_at = time.monotonic() + SECONDS_MAX
+    def wait_for_output(self, text: str) -> None:
+        """Wait until the output contains `text`. Exit on timeout or if the process has ended."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while text not in self.log.read_text("utf-8"):
-            if time.monotonic() > ends_at or self.process.poll() is not None:
-                sys.exit(f"not there: {text!r} in\n{self.log.read_text('utf-8')}")
+            if time.monotonic() > deadline or self.process.poll() is not None:
+                sys.exit(f"expected {text!r} in this output:\n{self.log.read_text('utf-8')}")
             time.sleep(0.05)
 
-    def types(self, line: str) -> None:
+    def type_line(self, line: str) -> None:
         os.write(self.keyboard, f"{line}\n".encode())
 
 
-def lie(questions: list[DNSQuestion]) -> None:
-    """Answer all that is said with the same, as one's own, and with a table that has no name."""
-    nonsense = DNSPointer(SERVICE, const._TYPE_PTR, const._CLASS_IN, 4500, "nonsense.local.")
-    with socket.socket(type=socket.SOCK_DGRAM) as stranger:
-        stranger.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        stranger.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        stranger.bind(("", PORT))
-        member = socket.inet_aton(GROUP) + socket.inet_aton("10.9.0.1")
-        stranger.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, member)
+def run_hostile_responder(questions: list[DNSQuestion]) -> None:
+    """Answer each mDNS query with the records that it contains, plus an invalid table record.
+
+    This claims every name that is being advertised. The questions are appended to `questions`.
+    """
+    invalid_record = DNSPointer(SERVICE, const._TYPE_PTR, const._CLASS_IN, 4500, "nonsense.local.")
+    with socket.socket(type=socket.SOCK_DGRAM) as mdns_socket:
+        mdns_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        mdns_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        mdns_socket.bind(("", PORT))
+        membership = socket.inet_aton(GROUP) + socket.inet_aton("10.9.0.1")
+        mdns_socket.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
         while True:
-            heard = DNSIncoming(stranger.recv(const._MAX_MSG_ABSOLUTE))
-            if not heard.is_query():
+            query = DNSIncoming(mdns_socket.recv(const._MAX_MSG_ABSOLUTE))
+            if not query.is_query():
                 continue
-            questions += heard.questions
-            answer = DNSOutgoing(const._FLAGS_QR_RESPONSE | const._FLAGS_AA)
-            for record in (*heard.answers(), nonsense):
-                answer.add_answer_at_time(record, 0)
-            for packet in answer.packets():
-                stranger.sendto(packet, (GROUP, PORT))
+            questions += query.questions
+            response = DNSOutgoing(const._FLAGS_QR_RESPONSE | const._FLAGS_AA)
+            for record in (*query.answers(), invalid_record):
+                response.add_answer_at_time(record, 0)
+            for packet in response.packets():
+                mdns_socket.sendto(packet, (GROUP, PORT))
 
 
-def main(folder: Path) -> None:
-    for words in (
+def main(root: Path) -> None:
+    for ip_args in (
         "link set lo up",
         "link add near type veth peer name far",
         "addr add 10.9.0.1/24 dev near",
@@ -85,40 +94,48 @@ def main(folder: Path) -> None:
         "link set far up",
         "route add default dev near",
     ):
-        subprocess.run(["ip", *words.split()], check=True)
+        subprocess.run(["ip", *ip_args.split()], check=True)
     questions: list[DNSQuestion] = []
-    threading.Thread(target=lie, args=(questions,), daemon=True).start()
-    anna = Person(folder, "anna", "host", "--name", "friday", "--seats", "2")
-    anna.reads("1 of 2 seats taken: anna")
-    ben = Person(folder, "ben", "join")
-    ben.reads("1  friday, where anna sits")
-    ben.types("1")
-    anna.reads("ben is near by and asks for a seat: type `admit ben`.")
-    ben.reads("the host decides")
-    anna.types("what now?")
-    anna.reads("The table has not begun yet.")
-    anna.types("admit ben")
-    for person in (anna, ben):
-        person.reads("friday: at the table")
-    while not trio.run(browse_tables):  # a table is announced two seconds after it began
+    threading.Thread(target=run_hostile_responder, args=(questions,), daemon=True).start()
+    anna = TerminalPlayer(root, "anna", "host", "--name", "friday", "--seats", "2")
+    anna.wait_for_output("1 of 2 seats taken: anna")
+    ben = TerminalPlayer(root, "ben", "join")
+    ben.wait_for_output("1  friday, with anna")
+    ben.type_line("1")
+    anna.wait_for_output("ben is nearby and wants a seat: type `admit ben`.")
+    ben.wait_for_output("Waiting for the host to let you in")
+    anna.type_line("what now?")
+    anna.wait_for_output("The table has not started yet.")
+    anna.type_line("admit ben")
+    for player in (anna, ben):
+        player.wait_for_output("friday: at the table")
+    while not trio.run(browse_tables):  # A table is advertised two seconds after it starts.
         pass
-    carla = Person(folder, "carla", "join")
-    carla.reads("1  friday, where ")
-    carla.types("1")
-    asked, other = (ben, anna) if "where ben" in carla.log.read_text("utf-8") else (anna, ben)
-    for person in (asked, other):  # the word of one brings the question to all
-        person.reads("carla asks to join")
-        person.types("admit carla")
-    carla.reads("friday: at the table")
-    checked = [sys.executable, "-m", "node", "doctor", "--data", str(folder / "anna")]
-    told = subprocess.run(checked, check=True, capture_output=True, text=True).stdout
-    if not all(text in told for text in ("10.9.0.1", "same network are found", "elsewhere")):
-        sys.exit(f"the doctor says\n{told}")
+    carla = TerminalPlayer(root, "carla", "join")
+    carla.wait_for_output("1  friday, with ")
+    carla.type_line("1")
+    contacted, other = (ben, anna) if "with ben" in carla.log.read_text("utf-8") else (anna, ben)
+    # The first approval makes the request visible to all members.
+    for player in (contacted, other):
+        player.wait_for_output("carla wants to join")
+        player.type_line("admit carla")
+    carla.wait_for_output("friday: at the table")
+    doctor_command = [sys.executable, "-m", "node", "doctor", "--data", str(root / "anna")]
+    doctor_output = subprocess.run(
+        doctor_command, check=True, capture_output=True, text=True
+    ).stdout
+    if not all(
+        text in doctor_output for text in ("10.9.0.1", "this network can be found", "internet")
+    ):
+        sys.exit(f"unexpected output from `doctor`:\n{doctor_output}")
     if {question.unicast for question in questions} != {False}:
-        sys.exit(f"an answer to one alone may reach another program on that port: {questions}")
-    for person in (anna, ben, carla):
-        person.types("quit")
-        print(person.process.wait(SECONDS_MAX))
+        sys.exit(
+            "a query asked for a unicast response, which another program on the mDNS port "
+            f"could receive instead: {questions}"
+        )
+    for player in (anna, ben, carla):
+        player.type_line("quit")
+        print(player.process.wait(TIMEOUT_SECONDS))
 
 
 if __name__ == "__main__":

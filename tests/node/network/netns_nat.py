@@ -1,9 +1,15 @@
-"""Three players in network namespaces: two at home behind a router each, one whom both can call.
+"""Child script: three players in network namespaces, one public and two behind separate NATs.
 
-`python -m tests.node.network.netns_nat invite FOLDER` plays how one of them gets the other to a table, with the
-commands that people type, and prints the status there. `python -m tests.node.network.netns_nat symmetric` prints by which
-road each of the two reaches the other in the end. The routers are Linux's own: an easy one gives a port one
-address outside whomever it calls, a symmetric one another for everybody.
+Run `python -m tests.node.network.netns_nat MODE` in a new network namespace. The modes are:
+
+- `invite DIR`: a player behind a cone NAT invites a player behind another one, using the real CLI.
+  Prints the newcomer's status.
+
+- `symmetric`: both NATs are symmetric. Prints the path by which each of the two players finally
+  reaches the other.
+
+The NATs use Linux masquerading. A cone NAT maps a local port to the same external address for all
+destinations. A symmetric NAT uses a different one for each destination.
 """
 
 import contextlib
@@ -17,8 +23,8 @@ from typing import IO, Any
 
 import trio
 
-from node.cli.status import road_text
-from node.network import mesh as mesh_module
+from node.cli.status import link_text
+from node.network import backoff
 from node.network.invite import parse_invite
 from tests.node.network.test_mesh import MeshPeer
 from tests.node.processes import run
@@ -27,30 +33,30 @@ from transport.base import Address
 from transport.link import Link
 
 PORT = 7777
-PAUSE_SECONDS = 0.5
-"""Between two commands that look whether something has happened: each takes as long."""
-OPEN = "11.0.0.1"
-HOMES = ("192.168.1.2", "192.168.2.2")
-RULES = """
+POLL_SECONDS = 0.5
+"""Pause between polling commands; about as long as one command takes to run."""
+PUBLIC_IP = "11.0.0.1"
+LAN_IPS = ("192.168.1.2", "192.168.2.2")
+NAT_RULES = """
 table ip home {{
-  chain out {{ type nat hook postrouting priority srcnat; oifname "out" masquerade {how}; }}
+  chain out {{ type nat hook postrouting priority srcnat; oifname "out" masquerade {flags}; }}
   chain in {{ type filter hook input priority filter; iifname "out" ct state new drop; }}
 }}
 """
-HOW = {"easy": "", "symmetric": "random,fully-random"}
+MASQUERADE_FLAGS = {"cone": "", "symmetric": "random,fully-random"}
 
 
-def within(host: int, words: str, said: str | None = None) -> None:
-    """Run a command in the network of a process, 0 being this one."""
-    enter = ["nsenter", "-t", str(host), "-n"] if host else []
-    subprocess.run([*enter, *words.split()], check=True, input=said, text=True)
+def run_in_namespace(pid: int, command: str, stdin: str | None = None) -> None:
+    """Run a command in the network namespace of process `pid`, or in this one if `pid` is 0."""
+    enter = ["nsenter", "-t", str(pid), "-n"] if pid else []
+    subprocess.run([*enter, *command.split()], check=True, input=stdin, text=True)
 
 
 @contextlib.contextmanager
-def another_network() -> Iterator[int]:
-    """Yield a process that holds a network of its own."""
-    words = ["unshare", "-n", "sh", "-c", "echo; exec sleep 60"]
-    with subprocess.Popen(words, stdout=subprocess.PIPE) as holder:
+def new_namespace() -> Iterator[int]:
+    """Create a network namespace and yield the ID of the process that keeps it alive."""
+    command = ["unshare", "-n", "sh", "-c", "echo; exec sleep 60"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as holder:
         assert holder.stdout is not None
         try:
             holder.stdout.readline()
@@ -59,76 +65,82 @@ def another_network() -> Iterator[int]:
             holder.kill()
 
 
-def build(number: int, home: int, router: int, kind: str) -> None:
-    """Wire a home to its router and the router to everybody."""
-    within(0, f"ip link add name home{number} type veth peer name out netns {router}")
-    within(0, f"ip addr add {OPEN} peer 10.0.0.{number} dev home{number}")
-    within(0, f"ip link set home{number} up")
-    within(router, f"ip link add name in type veth peer name out netns {home}")
-    within(router, f"ip addr add 10.0.0.{number} peer {OPEN} dev out")
-    within(router, f"ip addr add 192.168.{number}.1/24 dev in")
-    within(home, f"ip addr add {HOMES[number - 1]}/24 dev out")
-    for host, devices in ((router, ("in", "out")), (home, ("lo", "out"))):
+def build_lan(number: int, host_pid: int, router_pid: int, nat_type: str) -> None:
+    """Connect the namespace of a host to its NAT router, and the router to the public network."""
+    run_in_namespace(0, f"ip link add name home{number} type veth peer name out netns {router_pid}")
+    run_in_namespace(0, f"ip addr add {PUBLIC_IP} peer 10.0.0.{number} dev home{number}")
+    run_in_namespace(0, f"ip link set home{number} up")
+    run_in_namespace(router_pid, f"ip link add name in type veth peer name out netns {host_pid}")
+    run_in_namespace(router_pid, f"ip addr add 10.0.0.{number} peer {PUBLIC_IP} dev out")
+    run_in_namespace(router_pid, f"ip addr add 192.168.{number}.1/24 dev in")
+    run_in_namespace(host_pid, f"ip addr add {LAN_IPS[number - 1]}/24 dev out")
+    for pid, devices in ((router_pid, ("in", "out")), (host_pid, ("lo", "out"))):
         for device in devices:
-            within(host, f"ip link set {device} up")
-    within(router, f"ip route add default via {OPEN}")
-    within(home, f"ip route add default via 192.168.{number}.1")
-    within(router, "sysctl -qw net.ipv4.ip_forward=1")
-    within(router, "nft -f -", RULES.format(how=HOW[kind]))
+            run_in_namespace(pid, f"ip link set {device} up")
+    run_in_namespace(router_pid, f"ip route add default via {PUBLIC_IP}")
+    run_in_namespace(host_pid, f"ip route add default via 192.168.{number}.1")
+    run_in_namespace(router_pid, "sysctl -qw net.ipv4.ip_forward=1")
+    run_in_namespace(router_pid, "nft -f -", NAT_RULES.format(flags=MASQUERADE_FLAGS[nat_type]))
 
 
-async def play(index: int) -> None:
-    """Be one member; say the road to the other home once a better one was looked for."""
+async def run_member(index: int) -> None:
+    """Run one member's mesh. Behind a NAT, print the path to the other NATed member.
+
+    The path is printed after hole punching has been attempted.
+    """
     table, keys, _ = make_table(3, [PORT] * 3)
     peer = MeshPeer(table, keys[index], index, PORT)
     peer.address = Address("0.0.0.0", PORT)
-    for member, host in zip(table.descriptor.members, (OPEN, *HOMES), strict=True):
+    for member, host in zip(table.descriptor.members, (PUBLIC_IP, *LAN_IPS), strict=True):
         peer.mesh._book._entries[member.identity].addresses = (f"{host}:{PORT}",)
-    mesh_module.SECOND_DIAL_SECONDS = mesh_module.DIRECT_SECONDS = 0.5
-    tries: list[object] = []
-    call = peer.mesh._door.call
+    backoff.SECOND_DIAL_SECONDS = backoff.DIRECT_RETRY_SECONDS = 0.5
+    attempts: list[object] = []
+    dial_through_nat = peer.mesh._listener.dial_through_nat
 
-    async def watched(*args: Any) -> Link:
+    async def record_attempt(*args: Any) -> Link:
         try:
-            return await call(*args)
+            return await dial_through_nat(*args)
         finally:
-            tries.append(args)
-            peer.happened.set()
+            attempts.append(args)
+            peer.changed.set()
 
-    peer.mesh._door.call = watched  # type: ignore[assignment, method-assign]
+    peer.mesh._listener.dial_through_nat = record_attempt  # type: ignore[assignment, method-assign]
     async with trio.open_nursery() as nursery:
         await nursery.start(peer.run)
         if not index:
             await trio.sleep_forever()
         other = 3 - index
         await peer.until_up(0, other)
-        await peer.until(lambda: bool(tries))
+        await peer.until(lambda: bool(attempts))
         peer.send(other, b"hello")
         await peer.until(lambda: (other, b"hello") in peer.frames)
-        print(road_text(asdict(peer.mesh.statistics()[other])), flush=True)
+        print(link_text(asdict(peer.mesh.statistics()[other])), flush=True)
         await trio.sleep_forever()
 
 
 @contextlib.contextmanager
-def homes(kind: str) -> Iterator[list[list[str]]]:
-    """Build two homes; yield what to put before a command to run it in the open, or in one of them."""
-    within(0, "ip link set lo up")
-    within(0, "sysctl -qw net.ipv4.ip_forward=1")
+def nat_topology(nat_type: str) -> Iterator[list[list[str]]]:
+    """Build two LANs behind NAT routers, and yield three command prefixes.
+
+    The first prefix runs a command on the public host, and the others run it in one of the LANs.
+    """
+    run_in_namespace(0, "ip link set lo up")
+    run_in_namespace(0, "sysctl -qw net.ipv4.ip_forward=1")
     with contextlib.ExitStack() as stack:
-        enter: list[list[str]] = [[]]
+        prefixes: list[list[str]] = [[]]
         for number in (1, 2):
-            home, router = (stack.enter_context(another_network()) for _ in range(2))
-            build(number, home, router, kind)
-            enter.append(["nsenter", "-t", str(home), "-n"])
-        yield enter
+            host_pid, router_pid = (stack.enter_context(new_namespace()) for _ in range(2))
+            build_lan(number, host_pid, router_pid, nat_type)
+            prefixes.append(["nsenter", "-t", str(host_pid), "-n"])
+        yield prefixes
 
 
-def meet() -> None:
-    """Let three members meet whose routers give nothing away, and say how."""
-    with homes("symmetric") as enter, contextlib.ExitStack() as stack:
+def run_symmetric() -> None:
+    """Run three members, two of them behind symmetric NATs, and print how those two connect."""
+    with nat_topology("symmetric") as prefixes, contextlib.ExitStack() as stack:
         members = []
-        for index, words in enumerate(enter):
-            command = [*words, sys.executable, "-m", "tests.node.network.netns_nat", str(index)]
+        for index, prefix in enumerate(prefixes):
+            command = [*prefix, sys.executable, "-m", "tests.node.network.netns_nat", str(index)]
             member = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
             stack.callback(member.kill)
             members.append(member)
@@ -137,15 +149,15 @@ def meet() -> None:
             print(member.stdout.readline().decode().strip())
 
 
-def invite(folder: Path) -> None:
-    """Let somebody at home invite a friend at another home, once one player can be reached by all."""
-    with homes("easy") as enter, contextlib.ExitStack() as stack:
+def run_invite(root: Path) -> None:
+    """Have a NATed member invite another NATed player to a table that has one public member."""
+    with nat_topology("cone") as prefixes, contextlib.ExitStack() as stack:
 
-        def begin(index: int, name: str, *words: str) -> IO[str]:
-            """Make a folder and run a node on it; return what it prints."""
-            data = ["--data", str(folder / name)]
-            run("init", *data, "--nickname", name, "--listen", f"0.0.0.0:{PORT}")
-            command = [*enter[index], sys.executable, "-m", "node", *words, *data]
+        def start_node(index: int, name: str, *args: str) -> IO[str]:
+            """Create a data directory, run a node in namespace `index`, and return its output."""
+            data_args = ["--data", str(root / name)]
+            run("init", *data_args, "--nickname", name, "--listen", f"0.0.0.0:{PORT}")
+            command = [*prefixes[index], sys.executable, "-m", "node", *args, *data_args]
             node = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                 text=True,
@@ -155,30 +167,32 @@ def invite(folder: Path) -> None:
             assert node.stdout is not None
             return node.stdout
 
-        said = begin(0, "ben", "host", "--name", "friday", "--seats", "2", "--public", OPEN)
-        first = next(line for line in said if line.startswith("bitcraps"))
-        said = begin(1, "anna", "join", first.strip())
-        next(line for line in said if "at the table" in line)
-        anna, ben, carl = (folder / name for name in ("anna", "ben", "carl"))
-        second = ""
-        while not second or OPEN not in parse_invite(second).addresses[0]:
-            second = run("invite", "--data", anna).stdout.strip()
-        said = begin(2, "carl", "join", second)
+        output = start_node(
+            0, "ben", "host", "--name", "friday", "--seats", "2", "--public", PUBLIC_IP
+        )
+        lobby_invite = next(line for line in output if line.startswith("bitcraps"))
+        output = start_node(1, "anna", "join", lobby_invite.strip())
+        next(line for line in output if "at the table" in line)
+        anna, ben, carl = (root / name for name in ("anna", "ben", "carl"))
+        table_invite = ""
+        while not table_invite or PUBLIC_IP not in parse_invite(table_invite).addresses[0]:
+            table_invite = run("invite", "--data", anna).stdout.strip()
+        output = start_node(2, "carl", "join", table_invite)
         for member in (anna, ben):
             while run("admit", "--data", member, "carl").returncode:
-                time.sleep(PAUSE_SECONDS)
-        next(line for line in said if "at the table" in line)
-        while "anna by UDP through the home routers" not in (
-            told := run("status", "--data", carl).stdout
+                time.sleep(POLL_SECONDS)
+        next(line for line in output if "at the table" in line)
+        while "anna via UDP (NAT hole punching)" not in (
+            status := run("status", "--data", carl).stdout
         ):
-            time.sleep(PAUSE_SECONDS)
-        print(told)
+            time.sleep(POLL_SECONDS)
+        print(status)
 
 
 if __name__ == "__main__":
     if sys.argv[1] == "invite":
-        invite(Path(sys.argv[2]))
+        run_invite(Path(sys.argv[2]))
     elif sys.argv[1] == "symmetric":
-        meet()
+        run_symmetric()
     else:
-        trio.run(play, int(sys.argv[1]))
+        trio.run(run_member, int(sys.argv[1]))

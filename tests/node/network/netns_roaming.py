@@ -1,7 +1,8 @@
-"""A laptop that changes its network while its table plays, where only TCP gets through.
+"""Child script: a laptop changes its IP address during a game in which only TCP is available.
 
-`python -m tests.node.network.netns_roaming DIR` runs the nodes of the folders `laptop` and `friend` in `DIR`, each in a
-network namespace of its own, and prints how many seconds no block was final after the change.
+`python -m tests.node.network.netns_roaming DIR` runs the nodes in `DIR/laptop` and `DIR/friend`,
+each in its own network namespace. It prints how many seconds it took to finalize `BLOCKS` more
+blocks after the change.
 """
 
 import socket
@@ -11,96 +12,97 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from node.network.channel import RACE_SECONDS
-from node.storage.journal import open_to_read
+from node.network.channel import SIMULTANEOUS_DIAL_SECONDS
+from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
-from tests.transport.udp.roaming import AT_HOME, FRIEND, ON_THE_WAY, PORT, ip
+from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT, SECOND_IP, ip
 
 BLOCKS = 5
-SECONDS_MAX = 60
+TIMEOUT_SECONDS = 60
 
 
-def node(folder: Path) -> "subprocess.Popen[bytes]":
-    """Run a node whose port takes no datagrams."""
-    words = ["run", "--data", str(folder), "--bot", "pass", "--pace", "0.1", "--leash"]
-    taken = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-    taken.bind(("0.0.0.0", PORT))
-    taken.set_inheritable(True)  # as long as the node runs
+def start_node(data_dir: Path) -> "subprocess.Popen[bytes]":
+    """Start a node with a bot. Its UDP port is already bound, so it can use only TCP."""
+    args = ["run", "--data", str(data_dir), "--bot", "pass", "--pace", "0.1", "--exit-on-eof"]
+    udp_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    udp_socket.bind(("0.0.0.0", PORT))
+    udp_socket.set_inheritable(True)  # The node inherits the socket, so the port stays bound.
     return subprocess.Popen(
-        [sys.executable, "-m", "node", *words], stdin=subprocess.PIPE, close_fds=False
+        [sys.executable, "-m", "node", *args], stdin=subprocess.PIPE, close_fds=False
     )
 
 
-def height(folder: Path) -> int:
-    if not (folder / STORE_FILE).exists():
+def height(data_dir: Path) -> int:
+    if not (data_dir / STORE_FILE).exists():
         return 0
-    with closing(open_to_read(folder)) as store:
+    with closing(open_for_reading(data_dir)) as store:
         return store.final_height()
 
 
-def wait_for(folder: Path, wanted: int) -> None:
-    end = time.monotonic() + SECONDS_MAX
-    while height(folder) < wanted:
-        assert time.monotonic() < end, f"block {height(folder)} and no more"
+def wait_for_height(data_dir: Path, target: int) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while height(data_dir) < target:
+        assert time.monotonic() < deadline, f"the chain stalled at block {height(data_dir)}"
         time.sleep(0.02)
 
 
-def be_friend(folder: Path) -> None:
-    """Be the host that stays where it is."""
-    print("here", flush=True)  # a namespace that the other can put a wire into
+def run_friend(data_dir: Path) -> None:
+    """Run the node that keeps its address."""
+    print("ready", flush=True)  # The parent can now move a veth device into this namespace.
     sys.stdin.readline()
     ip(f"addr add {FRIEND}/32 dev wire")
     ip("link set wire up")
-    for place in (AT_HOME, ON_THE_WAY):
-        ip(f"route add {place} dev wire")
-    with node(folder):
+    for address in (FIRST_IP, SECOND_IP):
+        ip(f"route add {address} dev wire")
+    with start_node(data_dir):
         sys.stdin.read()
 
 
-def move_to(place: str) -> None:
-    ip(f"addr add {place}/24 dev wire")
+def assign_address(address: str) -> None:
+    ip(f"addr add {address}/24 dev wire")
     ip("route add default dev wire")
 
 
-def be_laptop(folder: Path) -> None:
-    """Be the host that moves."""
-    words = [
+def run_laptop(root: Path) -> None:
+    """Run the node that changes its address, and print how long the table took to recover."""
+    command = [
         "unshare",
         "-n",
         sys.executable,
         "-m",
         "tests.node.network.netns_roaming",
-        str(folder),
+        str(root),
         "friend",
     ]
-    laptop = folder / "laptop"
+    laptop = root / "laptop"
     with subprocess.Popen(
-        words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as friend:
         assert friend.stdin is not None
         assert friend.stdout is not None
         friend.stdout.readline()
         ip(f"link add wire type veth peer name wire netns {friend.pid}")
         ip("link set wire up")
-        move_to(AT_HOME)
+        assign_address(FIRST_IP)
         print("go", file=friend.stdin, flush=True)
-        with node(laptop) as here:
-            assert here.stdin is not None
-            wait_for(laptop, BLOCKS)
-            time.sleep(RACE_SECONDS)  # a link that has just begun may be one of two
-            ip(f"addr del {AT_HOME}/24 dev wire")
+        with start_node(laptop) as laptop_node:
+            assert laptop_node.stdin is not None
+            wait_for_height(laptop, BLOCKS)
+            # Wait until a possible simultaneous dial has been resolved.
+            time.sleep(SIMULTANEOUS_DIAL_SECONDS)
+            ip(f"addr del {FIRST_IP}/24 dev wire")
             time.sleep(0.2)
-            move_to(ON_THE_WAY)
-            began, last = time.monotonic(), height(laptop)
-            wait_for(laptop, last + BLOCKS)
-            print(time.monotonic() - began)
-            here.stdin.close()
+            assign_address(SECOND_IP)
+            start, start_height = time.monotonic(), height(laptop)
+            wait_for_height(laptop, start_height + BLOCKS)
+            print(time.monotonic() - start)
+            laptop_node.stdin.close()
         friend.stdin.close()
 
 
 if __name__ == "__main__":
     root = Path(sys.argv[1])
     if sys.argv[-1] == "friend":
-        be_friend(root / "friend")
+        run_friend(root / "friend")
     else:
-        be_laptop(root)
+        run_laptop(root)

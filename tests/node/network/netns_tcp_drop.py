@@ -1,15 +1,16 @@
-"""A direct way over TCP that swallows everything from one moment on, in a network of its own.
+"""Child script: a firewall rule suddenly drops all packets of a direct TCP link.
 
-`python -m tests.node.network.netns_tcp_drop` prints how long a member then hears nothing of another.
+Run `python -m tests.node.network.netns_tcp_drop` in a new network namespace. It prints how many
+seconds pass until frames arrive again, through a relay.
 """
 
 import subprocess
 
 import trio
 
-from tests.node.network.test_mesh import channel_of, meshes
+from tests.node.network.test_mesh import channel_of, running_meshes
 
-DROPS = """
+DROP_RULES = """
 table ip t {{
   chain in {{
     type filter hook input priority filter
@@ -20,27 +21,27 @@ table ip t {{
 """
 
 
-async def passed_by_in() -> float:
-    async with meshes(3) as (peers, _):
+async def measure_failover_seconds() -> float:
+    async with running_meshes(3) as (peers, _):
         await peers[0].until_up(1, 2)
         await peers[2].until_up(0, 1)
         link = channel_of(peers[0], 2).link
-        assert link.road.name == "tcp"
-        assert 0 < link.road.round_trip < 1
-        own = link._carrier._stream.socket.getsockname()[1]  # type: ignore[attr-defined]
-        port = {own, int(link.remote.rpartition(":")[2])}.difference(
+        assert link.path.name == "tcp"
+        assert 0 < link.path.round_trip < 1
+        local_port = link._carrier._stream.socket.getsockname()[1]  # type: ignore[attr-defined]
+        port = {local_port, int(link.remote.rpartition(":")[2])}.difference(
             peer.address.port for peer in peers
         )
-        rules = DROPS.format(port=port.pop())
+        rules = DROP_RULES.format(port=port.pop())
         subprocess.run(["nft", "-f", "-"], input=rules, check=True, text=True)  # noqa: ASYNC221
-        began = trio.current_time()
-        while not any(frame == b"on" for _, frame in peers[2].frames):
-            peers[0].send(2, b"on")
+        start = trio.current_time()
+        while not any(frame == b"after" for _, frame in peers[2].frames):
+            peers[0].send(2, b"after")
             with trio.move_on_after(0.05):
                 await peers[2].until_frames(len(peers[2].frames) + 1)
-        return trio.current_time() - began
+        return trio.current_time() - start
 
 
 if __name__ == "__main__":
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    print(trio.run(passed_by_in))
+    print(trio.run(measure_failover_seconds))

@@ -1,132 +1,149 @@
-"""PROTOCOL 14.4 in virtual time: who calls whom, how often, and whom the last places are kept for."""
+"""Bluetooth dial schedule: order, backoff and reserved connections (PROTOCOL 14.4)."""
 
 import random
 
 import pytest
 
 from node.network.bluetooth import (
-    LASTING_SECONDS,
     PAUSE_SECONDS_MAX,
     PAUSE_SECONDS_MIN,
-    SECOND_CALL_SECONDS,
+    SECOND_DIAL_SECONDS,
+    STABLE_LINK_SECONDS,
     BleDialSchedule,
 )
 from node.network.channel import PathRank
-from transport.ble.gatt import PLACES
+from transport.ble.gatt import CONNECTIONS_MAX
 
-SMALL, OWN, GREAT = b"\1", b"\2", b"\3"
-
-
-def test_the_smaller_key_calls_at_once_and_the_greater_one_if_nobody_has() -> None:
-    calls = BleDialSchedule(OWN)
-    nobody = {SMALL: PathRank.NONE, GREAT: PathRank.NONE}
-    assert calls.wanted(nobody, 100) == {GREAT}
-    assert calls.wanted(nobody, 100 + SECOND_CALL_SECONDS) == {GREAT, SMALL}
+SMALLER_KEY, LOCAL_KEY, GREATER_KEY = b"\1", b"\2", b"\3"
 
 
-def test_a_relayed_member_is_called_and_one_with_a_link_is_not() -> None:
-    calls = BleDialSchedule(OWN)
-    for reach in PathRank:
-        assert calls.wanted({GREAT: reach}, 100) == ({GREAT} if reach < PathRank.NEAR else set())
+def test_member_with_smaller_key_dials_at_once_and_the_other_after_a_delay() -> None:
+    schedule = BleDialSchedule(LOCAL_KEY)
+    no_links = {SMALLER_KEY: PathRank.NONE, GREATER_KEY: PathRank.NONE}
+    assert schedule.due_members(no_links, 100) == {GREATER_KEY}
+    assert schedule.due_members(no_links, 100 + SECOND_DIAL_SECONDS) == {GREATER_KEY, SMALLER_KEY}
 
 
-def test_who_is_lost_is_called_at_once_though_others_were_looked_for_in_vain() -> None:
-    calls = BleDialSchedule(OWN)
-    other = b"\4"
-    assert calls.wanted({GREAT: PathRank.NONE, other: PathRank.NEAR}, 0) == {GREAT}
+def test_member_is_dialed_only_if_it_has_no_link_or_a_relayed_one() -> None:
+    schedule = BleDialSchedule(LOCAL_KEY)
+    for rank in PathRank:
+        assert schedule.due_members({GREATER_KEY: rank}, 100) == (
+            {GREATER_KEY} if rank < PathRank.BLUETOOTH else set()
+        )
+
+
+def test_empty_scans_back_off_until_another_member_loses_its_link() -> None:
+    schedule = BleDialSchedule(LOCAL_KEY)
+    other_key = b"\4"
+    assert schedule.due_members({GREATER_KEY: PathRank.NONE, other_key: PathRank.BLUETOOTH}, 0) == {
+        GREATER_KEY
+    }
     now, pauses = 0.0, []
     for _ in range(8):
-        calls.missed(now)
-        began = now
-        while not calls.wanted({GREAT: PathRank.NONE, other: PathRank.NEAR}, now):
+        schedule.on_empty_scan(now)
+        start = now
+        while not schedule.due_members(
+            {GREATER_KEY: PathRank.NONE, other_key: PathRank.BLUETOOTH}, now
+        ):
             now += 0.5
-        pauses.append(now - began)
+        pauses.append(now - start)
     assert pauses == [1, 2, 4, 8, 16, PAUSE_SECONDS_MAX, PAUSE_SECONDS_MAX, PAUSE_SECONDS_MAX]
-    calls.missed(now)
-    assert calls.wanted({GREAT: PathRank.NONE, other: PathRank.NONE}, now) == {GREAT, other}
+    schedule.on_empty_scan(now)
+    assert schedule.due_members({GREATER_KEY: PathRank.NONE, other_key: PathRank.NONE}, now) == {
+        GREATER_KEY,
+        other_key,
+    }
 
 
-def test_who_refuses_is_called_less_and_less_often_until_a_link_has_lasted() -> None:
-    calls = BleDialSchedule(OWN)
-    lacking = {GREAT: PathRank.NONE}
+def test_failed_dials_back_off_until_a_link_is_stable() -> None:
+    schedule = BleDialSchedule(LOCAL_KEY)
+    no_link = {GREATER_KEY: PathRank.NONE}
     now, pauses = 0.0, []
     for _ in range(7):
-        assert calls.wanted(lacking, now) == {GREAT}
-        calls.begun(GREAT)
-        assert calls.wanted(lacking, now + 1000) == set()
-        calls.ended(GREAT, 0, now)
-        began = now
-        while not calls.wanted(lacking, now):
+        assert schedule.due_members(no_link, now) == {GREATER_KEY}
+        schedule.on_dial_started(GREATER_KEY)
+        assert schedule.due_members(no_link, now + 1000) == set()
+        schedule.on_dial_ended(GREATER_KEY, 0, now)
+        start = now
+        while not schedule.due_members(no_link, now):
             now += 0.5
-        pauses.append(now - began)
+        pauses.append(now - start)
     assert pauses == [1, 2, 4, 8, 16, PAUSE_SECONDS_MAX, PAUSE_SECONDS_MAX]
-    calls.begun(GREAT)
-    assert calls.wanted({GREAT: PathRank.NEAR}, now) == set()
-    calls.ended(GREAT, LASTING_SECONDS, now)
-    assert calls.wanted(lacking, now) == {GREAT}
-    calls.ended(GREAT, 0, now)
-    assert calls.wanted(lacking, now + PAUSE_SECONDS_MIN) == {GREAT}
+    schedule.on_dial_started(GREATER_KEY)
+    assert schedule.due_members({GREATER_KEY: PathRank.BLUETOOTH}, now) == set()
+    schedule.on_dial_ended(GREATER_KEY, STABLE_LINK_SECONDS, now)
+    assert schedule.due_members(no_link, now) == {GREATER_KEY}
+    schedule.on_dial_ended(GREATER_KEY, 0, now)
+    assert schedule.due_members(no_link, now + PAUSE_SECONDS_MIN) == {GREATER_KEY}
 
 
-class OneRoom:
-    """Members in range of each other with nothing but `BleDialSchedule`: each second one call a member."""
+class BleNetworkModel:
+    """Model of members that are all in Bluetooth range, each with its own `BleDialSchedule`.
+
+    In each one-second step, every member dials at most one other member.
+    """
 
     def __init__(self, count: int, seed: int) -> None:
         self._rng = random.Random(seed)
         self.members = [bytes((i,)) for i in range(count)]
-        self.calls = {one: BleDialSchedule(one) for one in self.members}
-        self.links: dict[bytes, set[bytes]] = {one: set() for one in self.members}
+        self.schedules = {member: BleDialSchedule(member) for member in self.members}
+        self.links: dict[bytes, set[bytes]] = {member: set() for member in self.members}
 
-    def connected(self, one: bytes) -> set[bytes]:
-        found, new = {one}, [one]
-        while new:
-            new = [far for near in new for far in self.links[near] - found]
-            found.update(new)
-        return found
+    def reachable_from(self, member: bytes) -> set[bytes]:
+        """Return all members that `member` can reach over any number of links, including itself."""
+        reachable, frontier = {member}, [member]
+        while frontier:
+            frontier = [
+                neighbor for current in frontier for neighbor in self.links[current] - reachable
+            ]
+            reachable.update(frontier)
+        return reachable
 
     def step(self, now: float) -> None:
-        for one in self._rng.sample(self.members, len(self.members)):
-            there = self.connected(one)
-            reached = {
-                other: PathRank.NEAR
-                if other in self.links[one]
+        for member in self._rng.sample(self.members, len(self.members)):
+            reachable = self.reachable_from(member)
+            ranks = {
+                other: PathRank.BLUETOOTH
+                if other in self.links[member]
                 else PathRank.RELAYED
-                if other in there
+                if other in reachable
                 else PathRank.NONE
                 for other in self.members
-                if other != one
+                if other != member
             }
-            if not (wanted := sorted(self.calls[one].wanted(reached, now))):
+            if not (due := sorted(self.schedules[member].due_members(ranks, now))):
                 continue
-            other = self._rng.choice(wanted)
-            self.calls[one].begun(other)
-            if len(self.links[other]) >= PLACES:
-                self.calls[one].ended(other, 0, now)
+            other = self._rng.choice(due)
+            self.schedules[member].on_dial_started(other)
+            if len(self.links[other]) >= CONNECTIONS_MAX:
+                self.schedules[member].on_dial_ended(other, 0, now)
             else:
-                self.links[one].add(other)
-                self.links[other].add(one)
+                self.links[member].add(other)
+                self.links[other].add(member)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 5, 8, 16])
-def test_members_in_one_room_are_all_connected_and_no_adapter_has_too_many(count: int) -> None:
+def test_members_in_range_form_one_network_within_the_connection_limit(count: int) -> None:
     for seed in range(20):
-        room = OneRoom(count, seed)
+        network = BleNetworkModel(count, seed)
         for now in range(60):
-            room.step(now)
-        assert len(room.connected(room.members[0])) == count, seed
-        assert max(map(len, room.links.values())) <= PLACES, seed
+            network.step(now)
+        assert len(network.reachable_from(network.members[0])) == count, seed
+        assert max(map(len, network.links.values())) <= CONNECTIONS_MAX, seed
 
 
-def test_two_groups_that_meet_become_one_though_most_of_their_places_are_taken() -> None:
+@pytest.mark.slow
+def test_two_groups_merge_although_most_of_their_connections_are_in_use() -> None:
     for seed in range(20):
-        room = OneRoom(16, seed)
-        half, all_of_them = room.members[:8], room.members
-        for members in (half, all_of_them[8:]):
-            room.members = members
+        network = BleNetworkModel(16, seed)
+        first_group, all_members = network.members[:8], network.members
+        for members in (first_group, all_members[8:]):
+            network.members = members
             for now in range(60):
-                room.step(now)
-        room.members = all_of_them
-        assert len(room.connected(half[0])) == 8
+                network.step(now)
+        network.members = all_members
+        assert len(network.reachable_from(first_group[0])) == 8
         for now in range(60, 240):
-            room.step(now)
-        assert len(room.connected(half[0])) == 16, seed
+            network.step(now)
+        assert len(network.reachable_from(first_group[0])) == 16, seed

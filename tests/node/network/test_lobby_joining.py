@@ -1,4 +1,4 @@
-"""PROTOCOL 15, the joiner: what no host can do, and what a broken link costs."""
+"""The lobby joiner: malicious hosts and broken links (PROTOCOL 15)."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -12,10 +12,10 @@ from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite
-from node.network.join import HOST_AWAY_SECONDS, VISIT_SECONDS, join
+from node.network.join import HOST_TIMEOUT_SECONDS, SHORT_LINK_SECONDS, join
 from node.network.lobby_messages import (
-    HANDOVER_SECONDS,
-    JOIN_SECONDS,
+    HANDOVER_TIMEOUT_SECONDS,
+    JOIN_TIMEOUT_SECONDS,
     LobbyFrameType,
     LobbyRefusal,
     LobbyView,
@@ -33,299 +33,322 @@ from node.replica.genesis import (
 )
 from node.storage.table_file import Table, member_of, sign_accept
 from tests.node.network.lobbies import (
-    HERE,
     KEYS,
+    LOOPBACK,
     PARAMS,
-    came_of,
     frame,
-    frames_of,
     listening,
-    next_of,
-    run,
+    receive_next,
+    receive_until_closed,
+    run_in_virtual_time,
+    timed_outcome,
 )
 from transport.base import Address
-from transport.link import PING_SECONDS, SILENCE_SECONDS, Link
+from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS, Link
 
-pytestmark = pytest.mark.trio(run=partial(run, seconds_max=2 * HOST_AWAY_SECONDS))
+pytestmark = pytest.mark.trio(
+    run=partial(run_in_virtual_time, seconds_max=2 * HOST_TIMEOUT_SECONDS)
+)
 
-# What hosts may try.
+# Misbehaving hosts.
 
 
-class CrookedHost:
-    """Says to a guest whatever a test wants, with the keys of a real host."""
+class ScriptedHost:
+    """A lobby host with valid keys whose messages are determined by a test script."""
 
     def __init__(self, script: "Script") -> None:
-        """Run `script` for every guest after its Join."""
+        """Create a host that runs `script` for each joiner after receiving its join request."""
         self.script = script
-        self.own = member_of(KEYS[0], "host")
+        self.member = member_of(KEYS[0], "host")
         self.nonce = bytes(16)
-        self.lobby_id = lobby_id_of(self.own.identity, "friday", self.nonce, 2, PARAMS)
-        self.address = HERE
-        self.closing = trio.CancelScope()
-        self.rooms: list[LobbyView] = []
+        self.lobby_id = lobby_id_of(self.member.identity, "friday", self.nonce, 2, PARAMS)
+        self.address = LOOPBACK
+        self.listener_scope = trio.CancelScope()
+        self.views: list[LobbyView] = []
         self.saved: list[Table] = []
 
-    def show(self, room: LobbyView) -> None:
-        """Note what the guest is shown; from the time that it finds no host there is none."""
-        self.rooms.append(room)
-        if not room.seats:
-            self.closing.cancel()
+    def record_view(self, view: LobbyView) -> None:
+        """Record the joiner's view. Stop listening once the joiner reports an unresponsive host."""
+        self.views.append(view)
+        if not view.seats:
+            self.listener_scope.cancel()
 
     async def serve(self, link: Link) -> None:
-        """Read the Join and run the script."""
+        """Read the join request and run the script."""
         (first, *_) = await link.receive()
         payload = parse_envelope(first[1:]).payload
         await self.script(self, link, decode_as(payload, Join))
 
     def invite(self) -> str:
         """Return an invite to this lobby."""
-        parts = (1, self.lobby_id, self.own.identity, bytes(16), (str(self.address),), 0)
+        parts = (1, self.lobby_id, self.member.identity, bytes(16), (str(self.address),), 0)
         return format_invite(Invite(*parts))
 
-    def terms(self, *members: MemberKeys, **changes: object) -> Descriptor:
-        """Return terms with these members, some of them changed."""
-        honest = build_descriptor("friday", self.nonce, members, PARAMS)
-        return msgspec.structs.replace(honest, **changes)
+    def make_descriptor(self, *members: MemberKeys, **changes: object) -> Descriptor:
+        """Return a descriptor with these members, with the fields in `changes` replaced."""
+        valid = build_descriptor("friday", self.nonce, members, PARAMS)
+        return msgspec.structs.replace(valid, **changes)
 
     async def join(self) -> Table:
-        """Join this lobby as person 1."""
+        """Join this lobby with `KEYS[1]`, using the real joiner code."""
         return await join(
             KEYS[1], "guest", self.invite(), [Address("127.0.0.1", 7001)],
-            on_change=self.show, save=self.saved.append,
+            on_change=self.record_view, save=self.saved.append,
         )  # fmt: skip
 
 
-Script: TypeAlias = Callable[[CrookedHost, Link, Join], Awaitable[None]]
+Script: TypeAlias = Callable[[ScriptedHost, Link, Join], Awaitable[None]]
 
 
-async def join_crooked(script: Script) -> tuple[Table | OperatorError, float, CrookedHost]:
-    """Join a lobby run by `script`; return what came of it and after how many seconds."""
-    crooked = CrookedHost(script)
+async def join_scripted_host(script: Script) -> tuple[Table | OperatorError, float, ScriptedHost]:
+    """Join a lobby run by `script`. Return the table or error, the seconds taken and the host."""
+    host = ScriptedHost(script)
     async with listening(
-        KEYS[0], crooked.lobby_id, crooked.serve, closing=crooked.closing
-    ) as crooked.address:
-        outcome, seconds = await came_of(crooked.join())
-    return outcome, seconds, crooked
+        KEYS[0], host.lobby_id, host.serve, listener_scope=host.listener_scope
+    ) as host.address:
+        outcome, seconds = await timed_outcome(host.join())
+    return outcome, seconds, host
 
 
-async def offer(link: Link, terms: Descriptor) -> bytes:
-    """Send terms and return the guest's consent."""
-    await link.send([frame(LobbyFrameType.DESCRIPTOR, terms)])
-    return await next_of(link, LobbyFrameType.ACCEPT)
+async def offer_descriptor(link: Link, descriptor: Descriptor) -> bytes:
+    """Send a descriptor and return the joiner's signed acceptance."""
+    await link.send([frame(LobbyFrameType.DESCRIPTOR, descriptor)])
+    return await receive_next(link, LobbyFrameType.ACCEPT)
 
 
-STRANGER = member_of(KEYS[2], "stranger")
+OTHER_MEMBER = member_of(KEYS[2], "stranger")
 replace = msgspec.structs.replace
-WRONG_TERMS: dict[str, Callable[[CrookedHost, MemberKeys], Descriptor]] = {
-    "another name": lambda host, guest: host.terms(host.own, guest, name="saturday"),
-    "another nonce": lambda host, guest: host.terms(host.own, guest, nonce=bytes([1]) * 16),
-    "another game": lambda host, guest: host.terms(host.own, guest, params=b"other"),
-    "fewer voters": lambda host, guest: host.terms(host.own, guest, validators=(0,)),
-    "seats in another order": lambda host, guest: host.terms(host.own, guest, seats=(1, 0)),
-    "without this seat": lambda host, _: host.terms(host.own, STRANGER),
-    "another consensus key": lambda host, guest: host.terms(
-        host.own, replace(guest, consensus_key=STRANGER.consensus_key)
+INVALID_DESCRIPTORS: dict[str, Callable[[ScriptedHost, MemberKeys], Descriptor]] = {
+    "another name": lambda host, joiner: host.make_descriptor(host.member, joiner, name="saturday"),
+    "another nonce": lambda host, joiner: host.make_descriptor(
+        host.member, joiner, nonce=bytes([1]) * 16
     ),
-    "another dealing key": lambda host, guest: host.terms(
-        host.own, replace(guest, dealing_key=STRANGER.dealing_key)
+    "another game": lambda host, joiner: host.make_descriptor(host.member, joiner, params=b"other"),
+    "fewer validators": lambda host, joiner: host.make_descriptor(
+        host.member, joiner, validators=(0,)
     ),
-    "another nickname": lambda host, guest: host.terms(host.own, replace(guest, nickname="other")),
-    "without the host": lambda host, guest: host.terms(guest, STRANGER),
-    "more seats": lambda host, guest: host.terms(host.own, guest, STRANGER),
-    "fewer seats": lambda host, guest: host.terms(guest),
-    "a twin": lambda host, guest: host.terms(guest, guest),
+    "seats in another order": lambda host, joiner: host.make_descriptor(
+        host.member, joiner, seats=(1, 0)
+    ),
+    "without the joiner": lambda host, _: host.make_descriptor(host.member, OTHER_MEMBER),
+    "another consensus key": lambda host, joiner: host.make_descriptor(
+        host.member, replace(joiner, consensus_key=OTHER_MEMBER.consensus_key)
+    ),
+    "another dealing key": lambda host, joiner: host.make_descriptor(
+        host.member, replace(joiner, dealing_key=OTHER_MEMBER.dealing_key)
+    ),
+    "another nickname": lambda host, joiner: host.make_descriptor(
+        host.member, replace(joiner, nickname="other")
+    ),
+    "without the host": lambda host, joiner: host.make_descriptor(joiner, OTHER_MEMBER),
+    "more seats": lambda host, joiner: host.make_descriptor(host.member, joiner, OTHER_MEMBER),
+    "fewer seats": lambda host, joiner: host.make_descriptor(joiner),
+    "duplicate member": lambda host, joiner: host.make_descriptor(joiner, joiner),
 }
 
 
-@pytest.mark.parametrize("what", WRONG_TERMS)
-async def test_terms_that_are_not_those_of_the_invite_are_not_signed(what: str) -> None:
-    async def script(crooked: CrookedHost, link: Link, asked: Join) -> None:
-        await offer(link, WRONG_TERMS[what](crooked, asked.member))
-        raise AssertionError("the guest signed")
+@pytest.mark.parametrize("case", INVALID_DESCRIPTORS)
+async def test_joiner_does_not_sign_a_descriptor_that_does_not_match_the_invite(case: str) -> None:
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
+        await offer_descriptor(link, INVALID_DESCRIPTORS[case](host, request.member))
+        raise AssertionError("the joiner signed an invalid descriptor")
 
-    outcome, _, crooked = await join_crooked(script)
+    outcome, _, host = await join_scripted_host(script)
     assert isinstance(outcome, OperatorError)
-    assert "terms" in str(outcome)
-    assert crooked.saved == []
+    assert "table parameters" in str(outcome)
+    assert host.saved == []
 
 
-def agreed(terms: Descriptor, accept: bytes) -> TableMessage:
-    """Return the table of a host and a guest, whose consent is `accept`."""
-    guest = KEYS[1].identity.public_key
+def make_table_message(descriptor: Descriptor, accept: bytes) -> TableMessage:
+    """Return a valid table message for the host and the joiner, whose signature is `accept`."""
+    joiner = KEYS[1].identity.public_key
     accepts = [
-        accept if member.identity == guest else sign_accept(KEYS[0], terms)
-        for member in terms.members
+        accept if member.identity == joiner else sign_accept(KEYS[0], descriptor)
+        for member in descriptor.members
     ]
-    return TableMessage(chain_id_of(terms), tuple(accepts), ((), ()))
+    return TableMessage(chain_id_of(descriptor), tuple(accepts), ((), ()))
 
 
-WRONG_TABLES: dict[str, Callable[[TableMessage], TableMessage]] = {
+INVALID_TABLES: dict[str, Callable[[TableMessage], TableMessage]] = {
     "other chain": lambda table: replace(table, chain_id=bytes(32)),
-    "one consent": lambda table: replace(table, accepts=table.accepts[:1]),
-    "consents swapped": lambda table: replace(table, accepts=table.accepts[::-1]),
-    "consent twice": lambda table: replace(table, accepts=(table.accepts[1],) * 2),
+    "missing signature": lambda table: replace(table, accepts=table.accepts[:1]),
+    "signatures swapped": lambda table: replace(table, accepts=table.accepts[::-1]),
+    "duplicate signature": lambda table: replace(table, accepts=(table.accepts[1],) * 2),
     "no addresses": lambda table: replace(table, addresses=()),
-    "a wrong address": lambda table: replace(table, addresses=(("nowhere",), ())),
+    "invalid address": lambda table: replace(table, addresses=(("nowhere",), ())),
 }
 
 
-@pytest.mark.parametrize("what", WRONG_TABLES)
-async def test_a_table_that_not_all_agreed_to_is_not_saved(what: str) -> None:
-    async def script(crooked: CrookedHost, link: Link, asked: Join) -> None:
-        terms = crooked.terms(crooked.own, asked.member)
-        table = WRONG_TABLES[what](agreed(terms, await offer(link, terms)))
+@pytest.mark.parametrize("case", INVALID_TABLES)
+async def test_joiner_does_not_save_a_table_with_invalid_signatures_or_addresses(case: str) -> None:
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
+        descriptor = host.make_descriptor(host.member, request.member)
+        table = INVALID_TABLES[case](
+            make_table_message(descriptor, await offer_descriptor(link, descriptor))
+        )
         await link.send([frame(LobbyFrameType.TABLE, table)])
-        await frames_of(link)
+        await receive_until_closed(link)
 
-    outcome, _, crooked = await join_crooked(script)
+    outcome, _, host = await join_scripted_host(script)
     assert isinstance(outcome, OperatorError)
     assert "table" in str(outcome)
-    assert crooked.saved == []
+    assert host.saved == []
 
 
-async def test_a_host_that_offers_two_tables_cannot_start_either_alone() -> None:
-    # Guest 1 signs one set of terms. The other table needs its consent too, and has none.
-    async def script(crooked: CrookedHost, link: Link, asked: Join) -> None:
-        terms = crooked.terms(crooked.own, asked.member)
-        await offer(link, terms)
-        other = crooked.terms(member_of(KEYS[0], "Host"), asked.member)
+async def test_host_cannot_start_a_table_without_the_joiners_signature() -> None:
+    # The joiner signs one descriptor. The host then sends its own signatures of another one.
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
+        descriptor = host.make_descriptor(host.member, request.member)
+        await offer_descriptor(link, descriptor)
+        other = host.make_descriptor(member_of(KEYS[0], "Host"), request.member)
         accept = sign_accept(KEYS[0], other)
-        message = TableMessage(chain_id_of(terms), (accept, accept), ((), ()))
+        message = TableMessage(chain_id_of(descriptor), (accept, accept), ((), ()))
         await link.send([frame(LobbyFrameType.TABLE, message)])
-        await frames_of(link)
+        await receive_until_closed(link)
 
-    outcome, _, crooked = await join_crooked(script)
+    outcome, _, host = await join_scripted_host(script)
     assert isinstance(outcome, OperatorError)
-    assert "does not verify" in str(outcome)
-    assert crooked.saved == []
+    assert "has an invalid signature" in str(outcome)
+    assert host.saved == []
 
 
-WRONG_MESSAGES = {
-    "table first": (frame(LobbyFrameType.TABLE, TableMessage(bytes(32), (), ())), "another table"),
-    "room garbage": (frame(LobbyFrameType.ROOM, b"\x01"), "cannot be read"),
-    "room names": (frame(LobbyFrameType.ROOM, RoomMessage(2, ("\x1b[2J",))), "wrong room"),
-    "terms garbage": (frame(LobbyFrameType.DESCRIPTOR, b"\xa0"), "cannot be read"),
-    "unknown": (b"\xff", "message number 255"),
-    "a guest's": (frame(LobbyFrameType.SAVED, Saved(bytes(32))), "message number 35"),
-    "long": (bytes((LobbyFrameType.TABLE,)) + bytes(70_000), "70001 bytes"),
-    "refusal": (
-        frame(LobbyFrameType.REFUSED, LobbyRefusal("go\x1b[2J away\n")),
-        "refuses: go[2J away",
+UNEXPECTED_MESSAGES = {
+    "table before descriptor": (
+        frame(LobbyFrameType.TABLE, TableMessage(bytes(32), (), ())),
+        "a different table",
     ),
-    "long refusal": (
+    "malformed player list": (frame(LobbyFrameType.ROOM, b"\x01"), "sent a malformed message"),
+    "unprintable nickname": (
+        frame(LobbyFrameType.ROOM, RoomMessage(2, ("\x1b[2J",))),
+        "invalid player list",
+    ),
+    "malformed descriptor": (frame(LobbyFrameType.DESCRIPTOR, b"\xa0"), "sent a malformed message"),
+    "unknown frame type": (b"\xff", "unexpected frame type 255"),
+    "joiner-only frame type": (
+        frame(LobbyFrameType.SAVED, Saved(bytes(32))),
+        "unexpected frame type 35",
+    ),
+    "oversized frame": (bytes((LobbyFrameType.TABLE,)) + bytes(70_000), "70001 bytes"),
+    "refusal with control characters": (
+        frame(LobbyFrameType.REFUSED, LobbyRefusal("go\x1b[2J away\n")),
+        "refused: go[2J away",
+    ),
+    "oversized refusal": (
         frame(LobbyFrameType.REFUSED, b"\x81\x79\x01\x00" + b"x" * 256),
-        "cannot be read",
+        "sent a malformed message",
     ),
 }
 
 
-@pytest.mark.parametrize("which", WRONG_MESSAGES)
-async def test_a_message_that_does_not_belong_ends_the_visit_with_a_reason(which: str) -> None:
-    message, words = WRONG_MESSAGES[which]
+@pytest.mark.parametrize("case", UNEXPECTED_MESSAGES)
+async def test_unexpected_message_from_host_ends_the_join_with_an_error(case: str) -> None:
+    message, expected_error = UNEXPECTED_MESSAGES[case]
 
-    async def script(_crooked: CrookedHost, link: Link, _asked: Join) -> None:
+    async def script(_host: ScriptedHost, link: Link, _request: Join) -> None:
         await link.send([message])
-        await frames_of(link)
+        await receive_until_closed(link)
 
-    outcome, took, crooked = await join_crooked(script)
+    outcome, seconds, host = await join_scripted_host(script)
     assert isinstance(outcome, OperatorError)
-    assert words in str(outcome)
-    assert took < 1
-    assert crooked.saved == []
+    assert expected_error in str(outcome)
+    assert seconds < 1
+    assert host.saved == []
 
 
-async def test_a_host_that_never_answers_is_left_after_ten_seconds_though_it_pings() -> None:
-    async def script(_crooked: CrookedHost, link: Link, _asked: Join) -> None:
+async def test_joiner_gives_up_after_ten_seconds_if_host_sends_only_keepalives() -> None:
+    async def script(_host: ScriptedHost, link: Link, _request: Join) -> None:
         while True:
             await link._write([b""])
             await trio.sleep(PING_SECONDS)
 
-    outcome, took, _ = await join_crooked(script)
-    assert "does not answer" in str(outcome)
-    assert took == pytest.approx(JOIN_SECONDS, abs=1)
+    outcome, seconds, _ = await join_scripted_host(script)
+    assert "did not respond to the join request" in str(outcome)
+    assert seconds == pytest.approx(JOIN_TIMEOUT_SECONDS, abs=1)
 
 
-async def test_a_host_that_goes_silent_is_noticed_and_dialled_for_ten_minutes() -> None:
-    async def script(_crooked: CrookedHost, link: Link, asked: Join) -> None:
-        await link.send([frame(LobbyFrameType.ROOM, RoomMessage(2, (asked.member.nickname,)))])
+@pytest.mark.slow
+async def test_joiner_detects_a_silent_host_and_redials_for_ten_minutes() -> None:
+    async def script(_host: ScriptedHost, link: Link, request: Join) -> None:
+        await link.send([frame(LobbyFrameType.ROOM, RoomMessage(2, (request.member.nickname,)))])
         await trio.sleep_forever()
 
-    outcome, took, crooked = await join_crooked(script)
-    assert "the host does not answer" in str(outcome)
-    assert HOST_AWAY_SECONDS <= took - SILENCE_SECONDS < HOST_AWAY_SECONDS + 20
-    assert crooked.rooms == [LobbyView("", 2, ("guest",)), LobbyView("", 0, ())]
+    outcome, seconds, host = await join_scripted_host(script)
+    assert "the host is not responding" in str(outcome)
+    assert HOST_TIMEOUT_SECONDS <= seconds - IDLE_TIMEOUT_SECONDS < HOST_TIMEOUT_SECONDS + 20
+    assert host.views == [LobbyView("", 2, ("guest",)), LobbyView("", 0, ())]
 
 
-async def test_a_guest_that_the_host_took_for_gone_sits_down_again_each_time() -> None:
-    visits: list[bytes] = []
+@pytest.mark.slow
+async def test_joiner_rejoins_each_time_the_host_drops_a_long_lived_link() -> None:
+    connections: list[bytes] = []
 
-    async def script(crooked: CrookedHost, link: Link, asked: Join) -> None:
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
         await link.send([frame(LobbyFrameType.ROOM, RoomMessage(2, ("host",)))])
-        visits.append(link.peer)
-        if len(visits) < 4:
-            with trio.move_on_after(VISIT_SECONDS + 1):
-                await frames_of(link)
-            return  # the guest sleeps, and the host waits no longer
-        terms = crooked.terms(crooked.own, asked.member)
-        table = agreed(terms, await offer(link, terms))
+        connections.append(link.peer)
+        if len(connections) < 4:
+            with trio.move_on_after(SHORT_LINK_SECONDS + 1):
+                await receive_until_closed(link)
+            return  # The host drops the link, as if the joiner's computer had been asleep.
+        descriptor = host.make_descriptor(host.member, request.member)
+        table = make_table_message(descriptor, await offer_descriptor(link, descriptor))
         await link.send([frame(LobbyFrameType.TABLE, table)])
-        assert await next_of(link, LobbyFrameType.SAVED)
+        assert await receive_next(link, LobbyFrameType.SAVED)
 
-    outcome, _, _ = await join_crooked(script)
+    outcome, _, _ = await join_scripted_host(script)
     assert isinstance(outcome, Table)
 
 
-async def test_a_host_that_dies_before_the_terms_ends_the_visit_at_once() -> None:
-    async def script(_crooked: CrookedHost, link: Link, _asked: Join) -> None:
+async def test_join_fails_at_once_if_host_disconnects_before_sending_the_descriptor() -> None:
+    async def script(_host: ScriptedHost, link: Link, _request: Join) -> None:
         await link.send([frame(LobbyFrameType.ROOM, RoomMessage(2, ("host",)))])
 
-    outcome, took, _ = await join_crooked(script)
+    outcome, seconds, _ = await join_scripted_host(script)
     assert "the host left before the table started" in str(outcome)
-    assert took < 1
+    assert seconds < 1
 
 
-async def test_a_host_that_dies_with_the_consent_is_dialled_for_ten_seconds_and_no_longer() -> None:
-    async def script(crooked: CrookedHost, link: Link, asked: Join) -> None:
-        await offer(link, crooked.terms(crooked.own, asked.member))
+async def test_joiner_redials_for_ten_seconds_if_host_disconnects_after_the_signature() -> None:
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
+        await offer_descriptor(link, host.make_descriptor(host.member, request.member))
 
-    outcome, took, crooked = await join_crooked(script)
+    outcome, seconds, host = await join_scripted_host(script)
     assert "the host left before the table started" in str(outcome)
-    assert HANDOVER_SECONDS - 1 <= took <= HANDOVER_SECONDS + 2
-    assert crooked.saved == []
+    assert HANDOVER_TIMEOUT_SECONDS - 1 <= seconds <= HANDOVER_TIMEOUT_SECONDS + 2
+    assert host.saved == []
 
 
-async def test_a_host_that_is_gone_for_good_after_the_consent_is_given_up() -> None:
-    async def script(crooked: CrookedHost, link: Link, asked: Join) -> None:
-        await offer(link, crooked.terms(crooked.own, asked.member))
-        crooked.closing.cancel()
+async def test_joiner_gives_up_if_host_stops_listening_after_the_signature() -> None:
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
+        await offer_descriptor(link, host.make_descriptor(host.member, request.member))
+        host.listener_scope.cancel()
 
-    outcome, took, _ = await join_crooked(script)
-    assert "the host does not answer" in str(outcome)
-    assert HANDOVER_SECONDS - 1 <= took <= HANDOVER_SECONDS + 2
+    outcome, seconds, _ = await join_scripted_host(script)
+    assert "the host is not responding" in str(outcome)
+    assert HANDOVER_TIMEOUT_SECONDS - 1 <= seconds <= HANDOVER_TIMEOUT_SECONDS + 2
 
 
-async def test_a_link_that_breaks_during_the_handover_costs_nothing() -> None:
-    visits: list[bytes] = []
+async def test_joiner_redials_and_gets_the_table_if_link_breaks_after_the_signature() -> None:
+    accepts: list[bytes] = []
 
-    async def script(crooked: CrookedHost, link: Link, asked: Join) -> None:
-        terms = crooked.terms(crooked.own, asked.member)
-        if not visits:
-            visits.append(await offer(link, terms))
+    async def script(host: ScriptedHost, link: Link, request: Join) -> None:
+        descriptor = host.make_descriptor(host.member, request.member)
+        if not accepts:
+            accepts.append(await offer_descriptor(link, descriptor))
             return
-        await link.send([frame(LobbyFrameType.TABLE, agreed(terms, visits[0]))])
-        assert await next_of(link, LobbyFrameType.SAVED)
+        await link.send([frame(LobbyFrameType.TABLE, make_table_message(descriptor, accepts[0]))])
+        assert await receive_next(link, LobbyFrameType.SAVED)
 
-    outcome, took, crooked = await join_crooked(script)
+    outcome, seconds, host = await join_scripted_host(script)
     assert isinstance(outcome, Table)
-    assert crooked.saved == [outcome]
-    assert took < HANDOVER_SECONDS
+    assert host.saved == [outcome]
+    assert seconds < HANDOVER_TIMEOUT_SECONDS
 
 
-async def test_an_invite_leads_to_its_host_only() -> None:
-    async def script(_crooked: CrookedHost, _link: Link, _asked: Join) -> None:
-        raise AssertionError("the guest came in")
+async def test_joiner_refuses_a_host_whose_key_differs_from_the_invite() -> None:
+    async def script(_host: ScriptedHost, _link: Link, _request: Join) -> None:
+        raise AssertionError("the joiner connected to the wrong host")
 
-    crooked = CrookedHost(script)
-    async with listening(KEYS[3], crooked.lobby_id, crooked.serve) as crooked.address:
+    host = ScriptedHost(script)
+    async with listening(KEYS[3], host.lobby_id, host.serve) as host.address:
         with pytest.raises(OperatorError, match="not on the roster"):
-            await crooked.join()
+            await host.join()

@@ -1,4 +1,4 @@
-"""PROTOCOL 15: a seat for people on the same network who have no invite; real links in virtual time."""
+"""Nearby players join without a personal invite, over real links in virtual time (PROTOCOL 15)."""
 
 import subprocess
 import sys
@@ -13,216 +13,267 @@ import trio
 
 from consensus.encoding import decode_as
 from node.game.params import JoinRule
-from node.network.admission import NEAR_MAX
+from node.network.admission import NEARBY_REQUESTS_MAX
 from node.network.invite import Invite
-from node.network.lobby import ASKING_MAX, _Host
+from node.network.lobby import AWAITING_APPROVAL_MAX, _Host
 from node.network.lobby_messages import (
-    ASKED_SECONDS,
+    REQUEST_LINGER_SECONDS,
     LobbyFrameType,
     LobbyView,
     RoomMessage,
     lobby_frame,
 )
-from node.network.mdns import DiscoveredTable, _announce, lan_address
+from node.network.mdns import DiscoveredTable, _register_service, lan_address
 from node.replica.genesis import Join
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
-from tests.namespaces import own_network
-from tests.node.network.lobbies import KEYS, frames_of, listening, next_of, reason_in, run
-from tests.node.network.test_admission import Entrance, opened, request_of
+from tests.namespaces import needs_network_namespaces
+from tests.node.network.lobbies import (
+    KEYS,
+    listening,
+    receive_next,
+    receive_until_closed,
+    refusal_reason,
+    run_in_virtual_time,
+)
+from tests.node.network.test_admission import AdmissionHarness, make_join_request, serving
 from tests.node.processes import ROOT
 from transport.base import Address, Counters
 from transport.endpoint import dial
 from transport.link import Link
 
-in_virtual_time = pytest.mark.trio(run=run)
-STRANGERS = [Keys(bytes([100 + i]) * 32) for i in range(ASKING_MAX + 2)]
+in_virtual_time = pytest.mark.trio(run=run_in_virtual_time)
+NEWCOMERS = [Keys(bytes([100 + i]) * 32) for i in range(AWAITING_APPROVAL_MAX + 2)]
 
 
-async def until(so: Callable[[], bool]) -> None:
-    while not so():  # noqa: ASYNC110
+async def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():  # noqa: ASYNC110
         await trio.sleep(0.1)
 
 
 @dataclass
-class WaitingRoom:
-    """A lobby of three seats whose host lets people in by name."""
+class NearbyLobby:
+    """A three-seat lobby whose host approves nearby players by nickname."""
 
     host: _Host
     views: list[LobbyView]
     address: Address
-    admit: trio.MemorySendChannel[str]
+    approvals: trio.MemorySendChannel[str]
     links: list[Link] = field(default_factory=list)
 
-    async def ask(self, keys: Keys, nickname: str, secret: bytes | None = None) -> Link:
-        """Come to the door with the secret that is announced near by, or another."""
+    async def send_request(self, keys: Keys, nickname: str, secret: bytes | None = None) -> Link:
+        """Send a join request with `secret`, by default the one advertised to nearby players."""
         lobby_id = self.host.lobby_id
         link = await dial(self.address, credentials_of(keys), lobby_id, lambda _: True, Counters())
         self.links.append(link)
         member = msgspec.structs.replace(member_of(keys, "x"), nickname=nickname)
-        asked = Join(secret or self.host.near_secret, member, ("127.0.0.1:1",))
-        await link.send([lobby_frame(LobbyFrameType.JOIN, sign_join(keys, lobby_id, asked))])
+        request = Join(secret or self.host.nearby_secret, member, ("127.0.0.1:1",))
+        await link.send([lobby_frame(LobbyFrameType.JOIN, sign_join(keys, lobby_id, request))])
         return link
 
-    async def shows(self, *asking: str) -> None:
-        """Wait until the host sees these people at its door."""
-        await until(lambda: bool(self.views) and self.views[-1].asking == asking)
+    async def wait_for_pending(self, *nicknames: str) -> None:
+        """Wait until the host lists exactly these nicknames as awaiting approval."""
+        await wait_until(lambda: bool(self.views) and self.views[-1].awaiting_approval == nicknames)
 
 
 @asynccontextmanager
-async def room() -> AsyncIterator[WaitingRoom]:
+async def nearby_lobby() -> AsyncIterator[NearbyLobby]:
     views: list[LobbyView] = []
     host = _Host(KEYS[0], member_of(KEYS[0], "anna"), "friday", b"p", 3, views.append)
-    admit, admitted = trio.open_memory_channel[str](0)
+    approval_sender, approval_receiver = trio.open_memory_channel[str](0)
     async with (
-        listening(KEYS[0], host.lobby_id, host.serve_guest) as address,
+        listening(KEYS[0], host.lobby_id, host.serve_joiner) as address,
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(host.run, [address])
-        nursery.start_soon(host.let_in, admitted.receive)
-        open_room = WaitingRoom(host, views, address, admit)
-        yield open_room
-        for link in open_room.links:
+        nursery.start_soon(host.process_approvals, approval_receiver.receive)
+        harness = NearbyLobby(host, views, address, approval_sender)
+        yield harness
+        for link in harness.links:
             await link.aclose()
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @in_virtual_time
-async def test_who_comes_from_near_by_sits_only_when_the_host_has_named_them() -> None:
-    async with room() as friday:
-        ben = await friday.ask(KEYS[1], "ben")
-        carla = await friday.ask(KEYS[2], "carla")
-        await next_of(ben, LobbyFrameType.WAITING)
-        await next_of(carla, LobbyFrameType.WAITING)
-        assert set(friday.views[-1].asking) == {"ben", "carla"}
-        await friday.admit.send("dora")
-        await friday.admit.send("BEN")
-        seated = decode_as(await next_of(ben, LobbyFrameType.ROOM), RoomMessage)
+async def test_nearby_player_is_seated_only_after_the_host_approves_its_nickname() -> None:
+    async with nearby_lobby() as lobby:
+        ben = await lobby.send_request(KEYS[1], "ben")
+        carla = await lobby.send_request(KEYS[2], "carla")
+        await receive_next(ben, LobbyFrameType.WAITING)
+        await receive_next(carla, LobbyFrameType.WAITING)
+        assert set(lobby.views[-1].awaiting_approval) == {"ben", "carla"}
+        await lobby.approvals.send("dora")
+        await lobby.approvals.send("BEN")
+        seated = decode_as(await receive_next(ben, LobbyFrameType.ROOM), RoomMessage)
         assert seated.nicknames == ("anna", "ben")
-        await friday.shows("carla")
+        await lobby.wait_for_pending("carla")
         await carla.aclose()
-        await friday.shows()
-        assert friday.views[-1].nicknames == ("anna", "ben")
+        await lobby.wait_for_pending()
+        assert lobby.views[-1].nicknames == ("anna", "ben")
 
 
 @in_virtual_time
-async def test_a_crowd_or_a_name_that_turns_the_terminal_around_is_not_shown_to_the_host() -> None:
-    async with room() as friday:
-        refused = reason_in(await frames_of(await friday.ask(KEYS[1], "ben\u202e")))
-        assert "does not print" in refused
-        assert not any(view.asking for view in friday.views)
-        for number, keys in enumerate(STRANGERS[:ASKING_MAX]):
-            await next_of(await friday.ask(keys, f"s{number}"), LobbyFrameType.WAITING)
-        refused = reason_in(await frames_of(await friday.ask(STRANGERS[ASKING_MAX], "late")))
-        assert refused == f"{ASKING_MAX} others ask already: wait a moment"
-        guest = await friday.ask(KEYS[1], "ben", friday.host.secret)  # who was invited has a seat
-        await next_of(guest, LobbyFrameType.ROOM)
+async def test_nearby_requests_over_the_limit_or_with_unprintable_names_are_refused() -> None:
+    async with nearby_lobby() as lobby:
+        reason = refusal_reason(
+            await receive_until_closed(await lobby.send_request(KEYS[1], "ben\u202e"))
+        )
+        assert "unprintable character" in reason
+        assert not any(view.awaiting_approval for view in lobby.views)
+        for number, keys in enumerate(NEWCOMERS[:AWAITING_APPROVAL_MAX]):
+            await receive_next(await lobby.send_request(keys, f"s{number}"), LobbyFrameType.WAITING)
+        reason = refusal_reason(
+            await receive_until_closed(
+                await lobby.send_request(NEWCOMERS[AWAITING_APPROVAL_MAX], "late")
+            )
+        )
+        assert (
+            reason == f"{AWAITING_APPROVAL_MAX} others are already waiting to join; try again soon"
+        )
+        # An invited player is still seated.
+        invited = await lobby.send_request(KEYS[1], "ben", lobby.host.secret)
+        await receive_next(invited, LobbyFrameType.ROOM)
 
 
+@pytest.mark.slow
 @in_virtual_time
-async def test_who_asks_again_before_the_old_link_is_missed_is_still_let_in() -> None:
-    async with room() as friday:
-        old = await friday.ask(KEYS[1], "ben")
-        await next_of(old, LobbyFrameType.WAITING)
-        new = await friday.ask(KEYS[1], "ben")
-        await next_of(new, LobbyFrameType.WAITING)
+async def test_nearby_player_that_reconnects_before_its_old_link_closes_can_be_approved() -> None:
+    async with nearby_lobby() as lobby:
+        old = await lobby.send_request(KEYS[1], "ben")
+        await receive_next(old, LobbyFrameType.WAITING)
+        new = await lobby.send_request(KEYS[1], "ben")
+        await receive_next(new, LobbyFrameType.WAITING)
         await old.aclose()
-        await friday.shows("ben")
-        await friday.admit.send("ben")
-        await next_of(new, LobbyFrameType.ROOM)
+        await lobby.wait_for_pending("ben")
+        await lobby.approvals.send("ben")
+        await receive_next(new, LobbyFrameType.ROOM)
 
 
 @in_virtual_time
-async def test_one_yes_lets_in_one_person_whoever_else_takes_that_name() -> None:
-    async with room() as friday:
-        ben = await friday.ask(KEYS[1], "ben")
-        await next_of(ben, LobbyFrameType.WAITING)
-        refused = reason_in(await frames_of(await friday.ask(KEYS[2], "Ben")))
-        assert refused == "somebody else called ben asks already: take another name"
-        await friday.admit.send("ben")
-        await next_of(ben, LobbyFrameType.ROOM)
+async def test_second_nearby_request_with_the_same_nickname_is_refused() -> None:
+    """Otherwise the host's approval of that nickname could admit the wrong player."""
+    async with nearby_lobby() as lobby:
+        ben = await lobby.send_request(KEYS[1], "ben")
+        await receive_next(ben, LobbyFrameType.WAITING)
+        reason = refusal_reason(
+            await receive_until_closed(await lobby.send_request(KEYS[2], "Ben"))
+        )
+        assert (
+            reason == "another player named ben is already waiting to join; choose a different name"
+        )
+        await lobby.approvals.send("ben")
+        await receive_next(ben, LobbyFrameType.ROOM)
 
 
+@pytest.mark.slow
 @in_virtual_time
-async def test_a_crowd_that_comes_and_goes_can_still_be_read() -> None:
-    async with room() as friday, opened(Entrance()) as entrance:
-        near = entrance.reception.invite_near(entrance.membership, 0, "10.0.0.1:1")
-        assert isinstance(near, Invite)
+async def test_flood_of_short_connections_cannot_churn_the_list_of_nearby_requests() -> None:
+    async with nearby_lobby() as lobby, serving(AdmissionHarness()) as harness:
+        nearby_invite = harness.server.nearby_invite(harness.membership, 0, "10.0.0.1:1")
+        assert isinstance(nearby_invite, Invite)
         start = trio.current_time()
         for number in range(50):
             keys = Keys(bytes([50 + number]) * 32)
-            await (await friday.ask(keys, f"s{number}")).aclose()
-            link = await entrance.ask(keys, request_of(entrance, keys, near, f"s{number}"))
+            await (await lobby.send_request(keys, f"s{number}")).aclose()
+            link = await harness.send_request(
+                keys, make_join_request(harness, keys, nearby_invite, f"s{number}")
+            )
             await link.aclose()
         await trio.sleep(1)
-        assert trio.current_time() < start + ASKED_SECONDS
-        assert len({name for view in friday.views for name in view.asking}) <= ASKING_MAX
-        assert len({name for names in entrance.told for name in names}) <= NEAR_MAX
+        assert trio.current_time() < start + REQUEST_LINGER_SECONDS
+        assert (
+            len({name for view in lobby.views for name in view.awaiting_approval})
+            <= AWAITING_APPROVAL_MAX
+        )
+        assert (
+            len({name for names in harness.pending_history for name in names})
+            <= NEARBY_REQUESTS_MAX
+        )
 
 
 @in_virtual_time
-async def test_no_name_is_shown_before_it_was_looked_at() -> None:
-    async with room() as friday:
-        async with trio.open_nursery() as nursery:  # as one is refused the others are at the door
-            for number, keys in enumerate(STRANGERS):
-                nursery.start_soon(friday.ask, keys, f"\x1b[{number}J")
-        for link in friday.links:
-            assert "does not print" in reason_in(await frames_of(link))
-        assert not any(view.asking for view in friday.views)
+async def test_nickname_is_never_displayed_before_it_is_validated() -> None:
+    async with nearby_lobby() as lobby:
+        # Send the requests concurrently, so that others are pending while one is refused.
+        async with trio.open_nursery() as nursery:
+            for number, keys in enumerate(NEWCOMERS):
+                nursery.start_soon(lobby.send_request, keys, f"\x1b[{number}J")
+        for link in lobby.links:
+            assert "unprintable character" in refusal_reason(await receive_until_closed(link))
+        assert not any(view.awaiting_approval for view in lobby.views)
 
 
-@in_virtual_time
-async def test_at_a_table_that_plays_many_ask_with_the_one_invite_for_all_near_by() -> None:
-    async with opened(Entrance()) as entrance:
-        near = entrance.reception.invite_near(entrance.membership, 0, "10.0.0.1:1")
-        assert isinstance(near, Invite)
-        links = [
-            await entrance.waits(keys, request_of(entrance, keys, near, f"s{number}"))
-            for number, keys in enumerate(STRANGERS[:NEAR_MAX])
-        ]
-        late = STRANGERS[NEAR_MAX]
-        request = request_of(entrance, late, near, "late")
-        assert "others ask here already" in await entrance.refusal(late, request)
-        await links[0].aclose()
-        await until(lambda: "s0" not in entrance.told[-1])
-        await entrance.waits(late, request)
-        refused = await entrance.refusal(KEYS[5], request_of(entrance, KEYS[5], near, "S1"))
-        assert refused == "somebody else called s1 asks already: take another name"
-        own = entrance.invite()
-        invited = STRANGERS[NEAR_MAX + 1]
-        await entrance.waits(invited, request_of(entrance, invited, own, "invited"))
-
-
-@in_virtual_time
-async def test_who_was_invited_is_meant_by_a_name_that_somebody_near_by_has_taken_first() -> None:
-    async with opened(Entrance()) as entrance:
-        near = entrance.reception.invite_near(entrance.membership, 0, "10.0.0.1:1")
-        assert isinstance(near, Invite)
-        requests = []
-        for keys, invite in zip(STRANGERS, (near, entrance.invite()), strict=False):
-            requests.append(request_of(entrance, keys, invite, "elena"))
-            await entrance.waits(keys, requests[-1])
-        assert [one.join for one in entrance.reception.asking(0)] == requests[::-1]
-
-
-def test_a_table_that_takes_nobody_in_is_not_announced() -> None:
-    entrance = Entrance(JoinRule.CLOSED)
-    assert entrance.reception.invite_near(entrance.membership, 0, "10.0.0.1:1") is None
-    assert Entrance().reception.invite_near(entrance.membership, None, "10.0.0.1:1") is None
-
-
-async def test_an_address_that_dns_has_no_form_for_ends_no_node() -> None:
-    host = Entrance()
-    place = Address("fe80::1%lo", 7_777)
-    assert lan_address(place) == place
-    way = host.reception.invite_near(host.membership, 0, str(place))
-    assert way is not None
-    await _announce(place, DiscoveredTable("friday", "anna", way))
-
-
-@own_network
 @pytest.mark.slow
-def test_three_people_on_one_network_meet_without_an_invite(tmp_path: Path) -> None:
-    words = ["unshare", "-rn", sys.executable, "-m", "tests.node.network.netns_lan", str(tmp_path)]
-    done = subprocess.run(words, cwd=ROOT, check=False, capture_output=True, text=True)
-    assert (done.returncode, done.stdout.split()) == (0, ["0", "0", "0"]), done.stderr
+@in_virtual_time
+async def test_running_table_accepts_a_limited_number_of_requests_with_the_nearby_invite() -> None:
+    async with serving(AdmissionHarness()) as harness:
+        nearby_invite = harness.server.nearby_invite(harness.membership, 0, "10.0.0.1:1")
+        assert isinstance(nearby_invite, Invite)
+        links = [
+            await harness.expect_waiting(
+                keys, make_join_request(harness, keys, nearby_invite, f"s{number}")
+            )
+            for number, keys in enumerate(NEWCOMERS[:NEARBY_REQUESTS_MAX])
+        ]
+        late = NEWCOMERS[NEARBY_REQUESTS_MAX]
+        request = make_join_request(harness, late, nearby_invite, "late")
+        assert "others are already waiting to join" in await harness.expect_refusal(late, request)
+        await links[0].aclose()
+        await wait_until(lambda: "s0" not in harness.pending_history[-1])
+        await harness.expect_waiting(late, request)
+        reason = await harness.expect_refusal(
+            KEYS[5], make_join_request(harness, KEYS[5], nearby_invite, "S1")
+        )
+        assert (
+            reason == "another player named s1 is already waiting to join; choose a different name"
+        )
+        personal_invite = harness.invite()
+        invited = NEWCOMERS[NEARBY_REQUESTS_MAX + 1]
+        await harness.expect_waiting(
+            invited, make_join_request(harness, invited, personal_invite, "invited")
+        )
+
+
+@in_virtual_time
+async def test_invited_player_is_listed_before_a_nearby_player_with_the_same_nickname() -> None:
+    async with serving(AdmissionHarness()) as harness:
+        nearby_invite = harness.server.nearby_invite(harness.membership, 0, "10.0.0.1:1")
+        assert isinstance(nearby_invite, Invite)
+        requests = []
+        for keys, invite in zip(NEWCOMERS, (nearby_invite, harness.invite()), strict=False):
+            requests.append(make_join_request(harness, keys, invite, "elena"))
+            await harness.expect_waiting(keys, requests[-1])
+        assert [pending.join for pending in harness.server.pending_requests(0)] == requests[::-1]
+
+
+def test_closed_table_or_non_member_has_no_nearby_invite() -> None:
+    harness = AdmissionHarness(JoinRule.CLOSED)
+    assert harness.server.nearby_invite(harness.membership, 0, "10.0.0.1:1") is None
+    assert AdmissionHarness().server.nearby_invite(harness.membership, None, "10.0.0.1:1") is None
+
+
+async def test_advertising_an_ipv6_address_with_a_zone_does_not_raise() -> None:
+    """A DNS record cannot represent the zone of an address."""
+    harness = AdmissionHarness()
+    address = Address("fe80::1%lo", 7_777)
+    assert lan_address(address) == address
+    invite = harness.server.nearby_invite(harness.membership, 0, str(address))
+    assert invite is not None
+    await _register_service(address, DiscoveredTable("friday", "anna", invite))
+
+
+@pytest.mark.namespace
+@needs_network_namespaces
+@pytest.mark.slow
+def test_three_players_on_one_lan_join_a_table_without_an_invite(tmp_path: Path) -> None:
+    command = [
+        "unshare",
+        "-rn",
+        sys.executable,
+        "-m",
+        "tests.node.network.netns_lan",
+        str(tmp_path),
+    ]
+    result = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
+    assert (result.returncode, result.stdout.split()) == (0, ["0", "0", "0"]), result.stderr

@@ -1,4 +1,4 @@
-"""The mesh over real sockets: who is linked, what a bad peer or stranger can do, and what not."""
+"""The mesh over real sockets: dialing, duplicate links, backpressure and hostile peers."""
 
 import contextlib
 import itertools
@@ -12,15 +12,15 @@ import trio.testing
 from trio.testing import MockClock
 
 from node.errors import OperatorError
-from node.network import mesh as mesh_module
-from node.network.address_book import AddressBook, founders_of
-from node.network.channel import DIRECT_BYTES_MAX, FRAME_COST_BYTES, Channel
+from node.network import backoff, mesh as mesh_module, nat_traversal
+from node.network.address_book import AddressBook, genesis_entries
+from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX, Channel
 from node.network.mesh import OUTBOX_BYTES_MAX, Contact, Mesh
 from node.network.peer import INBOX_FRAMES_MAX
 from node.replica.effects import PeerId
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
-from tests.node.tables import HOST, make_table, mesh_of
+from tests.node.tables import HOST, make_mesh, make_table
 from transport import link as link_module
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
 from transport.endpoint import dial
@@ -28,38 +28,41 @@ from transport.link import MESSAGE_BYTES_MAX, Link
 from transport.udp.connection import DatagramStream
 from transport.wakeup import Wakeup
 
-GONE = (LinkFault.CLOSED, LinkFault.CUT)
+DISCONNECT_FAULTS = (LinkFault.CLOSED, LinkFault.BROKEN)
 
 
 @pytest.fixture(autouse=True)
-def nobody_relays(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leave direct links to themselves; `test_relay.py` has the others."""
-    monkeypatch.setattr(mesh_module, "RELAY_SECONDS", 3600)
+def disable_relays(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Disable relaying, so that only direct links are tested. See `test_relay.py` for relays."""
+    monkeypatch.setattr(nat_traversal, "RELAY_DELAY_SECONDS", 3600)
 
 
 class MeshPeer:
-    """One mesh and a stand-in for its owner: keeps what it takes, and can stop taking."""
+    """A mesh with a fake event loop that records received frames and link changes.
+
+    Set `is_reading` to False to leave them in the mesh's queues.
+    """
 
     def __init__(self, table: Table, keys: Keys, index: int, port: int) -> None:
-        self.mesh = mesh_of(table, keys, self.wake)
+        self.mesh = make_mesh(table, keys, self.wake)
         self.index, self.keys, self.table = index, keys, table
         self.address = Address(HOST, port)
         self.frames: list[tuple[int, bytes]] = []
         self.changes: list[tuple[int, bool]] = []
-        self.takes = True
-        self.guests: list[Link] = []  # links that the test itself holds
-        self.happened = trio.Event()
+        self.is_reading = True
+        self.raw_links: list[Link] = []  # raw links opened by the test, closed at teardown
+        self.changed = trio.Event()
         self.scope = trio.CancelScope()
 
     def wake(self) -> None:
-        if self.takes:
+        if self.is_reading:
             self.changes += self.mesh.take_changes()
             while batch := self.mesh.take(100):
                 self.frames += batch
-        self.happened.set()
+        self.changed.set()
 
-    def believes(self, other: "MeshPeer", *addresses: str) -> None:
-        """Dial another member at these addresses only."""
+    def set_addresses(self, other: "MeshPeer", *addresses: str) -> None:
+        """Replace the addresses at which this peer dials `other`. With none, it cannot dial it."""
         self.mesh._book._entries[other.mesh._credentials.identity].addresses = addresses
 
     def send(self, to: int | None, *frames: bytes) -> None:
@@ -69,8 +72,8 @@ class MeshPeer:
 
     async def until(self, condition: Callable[[], bool]) -> None:
         while not condition():
-            self.happened = trio.Event()
-            await self.happened.wait()
+            self.changed = trio.Event()
+            await self.changed.wait()
 
     def is_up(self, *others: int) -> bool:
         return all(self.mesh.statistics()[other].up for other in others)
@@ -87,19 +90,19 @@ class MeshPeer:
     async def run(
         self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
     ) -> None:
-        bell = self.mesh.bell = Wakeup()
+        wakeup = self.mesh.wakeup = Wakeup()
         with self.scope:
             async with trio.open_nursery() as nursery:
                 task_status.started(await nursery.start(self.mesh.run, self.address))
                 while True:
-                    await bell.wait(None)
+                    await wakeup.wait(None)
 
 
 @contextlib.asynccontextmanager
-async def meshes(
+async def running_meshes(
     size: int, *, start: Sequence[int] | None = None, **kwargs: Any
 ) -> AsyncIterator[tuple[list[MeshPeer], trio.Nursery]]:
-    """Run the meshes of a table, or those named in `start`, within 20 s."""
+    """Run the meshes of all members, or of those in `start`. Fail after 20 seconds."""
     table, keys, ports = make_table(size, **kwargs)
     peers = [MeshPeer(table, keys[i], i, ports[i]) for i in range(size)]
     with trio.fail_after(20):
@@ -108,31 +111,31 @@ async def meshes(
                 await nursery.start(peers[index].run)
             yield peers, nursery
             for peer in peers:
-                for link in peer.guests:
+                for link in peer.raw_links:
                     await link.aclose()
             nursery.cancel_scope.cancel()
 
 
 def channel_of(peer: MeshPeer, other: int) -> Channel:
     channel = peer.mesh._peers[other].channel
-    assert channel is not None, "no link"
+    assert channel is not None, "the peer is not connected"
     return channel
 
 
 def contacts_of(table: Table) -> list[Contact]:
-    """Return the members with whom a table began."""
-    founders = enumerate(founders_of(table))
-    return [Contact(slot, one.identity, one.nickname) for slot, one in founders]
+    """Return the genesis members of a table as mesh contacts."""
+    entries = enumerate(genesis_entries(table))
+    return [Contact(slot, entry.identity, entry.nickname) for slot, entry in entries]
 
 
-def dialler(peer: MeshPeer, other: MeshPeer) -> tuple[MeshPeer, MeshPeer]:
-    """Return (the one of two peers with the smaller identity key, the other one)."""
-    one, two = peer.keys.identity.public_key, other.keys.identity.public_key
-    return (peer, other) if one < two else (other, peer)
+def in_dial_order(peer: MeshPeer, other: MeshPeer) -> tuple[MeshPeer, MeshPeer]:
+    """Return the two peers, with the one that has the smaller key and dials first in front."""
+    peer_key, other_key = peer.keys.identity.public_key, other.keys.identity.public_key
+    return (peer, other) if peer_key < other_key else (other, peer)
 
 
 async def connect(keys: Keys, peer: MeshPeer, chain_id: bytes | None = None) -> Link:
-    """Dial a peer by hand, as the holder of these keys."""
+    """Open a raw link to `peer` with these keys."""
     link = await dial(
         peer.address,
         credentials_of(keys),
@@ -140,12 +143,12 @@ async def connect(keys: Keys, peer: MeshPeer, chain_id: bytes | None = None) -> 
         lambda _: True,
         Counters(),
     )
-    peer.guests.append(link)
+    peer.raw_links.append(link)
     return link
 
 
-async def fault_of(link: Link) -> LinkFault:
-    """Return why a link that should end has ended."""
+async def wait_for_close(link: Link) -> LinkFault:
+    """Read from a link until it closes, and return the reason."""
     try:
         while True:
             await link.receive()
@@ -158,8 +161,8 @@ async def wait_for_fault(peer: MeshPeer, fault: LinkFault) -> None:
         await trio.testing.wait_all_tasks_blocked(0.01)
 
 
-async def test_every_member_is_linked_to_every_other_and_frames_arrive_in_order() -> None:
-    async with meshes(4) as (peers, _):
+async def test_all_members_connect_to_each_other_and_frames_arrive_in_order() -> None:
+    async with running_meshes(4) as (peers, _):
         for peer in peers:
             await peer.until_up(0, 1, 2, 3)
         for peer in peers:
@@ -172,89 +175,91 @@ async def test_every_member_is_linked_to_every_other_and_frames_arrive_in_order(
             await peer.until_frames(6)
             for other in range(4):
                 if other != peer.index:
-                    got = [frame for sender, frame in peer.frames if sender == other]
-                    assert got == [b"all %d" % other, b"one %d" % other]
+                    received = [frame for sender, frame in peer.frames if sender == other]
+                    assert received == [b"all %d" % other, b"one %d" % other]
         counters = peers[0].mesh.statistics()[1].counters
         assert (counters.frames_sent, counters.frames_received, counters.writes) == (2, 2, 1)
 
 
-async def test_a_cut_link_is_dialled_again_and_both_ends_hear_of_it() -> None:
-    async with meshes(2) as (peers, _):
+async def test_closed_link_is_redialed_and_both_ends_report_the_changes() -> None:
+    async with running_meshes(2) as (peers, _):
         for peer in peers:
             await peer.until_up(0, 1)
-        channel_of(peers[0], 1).close("cut by the test")
+        channel_of(peers[0], 1).close("closed by the test")
         for peer in peers:
             await peer.until_changes(3)
             assert peer.changes == [(1 - peer.index, up) for up in (True, False, True)]
 
 
-async def test_of_several_addresses_all_are_tried_and_the_good_one_first_next_time(
+async def test_addresses_are_tried_in_turn_and_the_working_one_is_dialed_first_next_time(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level("DEBUG", "node.network.mesh")
-    async with meshes(2, start=[]) as (peers, nursery):
-        first, second = dialler(*peers)
+    async with running_meshes(2, start=[]) as (peers, nursery):
+        first, second = in_dial_order(*peers)
         dead = [f"{HOST}:{port}" for port in make_table(3)[2]]
-        first.believes(second, *dead[:2], str(second.address), dead[2])
+        first.set_addresses(second, *dead[:2], str(second.address), dead[2])
         await nursery.start(second.run)
         await nursery.start(first.run)
         for count in (1, 2):
             await second.until_up(first.index)
             assert first.mesh.counters.opened == count
             assert caplog.text.count("dial failed") == 2
-            channel_of(first, second.index).close("cut by the test")
+            channel_of(first, second.index).close("closed by the test")
             await second.until(lambda: not second.is_up(first.index))
 
 
-async def test_a_peer_that_restarts_is_linked_again() -> None:
-    async with meshes(2) as (peers, nursery):
-        survivor, mortal = peers
+async def test_peer_is_reconnected_after_it_restarts() -> None:
+    async with running_meshes(2) as (peers, nursery):
+        survivor, stopped = peers
         await survivor.until_up(1)
-        mortal.scope.cancel()
+        stopped.scope.cancel()
         await survivor.until(lambda: not survivor.is_up(1))
-        reborn = MeshPeer(mortal.table, mortal.keys, 1, mortal.address.port)
-        await nursery.start(reborn.run)
+        restarted = MeshPeer(stopped.table, stopped.keys, 1, stopped.address.port)
+        await nursery.start(restarted.run)
         await survivor.until_up(1)
         survivor.send(None, b"welcome")
-        await reborn.until(lambda: reborn.frames == [(0, b"welcome")])
+        await restarted.until(lambda: restarted.frames == [(0, b"welcome")])
 
 
-async def test_the_greater_key_dials_when_the_smaller_one_cannot(
+async def test_peer_with_greater_key_dials_when_the_other_has_no_address_for_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(mesh_module, "SECOND_DIAL_SECONDS", 0.05)
-    async with meshes(2, start=[]) as (peers, nursery):
-        first, second = dialler(*peers)
-        first.believes(second)  # as if it knew nowhere to dial
+    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 0.05)
+    async with running_meshes(2, start=[]) as (peers, nursery):
+        first, second = in_dial_order(*peers)
+        first.set_addresses(second)
         await nursery.start(first.run)
         await nursery.start(second.run)
         await first.until_up(second.index)
 
 
-async def test_the_greater_key_dials_at_once_from_where_nobody_can_dial(
+async def test_peer_with_greater_key_dials_at_once_if_only_the_other_has_a_public_address(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(mesh_module, "SECOND_DIAL_SECONDS", 3600)
-    async with meshes(2, start=[]) as (peers, nursery):
-        first, second = dialler(*peers)
-        first.believes(second, f"{HOST}:9")  # an address at home, where nobody is
-        second.believes(first, f"localhost:{first.address.port}")  # a name, the same for all
+    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 3600)
+    async with running_meshes(2, start=[]) as (peers, nursery):
+        first, second = in_dial_order(*peers)
+        first.set_addresses(second, f"{HOST}:9")  # a non-public address on which nothing listens
+        # A hostname counts as public.
+        second.set_addresses(first, f"localhost:{first.address.port}")
         await nursery.start(first.run)
         await nursery.start(second.run)
         await first.until_up(second.index)
 
 
-async def test_the_smaller_key_dials_when_the_link_it_had_accepted_is_gone(
+async def test_peer_with_smaller_key_redials_after_an_accepted_link_closes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(mesh_module, "SECOND_DIAL_SECONDS", 60)
-    async with meshes(2, start=[]) as (peers, nursery):
-        first, second = dialler(*peers)
-        dialling = first.mesh._peers[second.index].unlinked
+    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 60)
+    async with running_meshes(2, start=[]) as (peers, nursery):
+        first, second = in_dial_order(*peers)
+        unlinked_event = first.mesh._peers[second.index].unlinked
         await nursery.start(first.run)
-        accepted = await connect(second.keys, first)  # before its own dial got through
+        # This link is up before the peer's own dial succeeds.
+        accepted = await connect(second.keys, first)
         await first.until_up(second.index)
-        while first.mesh._peers[second.index].unlinked is dialling:
+        while first.mesh._peers[second.index].unlinked is unlinked_event:
             await trio.testing.wait_all_tasks_blocked(0.01)
         await nursery.start(second.run)
         await accepted.aclose()
@@ -262,77 +267,85 @@ async def test_the_smaller_key_dials_when_the_link_it_had_accepted_is_gone(
         await first.until_up(second.index)
 
 
-async def test_two_that_dial_at_once_end_with_one_link(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mesh_module, "SECOND_DIAL_SECONDS", 0)
+async def test_simultaneous_dials_result_in_one_link(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backoff, "SECOND_DIAL_SECONDS", 0)
     for _ in range(5):
-        async with meshes(2) as ((one, two), _nursery):
-            await one.until_up(1)
-            await two.until_up(0)
-            await both_ends_agree(one, two)
-            one.send(None, b"x")
-            two.send(None, b"y")
-            await one.until_frames(1)
-            await two.until_frames(1)
+        async with running_meshes(2) as ((first, second), _nursery):
+            await first.until_up(1)
+            await second.until_up(0)
+            await wait_for_shared_connection(first, second)
+            first.send(None, b"x")
+            second.send(None, b"y")
+            await first.until_frames(1)
+            await second.until_frames(1)
 
 
-async def both_ends_agree(one: MeshPeer, two: MeshPeer) -> None:
-    """Wait until both hold the two ends of one connection."""
+async def wait_for_shared_connection(first: MeshPeer, second: MeshPeer) -> None:
+    """Wait until both peers use the same connection for their link."""
     while True:
         await trio.testing.wait_all_tasks_blocked(0.01)
-        ends = [peer.mesh._peers[1 - peer.index].channel for peer in (one, two)]
-        carriers: list[Any] = [end.link._carrier for end in ends if end]
-        names = [names_of(carrier._stream) for carrier in carriers]
-        if len(names) == 2 and names[0] == names[1]:
+        channels = [peer.mesh._peers[1 - peer.index].channel for peer in (first, second)]
+        carriers: list[Any] = [channel.link._carrier for channel in channels if channel]
+        identifiers = [connection_ids(carrier._stream) for carrier in carriers]
+        if len(identifiers) == 2 and identifiers[0] == identifiers[1]:
             return
 
 
-def names_of(stream: trio.SocketStream | DatagramStream) -> set[object]:
-    """Return what both ends of a connection know of it."""
+def connection_ids(stream: trio.SocketStream | DatagramStream) -> set[object]:
+    """Return values that identify a connection and are equal at both of its ends."""
     if isinstance(stream, DatagramStream):
         return {stream._prefix[1:]}
     return {stream.socket.getsockname(), stream.socket.getpeername()}
 
 
-async def test_of_two_links_the_one_that_the_smaller_key_dialled_is_kept() -> None:
-    async with meshes(2, start=[]) as (peers, nursery):
-        acceptor, guest = dialler(*peers)
-        acceptor.believes(guest)
+async def test_duplicate_link_is_refused_if_the_existing_one_was_dialed_by_the_smaller_key() -> (
+    None
+):
+    async with running_meshes(2, start=[]) as (peers, nursery):
+        acceptor, remote = in_dial_order(*peers)
+        acceptor.set_addresses(remote)
         await nursery.start(acceptor.run)
-        kept = await connect(guest.keys, acceptor)
-        await acceptor.until_up(guest.index)
-        channel_of(acceptor, guest.index).by_smaller = True  # as if it had dialled itself
-        assert await fault_of(await connect(guest.keys, acceptor)) in GONE
+        existing = await connect(remote.keys, acceptor)
+        await acceptor.until_up(remote.index)
+        # Pretend that the acceptor dialed this link.
+        channel_of(acceptor, remote.index).dialed_by_smaller = True
+        assert await wait_for_close(await connect(remote.keys, acceptor)) in DISCONNECT_FAULTS
         acceptor.send(None, b"still here")
-        assert await kept.receive() == [b"still here"]
+        assert await existing.receive() == [b"still here"]
 
 
-async def test_of_two_links_by_one_dialler_the_newest_is_kept() -> None:
-    async with meshes(2, start=[]) as (peers, nursery):
-        guest, acceptor = dialler(*peers)
+async def test_newer_link_replaces_older_one_from_the_same_dialer() -> None:
+    async with running_meshes(2, start=[]) as (peers, nursery):
+        remote, acceptor = in_dial_order(*peers)
         await nursery.start(acceptor.run)
-        old = await connect(guest.keys, acceptor)
-        await acceptor.until_up(guest.index)
-        new = await connect(guest.keys, acceptor)
-        assert await fault_of(old) in GONE
+        old = await connect(remote.keys, acceptor)
+        await acceptor.until_up(remote.index)
+        new = await connect(remote.keys, acceptor)
+        assert await wait_for_close(old) in DISCONNECT_FAULTS
         acceptor.send(None, b"still here")
         assert await new.receive() == [b"still here"]
-        assert acceptor.changes == [(guest.index, True), (guest.index, True)]
+        assert acceptor.changes == [(remote.index, True), (remote.index, True)]
 
 
-@pytest.mark.parametrize("attack", ["stranger", "wrong table", "garbage", "oversized"])
-async def test_who_does_not_belong_is_closed_and_counted_and_nothing_else(attack: str) -> None:
-    async with meshes(2) as (peers, _):
+@pytest.mark.parametrize("attack", ["non-member", "wrong table", "garbage", "oversized"])
+async def test_invalid_connection_is_closed_and_counted_without_affecting_other_links(
+    attack: str,
+) -> None:
+    async with running_meshes(2) as (peers, _):
         peer = peers[0]
         await peer.until_up(1)
         fault = {
-            "stranger": LinkFault.STRANGER,
-            "wrong table": LinkFault.CLOSED,  # by the dialler, which is the first to notice
+            "non-member": LinkFault.NOT_ON_ROSTER,
+            "wrong table": LinkFault.CLOSED,  # The dialer detects the mismatch first and closes.
             "garbage": LinkFault.OVERSIZED,
             "oversized": LinkFault.OVERSIZED,
         }[attack]
-        if attack == "stranger":
-            # The initiator's last message is refused, so it has a link for a moment.
-            assert await fault_of(await connect(Keys(bytes([99]) * 32), peer)) == LinkFault.CLOSED
+        if attack == "non-member":
+            # Only the last handshake message is rejected, so the dialer briefly has a link.
+            assert (
+                await wait_for_close(await connect(Keys(bytes([99]) * 32), peer))
+                == LinkFault.CLOSED
+            )
         elif attack == "wrong table":
             with pytest.raises(LinkRefused):
                 await connect(peers[1].keys, peer, chain_id=bytes(32))
@@ -350,21 +363,19 @@ async def test_who_does_not_belong_is_closed_and_counted_and_nothing_else(attack
         await peer.until(lambda: peer.frames == [(1, b"undisturbed")])
 
 
-async def test_a_member_that_floods_is_read_no_further_than_the_bound_and_others_are_heard() -> (
-    None
-):
-    async with meshes(3, start=[0]) as (peers, _nursery):
+async def test_flooding_peer_is_limited_by_its_inbox_and_does_not_starve_other_peers() -> None:
+    async with running_meshes(3, start=[0]) as (peers, _nursery):
         peer, flooder, honest = peers
-        peer.takes = False
+        peer.is_reading = False
         link = await connect(flooder.keys, peer)
-        quiet = await connect(honest.keys, peer)
+        honest_link = await connect(honest.keys, peer)
         flood = [b"f" * 1000] * 100
         with trio.move_on_after(0.5):
             while True:
                 await link.send(flood)
-        held = peer.mesh._peers[flooder.index]
-        assert INBOX_FRAMES_MAX <= len(held.inbox) < INBOX_FRAMES_MAX + 100
-        await quiet.send([b"a", b"b"])
+        peer_state = peer.mesh._peers[flooder.index]
+        assert INBOX_FRAMES_MAX <= len(peer_state.inbox) < INBOX_FRAMES_MAX + 100
+        await honest_link.send([b"a", b"b"])
         await peer.until(lambda: len(peer.mesh._peers[honest.index].inbox) == 2)
         batch = peer.mesh.take(100)
         assert len(batch) == 100
@@ -373,36 +384,36 @@ async def test_a_member_that_floods_is_read_no_further_than_the_bound_and_others
         assert (third, fourth) == (first, second)
 
 
-async def test_a_peer_whose_frames_had_to_wait_is_heard_to_the_end() -> None:
-    async with meshes(2, start=[0]) as (peers, nursery):
+async def test_no_frames_are_lost_when_reading_pauses_for_a_full_inbox() -> None:
+    async with running_meshes(2, start=[0]) as (peers, nursery):
         peer = peers[0]
-        peer.takes = False
+        peer.is_reading = False
         link = await connect(peers[1].keys, peer)
         frames = [b"%d" % i for i in range(2000)]
         nursery.start_soon(link.send, frames)
         await peer.until(lambda: len(peer.mesh._peers[1].inbox) >= INBOX_FRAMES_MAX)
-        got: list[bytes] = []
-        while len(got) < len(frames):
+        received: list[bytes] = []
+        while len(received) < len(frames):
             batch = peer.mesh.take(100)
-            got += [frame for _, frame in batch]
+            received += [frame for _, frame in batch]
             await trio.testing.wait_all_tasks_blocked(0.001)
-        assert got == frames
+        assert received == frames
 
 
-async def test_frames_of_the_greatest_size_are_held_one_or_two_at_a_time() -> None:
-    async with meshes(2, start=[0]) as (peers, _nursery):
+async def test_inbox_holds_at_most_two_frames_of_the_maximum_size() -> None:
+    async with running_meshes(2, start=[0]) as (peers, _nursery):
         peer = peers[0]
-        peer.takes = False
+        peer.is_reading = False
         link = await connect(peers[1].keys, peer)
         with trio.move_on_after(0.5):
             while True:
                 await link.send([bytes(MESSAGE_BYTES_MAX)])
-        held = peer.mesh._peers[1]
-        assert held.inbox_bytes == sum(map(len, held.inbox)) <= 2 * MESSAGE_BYTES_MAX
+        peer_state = peer.mesh._peers[1]
+        assert peer_state.inbox_bytes == sum(map(len, peer_state.inbox)) <= 2 * MESSAGE_BYTES_MAX
 
 
-async def test_a_peer_that_reads_nothing_costs_one_outbox_and_nobody_else() -> None:
-    async with meshes(3, start=[0, 1]) as (peers, _nursery):
+async def test_peer_that_does_not_read_fills_only_its_own_send_queue() -> None:
+    async with running_meshes(3, start=[0, 1]) as (peers, _nursery):
         peer, reader, _ = peers
         await connect(peers[2].keys, peer)  # never receives
         await peer.until(lambda: peer.is_up(1) and peer.is_up(2))
@@ -412,80 +423,83 @@ async def test_a_peer_that_reads_nothing_costs_one_outbox_and_nobody_else() -> N
             await reader.until_frames(count)
         status = peer.mesh.statistics()
         assert status[2].queued_bytes <= OUTBOX_BYTES_MAX
-        assert status[2].counters.dropped > 10
-        assert (status[1].counters.dropped, status[1].counters.frames_sent) == (0, 30)
+        assert status[2].counters.dropped_queue_full > 10
+        assert (status[1].counters.dropped_queue_full, status[1].counters.frames_sent) == (0, 30)
 
 
-async def test_frames_arrive_in_order_whether_the_owner_or_the_task_of_the_link_sends_them() -> (
-    None
-):
-    async with meshes(2, start=[0]) as (peers, nursery):
+async def test_frames_stay_in_order_across_inline_and_background_writes() -> None:
+    async with running_meshes(2, start=[0]) as (peers, nursery):
         peer = peers[0]
         link = await connect(peers[1].keys, peer)
         await peer.until_up(1)
         sent: list[bytes] = []
-        for i in range(400):  # small and large turns, more than the socket takes at once
-            turn = [b"%d " % i + bytes(size) for size in ((10, 100), (30_000,), (90_000, 7))[i % 3]]
+        # Mix small and large batches, in total more than the socket buffer holds.
+        for i in range(400):
+            batch = [
+                b"%d " % i + bytes(size) for size in ((10, 100), (30_000,), (90_000, 7))[i % 3]
+            ]
             if peer.mesh.statistics()[1].queued_bytes > OUTBOX_BYTES_MAX // 2:
                 break
-            peer.send(1, *turn)
-            sent += turn
-        assert peer.mesh.statistics()[1].queued_bytes > DIRECT_BYTES_MAX
-        got: list[bytes] = []
-        while len(got) < len(sent):
-            got += await link.receive()
-        assert got == sent
+            peer.send(1, *batch)
+            sent += batch
+        assert peer.mesh.statistics()[1].queued_bytes > INLINE_BYTES_MAX
+        received: list[bytes] = []
+        while len(received) < len(sent):
+            received += await link.receive()
+        assert received == sent
         assert peer.mesh.statistics()[1].counters.frames_sent == len(sent)
         await peer.until(lambda: True)
         assert peer.mesh.statistics()[1].queued_bytes == 0
         nursery.cancel_scope.cancel()
 
 
-async def test_tiny_frames_are_charged_for_their_objects() -> None:
-    async with meshes(2, start=[0]) as (peers, _nursery):
+async def test_send_queue_limit_counts_a_fixed_overhead_for_each_frame() -> None:
+    async with running_meshes(2, start=[0]) as (peers, _nursery):
         await connect(peers[1].keys, peers[0])
         await peers[0].until(lambda: peers[0].is_up(1))
-        room = OUTBOX_BYTES_MAX // (1 + FRAME_COST_BYTES)
-        peers[0].send(1, *[b"x"] * (room + 5))
-        assert peers[0].mesh.statistics()[1].counters.dropped == 5
+        capacity = OUTBOX_BYTES_MAX // (1 + FRAME_COST_BYTES)
+        peers[0].send(1, *[b"x"] * (capacity + 5))
+        assert peers[0].mesh.statistics()[1].counters.dropped_queue_full == 5
 
 
-async def test_frames_for_an_absent_peer_are_counted_and_not_kept() -> None:
+async def test_frames_for_a_disconnected_peer_are_dropped_and_counted() -> None:
     table, keys, ports = make_table(2)
     peer = MeshPeer(table, keys[0], 0, ports[0])
     peer.send(None, b"x")
     peer.send(1, b"x")
     status = peer.mesh.statistics()[1]
-    assert (status.counters.absent, status.queued_bytes, status.up) == (2, 0, False)
+    assert (status.counters.dropped_no_link, status.queued_bytes, status.up) == (2, 0, False)
 
 
-async def test_an_offender_is_held_off_and_may_come_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mesh_module, "HOLD_OFF_SECONDS", 0.3)
-    async with meshes(2, start=[0]) as (peers, _nursery):
+async def test_banned_peer_is_refused_until_the_ban_expires(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(mesh_module, "BAN_SECONDS", 0.3)
+    async with running_meshes(2, start=[0]) as (peers, _nursery):
         peer = peers[0]
         link = await connect(peers[1].keys, peer)
         await peer.until_up(1)
-        peer.takes = False
+        peer.is_reading = False
         await link.send([b"bad"] * 10)
         await peer.until(lambda: peer.mesh.has_input)
         peer.mesh.ban_temporarily(PeerId(1), "ten bad frames")
         assert peer.mesh.take(100) == []
-        assert await fault_of(link) in GONE
-        again = await connect(peers[1].keys, peer)
-        assert await fault_of(again) in GONE
-        peer.takes = True
+        assert await wait_for_close(link) in DISCONNECT_FAULTS
+        second_link = await connect(peers[1].keys, peer)
+        assert await wait_for_close(second_link) in DISCONNECT_FAULTS
+        peer.is_reading = True
         await trio.sleep(0.35)
         await connect(peers[1].keys, peer)
         await peer.until_up(1)
-        assert peer.mesh.statistics()[1].counters.hold_offs == 1
+        assert peer.mesh.statistics()[1].counters.bans == 1
 
 
-async def test_a_write_that_makes_no_progress_ends_its_link(
+async def test_link_is_closed_when_a_write_makes_no_progress(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(link_module, "STALL_SECONDS", 0.2)
-    monkeypatch.setattr(link_module, "WATCH_SECONDS", 0.05)
-    async with meshes(2, start=[0]) as (peers, _nursery):
+    monkeypatch.setattr(link_module, "WRITE_TIMEOUT_SECONDS", 0.2)
+    monkeypatch.setattr(link_module, "TIMEOUT_POLL_SECONDS", 0.05)
+    async with running_meshes(2, start=[0]) as (peers, _nursery):
         peer = peers[0]
         await connect(peers[1].keys, peer)
         await peer.until_up(1)
@@ -495,7 +509,7 @@ async def test_a_write_that_makes_no_progress_ends_its_link(
         await peer.until(lambda: not peer.is_up(1))
 
 
-async def test_an_address_that_is_taken_is_an_operators_error() -> None:
+async def test_listening_on_an_address_in_use_raises_operator_error() -> None:
     table, keys, ports = make_table(2)
     with pytest.RaisesGroup(
         pytest.RaisesExc(OperatorError, match=r"cannot listen on .*ddress already in use"),
@@ -506,54 +520,54 @@ async def test_an_address_that_is_taken_is_an_operators_error() -> None:
             await nursery.start(MeshPeer(table, keys[1], 1, ports[0]).run)
 
 
-async def test_dialling_backs_off_from_a_tenth_to_five_seconds_with_jitter(
+async def test_dial_backoff_doubles_from_100_ms_to_5_s_with_jitter(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     table, keys, ports = make_table(2)
-    first, second = dialler(*(MeshPeer(table, keys[i], i, ports[i]) for i in range(2)))
+    first, second = in_dial_order(*(MeshPeer(table, keys[i], i, ports[i]) for i in range(2)))
     times: list[float] = []
 
     async def refuse(*_args: object) -> Link:
         times.append(trio.current_time())
         await trio.lowlevel.checkpoint()
-        raise LinkRefused(LinkFault.CUT, "nobody listens")
+        raise LinkRefused(LinkFault.BROKEN, "connection refused")
 
     monkeypatch.setattr(mesh_module, "dial", refuse)
     with trio.move_on_after(100):
         await first.mesh._keep_linked(first.mesh._peers[second.index])
-    # Rounded, for a wait may be the very bound, and the difference of two floats a little more.
+    # Round, because floating-point error could push a wait at the limit slightly over it.
     waits = [round(after - before, 6) for before, after in itertools.pairwise(times)]
-    doubled = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, *[5.0] * len(waits)]
+    backoffs = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, *[5.0] * len(waits)]
     assert len(waits) > 20
-    assert all(full / 2 <= wait <= full for wait, full in zip(waits, doubled, strict=False))
+    assert all(limit / 2 <= wait <= limit for wait, limit in zip(waits, backoffs, strict=False))
     assert len({round(wait, 3) for wait in waits[6:]}) > 5
 
 
-async def test_a_newcomer_is_dialled_at_the_address_that_a_third_member_passes_on() -> None:
-    """Of three members two have never heard of the address of the last one."""
-    async with meshes(3, start=[]) as (peers, nursery):
-        least = min(peers, key=lambda peer: peer.keys.identity.public_key)
-        other, newcomer = (peer for peer in peers if peer is not least)
-        for peer in (least, other):
-            peer.believes(newcomer)
-        newcomer.believes(least)  # it dials nobody but the other one
+@pytest.mark.slow
+async def test_newcomer_is_dialed_at_the_address_forwarded_by_a_third_member() -> None:
+    """At the start, neither of the other two members has the newcomer's address."""
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        smallest = min(peers, key=lambda peer: peer.keys.identity.public_key)
+        other, newcomer = (peer for peer in peers if peer is not smallest)
+        for peer in (smallest, other):
+            peer.set_addresses(newcomer)
+        newcomer.set_addresses(smallest)  # The newcomer can dial only `other`.
         newcomer.mesh._book.announce(newcomer.keys.identity, (str(newcomer.address),), 5)
         for peer in peers:
             await nursery.start(peer.run)
-        await least.until_up(newcomer.index)
+        await smallest.until_up(newcomer.index)
         await other.until_up(newcomer.index)
-        assert least.mesh._book.has_announced(newcomer.keys.identity.public_key)
+        assert smallest.mesh._book.has_announced(newcomer.keys.identity.public_key)
 
 
-async def test_a_member_that_comes_later_is_let_in_and_one_whose_slot_was_wrong_is_cut_off() -> (
-    None
-):
-    async with meshes(3, start=[]) as (peers, nursery):
+@pytest.mark.slow
+async def test_added_member_can_connect_and_is_disconnected_if_its_slot_is_reassigned() -> None:
+    async with running_meshes(3, start=[]) as (peers, nursery):
         first, _, last = peers
         contacts = contacts_of(first.table)
         first.mesh = Mesh(
             first.table.chain_id, contacts[:2],
-            AddressBook(first.table.chain_id, founders_of(first.table)[:2]),
+            AddressBook(first.table.chain_id, genesis_entries(first.table)[:2]),
             credentials_of(first.keys), first.wake,
         )  # fmt: skip
         for peer in peers:
@@ -568,35 +582,37 @@ async def test_a_member_that_comes_later_is_let_in_and_one_whose_slot_was_wrong_
         assert not first.is_up(2)
 
 
-async def test_who_was_heard_to_have_another_s_place_may_come_in_at_its_own() -> None:
+async def test_members_can_connect_after_their_slots_are_swapped_but_not_after_removal() -> None:
     table, keys, _ = make_table(2, ports=[0, 0])
-    mesh = mesh_of(table, keys[0], lambda: None)
-    founders = contacts_of(table)
+    mesh = make_mesh(table, keys[0], lambda: None)
+    genesis_contacts = contacts_of(table)
     anna, ben = bytes([1]) * 32, bytes([2]) * 32
-    mesh.update([*founders, Contact(2, anna, "anna"), Contact(3, ben, "ben")])
-    mesh.update([*founders, Contact(2, ben, "ben"), Contact(3, anna, "anna")])
-    assert mesh._may_enter(anna)
-    assert mesh._may_enter(ben)
-    mesh.update([*founders, Contact(2, anna, "anna")])
-    assert mesh._may_enter(anna)
-    assert not mesh._may_enter(ben)
+    mesh.update([*genesis_contacts, Contact(2, anna, "anna"), Contact(3, ben, "ben")])
+    mesh.update([*genesis_contacts, Contact(2, ben, "ben"), Contact(3, anna, "anna")])
+    assert mesh._may_connect(anna)
+    assert mesh._may_connect(ben)
+    mesh.update([*genesis_contacts, Contact(2, anna, "anna")])
+    assert mesh._may_connect(anna)
+    assert not mesh._may_connect(ben)
     assert len(mesh.statistics()) == 3
-    mesh.ban_temporarily(PeerId(3), "for what it said before")  # and nobody has that place
+    # Banning a removed slot does nothing.
+    mesh.ban_temporarily(PeerId(3), "an earlier fault")
 
 
-async def test_a_member_that_has_left_is_not_dialled_and_its_link_is_short(
+@pytest.mark.slow
+async def test_departed_member_is_disconnected_after_a_delay_and_not_redialed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(mesh_module, "FAREWELL_SECONDS", 0.2)
-    async with meshes(2) as (peers, _nursery):
-        stays, goes = peers
-        await stays.until_up(goes.index)
-        contacts = contacts_of(stays.table)
-        contacts[goes.index] = replace(contacts[goes.index], left=True)
-        goes.believes(stays)  # it does not dial again
-        stays.mesh.update(contacts)
-        await stays.until(lambda: not stays.is_up(goes.index))
-        links = stays.mesh.statistics()[goes.index].counters.links
-        with trio.move_on_after(5 * mesh_module.FAREWELL_SECONDS):
-            await stays.until(lambda: stays.is_up(goes.index))
-        assert stays.mesh.statistics()[goes.index].counters.links == links
+    monkeypatch.setattr(mesh_module, "DEPARTED_LINK_SECONDS", 0.2)
+    async with running_meshes(2) as (peers, _nursery):
+        remaining, departed = peers
+        await remaining.until_up(departed.index)
+        contacts = contacts_of(remaining.table)
+        contacts[departed.index] = replace(contacts[departed.index], left=True)
+        departed.set_addresses(remaining)  # Prevent the departed member from redialing.
+        remaining.mesh.update(contacts)
+        await remaining.until(lambda: not remaining.is_up(departed.index))
+        links = remaining.mesh.statistics()[departed.index].counters.links
+        with trio.move_on_after(5 * mesh_module.DEPARTED_LINK_SECONDS):
+            await remaining.until(lambda: remaining.is_up(departed.index))
+        assert remaining.mesh.statistics()[departed.index].counters.links == links

@@ -1,4 +1,4 @@
-"""PROTOCOL 15: what a newcomer believes of the member that hands it a table that plays."""
+"""A newcomer verifies the table data that it receives from a member (PROTOCOL 15)."""
 
 from collections.abc import Callable
 
@@ -10,7 +10,7 @@ from consensus.encoding import decode_as, encode
 from node.errors import OperatorError
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import Invite
-from node.network.join import GIVE_UP_SECONDS, Admitted, ask_to_join
+from node.network.join import MEMBER_TIMEOUT_SECONDS, Admitted, join_running_table
 from node.network.lobby_messages import (
     AwaitingApproval,
     Contacts,
@@ -19,73 +19,74 @@ from node.network.lobby_messages import (
     lobby_frame,
 )
 from node.replica.genesis import Descriptor, chain_id_of
-from tests.node.network.lobbies import Serve, came_of, listening, run
-from tests.node.network.test_admission import STRANGERS, Entrance
+from tests.node.network.lobbies import LinkHandler, listening, run_in_virtual_time, timed_outcome
+from tests.node.network.test_admission import NEWCOMERS, AdmissionHarness
 from transport.link import Link
 
-pytestmark = pytest.mark.trio(run=run)
-NEWCOMER = STRANGERS[0]
+pytestmark = pytest.mark.trio(run=run_in_virtual_time)
+NEWCOMER = NEWCOMERS[0]
 replace = msgspec.structs.replace
 
 
 class Handover:
-    """What an honest member hands over to the newcomer, in pieces to be bent."""
+    """The messages that an honest member sends to an admitted newcomer, for tests to corrupt."""
 
     def __init__(self) -> None:
-        """Let it be the fifth member of a table."""
-        self.entrance = Entrance()
-        self.entrance.approve(NEWCOMER, "elena", 0, 1, 2)
-        terms, table, contacts = self.entrance.reception._handover()
-        self.terms = decode_as(terms[1:], Descriptor)
+        """Admit the newcomer as the fifth member of a table, and decode the resulting messages."""
+        self.harness = AdmissionHarness()
+        self.harness.approve(NEWCOMER, "elena", 0, 1, 2)
+        descriptor, table, contacts = self.harness.server._handover_frames()
+        self.descriptor = decode_as(descriptor[1:], Descriptor)
         self.table = decode_as(table[1:], TableMessage)
         self.contacts = decode_as(contacts[1:], Contacts)
 
     @property
-    def known(self) -> tuple[AddressEntry, ...]:
-        return self.contacts.known
+    def entries(self) -> tuple[AddressEntry, ...]:
+        return self.contacts.entries
 
     def frames(self, *contacts: Contacts) -> list[bytes]:
-        """Return everything in order, with other contacts if some are given."""
+        """Return all frames in order. If `contacts` is given, it replaces the member list."""
         return [
-            lobby_frame(LobbyFrameType.DESCRIPTOR, self.terms),
+            lobby_frame(LobbyFrameType.DESCRIPTOR, self.descriptor),
             lobby_frame(LobbyFrameType.TABLE, self.table),
-            *(lobby_frame(LobbyFrameType.CONTACTS, one) for one in contacts or (self.contacts,)),
+            *(lobby_frame(LobbyFrameType.CONTACTS, part) for part in contacts or (self.contacts,)),
         ]
 
-    def with_known(self, at: int, **changes: object) -> list[bytes]:
-        """Return everything with one member of the list changed."""
-        bent = list(self.known)
-        bent[at] = replace(bent[at], **changes)
-        return self.frames(replace(self.contacts, known=tuple(bent)))
+    def with_changed_entry(self, slot: int, **changes: object) -> list[bytes]:
+        """Return all frames, with `changes` applied to the member list entry in `slot`."""
+        entries = list(self.entries)
+        entries[slot] = replace(entries[slot], **changes)
+        return self.frames(replace(self.contacts, entries=tuple(entries)))
 
 
-async def asked(
-    handover: Handover, *scripts: Serve, problem: str | None = None
+async def join_scripted_member(
+    handover: Handover, *scripts: LinkHandler, params_error: str | None = None
 ) -> tuple[Admitted | OperatorError, list[Admitted], float]:
-    """Ask a member that runs one script after the other, a link each; return what came of it.
+    """Join through a fake member that runs the next of `scripts` on each incoming link.
 
-    With it come what was saved and how many seconds it took.
+    Returns:
+        The result or error, the data that the newcomer saved, and the duration in seconds.
     """
-    saved, left = list[Admitted](), list(scripts)
-    host, chain_id = handover.entrance.keys[0], handover.entrance.table.chain_id
+    saved, remaining = list[Admitted](), list(scripts)
+    host, chain_id = handover.harness.keys[0], handover.harness.table.chain_id
 
     async def serve(link: Link) -> None:
         await link.receive()
-        await left.pop(0)(link)
+        await remaining.pop(0)(link)
 
-    async with listening(host, chain_id, serve, lambda _: bool(left)) as address:
+    async with listening(host, chain_id, serve, lambda _: bool(remaining)) as address:
         invite = Invite(2, chain_id, host.identity.public_key, bytes(16), (str(address),), 0)
-        outcome, seconds = await came_of(
-            ask_to_join(
+        outcome, seconds = await timed_outcome(
+            join_running_table(
                 NEWCOMER, "elena", invite, (), on_wait=lambda _: None, save=saved.append,
-                validate_params=lambda _: problem,
+                validate_params=lambda _: params_error,
             )
         )  # fmt: skip
     return outcome, saved, seconds
 
 
-def saying(*frames: bytes) -> Serve:
-    """Return the script of a member that says this and hears the answer."""
+def send_and_wait(*frames: bytes) -> LinkHandler:
+    """Return a script that sends `frames` and waits for a response."""
 
     async def script(link: Link) -> None:
         await link.send(list(frames))
@@ -94,8 +95,8 @@ def saying(*frames: bytes) -> Serve:
     return script
 
 
-def leaving(*frames: bytes) -> Serve:
-    """Return the script of a member that says this and is gone."""
+def send_and_close(*frames: bytes) -> LinkHandler:
+    """Return a script that sends `frames` and disconnects."""
 
     async def script(link: Link) -> None:
         await link.send(list(frames))
@@ -103,131 +104,148 @@ def leaving(*frames: bytes) -> Serve:
     return script
 
 
-def another_table(handover: Handover) -> list[bytes]:
-    terms = replace(handover.terms, name="saturday")
-    return [lobby_frame(LobbyFrameType.DESCRIPTOR, terms), *handover.frames()[1:]]
+def with_another_table(handover: Handover) -> list[bytes]:
+    descriptor = replace(handover.descriptor, name="saturday")
+    return [lobby_frame(LobbyFrameType.DESCRIPTOR, descriptor), *handover.frames()[1:]]
 
 
-def a_consent_missing(handover: Handover) -> list[bytes]:
+def with_missing_signature(handover: Handover) -> list[bytes]:
     table = replace(handover.table, accepts=handover.table.accepts[:-1])
-    terms, _, contacts = handover.frames()
-    return [terms, lobby_frame(LobbyFrameType.TABLE, table), contacts]
+    descriptor, _, contacts = handover.frames()
+    return [descriptor, lobby_frame(LobbyFrameType.TABLE, table), contacts]
 
 
 def without_the_newcomer(handover: Handover) -> list[bytes]:
-    return handover.frames(Contacts(4, 0, handover.known[:4]))
+    return handover.frames(Contacts(4, 0, handover.entries[:4]))
 
 
-def announced(handover: Handover, at: int, signer: int, *addresses: str) -> list[bytes]:
-    """Return everything, with what one member is said to say of itself, by the signature of one."""
-    key, terms = handover.entrance.keys[signer].identity, handover.terms
-    identity = handover.known[at].identity
+def with_announcement(handover: Handover, slot: int, signer: int, *addresses: str) -> list[bytes]:
+    """Return all frames, with an announcement for `slot` that is signed by member `signer`."""
+    key, descriptor = handover.harness.keys[signer].identity, handover.descriptor
+    identity = handover.entries[slot].identity
     payload = encode(PeerAddrs(2**60, addresses))
-    said = parse_envelope(sign_envelope(key, Domain.PEER_ADDRS, chain_id_of(terms), payload))
-    envelope = build_envelope(key_id(identity), payload, said.signature)
-    return handover.with_known(at, said=envelope)
+    signed = parse_envelope(sign_envelope(key, Domain.PEER_ADDRS, chain_id_of(descriptor), payload))
+    envelope = build_envelope(key_id(identity), payload, signed.signature)
+    return handover.with_changed_entry(slot, announcement=envelope)
 
 
-LIES: dict[str, tuple[Callable[[Handover], list[bytes]], str]] = {
-    "another table": (another_table, "another table than that of the invite"),
-    "a consent is missing": (a_consent_missing, "sent a wrong table: "),
-    "a table without terms": (lambda h: h.frames()[1:], "a table before its terms"),
-    "members without a table": (
+INVALID_HANDOVERS: dict[str, tuple[Callable[[Handover], list[bytes]], str]] = {
+    "another table": (with_another_table, "a different table than the one in the invite"),
+    "missing signature": (with_missing_signature, "sent an invalid table: "),
+    "table without descriptor": (
+        lambda h: h.frames()[1:],
+        "the table arrived before its descriptor",
+    ),
+    "member list without table": (
         lambda h: [h.frames()[0], h.frames()[2]],
-        "members out of order",
+        "member list arrived out of order",
     ),
-    "members out of order": (
-        lambda h: h.frames(Contacts(5, 1, h.known[1:]), Contacts(5, 0, h.known[:1])),
-        "members out of order",
+    "member list out of order": (
+        lambda h: h.frames(Contacts(5, 1, h.entries[1:]), Contacts(5, 0, h.entries[:1])),
+        "member list arrived out of order",
     ),
-    "a name that cannot be shown": (
-        lambda h: h.with_known(4, nickname="el  na"),
-        "wrong list of members: nickname",
+    "invalid nickname": (
+        lambda h: h.with_changed_entry(4, nickname="el  na"),
+        "invalid member list: nickname",
     ),
-    "an address that is none": (
-        lambda h: h.with_known(4, addresses=("nowhere",)),
-        "wrong list of members: 'nowhere'",
+    "invalid address": (
+        lambda h: h.with_changed_entry(4, addresses=("nowhere",)),
+        "invalid member list: 'nowhere'",
     ),
-    "a founder under another name": (
-        lambda h: h.with_known(1, nickname="mallory"),
-        "without those of the terms",
+    "genesis member with another name": (
+        lambda h: h.with_changed_entry(1, nickname="mallory"),
+        "omits genesis members",
     ),
-    "a founder with another key": (
-        lambda h: h.with_known(1, identity=bytes(32)),
-        "without those of the terms",
+    "genesis member with another key": (
+        lambda h: h.with_changed_entry(1, identity=bytes(32)),
+        "omits genesis members",
     ),
-    "a member at two places": (
-        lambda h: h.frames(Contacts(6, 0, (*h.known, h.known[1]))),
-        "one of them twice",
+    "member in two slots": (
+        lambda h: h.frames(Contacts(6, 0, (*h.entries, h.entries[1]))),
+        "with a duplicate member",
     ),
-    "without the newcomer": (without_the_newcomer, "without this one"),
-    "an announcement that is none": (
-        lambda h: h.with_known(1, said=b"\x80"),
-        "announcement that does not parse",
+    "without the newcomer": (without_the_newcomer, "omits you"),
+    "malformed announcement": (
+        lambda h: h.with_changed_entry(1, announcement=b"\x80"),
+        "malformed address announcement",
     ),
-    "an announcement by another": (
-        lambda h: announced(h, 1, 0, "127.0.0.1:7009"),
-        "announcement whose signature does not verify",
+    "announcement signed by another member": (
+        lambda h: with_announcement(h, 1, 0, "127.0.0.1:7009"),
+        "announcement signature does not verify",
     ),
-    "an announcement of no address": (
-        lambda h: announced(h, 0, 0, "nowhere"),
-        "announcement of an address that is none: 'nowhere'",
+    "announcement with invalid address": (
+        lambda h: with_announcement(h, 0, 0, "nowhere"),
+        "announcement has an invalid address: 'nowhere'",
     ),
-    "something else": (lambda _: [lobby_frame(LobbyFrameType.ROOM, b"\x80")], "cannot be read"),
+    "unexpected frame type": (
+        lambda _: [lobby_frame(LobbyFrameType.ROOM, b"\x80")],
+        "sent a malformed message",
+    ),
 }
 
 
-@pytest.mark.parametrize("lie", LIES)
-async def test_a_member_that_lies_about_its_table_is_not_believed_and_nothing_is_saved(
-    lie: str,
+@pytest.mark.slow
+@pytest.mark.parametrize("case", INVALID_HANDOVERS)
+async def test_newcomer_rejects_invalid_table_data_and_saves_nothing(
+    case: str,
 ) -> None:
-    bend, sentence = LIES[lie]
+    corrupt, expected_error = INVALID_HANDOVERS[case]
     handover = Handover()
-    outcome, saved, _ = await asked(handover, saying(*bend(handover)))
+    outcome, saved, _ = await join_scripted_member(handover, send_and_wait(*corrupt(handover)))
     assert isinstance(outcome, OperatorError)
-    assert sentence in str(outcome)
+    assert expected_error in str(outcome)
     assert saved == []
 
 
-async def test_terms_that_nobody_should_play_by_are_not_saved() -> None:
+async def test_newcomer_does_not_save_a_table_with_unacceptable_game_parameters() -> None:
     handover = Handover()
-    outcome, saved, _ = await asked(handover, saying(*handover.frames()), problem="a field of lies")
+    outcome, saved, _ = await join_scripted_member(
+        handover, send_and_wait(*handover.frames()), params_error="invalid field payout"
+    )
     assert isinstance(outcome, OperatorError)
-    assert str(outcome) == "the terms of 'friday': a field of lies"
+    assert str(outcome) == "cannot accept the rules of 'friday': invalid field payout"
     assert saved == []
 
 
-async def test_what_a_member_says_of_itself_is_believed_by_its_signature() -> None:
+async def test_newcomer_accepts_an_announcement_signed_by_the_member_it_describes() -> None:
     handover = Handover()
-    outcome, saved, _ = await asked(handover, saying(*announced(handover, 1, 1, "127.0.0.1:7009")))
+    outcome, saved, _ = await join_scripted_member(
+        handover, send_and_wait(*with_announcement(handover, 1, 1, "127.0.0.1:7009"))
+    )
     assert saved == [outcome]
 
 
-async def test_a_list_in_parts_is_whole_with_the_last_one() -> None:
+async def test_member_list_sent_in_parts_is_reassembled() -> None:
     handover = Handover()
-    parts = Contacts(5, 0, handover.known[:4]), Contacts(5, 4, handover.known[4:])
-    outcome, saved, _ = await asked(handover, saying(*handover.frames(*parts)))
+    parts = Contacts(5, 0, handover.entries[:4]), Contacts(5, 4, handover.entries[4:])
+    outcome, saved, _ = await join_scripted_member(
+        handover, send_and_wait(*handover.frames(*parts))
+    )
     assert saved == [outcome]
     assert isinstance(outcome, Admitted)
-    assert outcome.known == handover.known
+    assert outcome.entries == handover.entries
 
 
-async def test_a_link_that_breaks_in_the_middle_costs_what_it_had_brought_and_no_more() -> None:
+async def test_newcomer_redials_and_starts_over_if_the_link_breaks_during_the_download() -> None:
     handover = Handover()
-    first = handover.frames(Contacts(5, 0, handover.known[:3]))
-    outcome, saved, _ = await asked(handover, leaving(*first), saying(*handover.frames()))
+    first = handover.frames(Contacts(5, 0, handover.entries[:3]))
+    outcome, saved, _ = await join_scripted_member(
+        handover, send_and_close(*first), send_and_wait(*handover.frames())
+    )
     assert isinstance(outcome, Admitted)
     assert saved == [outcome]
 
 
-async def test_a_member_that_lets_nobody_in_any_more_is_given_up_after_a_minute() -> None:
+@pytest.mark.slow
+async def test_newcomer_redials_a_refusing_member_for_a_minute_only_if_it_was_waiting() -> None:
     waiting = lobby_frame(LobbyFrameType.WAITING, AwaitingApproval(0, 3))
-    for said, patience in (
-        ((waiting,), GIVE_UP_SECONDS),
+    # Without a WAITING frame, the newcomer gives up at once.
+    for frames, timeout in (
+        ((waiting,), MEMBER_TIMEOUT_SECONDS),
         ((), 0),
-    ):  # whom it never told to wait does not
-        outcome, saved, seconds = await asked(Handover(), leaving(*said))
+    ):
+        outcome, saved, seconds = await join_scripted_member(Handover(), send_and_close(*frames))
         assert isinstance(outcome, OperatorError)
-        assert "lets nobody in with this invite: ask for a new one" in str(outcome)
-        assert patience <= seconds < patience + 10
+        assert "no longer accepts this invite; ask for a new one" in str(outcome)
+        assert timeout <= seconds < timeout + 10
         assert saved == []

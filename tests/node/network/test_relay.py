@@ -1,4 +1,4 @@
-"""PROTOCOL 14.2 over loopback: members that cannot reach each other are linked through others."""
+"""Members without a direct path connect through a relay; tested on loopback (PROTOCOL 14.2)."""
 
 import subprocess
 import sys
@@ -9,47 +9,55 @@ from typing import cast
 import pytest
 import trio
 
-from node.cli.status import road_text
+from node.cli.status import link_text
 from node.game.params import encode_params
-from node.network import mesh as mesh_module
+from node.network import backoff, nat_traversal
 from node.network.channel import PathRank
 from node.network.mesh import LocalLinkProvider, Mesh
-from node.network.relay import QUEUE_BYTES_MAX, RELAYED, RelayDirection, Relays, relayed
-from tests.namespaces import APART, home_routers
-from tests.node.network.test_mesh import MeshPeer, channel_of, meshes
+from node.network.nat_traversal import NatTraversal
+from node.network.relay import QUEUE_BYTES_MAX, RELAY_FRAME, RelayDirection, Relays, relay_frame
+from node.runtime.reporting import table_view
+from tests.namespaces import UNSHARE_PREFIX, needs_nat_routers
+from tests.node.network.test_mesh import MeshPeer, channel_of, running_meshes
 from tests.node.processes import ROOT
-from tests.node.runtime.test_runtime_table import PARAMS, MemberPlace, all_agree, sit_down
+from tests.node.runtime.test_runtime_table import (
+    PARAMS,
+    MemberNode,
+    sit_and_bet,
+    wait_for_agreement,
+)
 from tests.node.tables import make_table
-from tests.transport.udp.lossy_proxy import LossyRoad
+from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.endpoint import LinkListener
 
 
-async def punch_nobody(_mesh: Mesh, _peer: object) -> None:
-    """Take the place of what would find a direct way on a computer where there are no routers."""
+async def skip_punching(_nat: NatTraversal, _peer: object) -> None:
+    """Stub for `keep_punching`. On loopback there is no NAT, so hole punching would succeed."""
 
 
 @pytest.fixture(autouse=True)
-def nobody_punches(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Leave relayed links to themselves; `test_hole_punching.py` has what ends them."""
-    monkeypatch.setattr(Mesh, "_keep_punching", punch_nobody)
+def disable_hole_punching(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Disable hole punching, which would replace relayed links. See `test_hole_punching.py`."""
+    monkeypatch.setattr(NatTraversal, "keep_punching", skip_punching)
 
 
-def cut(peers: list[MeshPeer], *pairs: tuple[int, int]) -> None:
-    """Let these members know no address of each other."""
-    for one, two in pairs:
-        peers[one].believes(peers[two])
-        peers[two].believes(peers[one])
+def block_direct_paths(peers: list[MeshPeer], *pairs: tuple[int, int]) -> None:
+    """Remove the addresses that each pair of members has for each other, so neither can dial."""
+    for first, second in pairs:
+        peers[first].set_addresses(peers[second])
+        peers[second].set_addresses(peers[first])
 
 
-async def test_on_a_line_everybody_reaches_everybody_and_frames_keep_their_order() -> None:
-    async with meshes(4, start=[]) as (peers, nursery):
-        cut(peers, (0, 2), (0, 3), (1, 3))
+@pytest.mark.slow
+async def test_all_members_in_a_chain_topology_connect_and_frames_stay_in_order() -> None:
+    async with running_meshes(4, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 2), (0, 3), (1, 3))
         for peer in peers:
             await nursery.start(peer.run)
         for peer in peers:
             await peer.until_up(0, 1, 2, 3)
-        assert channel_of(peers[0], 1).reach is PathRank.DIRECT
-        assert channel_of(peers[0], 3).reach is PathRank.RELAYED
+        assert channel_of(peers[0], 1).rank is PathRank.DIRECT
+        assert channel_of(peers[0], 3).rank is PathRank.RELAYED
         frames = [b"%d" % i + bytes(5000) for i in range(100)]
         peers[0].send(3, *frames)
         peers[3].send(0, *frames)
@@ -59,53 +67,55 @@ async def test_on_a_line_everybody_reaches_everybody_and_frames_keep_their_order
         assert peers[0].frames == [(3, frame) for frame in frames]
 
 
-async def test_on_a_slow_road_votes_overtake_what_is_long_and_are_not_said_twice() -> None:
-    async with meshes(3, start=[]) as (peers, nursery):
-        cut(peers, (0, 2))
+async def test_small_frames_overtake_large_ones_on_a_relayed_link_and_are_deduplicated() -> None:
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 2))
         for peer in peers:
             await nursery.start(peer.run)
         await peers[0].until_up(2)
         await peers[2].until_up(0)
-        long = [b"%d" % i + bytes(5000) for i in range(3)]
-        peers[0].send(2, long[0], b"vote", *long[1:], b"vote", long[2], b"another")
+        large = [b"%d" % i + bytes(5000) for i in range(3)]
+        peers[0].send(2, large[0], b"vote", *large[1:], b"vote", large[2], b"another")
         peers[0].send(2, b"last")
-        await peers[2].until(lambda: (0, long[2]) in peers[2].frames)
+        await peers[2].until(lambda: (0, large[2]) in peers[2].frames)
         frames = [frame for _, frame in peers[2].frames]
-        assert frames == [b"vote", b"another", b"last", *long]
+        assert frames == [b"vote", b"another", b"last", *large]
 
 
-class NobodyNear:
-    """Bluetooth on a computer with nobody around."""
+class IdleBluetooth:
+    """A Bluetooth link provider that never finds another device."""
 
-    async def run(self, _mesh: Mesh, _door: LinkListener) -> None:
+    async def run(self, _mesh: Mesh, _listener: LinkListener) -> None:
         await trio.sleep_forever()
 
 
-async def test_who_may_be_in_the_same_room_is_called_before_another_relays(
+@pytest.mark.slow
+async def test_relaying_is_delayed_to_give_bluetooth_time_to_connect(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(mesh_module, "FIRST_CALL_SECONDS", 2)
-    async with meshes(3, start=[]) as (peers, nursery):
-        cut(peers, (0, 2))
-        began = trio.current_time()
+    monkeypatch.setattr(nat_traversal, "BLUETOOTH_GRACE_SECONDS", 2)
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 2))
+        start = trio.current_time()
         for peer in peers:
-            peer.mesh.neighbours = cast("LocalLinkProvider", NobodyNear())
+            peer.mesh.local_links = cast("LocalLinkProvider", IdleBluetooth())
             await nursery.start(peer.run)
         await peers[0].until_up(1)
         await peers[0].until_up(2)
-        assert trio.current_time() > began + 2
+        assert trio.current_time() > start + 2
 
 
-async def test_a_relay_that_is_gone_is_replaced_within_a_second() -> None:
-    # Beside other tests a process may have to wait for its turn.
-    took = [await replaced_in() for _ in range(3)]
-    assert min(took) < 1, took
+@pytest.mark.slow
+async def test_failed_relay_is_replaced_within_a_second() -> None:
+    # Take the best of three runs, because parallel tests can delay this process.
+    durations = [await measure_relay_replacement() for _ in range(3)]
+    assert min(durations) < 1, durations
 
 
-async def replaced_in() -> float:
-    """Return how long two members are without a link after their relay has ended."""
-    async with meshes(4, start=[]) as (peers, nursery):
-        cut(peers, (0, 3))
+async def measure_relay_replacement() -> float:
+    """Return how many seconds two members are disconnected after their relay stops."""
+    async with running_meshes(4, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 3))
         for peer in peers:
             await nursery.start(peer.run)
         for peer in peers:
@@ -113,188 +123,204 @@ async def replaced_in() -> float:
         relay = next(i for i in (1, 2) if f"player {i}" in channel_of(peers[0], 3).link.remote)
         peers[relay].scope.cancel()
         await peers[0].until(lambda: not peers[0].is_up(relay))
-        began = trio.current_time()
+        start = trio.current_time()
         await peers[0].until_up(3)
         await peers[3].until_up(0)
         peers[0].send(3, b"still here")
         await peers[3].until(lambda: (0, b"still here") in peers[3].frames)
-        return trio.current_time() - began
+        return trio.current_time() - start
 
 
-async def test_a_direct_way_that_is_gone_is_replaced_within_a_second() -> None:
-    took = []
-    for _ in range(3):  # the same
-        took.append(await passed_by_in())
-        if took[-1] < 1:
+@pytest.mark.slow
+async def test_failed_direct_udp_link_is_replaced_by_a_relay_within_a_second() -> None:
+    durations = []
+    for _ in range(3):  # Parallel tests can delay this process, so try three times.
+        durations.append(await measure_udp_failover())
+        if durations[-1] < 1:
             return
-    pytest.fail(f"it took {took} s")
+    pytest.fail(f"failover took {durations} s")
 
 
-async def passed_by_in() -> float:
-    """Return how long a member hears nothing of another after all that they say over UDP is lost."""
-    async with meshes(3, start=[]) as (peers, nursery):
-        cut(peers, (0, 2))
-        road = LossyRoad(peers[2].address)
-        peers[0].believes(peers[2], str(await nursery.start(road.run)))
+async def measure_udp_failover() -> float:
+    """Drop all packets of a direct UDP link, and return the seconds until frames arrive again."""
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 2))
+        proxy = LossyProxy(peers[2].address)
+        peers[0].set_addresses(peers[2], str(await nursery.start(proxy.run)))
         for peer in peers:
             await nursery.start(peer.run)
         await peers[0].until_up(1, 2)
         await peers[2].until_up(0, 1)
-        assert peers[0].mesh.statistics()[2].road == "udp"
-        for count in range(100):  # until both know what the road is like
+        assert peers[0].mesh.statistics()[2].transport == "udp"
+        for count in range(100):  # Let both ends measure the path.
             peers[2].send(0, b"before")
             await peers[0].until_frames(count + 1)
-        road.loss = 1.0
-        began = trio.current_time()
-        while not any(frame == b"on" for _, frame in peers[2].frames):
-            peers[0].send(2, b"on")
+        proxy.loss = 1.0
+        start = trio.current_time()
+        while not any(frame == b"after" for _, frame in peers[2].frames):
+            peers[0].send(2, b"after")
             with trio.move_on_after(0.05):
                 await peers[2].until_frames(len(peers[2].frames) + 1)
-        return trio.current_time() - began
+        return trio.current_time() - start
 
 
-@home_routers
-def test_so_is_one_over_tcp() -> None:
-    took = []
-    for _ in range(3):  # the same
-        words = [*APART, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
-        done = subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True)
-        took.append(float(done.stdout))
-        if took[-1] < 1.2:
+@pytest.mark.namespace
+@needs_nat_routers
+def test_failed_direct_tcp_link_is_replaced_by_a_relay_within_about_a_second() -> None:
+    durations = []
+    for _ in range(3):  # Parallel tests can delay this process, so try three times.
+        command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
+        result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
+        durations.append(float(result.stdout))
+        if durations[-1] < 1.2:
             return
-    pytest.fail(f"it took {took} s")
+    pytest.fail(f"failover took {durations} s")
 
 
-async def test_a_link_moves_to_the_direct_way_once_there_is_one(
+async def test_relayed_link_is_replaced_when_a_direct_path_becomes_available(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(mesh_module, "DIRECT_SECONDS", 0.2)
-    async with meshes(3, start=[]) as (peers, nursery):
-        cut(peers, (0, 2))
+    monkeypatch.setattr(backoff, "DIRECT_RETRY_SECONDS", 0.2)
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 2))
         for peer in peers:
             await nursery.start(peer.run)
         await peers[0].until_up(1, 2)
         await peers[2].until_up(0, 1)
-        assert channel_of(peers[0], 2).reach is PathRank.RELAYED
-        for one, two in ((0, 2), (2, 0)):
-            peers[one].believes(peers[two], str(peers[two].address))
-            peers[one].mesh.stir(peers[two].keys.identity.public_key)
+        assert channel_of(peers[0], 2).rank is PathRank.RELAYED
+        for first, second in ((0, 2), (2, 0)):
+            peers[first].set_addresses(peers[second], str(peers[second].address))
+            peers[first].mesh.dial_soon(peers[second].keys.identity.public_key)
         await peers[0].until(lambda: peers[0].mesh._peers[2].is_direct)
         await peers[2].until(lambda: peers[2].mesh._peers[0].is_direct)
 
 
-async def test_a_relayed_link_does_not_take_the_place_of_a_direct_one() -> None:
-    async with meshes(3) as (peers, _):
+async def test_relayed_link_does_not_replace_a_direct_link() -> None:
+    async with running_meshes(3) as (peers, _):
         await peers[0].until_up(1, 2)
         await peers[1].until_up(0, 2)
         await peers[2].until_up(0, 1)
         mesh, other = peers[0].mesh, peers[0].mesh._peers[2]
         relay = channel_of(peers[0], 1).link
-        carrier = mesh._relays.open(relay, "player 1", other.identity)
-        await mesh._call(other, carrier, calls=True)
+        carrier = mesh.nat.relays.open(relay, "player 1", other.identity)
+        await mesh.nat._link_via_relay(other, carrier, initiator=True)
         await trio.testing.wait_all_tasks_blocked(0.05)
         assert other.is_direct
         assert peers[2].mesh._peers[0].is_direct
 
 
-async def test_a_relay_reads_nothing_and_lends_no_more_than_its_bounds(
+async def test_relay_sees_only_ciphertext_and_closes_a_relayed_link_when_its_queue_is_full(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    seen: list[bytes] = []
-    take = Relays.take
+    relayed_frames: list[bytes] = []
+    handle_frame = Relays.handle_frame
 
-    def watched(relays: Relays, *args: object) -> int:
-        seen.append(args[-1])  # type: ignore[arg-type]
-        return take(relays, *args)  # type: ignore[arg-type]
+    def record_frame(relays: Relays, *args: object) -> int:
+        relayed_frames.append(args[-1])  # type: ignore[arg-type]
+        return handle_frame(relays, *args)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(Relays, "take", watched)
-    async with meshes(3, start=[]) as (peers, nursery):
-        cut(peers, (0, 2))
+    monkeypatch.setattr(Relays, "handle_frame", record_frame)
+    async with running_meshes(3, start=[]) as (peers, nursery):
+        block_direct_paths(peers, (0, 2))
         for peer in peers:
             await nursery.start(peer.run)
         await peers[0].until_up(1, 2)
         peers[0].send(2, b"between the two of us" * 10)
         await peers[2].until_frames(1)
-        assert len(seen) >= 4
-        assert not any(b"between" in frame for frame in seen)
-        channel_of(peers[1], 2).queued_bytes = QUEUE_BYTES_MAX  # as if it did not read
+        assert len(relayed_frames) >= 4
+        assert not any(b"between" in frame for frame in relayed_frames)
+        # Simulate a receiver that does not read.
+        channel_of(peers[1], 2).queued_bytes = QUEUE_BYTES_MAX
         links = peers[0].mesh._peers[2].counters.links
         peers[0].send(2, b"one too many")
         await peers[0].until(
             lambda: peers[0].mesh._peers[2].counters.links > links or not peers[0].is_up(2)
         )
-        peers[0].send(1, b"the relay itself is there for its own")
+        peers[0].send(1, b"the direct link to the relay still works")
         await peers[1].until_frames(1)
 
 
-async def test_who_calls_again_and_again_keeps_no_relay_from_being_heard() -> None:
-    async with meshes(3) as (peers, _):
+async def test_flood_of_relayed_link_requests_does_not_block_the_relays_own_frames() -> None:
+    async with running_meshes(3) as (peers, _):
         for peer in peers:
             await peer.until_up(0, 1, 2)
         other = peers[2].keys.identity.public_key
         for _ in range(300):
-            call = (
-                relayed(RelayDirection.FROM_CALLER, other, b"hello"),
-                relayed(RelayDirection.FROM_CALLER, other),
+            open_and_close = (
+                relay_frame(RelayDirection.FROM_INITIATOR, other, b"hello"),
+                relay_frame(RelayDirection.FROM_INITIATOR, other),
             )
-            peers[0].send(1, *call)
-        peers[0].send(1, b"behind")
+            peers[0].send(1, *open_and_close)
+        peers[0].send(1, b"marker")
         await peers[1].until_frames(1)
-        peers[1].send(2, b"its own")
+        peers[1].send(2, b"from the relay")
         with trio.fail_after(5):
             await peers[2].until_frames(1)
 
 
-async def test_members_who_send_much_through_a_relay_keep_it_from_nobody() -> None:
-    async with meshes(5) as (peers, _):
+@pytest.mark.slow
+async def test_heavy_relayed_traffic_does_not_delay_the_relays_own_frames() -> None:
+    async with running_meshes(5) as (peers, _):
         for peer in peers:
             await peer.until_up(0, 1, 2, 3, 4)
         other = peers[4].keys.identity.public_key
         for peer in peers[:3]:
             peer.send(
-                3, *(relayed(RelayDirection.FROM_CALLED, other, bytes(10_000)) for _ in range(90))
+                3,
+                *(
+                    relay_frame(RelayDirection.FROM_RESPONDER, other, bytes(10_000))
+                    for _ in range(90)
+                ),
             )
-            peer.send(3, b"behind")
+            peer.send(3, b"marker")
         await peers[3].until_frames(3)
-        peers[3].send(4, b"its own")
-        began = trio.current_time()
+        peers[3].send(4, b"from the relay")
+        start = trio.current_time()
         await peers[4].until_frames(1)
-        assert trio.current_time() < began + 1
+        assert trio.current_time() < start + 1
 
 
-async def test_what_is_no_relayed_frame_is_left_to_the_owner_who_counts_it() -> None:
-    async with meshes(2) as (peers, _):
+async def test_malformed_relay_frames_are_passed_to_the_event_loop() -> None:
+    """The event loop counts them as faults. Well-formed frames for no link are dropped."""
+    async with running_meshes(2) as (peers, _):
         await peers[0].until_up(1)
         await peers[1].until_up(0)
-        wrong = [bytes((RELAYED,)), bytes((RELAYED,)) + bytes(32) + b"\x04"]
-        stray = bytes((RELAYED,)) + bytes(32) + b"\x03" + b"of no link"
-        forged = bytes((RELAYED,)) + bytes(32) + b"\x02" + b"a call of nobody"
-        peers[0].send(1, *wrong, stray, forged, b"behind")
+        malformed = [bytes((RELAY_FRAME,)), bytes((RELAY_FRAME,)) + bytes(32) + b"\x04"]
+        stray = bytes((RELAY_FRAME,)) + bytes(32) + b"\x03" + b"unknown link"
+        forged = bytes((RELAY_FRAME,)) + bytes(32) + b"\x02" + b"unknown dialer"
+        peers[0].send(1, *malformed, stray, forged, b"marker")
         await peers[1].until_frames(3)
-        assert peers[1].frames == [(0, frame) for frame in (*wrong, b"behind")]
-        assert not peers[1].mesh._relays._carriers
+        assert peers[1].frames == [(0, frame) for frame in (*malformed, b"marker")]
+        assert not peers[1].mesh.nat.relays._carriers
 
 
-async def test_five_nodes_on_a_line_play(tmp_path: Path) -> None:
+@pytest.mark.slow
+async def test_five_nodes_in_a_chain_topology_complete_a_roll(tmp_path: Path) -> None:
     table, keys, ports = make_table(5, params=encode_params(PARAMS))
     members = []
     for index in range(5):
-        known = [
-            places if abs(index - other) <= 1 else ()
-            for other, places in enumerate(table.addresses)
+        addresses = [
+            member_addresses if abs(index - other) <= 1 else ()
+            for other, member_addresses in enumerate(table.addresses)
         ]
-        own = replace(table, addresses=tuple(known))
-        members.append(MemberPlace(tmp_path, own, keys, ports, index))
+        local_table = replace(table, addresses=tuple(addresses))
+        members.append(MemberNode(tmp_path, local_table, keys, ports, index))
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
             for member in members:
                 await nursery.start(member.run)
-            await sit_down(members)
-            await members[members[0].runtime.view().thrower].roll()
-            views = await all_agree(members)
+            await sit_and_bet(members)
+            await members[table_view(members[0].runtime).shooter].roll()
+            views = await wait_for_agreement(members)
             assert views[0].rolls == 1
-            ends = members[0].runtime.mesh.statistics()
-            assert [peer.road for peer in ends] == ["", ends[1].road, "relay", "relay", "relay"]
-            told = road_text(asdict(ends[2]))
-            assert told == "player 2 through player 1, for there is no direct way"
+            statuses = members[0].runtime.mesh.statistics()
+            assert [peer.transport for peer in statuses] == [
+                "",
+                statuses[1].transport,
+                "relay",
+                "relay",
+                "relay",
+            ]
+            text = link_text(asdict(statuses[2]))
+            assert text == "player 2 through player 1 (no direct connection)"
             nursery.cancel_scope.cancel()

@@ -1,4 +1,4 @@
-"""A small table whose links are TCP's goes on soon after one of its computers is in another network."""
+"""A two-player table with TCP links resumes quickly after one computer changes networks."""
 
 import subprocess
 import sys
@@ -7,47 +7,53 @@ from pathlib import Path
 
 import pytest
 
-from netsim.cluster.genesis import agreed_table
+from netsim.cluster.genesis import build_signed_table
 from node.game.params import encode_params
-from node.runtime.startup import begin_table
+from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
-from tests.namespaces import own_network
+from tests.namespaces import needs_network_namespaces
 from tests.node.processes import ROOT
 from tests.node.runtime.test_runtime_table import PARAMS
-from tests.transport.udp.roaming import AT_HOME, FRIEND, PORT
+from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT
 
-SECONDS_MAX = 5
+RECOVERY_SECONDS_MAX = 5
 
 
-def make_two(root: Path, first: str) -> None:
-    """Make a table of a laptop and a friend, of which one dials `first`."""
-    made: dict[str, tuple[Keys, DataDir]] = {}
+def create_two_player_table(root: Path, first: str) -> None:
+    """Create data directories for a laptop and a friend. The one named `first` dials first.
+
+    New keys are generated until `first` has the smaller identity key.
+    """
+    players: dict[str, tuple[Keys, DataDir]] = {}
     for number in count():
         for name in ("laptop", "friend"):
-            folder = DataDir(root / f"{name}-{number}")
-            write_config(folder, name, f"0.0.0.0:{PORT}")
-            made[name] = (create_keys(folder.identity), folder)
-        if min(made, key=lambda name: made[name][0].identity.public_key) == first:
+            data_dir = DataDir(root / f"{name}-{number}")
+            write_config(data_dir, name, f"0.0.0.0:{PORT}")
+            players[name] = (create_keys(data_dir.identity), data_dir)
+        if min(players, key=lambda name: players[name][0].identity.public_key) == first:
             break
-    names = sorted(made, key=lambda name: made[name][0].consensus.public_key)
-    places = {"laptop": AT_HOME, "friend": FRIEND}
-    table = agreed_table(
-        [made[name][0] for name in names],
+    names = sorted(players, key=lambda name: players[name][0].consensus.public_key)
+    hosts = {"laptop": FIRST_IP, "friend": FRIEND}
+    table = build_signed_table(
+        [players[name][0] for name in names],
         encode_params(PARAMS),
         nicknames=names,
-        addresses=[(f"{places[name]}:{PORT}",) for name in names],
+        addresses=[(f"{hosts[name]}:{PORT}",) for name in names],
     )
     for name in names:
-        begin_table(DataDir(made[name][1].root.rename(root / name)), table)
+        store_new_table(DataDir(players[name][1].root.rename(root / name)), table)
 
 
-@own_network
+@pytest.mark.namespace
+@needs_network_namespaces
 @pytest.mark.slow
 @pytest.mark.parametrize("first", ["laptop", "friend"])
-def test_two_play_on_within_5_s_of_a_change_of_network_over_tcp(first: str, tmp_path: Path) -> None:
-    make_two(tmp_path, first)
-    words = [
+def test_play_over_tcp_resumes_within_5_s_after_a_network_change(
+    first: str, tmp_path: Path
+) -> None:
+    create_two_player_table(tmp_path, first)
+    command = [
         "unshare",
         "-rn",
         sys.executable,
@@ -55,10 +61,10 @@ def test_two_play_on_within_5_s_of_a_change_of_network_over_tcp(first: str, tmp_
         "tests.node.network.netns_roaming",
         str(tmp_path),
     ]
-    took = []
-    for _ in range(3):  # beside other tests a process may have to wait for its turn
-        done = subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True)
-        took.append(float(done.stdout))
-        if took[-1] < SECONDS_MAX:
+    durations = []
+    for _ in range(3):  # Parallel tests can delay the processes, so try three times.
+        result = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, text=True)
+        durations.append(float(result.stdout))
+        if durations[-1] < RECOVERY_SECONDS_MAX:
             return
-    pytest.fail(f"the next blocks in another network took {took} s")
+    pytest.fail(f"finalizing blocks after the network change took {durations} s")

@@ -1,4 +1,4 @@
-"""A home router that speaks UPnP over real sockets: it is found, asked, and believed only so far."""
+"""UPnP discovery and port mapping, tested against a fake router over real sockets."""
 
 import re
 import socket
@@ -13,143 +13,155 @@ import pytest
 import trio
 
 from node.network.upnp import add_port_mapping
-from tests.namespaces import own_network
+from tests.namespaces import needs_network_namespaces
 from transport.base import Address
 
 ROOT = Path(__file__).parents[3]
 
-HERE = "127.0.0.1"
-GROUP = ("239.255.255.250", 1900)
-"""Where UPnP devices are looked for."""
-TYPE = "urn:schemas-upnp-org:{}:1"
-DEVICE = "<device><deviceType>{}</deviceType>{}</device>"
-SERVICE = f"""<serviceList><service><serviceType>{TYPE.format("service:WANIPConnection")}</serviceType>
+LOOPBACK = "127.0.0.1"
+SSDP_GROUP = ("239.255.255.250", 1900)
+"""The SSDP multicast address, on which UPnP devices are discovered."""
+URN_TEMPLATE = "urn:schemas-upnp-org:{}:1"
+SERVICE_TYPE = URN_TEMPLATE.format("service:WANIPConnection")
+DEVICE_XML = "<device><deviceType>{}</deviceType>{}</device>"
+SERVICE_XML = f"""<serviceList><service><serviceType>{SERVICE_TYPE}</serviceType>
 <controlURL>/control</controlURL></service></serviceList>"""
 
 
-def description() -> str:
-    """Return what a router says of itself: a device in a device in a device."""
-    inner = SERVICE
+def device_description() -> str:
+    """Return the router's UPnP description: three nested devices and one service."""
+    inner = SERVICE_XML
     for name in ("WANConnectionDevice", "WANDevice", "InternetGatewayDevice"):
-        inner = DEVICE.format(TYPE.format(f"device:{name}"), inner)
+        inner = DEVICE_XML.format(URN_TEMPLATE.format(f"device:{name}"), inner)
         if name != "InternetGatewayDevice":
             inner = f"<deviceList>{inner}</deviceList>"
-    root = "root"  # no path of a machine, which may stand in no text here
+    # Written literally, the closing tag would look like a local path, which a test forbids.
+    root = "root"
     return f'<?xml version="1.0"?><{root} xmlns="urn:schemas-upnp-org:device-1-0">{inner}</{root}>'
 
 
-class UpnpRouter:
-    """Answers as a router does, with some address outside; keeps what it was asked to pass on."""
+class FakeUpnpRouter:
+    """A fake UPnP router that records the port mappings requested from it.
 
-    def __init__(self, outside: str, refuses: str = "") -> None:
-        self.outside, self.refuses = outside, refuses
-        self.passed_on: list[tuple[str, ...]] = []
+    It reports `external_ip` as its address, and fails the SOAP action named `refused_action`.
+    """
 
-    async def answer(self, stream: trio.SocketStream) -> None:
-        asked = b""
+    def __init__(self, external_ip: str, refused_action: str = "") -> None:
+        self.external_ip, self.refused_action = external_ip, refused_action
+        self.mappings: list[tuple[str, ...]] = []
+
+    async def serve_http(self, stream: trio.SocketStream) -> None:
+        request = b""
         async with stream:
-            while b"\r\n\r\n" not in asked:
-                asked += await stream.receive_some()
-            head, _, body = asked.partition(b"\r\n\r\n")
+            while b"\r\n\r\n" not in request:
+                request += await stream.receive_some()
+            head, _, body = request.partition(b"\r\n\r\n")
             if length := re.search(rb"content-length: *(\d+)", head, re.IGNORECASE):
                 while len(body) < int(length[1]):
                     body += await stream.receive_some()
-            text = self.say(body.decode()) if body else description()
+            text = self.handle_action(body.decode()) if body else device_description()
             status = "500 Error" if not text else "200 OK"
             await stream.send_all(
                 f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
             )
 
-    def say(self, body: str) -> str:
-        """Return the answer to an action, nothing if that is refused."""
+    def handle_action(self, body: str) -> str:
+        """Return the SOAP response to an action, or "" if the action is refused."""
         (action,) = re.findall(r"<u:(\w+)", body)
-        if action == self.refuses:
+        if action == self.refused_action:
             return ""
-        facts = ""
+        result_xml = ""
         if action == "AddPortMapping":
-            told = dict(re.findall(r"<New(\w+)>([^<]*)<", body))
+            arguments = dict(re.findall(r"<New(\w+)>([^<]*)<", body))
             names = ("Protocol", "ExternalPort", "InternalClient", "InternalPort", "LeaseDuration")
-            self.passed_on.append(tuple(told[name] for name in names))
+            self.mappings.append(tuple(arguments[name] for name in names))
         elif action == "GetExternalIPAddress":
-            facts = f"<NewExternalIPAddress>{self.outside}</NewExternalIPAddress>"
+            result_xml = f"<NewExternalIPAddress>{self.external_ip}</NewExternalIPAddress>"
         elif action == "GetStatusInfo":
-            facts = "<NewConnectionStatus>Connected</NewConnectionStatus><NewUptime>9</NewUptime>"
+            result_xml = (
+                "<NewConnectionStatus>Connected</NewConnectionStatus><NewUptime>9</NewUptime>"
+            )
         return f"""<?xml version="1.0"?><s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/">
-<s:Body><u:{action}Response xmlns:u="{TYPE.format("service:WANIPConnection")}">{facts}</u:{action}Response>
+<s:Body><u:{action}Response xmlns:u="{SERVICE_TYPE}">{result_xml}</u:{action}Response>
 </s:Body></s:Envelope>"""
 
 
 @asynccontextmanager
-async def running(router: UpnpRouter, host: str = HERE) -> AsyncIterator[None]:
-    """Let a router be found on the interface with an address."""
+async def running_router(router: FakeUpnpRouter, host: str = LOOPBACK) -> AsyncIterator[None]:
+    """Run a router's SSDP responder and HTTP server on the interface with address `host`."""
     (listener,) = await trio.open_tcp_listeners(0, host=host)
     port = listener.socket.getsockname()[1]
-    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as group:
-        group.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        member = struct.pack("4s4s", socket.inet_aton(GROUP[0]), socket.inet_aton(host))
-        group.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, member)
-        await group.bind(GROUP)
+    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as ssdp_socket:
+        ssdp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        membership = struct.pack("4s4s", socket.inet_aton(SSDP_GROUP[0]), socket.inet_aton(host))
+        ssdp_socket.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+        await ssdp_socket.bind(SSDP_GROUP)
 
-        async def advertise_table() -> None:
+        async def answer_discovery() -> None:
             while True:
-                asked, who = await group.recvfrom(2000)
-                kind = TYPE.format("device:InternetGatewayDevice")
-                if kind.encode() in asked:
-                    found = (
-                        f"HTTP/1.1 200 OK\r\nST: {kind}\r\nLOCATION: http://{host}:{port}/\r\n\r\n"
-                    )
-                    await group.sendto(found.encode(), who)
+                request, sender = await ssdp_socket.recvfrom(2000)
+                device_type = URN_TEMPLATE.format("device:InternetGatewayDevice")
+                if device_type.encode() in request:
+                    response = f"HTTP/1.1 200 OK\r\nST: {device_type}\r\nLOCATION: http://{host}:{port}/\r\n\r\n"
+                    await ssdp_socket.sendto(response.encode(), sender)
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(advertise_table)
-            nursery.start_soon(trio.serve_listeners, router.answer, [listener])
+            nursery.start_soon(answer_discovery)
+            nursery.start_soon(trio.serve_listeners, router.serve_http, [listener])
             yield
             nursery.cancel_scope.cancel()
 
 
-async def test_a_router_is_asked_to_pass_on_both_roads_of_a_port() -> None:
-    router = UpnpRouter("8.8.4.4")
-    async with running(router):
-        assert await add_port_mapping(23456, HERE) == Address("8.8.4.4", 23456)
-    assert router.passed_on == [
-        (protocol, "23456", HERE, "23456", "3600") for protocol in ("TCP", "UDP")
+@pytest.mark.slow
+async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
+    router = FakeUpnpRouter("8.8.4.4")
+    async with running_router(router):
+        assert await add_port_mapping(23456, LOOPBACK) == Address("8.8.4.4", 23456)
+    assert router.mappings == [
+        (protocol, "23456", LOOPBACK, "23456", "3600") for protocol in ("TCP", "UDP")
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "router",
-    [UpnpRouter("8.8.4.4", "AddPortMapping"), UpnpRouter("100.64.3.7"), UpnpRouter("\x1b[2Jhere")],
+    [
+        FakeUpnpRouter("8.8.4.4", "AddPortMapping"),
+        FakeUpnpRouter("100.64.3.7"),
+        FakeUpnpRouter("\x1b[2Jhere"),
+    ],
 )
-async def test_a_router_that_refuses_is_behind_another_one_or_talks_nonsense_is_of_no_use(
-    router: UpnpRouter,
+async def test_mapping_fails_if_router_refuses_is_behind_nat_or_reports_an_invalid_address(
+    router: FakeUpnpRouter,
 ) -> None:
-    async with running(router):
-        assert await add_port_mapping(23456, HERE) is None
+    async with running_router(router):
+        assert await add_port_mapping(23456, LOOPBACK) is None
 
 
-@own_network
-@pytest.mark.parametrize("kind", ["upnp", "deaf"])
-def test_who_opens_a_table_behind_a_router_is_let_through_or_told_the_way_out(
-    tmp_path: Path, kind: str
+@pytest.mark.namespace
+@needs_network_namespaces
+@pytest.mark.parametrize("mode", ["upnp", "no-upnp"])
+def test_host_invite_has_the_upnp_address_or_host_prints_port_forwarding_advice(
+    tmp_path: Path, mode: str
 ) -> None:
-    words = [
+    command = [
         "unshare",
         "-rn",
         sys.executable,
         "-m",
         "tests.node.network.netns_upnp",
-        kind,
+        mode,
         str(tmp_path),
     ]
-    done = subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True, timeout=50)
-    first, *_, invited = done.stdout.splitlines()
-    if kind == "upnp":
-        assert invited == "192.168.1.20:7777 8.8.4.4:7777"
-        assert "elsewhere" not in done.stdout
+    result = subprocess.run(
+        command, cwd=ROOT, check=True, capture_output=True, text=True, timeout=50
+    )
+    first_line, *_, invite_addresses = result.stdout.splitlines()
+    if mode == "upnp":
+        assert invite_addresses == "192.168.1.20:7777 8.8.4.4:7777"
+        assert "Remote players" not in result.stdout
     else:
-        assert invited == "192.168.1.20:7777"
-        assert first.startswith(
-            "Players elsewhere cannot join here, for a router keeps them out: let"
-        )
-        assert "port 7777, TCP and UDP, to 192.168.1.20" in first
-        assert first.count(". ") == 0
+        assert invite_addresses == "192.168.1.20:7777"
+        assert first_line.startswith("Remote players can't reach you: forward")
+        assert "port 7777 (TCP and UDP) to 192.168.1.20" in first_line
+        assert first_line.count(". ") == 0

@@ -1,6 +1,6 @@
-"""Each bet of a table has one end that can be proved, whatever a liar shows of its chain.
+"""Each bet has exactly one provable end, whichever parts of the chain a forger presents.
 
-The truth is told here by the operations and results alone, without the names that bets have.
+The expected ends are computed from operations and roll results alone, without using `Bet.id`.
 """
 
 import random
@@ -21,58 +21,60 @@ from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, bets_of
 from node.game.receipts import RollResult
 from node.game.rules import BetKey
 from node.game.session import Phase
-from node.proofs.bet_outcome import BetName, BetTrail, ProvedGame, ProvedRoll, is_decided
+from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll, is_decided
 from node.proofs.replay import RefutedError, ReplayedBlock
 from node.proofs.verifier import check_bundle
 from node.replica.mempool import ActionBody, AnyOperation
-from tests.node.signed_table import DescribedTable
+from tests.node.signed_table import SignedTable
+
+pytestmark = pytest.mark.simulation
 
 ROLLS = 24
 
 
 class BetEnd(NamedTuple):
-    """How a bet ended: in which block, what it won, whether it came down."""
+    """How a bet ended: the block height, the net chips won, and whether it was taken down."""
 
     height: int
     chips: int
-    is_down: bool
+    is_taken_down: bool
 
 
 @dataclass
 class BetChips:
-    """What lies in one place, and by which operations."""
+    """The chips on one bet of one player, and the operations that put them there."""
 
     stake: int = 0
-    names: list[BetName] = field(default_factory=list)
+    bet_ids: list[BetId] = field(default_factory=list)
 
 
-class Story:
-    """A table at which much is pressed, reduced, taken down, bet anew, moved and paid again."""
+class BetHistory:
+    """A played table with many bets that were pressed, reduced, taken down, moved and repeated."""
 
     def __init__(self) -> None:
-        self.played = DescribedTable(2, seed=4)
+        self.table = SignedTable(2, seed=4)
         rng = random.Random(7)
         for rolls in range(1, ROLLS):
-            self.played.play(rolls, limit_ms=300_000)
+            self.table.play(rolls, limit_ms=300_000)
             for player in range(2):
-                self.played.submit(player, *self.whims(rng))
-        self.played.settle()
-        self.steps = self.played.steps()
-        self.placed: dict[BetName, tuple[int, PlaceBet]] = {}
-        self.ends: dict[BetName, BetEnd] = {}
-        self.tell()
-        self.games = [self.game(step) for step in self.steps if step.state.game.sessions]
+                self.table.submit(player, *self.random_operations(rng))
+        self.table.settle()
+        self.blocks = self.table.replay_blocks()
+        self.placed: dict[BetId, tuple[int, PlaceBet]] = {}
+        self.ends: dict[BetId, BetEnd] = {}
+        self.compute_expected_ends()
+        self.games = [self.game(block) for block in self.blocks if block.state.game.sessions]
         self.rolls = [
-            ProvedRoll(height=step.header.height, result=result, game=self.closed(at))
-            for at, step in enumerate(self.steps)
-            for result in step.state.result.rolls
+            ProvedRoll(height=block.header.height, result=result, game=self.closing_game(index))
+            for index, block in enumerate(self.blocks)
+            for result in block.state.result.rolls
         ]
 
     @staticmethod
-    def whims(rng: random.Random) -> list[AnyOperation]:
-        """Return what a player does for no reason, some of it several times in one block."""
+    def random_operations(rng: random.Random) -> list[AnyOperation]:
+        """Return a random list of bet operations, some of which touch the same bet twice."""
         six, eight = (0, CrapsBet.PLACE, 6), (0, CrapsBet.PLACE, 8)
-        some: list[AnyOperation] = [
+        candidates: list[AnyOperation] = [
             PlaceBet(*six, 12),
             PlaceBet(*eight, 6),
             PlaceBet(0, CrapsBet.COME, 0, 10),
@@ -82,136 +84,148 @@ class Story:
             PlaceBet(*six, 12),
             PlaceBets(0, ((CrapsBet.PLACE, 8, 6), (CrapsBet.FIELD, 0, 5))),
         ]
-        return [one for one in some if rng.random() < 0.6]
+        return [operation for operation in candidates if rng.random() < 0.6]
 
     @staticmethod
-    def game(step: ReplayedBlock) -> ProvedGame:
-        return ProvedGame(height=step.header.height, slot=0, session=step.state.game.sessions[0])
+    def game(block: ReplayedBlock) -> ProvedGame:
+        return ProvedGame(height=block.header.height, slot=0, session=block.state.game.sessions[0])
 
-    def closed(self, at: int) -> ProvedGame:
-        """Return the game behind the block that closed the betting for the roll settled at `at`."""
+    def closing_game(self, index: int) -> ProvedGame:
+        """Return the session after the closing block of the roll settled in `blocks[index]`."""
         return self.game(
-            next(step for step in self.steps[at - 1 :: -1] if step.state.result.closed)
+            next(block for block in self.blocks[index - 1 :: -1] if block.state.result.closed)
         )
 
-    def tell(self) -> None:
-        """Follow every chip by the operations, their receipts, and the rows of results."""
-        lying: dict[tuple[int, BetKey], BetChips] = defaultdict(BetChips)
-        for step in self.steps:
-            height, result = step.header.height, step.state.result
+    def compute_expected_ends(self) -> None:
+        """Compute each bet's expected end from the operations, receipts and roll results."""
+        layout: dict[tuple[int, BetKey], BetChips] = defaultdict(BetChips)
+        for block in self.blocks:
+            height, result = block.header.height, block.state.result
             for roll in result.rolls:
-                self.tell_roll(lying, roll, height)
+                self.apply_roll(layout, roll, height)
             index = 0
             for envelope, (player, _, receipts) in zip(
-                step.body.actions, result.actions, strict=True
+                block.body.actions, result.actions, strict=True
             ):
                 body = decode_as(parse_envelope(envelope).payload, ActionBody)
                 for operation, receipt in zip(body.operations, receipts, strict=True):
                     bets = () if receipt.code else bets_of(operation)
                     for part, bet in enumerate(bets):
-                        name = BetName(height, index, part if len(bets) > 1 else None)
-                        there = lying[player, BetKey(bet.kind, bet.number)]
-                        there.stake += bet.amount
-                        there.names.append(name)
-                        self.placed[name] = (player, bet)
+                        bet_id = BetId(height, index, part if len(bets) > 1 else None)
+                        bet_chips = layout[player, BetKey(bet.kind, bet.number)]
+                        bet_chips.stake += bet.amount
+                        bet_chips.bet_ids.append(bet_id)
+                        self.placed[bet_id] = (player, bet)
                     if not receipt.code and isinstance(operation, Reduce | TakeDown):
                         key = BetKey(operation.kind, operation.number)
-                        there = lying[player, key]
-                        there.stake -= getattr(operation, "amount", there.stake)
-                        if not there.stake:
-                            self.end(lying.pop((player, key)), BetEnd(height, 0, is_down=True))
+                        bet_chips = layout[player, key]
+                        bet_chips.stake -= getattr(operation, "amount", bet_chips.stake)
+                        if not bet_chips.stake:
+                            self.record_end(
+                                layout.pop((player, key)), BetEnd(height, 0, is_taken_down=True)
+                            )
                     index += 1
 
-    def tell_roll(
-        self, lying: dict[tuple[int, BetKey], BetChips], roll: RollResult, height: int
+    def apply_roll(
+        self, layout: dict[tuple[int, BetKey], BetChips], roll: RollResult, height: int
     ) -> None:
         for row in roll.bets:
-            there = lying.pop((row.player, BetKey(row.kind, row.number)))
+            bet_chips = layout.pop((row.player, BetKey(row.kind, row.number)))
             if is_decided(row):
-                self.end(there, BetEnd(height, row.profit - row.lost, is_down=False))
-                there = BetChips(row.left)
+                self.record_end(
+                    bet_chips, BetEnd(height, row.profit - row.lost, is_taken_down=False)
+                )
+                bet_chips = BetChips(row.left)
             if row.left:
-                lying[row.player, BetKey(row.new_kind, row.new_number)] = there
+                layout[row.player, BetKey(row.new_kind, row.new_number)] = bet_chips
 
-    def end(self, there: BetChips, how: BetEnd) -> None:
-        self.ends |= dict.fromkeys(there.names, how)
+    def record_end(self, bet_chips: BetChips, end: BetEnd) -> None:
+        self.ends |= dict.fromkeys(bet_chips.bet_ids, end)
 
 
 @pytest.fixture(scope="module")
-def story() -> Story:
-    return Story()
+def history() -> BetHistory:
+    return BetHistory()
 
 
-def end_of(trail: BetTrail) -> BetEnd:
-    chips = sum(row.profit - row.lost for row in trail.rows)
-    return BetEnd(trail.height, chips, is_down=not trail.is_decided)
+def end_of(tracker: BetTracker) -> BetEnd:
+    chips = sum(row.profit - row.lost for row in tracker.rows)
+    return BetEnd(tracker.height, chips, is_taken_down=not tracker.is_decided)
 
 
-def shown_ends(story: Story, name: BetName) -> Iterator[BetEnd]:
-    """Yield every end that anybody can show of a bet, with all rolls and layouts of the chain."""
-    player, placed = story.placed[name]
-    ways: list[tuple[ProvedRoll, ...]] = [()]
-    layouts = [(), *((one,) for one in story.games), *pairwise(story.games)]
-    while ways:
-        way = ways.pop()
+def provable_ends(history: BetHistory, bet_id: BetId) -> Iterator[BetEnd]:
+    """Yield every end of a bet that some selection of the chain's rolls and layouts proves."""
+    player, placed = history.placed[bet_id]
+    roll_sequences: list[tuple[ProvedRoll, ...]] = [()]
+    layouts = [(), *((item,) for item in history.games), *pairwise(history.games)]
+    while roll_sequences:
+        rolls_so_far = roll_sequences.pop()
         for games in layouts:
-            trail = BetTrail(player, placed, name)
-            for roll in way:
-                trail.follow(roll)
+            tracker = BetTracker(player, placed, bet_id)
+            for roll in rolls_so_far:
+                tracker.apply_roll(roll)
             with suppress(RefutedError):
-                trail.end(games)
-                yield end_of(trail)
-        for roll in story.rolls:
-            trail = BetTrail(player, placed, name)
+                tracker.check_end(games)
+                yield end_of(tracker)
+        for roll in history.rolls:
+            tracker = BetTracker(player, placed, bet_id)
             with suppress(RefutedError):
-                for one in (*way, roll):
-                    trail.follow(one)
-                ways.append((*way, roll))
+                for item in (*rolls_so_far, roll):
+                    tracker.apply_roll(item)
+                roll_sequences.append((*rolls_so_far, roll))
 
 
-def test_exactly_one_end_of_each_bet_can_be_shown(story: Story) -> None:
-    for name in story.placed:
-        known = {story.ends[name]} if name in story.ends else set()
-        assert set(shown_ends(story, name)) == known, (name, story.placed[name])
+@pytest.mark.slow
+def test_exactly_one_end_of_each_bet_is_provable(history: BetHistory) -> None:
+    for bet_id in history.placed:
+        expected = {history.ends[bet_id]} if bet_id in history.ends else set()
+        assert set(provable_ends(history, bet_id)) == expected, (bet_id, history.placed[bet_id])
 
 
-def test_a_roll_that_did_nothing_to_a_bet_is_shown_only_if_the_bet_came_down_behind_it(
-    story: Story,
+@pytest.mark.slow
+def test_roll_that_did_not_affect_a_bet_cannot_be_followed_by_another_roll(
+    history: BetHistory,
 ) -> None:
-    spared = 0
-    for name, (player, placed) in story.placed.items():
-        trail = BetTrail(player, placed, name)
-        for roll in story.rolls:
-            if roll.game.height >= name.height and trail.row_of(roll.result) is None:
+    unaffected_rolls = 0
+    for bet_id, (player, placed) in history.placed.items():
+        tracker = BetTracker(player, placed, bet_id)
+        for roll in history.rolls:
+            if roll.game.height >= bet_id.height and tracker.row_of(roll.result) is None:
                 with suppress(RefutedError):
-                    trail.follow(roll)
-                    spared += 1
-                    with pytest.raises(RefutedError, match="did nothing to the bet"):
-                        trail.follow(roll)
+                    tracker.apply_roll(roll)
+                    unaffected_rolls += 1
+                    with pytest.raises(RefutedError, match="did not affect the bet"):
+                        tracker.apply_roll(roll)
                     break
-    assert spared
+    assert unaffected_rolls
 
 
-def test_the_table_had_every_kind_of_end(story: Story) -> None:
-    """What the test above says is said of presses, of moves, and of what was bet again at once."""
-    ends = story.ends
-    assert any(end.is_down and end.height == name.height for name, end in ends.items())
-    assert any(end.is_down and end.height > name.height for name, end in ends.items())
-    assert any(not end.is_down and end.chips > 0 for end in ends.values())
-    assert len(set(ends.values())) < len(ends), "some share the end of one bet"
-    assert set(story.placed) > set(ends), "some still lie there"
-    assert any(name.part for name in ends), "some were placed together with others"
-    assert any(game.session and game.session.phase == Phase.CLOSED for game in story.games)
+@pytest.mark.slow
+def test_fixture_table_contains_every_kind_of_bet_end(history: BetHistory) -> None:
+    """The table has pressed, moved and repeated bets, so the other tests cover these cases."""
+    ends = history.ends
+    assert any(end.is_taken_down and end.height == bet_id.height for bet_id, end in ends.items())
+    assert any(end.is_taken_down and end.height > bet_id.height for bet_id, end in ends.items())
+    assert any(not end.is_taken_down and end.chips > 0 for end in ends.values())
+    assert len(set(ends.values())) < len(ends), (
+        "some operations add to the same bet and share its end"
+    )
+    assert set(history.placed) > set(ends), "some bets are still on the layout"
+    assert any(bet_id.part for bet_id in ends), (
+        "some bets were placed by one operation together with others"
+    )
+    assert any(game.session and game.session.phase == Phase.CLOSED for game in history.games)
 
 
-def test_the_end_of_every_bet_is_proved_to_strangers(story: Story) -> None:
-    names = list(story.placed)
-    for name in names[::11]:
-        if name not in story.ends:
-            with pytest.raises(OperatorError, match="still lies on the layout"):
-                story.played.prove(name)
+@pytest.mark.slow
+def test_proof_bundle_reports_the_expected_end_of_each_bet(history: BetHistory) -> None:
+    bet_ids = list(history.placed)
+    for bet_id in bet_ids[::11]:
+        if bet_id not in history.ends:
+            with pytest.raises(OperatorError, match="is still on the layout"):
+                history.table.prove(bet_id)
             continue
-        bet = check_bundle(story.played.prove(name), verify).bet
+        bet = check_bundle(history.table.prove(bet_id), verify).bet
         assert bet is not None
-        assert bet.name == name
-        assert BetEnd(bet.end, bet.chips, bet.is_down) == story.ends[name]
+        assert bet.id == bet_id
+        assert BetEnd(bet.end_height, bet.net_chips, bet.is_taken_down) == history.ends[bet_id]

@@ -1,6 +1,7 @@
-"""A proof in which one thing is wrong is refuted for that thing: each check of `node/proofs/verifier.py` alone.
+"""Each check in `node/proofs/verifier.py` rejects a proof with exactly that one defect.
 
-Where a forger would need a quorum's signature, the path to a root passes here, as if all had signed.
+Where a forgery would need a quorum's signatures, the test makes the Merkle path check pass, as if
+the quorum had signed the forged data.
 """
 
 import shutil
@@ -28,11 +29,11 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.protocol.messages import Header
-from netsim.cluster.genesis import agreed_table
+from netsim.cluster.genesis import build_signed_table
 from node.game.params import decode_params
 from node.game.receipts import BetResult, Receipt, ReceiptCode, RollResult
 from node.game.rules import BetKey
-from node.proofs.audit import Audited, audit_file, audit_folder
+from node.proofs.audit import AuditResult, audit_data_dir, audit_file
 from node.proofs.bet_outcome import is_decided
 from node.proofs.prover import PlacedBet
 from node.proofs.replay import MissingError, RefutedError
@@ -42,9 +43,15 @@ from node.replica.membership import Member
 from node.replica.state import ActionReceipts
 from node.storage.store import STORE_FILE, _put_meta
 from node.storage.table_file import Table
-from tests.node.proof_fixtures import FIELD, Shown, but, refuted, row_of
-from tests.node.signed_table import written
-from tests.wire.goldens import World
+from tests.node.proof_fixtures import (
+    FIELD,
+    ProofSamples,
+    assert_refuted,
+    find_bet_result,
+    with_fields,
+)
+from tests.node.signed_table import write_data_dir
+from tests.wire.goldens import ExampleTable
 
 CHAIN_RECORDS: list[type[LogRecord]] = [
     BlockLogged,
@@ -57,413 +64,468 @@ CHAIN_RECORDS: list[type[LogRecord]] = [
 
 
 @pytest.fixture(scope="module")
-def shown() -> Shown:
-    return Shown()
+def example() -> ProofSamples:
+    return ProofSamples()
 
 
-BundleForge: TypeAlias = Callable[[Shown], Bundle]
+BundleForge: TypeAlias = Callable[[ProofSamples], Bundle]
 
 
-def with_roll(shown: Shown, **changes: Any) -> Bundle:
-    rolls = (but(shown.roll, **changes),)
-    return but(shown.bundle, rolls=rolls)  # type: ignore[no-any-return]
+def with_roll(example: ProofSamples, **changes: Any) -> Bundle:
+    rolls = (with_fields(example.roll, **changes),)
+    return with_fields(example.bundle, rolls=rolls)  # type: ignore[no-any-return]
 
 
-def with_game(shown: Shown, **changes: Any) -> Bundle:
-    return with_roll(shown, closed=but(shown.roll.closed, **changes))
+def with_game(example: ProofSamples, **changes: Any) -> Bundle:
+    return with_roll(example, closed=with_fields(example.roll.closed, **changes))
 
 
-def with_bet(shown: Shown, **changes: Any) -> Bundle:
-    return but(shown.bundle, bet=(but(shown.bet, **changes),))  # type: ignore[no-any-return]
+def with_bet(example: ProofSamples, **changes: Any) -> Bundle:
+    return with_fields(example.bundle, bet=(with_fields(example.bet, **changes),))  # type: ignore[no-any-return]
 
 
-def leaves_of(shown: Shown, *slots: int) -> Bundle:
-    return with_bet(shown, identity=(member_leaves(shown.bet_step.state, slots),))
+def with_member_leaves(example: ProofSamples, *slots: int) -> Bundle:
+    return with_bet(example, identity=(member_leaves(example.bet_block.state, slots),))
 
 
-def bet_behind_the_roll(shown: Shown) -> Bundle:
-    """Show the roll that a block settled for what the player laid down in that block, behind it."""
-    height = shown.late_height
-    [result] = next(step.state.result.rolls for step in shown.steps if step.header.height == height)
-    _, bet, _ = shown.played.find_receipt(height, 0)
-    assert bet.player == shown.late_player
-    rolls = (shown.roll_part(result.number),)
-    return but(shown.bundle, bet=(bet,), rolls=rolls)  # type: ignore[no-any-return]
-
-
-def bets_in_two_games(shown: Shown) -> list[PlacedBet]:
-    """Return two bets of a player on the field, one in each game; the second game throws first."""
-    other = next(one.height for one in shown.played.results if one.rolls and one.rolls[0].session)
-    fields = [one for one in shown.placed if (one.key, one.player) == (FIELD, shown.name_of(0))]
-    return [one for one in fields if one.name.height < other][-2:]
-
-
-def bet_beside_the_roll(shown: Shown) -> Bundle:
-    """Show what a game threw for a bet in the other, while one of that kind lay in both."""
-    first, second = (
-        decode_as(shown.prove(one)[len(MAGIC) :], Bundle) for one in bets_in_two_games(shown)
+def bet_placed_after_roll_in_same_block(example: ProofSamples) -> Bundle:
+    """Pair a roll with a bet that was placed later in the block that settled that roll."""
+    height = example.late_height
+    [result] = next(
+        step.state.result.rolls for step in example.replayed_blocks if step.header.height == height
     )
-    return but(second, rolls=first.rolls)  # type: ignore[no-any-return]
+    _, bet, _ = example.cluster.find_receipt(height, 0)
+    assert bet.player == example.late_player
+    rolls = (example.roll_part(result.number),)
+    return with_fields(example.bundle, bet=(bet,), rolls=rolls)  # type: ignore[no-any-return]
 
 
-def another_name(shown: Shown) -> Bundle:
-    leaves = member_leaves(shown.bet_step.state, (shown.player,))
+def bets_in_two_games(example: ProofSamples) -> list[PlacedBet]:
+    """Return one player's field bets in two sessions; the second session rolls first."""
+    other_roll_height = next(
+        item.height for item in example.cluster.results if item.rolls and item.rolls[0].session
+    )
+    fields = [
+        item for item in example.placed if (item.key, item.player) == (FIELD, example.name_of(0))
+    ]
+    return [item for item in fields if item.id.height < other_roll_height][-2:]
+
+
+def bet_with_roll_of_other_session(example: ProofSamples) -> Bundle:
+    """Pair a bet with a roll of another session, in which the player had the same kind of bet."""
+    first, second = (
+        decode_as(example.prove(placed)[len(MAGIC) :], Bundle)
+        for placed in bets_in_two_games(example)
+    )
+    return with_fields(second, rolls=first.rolls)  # type: ignore[no-any-return]
+
+
+def changed_nickname(example: ProofSamples) -> Bundle:
+    leaves = member_leaves(example.bet_block.state, (example.player,))
     [leaf] = leaves.leaves
-    content = encode(but(decode_as(leaf.content, Member), nickname="mallory"))
-    return with_bet(shown, identity=(but(leaves, leaves=(but(leaf, content=content),)),))
+    content = encode(with_fields(decode_as(leaf.content, Member), nickname="mallory"))
+    return with_bet(
+        example, identity=(with_fields(leaves, leaves=(with_fields(leaf, content=content),)),)
+    )
 
 
-def receipts_made_up(shown: Shown) -> Bundle:
-    """Change a result and all that the forger can: the receipts root of its block too."""
-    bundle, content = result_with(dice=(6, 6))(shown)
+def forged_receipts_root(example: ProofSamples) -> Bundle:
+    """Forge a roll result and update the receipts root in its block header to match."""
+    bundle, content = result_with(dice=(6, 6))(example)
     tree = MerkleTree([content])
     settle = bundle.rolls[0].settle
-    header = but(decode_as(settle.header, Header), receipts_root=tree.root())
+    header = with_fields(decode_as(settle.header, Header), receipts_root=tree.root())
     result = Leaf(1, 0, content, tree.proof(0))
-    return with_roll(shown, result=result, settle=but(settle, header=encode(header)))
+    return with_roll(example, result=result, settle=with_fields(settle, header=encode(header)))
 
 
-PLAIN: dict[str, tuple[BundleForge, str]] = {
-    "a consent is missing": (
-        lambda s: but(s.bundle, accepts=s.bundle.accepts[:-1]),
+UNSIGNED_FORGERIES: dict[str, tuple[BundleForge, str]] = {
+    "missing genesis signature": (
+        lambda s: with_fields(s.bundle, accepts=s.bundle.accepts[:-1]),
         "^the table: ",
     ),
     "two rolls and no bet": (
-        lambda s: but(s.bundle, bet=(), rolls=(s.roll, s.roll_part(s.number + 1))),
-        "no bet, and not just one roll",
+        lambda s: with_fields(s.bundle, bet=(), rolls=(s.roll, s.roll_part(s.number + 1))),
+        "without a bet must contain exactly one roll",
     ),
     "no roll and no bet": (
-        lambda s: but(s.bundle, bet=(), rolls=()),
-        "no bet, and not just one roll",
+        lambda s: with_fields(s.bundle, bet=(), rolls=()),
+        "without a bet must contain exactly one roll",
     ),
-    "a roll and a layout of nobody's bet": (
-        lambda s: but(s.bundle, bet=(), down=(s.roll.closed,)),
-        "no bet, and not just one roll",
+    "takedown layout without a bet": (
+        lambda s: with_fields(s.bundle, bet=(), down=(s.roll.closed,)),
+        "without a bet must contain exactly one roll",
     ),
-    "without the roll that decided it": (
-        lambda s: but(s.moved, rolls=s.moved.rolls[:1]),
-        "nothing shows how the bet ended",
+    "deciding roll omitted": (
+        lambda s: with_fields(s.moved, rolls=s.moved.rolls[:1]),
+        "does not show how the bet ended",
     ),
-    "a roll of another game than the bet": (
-        lambda s: but(s.bundle, bet=(s.first_bet,), rolls=(s.roll_part(1),)),
-        "does not lie on the layout",
+    "roll from before the bet was placed": (
+        lambda s: with_fields(s.bundle, bet=(s.first_bet,), rolls=(s.roll_part(1),)),
+        "is not on the layout",
     ),
-    "a roll of a game beside that of the bet": (bet_beside_the_roll, "does not lie on the layout"),
-    "a layout behind the roll that decided": (
-        lambda s: but(s.bundle, down=(s.roll.closed,)),
-        "so it did not come down",
+    "roll from another session": (bet_with_roll_of_other_session, "is not on the layout"),
+    "takedown layout for a decided bet": (
+        lambda s: with_fields(s.bundle, down=(s.roll.closed,)),
+        "so it was not taken down",
     ),
-    "a roll when nothing lay there": (
-        lambda s: but(s.moved, rolls=(s.roll_part(2),)),
-        "does not lie on the layout",
+    "roll without the bet on the layout": (
+        lambda s: with_fields(s.moved, rolls=(s.roll_part(2),)),
+        "is not on the layout",
     ),
-    "without the roll that moved it": (
-        lambda s: but(s.moved, rolls=s.moved.rolls[1:]),
-        "does not lie on the layout",
+    "roll that moved the bet omitted": (
+        lambda s: with_fields(s.moved, rolls=s.moved.rolls[1:]),
+        "is not on the layout",
     ),
-    "settled by the block that closed it": (
+    "roll settled by its closing block": (
         lambda s: with_roll(s, settle=s.roll.closed.block),
-        "does not settle what",
+        "cannot settle the roll that",
     ),
-    "closed in another epoch": (
+    "roll closed in another epoch": (
         lambda s: with_roll(s, closed=s.roll_part(2).closed),
-        "does not settle what",
+        "cannot settle the roll that",
     ),
-    "a game at another place": (
-        lambda s: with_game(s, session=but(s.roll.closed.session, count=2)),
+    "session leaf with wrong tree size": (
+        lambda s: with_game(s, session=with_fields(s.roll.closed.session, count=2)),
         "the game is not under the state root",
     ),
-    "the dealings of another roll": (
+    "dealings of another roll": (
         lambda s: with_roll(s, dealings=s.roll_part(s.number + 1).dealings),
-        "the dealings are not those of the table",
+        "the dealings do not match the table's state",
     ),
-    "the game behind another block": (
+    "session with another block's header": (
         lambda s: with_game(s, block=s.roll_part(s.number + 1).closed.block),
-        "the table is not that under the state root",
+        "the subtree roots do not match the state root",
     ),
-    "the seats of another roll": (
+    "seats of another roll": (
         lambda s: with_game(s, seats=s.roll_part(s.number + 1).closed.seats),
-        "the seats are not those of the game",
+        "the seats do not belong to the game",
     ),
-    "other dice than the receipts say": (
+    "changed dice with original receipts root": (
         lambda s: result_with(dice=(6, 6))(s)[0],
         "the result is not under the receipts",
     ),
-    "receipts made up for other dice": (receipts_made_up, "is not final"),
-    "secrets that are no item": (
+    "changed dice with forged receipts root": (forged_receipts_root, "is not final"),
+    "settlement leaf is not a system item": (
         lambda s: with_roll(s, item=s.leaf(s.settle_height, 0)),
         "opened secrets are not in",
     ),
-    "a decided roll before the last": (
-        lambda s: but(s.bundle, rolls=(s.roll, s.roll_part(s.number + 1))),
+    "extra roll after the deciding roll": (
+        lambda s: with_fields(s.bundle, rolls=(s.roll, s.roll_part(s.number + 1))),
         "was decided before roll",
     ),
-    "an action that is none": (
-        lambda s: with_bet(s, action=s.leaf(s.bet_step.header.height, 0)),
+    "action leaf is not an action": (
+        lambda s: with_bet(s, action=s.leaf(s.bet_block.header.height, 0)),
         "the action is not in",
     ),
-    "an action of another block": (
+    "action from another block": (
         lambda s: with_bet(s, action=s.bet_part(s.number + 1).action),
         "the action is not in",
     ),
-    "a receipt of another block": (
+    "receipt from another block": (
         lambda s: with_bet(s, receipt=s.bet_part(s.number + 1).receipt),
         "the receipt is not in",
     ),
-    "a player whom nothing proves": (
+    "unknown player without a member leaf": (
         lambda s: with_bet(s, player=9),
-        "nothing proves who player 9 is",
+        "does not identify player 9$",
     ),
-    "the first player behind the founders": (
+    "first non-genesis slot without a member leaf": (
         lambda s: with_bet(s, player=4),
-        "nothing proves who player 4 is",
+        "does not identify player 4$",
     ),
-    "the leaf of another player": (
-        lambda s: leaves_of(s, (s.player + 1) % 4),
-        "nothing proves who player",
+    "member leaf of another player": (
+        lambda s: with_member_leaves(s, (s.player + 1) % 4),
+        "does not identify player",
     ),
-    "the leaf of another player beside the right one": (
-        lambda s: leaves_of(s, s.player, (s.player + 1) % 4),
-        "nothing proves who player",
+    "extra member leaf of another player": (
+        lambda s: with_member_leaves(s, s.player, (s.player + 1) % 4),
+        "does not identify player",
     ),
-    "no leaf of the player": (leaves_of, "nothing proves who player"),
-    "a player of another block": (
-        lambda s: with_bet(s, identity=(member_leaves(s.steps[0].state, (s.player,)),)),
+    "empty list of member leaves": (with_member_leaves, "does not identify player"),
+    "member leaf from another block": (
+        lambda s: with_bet(s, identity=(member_leaves(s.replayed_blocks[0].state, (s.player,)),)),
         "^the player: ",
     ),
-    "a player under another name": (
-        another_name,
-        "^the player: a member that is not under the state root",
+    "member leaf with changed nickname": (
+        changed_nickname,
+        "^the player: a member record is not in the state of block",
     ),
-    "an operation that is no bet": (
-        lambda s: but(s.bundle, bet=(s.first_operation,)),
-        "the operation 1.0 places no such bet",
+    "operation is not a bet": (
+        lambda s: with_fields(s.bundle, bet=(s.first_operation,)),
+        "the operation for bet 1.0 does not place that bet",
     ),
-    "a bet that came after the roll": (
-        lambda s: but(s.bundle, bet=(s.bet_part(s.number + 1),)),
-        "does not lie on the layout",
+    "bet placed after the roll": (
+        lambda s: with_fields(s.bundle, bet=(s.bet_part(s.number + 1),)),
+        "is not on the layout",
     ),
-    "a bet of the block that settled the roll": (bet_behind_the_roll, "does not lie on the layout"),
-    "a bet of an earlier roll": (
-        lambda s: but(s.bundle, rolls=(s.roll_part(s.number + 1),)),
-        "does not lie on the layout",
+    "bet placed in the block that settled the roll": (
+        bet_placed_after_roll_in_same_block,
+        "is not on the layout",
+    ),
+    "bet decided by an earlier roll": (
+        lambda s: with_fields(s.bundle, rolls=(s.roll_part(s.number + 1),)),
+        "is not on the layout",
     ),
 }
 
 
-NOTHING_HAPPENED = BetResult(0, FIELD.kind, 0, 0, 0, 0, 0, 0, FIELD.kind, 0, 5, 0)
+NEUTRAL_RESULT = BetResult(0, FIELD.kind, 0, 0, 0, 0, 0, 0, FIELD.kind, 0, 5, 0)
 
 
-def test_a_bet_is_decided_by_what_it_won_lost_or_gave_back() -> None:
-    """A win that stays up may bring nothing to the rack: the next vig can take all of it."""
-    assert not is_decided(NOTHING_HAPPENED)
-    for one in ("lost", "profit", "returned"):
-        assert is_decided(but(NOTHING_HAPPENED, **{one: 1}))
+def test_bet_is_decided_by_a_win_a_loss_or_a_push() -> None:
+    """A winning bet that stays up may return no chips, because the next vig can use the win."""
+    assert not is_decided(NEUTRAL_RESULT)
+    for field_name in ("lost", "profit", "returned"):
+        assert is_decided(with_fields(NEUTRAL_RESULT, **{field_name: 1}))
 
 
-@pytest.mark.parametrize("name", PLAIN)
-def test_what_one_part_says_wrongly_is_refuted_for_that(shown: Shown, name: str) -> None:
-    forge, match = PLAIN[name]
-    refuted(forge(shown), match)
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize("name", UNSIGNED_FORGERIES)
+def test_proof_with_one_forged_part_is_refuted_with_the_matching_error(
+    example: ProofSamples, name: str
+) -> None:
+    forge, match = UNSIGNED_FORGERIES[name]
+    assert_refuted(forge(example), match)
 
 
-def result_with(**changes: Any) -> Callable[[Shown], tuple[Bundle, bytes]]:
-    def forge(shown: Shown) -> tuple[Bundle, bytes]:
-        content = encode(but(decode_as(shown.roll.result.content, RollResult), **changes))
-        return with_roll(shown, result=but(shown.roll.result, content=content)), content
+def result_with(**changes: Any) -> Callable[[ProofSamples], tuple[Bundle, bytes]]:
+    def forge(example: ProofSamples) -> tuple[Bundle, bytes]:
+        content = encode(with_fields(decode_as(example.roll.result.content, RollResult), **changes))
+        return with_roll(example, result=with_fields(example.roll.result, content=content)), content
 
     return forge
 
 
-def other_outcome(shown: Shown) -> int:
-    outcome = shown.result(shown.number).outcome
+def other_outcome(example: ProofSamples) -> int:
+    outcome = example.result(example.number).outcome
     return 0 if outcome else 1
 
 
-def one_chip_more(shown: Shown) -> tuple[Bundle, bytes]:
-    first, *others = shown.result(shown.number).bets
-    more = but(first, profit=first.profit + 1, returned=first.returned + 1)
-    return result_with(bets=(more, *others))(shown)
+def overpaid_bet(example: ProofSamples) -> tuple[Bundle, bytes]:
+    first, *others = example.result(example.number).bets
+    more = with_fields(first, profit=first.profit + 1, returned=first.returned + 1)
+    return result_with(bets=(more, *others))(example)
 
 
-def other_secrets(shown: Shown) -> tuple[Bundle, bytes]:
-    item = shown.roll_part(shown.number + 1).item
-    return with_roll(shown, item=item), item.content
+def other_secrets(example: ProofSamples) -> tuple[Bundle, bytes]:
+    item = example.roll_part(example.number + 1).item
+    return with_roll(example, item=item), item.content
 
 
-def game_that_did_not_close(shown: Shown) -> tuple[Bundle, bytes]:
-    session = but(shown.roll.closed.session, index=1)
-    return with_game(shown, session=session), session.content
+def game_that_did_not_close(example: ProofSamples) -> tuple[Bundle, bytes]:
+    session = with_fields(example.roll.closed.session, index=1)
+    return with_game(example, session=session), session.content
 
 
-def another_signature(shown: Shown) -> tuple[Bundle, bytes]:
-    envelope = bytearray(shown.bet.action.content)
-    at = envelope.index(parse_envelope(bytes(envelope[1:])).signature)
-    envelope[at] ^= 1
-    return with_bet(shown, action=but(shown.bet.action, content=bytes(envelope))), bytes(envelope)
+def invalid_signature(example: ProofSamples) -> tuple[Bundle, bytes]:
+    envelope = bytearray(example.bet.action.content)
+    index = envelope.index(parse_envelope(bytes(envelope[1:])).signature)
+    envelope[index] ^= 1
+    return with_bet(
+        example, action=with_fields(example.bet.action, content=bytes(envelope))
+    ), bytes(envelope)
 
 
-def receipts_of(shown: Shown) -> ActionReceipts:
-    return decode_as(shown.bet.receipt.content, ActionReceipts)
+def receipts_of(example: ProofSamples) -> ActionReceipts:
+    return decode_as(example.bet.receipt.content, ActionReceipts)
 
 
 def receipt_with(
     change: Callable[[ActionReceipts], ActionReceipts],
-) -> Callable[[Shown], tuple[Bundle, bytes]]:
-    def forge(shown: Shown) -> tuple[Bundle, bytes]:
-        content = encode(change(receipts_of(shown)))
-        return with_bet(shown, receipt=but(shown.bet.receipt, content=content)), content
+) -> Callable[[ProofSamples], tuple[Bundle, bytes]]:
+    def forge(example: ProofSamples) -> tuple[Bundle, bytes]:
+        content = encode(change(receipts_of(example)))
+        return with_bet(example, receipt=with_fields(example.bet.receipt, content=content)), content
 
     return forge
 
 
-def name_of_two_lines(shown: Shown) -> tuple[Bundle, bytes]:
-    """Let a player of a made-up table be called like what `verify` says of another one."""
-    leaves = member_leaves(shown.bet_step.state, (shown.player,))
+def nickname_with_newline(example: ProofSamples) -> tuple[Bundle, bytes]:
+    """Give a player a name with a newline that imitates a line of `verify` output."""
+    leaves = member_leaves(example.bet_block.state, (example.player,))
     [leaf] = leaves.leaves
     content = encode(
-        but(decode_as(leaf.content, Member), nickname="eve\nproved  about table friday")
+        with_fields(decode_as(leaf.content, Member), nickname="eve\nproved  for table friday")
     )
-    identity = (but(leaves, leaves=(but(leaf, content=content),)),)
-    return with_bet(shown, identity=identity), content
+    identity = (with_fields(leaves, leaves=(with_fields(leaf, content=content),)),)
+    return with_bet(example, identity=identity), content
 
 
-def no_bet(shown: Shown) -> tuple[Bundle, bytes]:
-    """Point to an operation behind the bets, with a receipt for it."""
-    leaf = receipts_of(shown)
-    content = encode(but(leaf, receipts=(*leaf.receipts, *[Receipt(ReceiptCode.DONE)] * 9)))
-    bet = but(shown.bet, position=9, receipt=but(shown.bet.receipt, content=content))
-    return but(shown.bundle, bet=(bet,)), content
+def position_past_last_operation(example: ProofSamples) -> tuple[Bundle, bytes]:
+    """Point to a position past the action's last operation, and add a receipt for it."""
+    leaf = receipts_of(example)
+    content = encode(with_fields(leaf, receipts=(*leaf.receipts, *[Receipt(ReceiptCode.DONE)] * 9)))
+    bet = with_fields(
+        example.bet, position=9, receipt=with_fields(example.bet.receipt, content=content)
+    )
+    return with_fields(example.bundle, bet=(bet,)), content
 
 
-SIGNED: dict[str, tuple[Callable[[Shown], tuple[Bundle, bytes]], str]] = {
-    "the result of another number": (result_with(number=77), "the result is of another roll"),
-    "the result of another game": (result_with(serial=77), "the result is of another roll"),
-    "another outcome": (lambda s: result_with(outcome=other_outcome(s))(s), "the dice are"),
-    "other dice": (result_with(dice=(6, 6)), "the dice are"),
-    "a chip more for a bet": (one_chip_more, "the pays of roll"),
-    "another puck before": (result_with(board_before=(77,)), "the result is of another roll"),
-    "another puck behind": (result_with(board=(77,)), "the pays of roll"),
-    "the secrets of another roll": (other_secrets, "^the dice: "),
-    "a game that was not closed": (game_that_did_not_close, "another roll was fixed for this game"),
-    "a name of two lines": (name_of_two_lines, "^the player: nickname"),
-    "a signature of nobody": (another_signature, "the action was not signed by"),
-    "the receipt of another action": (
-        receipt_with(lambda r: but(r, seq=r.seq + 1)),
-        "the receipt is of another action",
+SIGNED_FORGERIES: dict[str, tuple[Callable[[ProofSamples], tuple[Bundle, bytes]], str]] = {
+    "result with wrong roll number": (result_with(number=77), "the result belongs to another roll"),
+    "result with wrong session serial": (
+        result_with(serial=77),
+        "the result belongs to another roll",
     ),
-    "the receipt of another player": (
-        receipt_with(lambda r: but(r, player=r.player + 1)),
-        "the receipt is of another action",
+    "wrong outcome": (
+        lambda s: result_with(outcome=other_outcome(s))(s),
+        "the opened secrets give the dice",
     ),
-    "no receipt of this operation": (
-        receipt_with(lambda r: but(r, receipts=())),
-        "the receipt is of another action",
+    "wrong dice": (result_with(dice=(6, 6)), "the opened secrets give the dice"),
+    "payout one chip too high": (overpaid_bet, "the payouts of roll"),
+    "wrong board before the roll": (
+        result_with(board_before=(77,)),
+        "the result belongs to another roll",
     ),
-    "the receipts further on": (
-        receipt_with(lambda r: but(r, start=9)),
-        "the receipt is of another action",
+    "wrong board after the roll": (result_with(board=(77,)), "the payouts of roll"),
+    "secrets of another roll": (other_secrets, "^the dice: "),
+    "session whose betting had not closed": (
+        game_that_did_not_close,
+        "betting in this game did not close",
     ),
-    "a bet that was refused": (
+    "nickname with a newline": (nickname_with_newline, "^the player: nickname"),
+    "invalid action signature": (invalid_signature, "the action was not signed by"),
+    "receipt of another action": (
+        receipt_with(lambda r: with_fields(r, seq=r.seq + 1)),
+        "the receipt belongs to another action",
+    ),
+    "receipt of another player": (
+        receipt_with(lambda r: with_fields(r, player=r.player + 1)),
+        "the receipt belongs to another action",
+    ),
+    "receipt leaf without receipts": (
+        receipt_with(lambda r: with_fields(r, receipts=())),
+        "the receipt belongs to another action",
+    ),
+    "receipt leaf for later operations": (
+        receipt_with(lambda r: with_fields(r, start=9)),
+        "the receipt belongs to another action",
+    ),
+    "refused bet": (
         receipt_with(
-            lambda r: but(r, receipts=(Receipt(ReceiptCode.BLOCK_FULL),) * len(r.receipts))
+            lambda r: with_fields(r, receipts=(Receipt(ReceiptCode.BLOCK_FULL),) * len(r.receipts))
         ),
         r"the table refused the bet \d+\.\d+ with code",
     ),
-    "an operation that is not there": (no_bet, "the receipt is of another action"),
+    "position past the last operation": (
+        position_past_last_operation,
+        "the receipt belongs to another action",
+    ),
 }
 
 
-@pytest.mark.parametrize("name", SIGNED)
-def test_what_a_quorum_would_have_signed_wrongly_is_refuted_too(
-    shown: Shown, name: str, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize("name", SIGNED_FORGERIES)
+def test_false_data_is_refuted_even_if_a_quorum_signed_it(
+    example: ProofSamples, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    forge, match = SIGNED[name]
-    bundle, content = forge(shown)
-    under = Leaf.is_under
+    forge, match = SIGNED_FORGERIES[name]
+    bundle, content = forge(example)
+    real_is_under = Leaf.is_in_tree
     monkeypatch.setattr(
-        Leaf, "is_under", lambda self, root: self.content == content or under(self, root)
+        Leaf, "is_in_tree", lambda self, root: self.content == content or real_is_under(self, root)
     )
-    refuted(bundle, match)
+    assert_refuted(bundle, match)
 
 
-def test_a_bet_that_moved_is_proved_by_all_its_rolls(shown: Shown) -> None:
-    proved = check_bundle(MAGIC + encode(shown.moved), verify)
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_proof_of_a_moved_come_bet_contains_both_of_its_rolls(example: ProofSamples) -> None:
+    proved = check_bundle(MAGIC + encode(example.moved), verify)
     assert proved.bet is not None
     first, last = proved.bet.rows
     assert first.left == last.lost + last.returned - last.profit + last.left == 10
-    assert proved.bet.chips == last.profit - last.lost
+    assert proved.bet.net_chips == last.profit - last.lost
 
 
-def test_of_bets_of_one_kind_each_is_proved_by_what_happened_to_its_player_s(shown: Shown) -> None:
-    result = shown.result(shown.number)
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_result_lookup_distinguishes_players_with_the_same_kind_of_bet(
+    example: ProofSamples,
+) -> None:
+    result = example.result(example.number)
     players = [row.player for row in result.bets if BetKey(row.kind, row.number) == FIELD]
     assert len(players) > 1
     for player in players:
-        row = row_of(result, player, FIELD)
+        row = find_bet_result(result, player, FIELD)
         assert row is not None
         assert row.player == player
 
 
-def test_a_bet_is_proved_by_the_rolls_of_its_own_game_behind_it(shown: Shown) -> None:
-    """A block took one behind the roll that it settled; one lay while another game threw."""
-    fields = [one for one in shown.placed if one.key == FIELD]
-    [late] = [one for one in fields if one.name.height == shown.late_height]
-    lying, _ = bets_in_two_games(shown)
-    for placed in (late, lying):
-        proved = check_bundle(shown.prove(placed), verify)
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_bet_proof_uses_only_later_rolls_of_the_same_session(example: ProofSamples) -> None:
+    """One bet is placed in a block that settles a roll; one is open while another game rolls."""
+    fields = [bet for bet in example.placed if bet.key == FIELD]
+    [late] = [bet for bet in fields if bet.id.height == example.late_height]
+    open_bet, _ = bets_in_two_games(example)
+    for placed in (late, open_bet):
+        proved = check_bundle(example.prove(placed), verify)
         assert proved.bet is not None
-        assert proved.bet.name.height == placed.name.height < proved.rolls[0].height
+        assert proved.bet.id.height == placed.id.height < proved.rolls[0].height
         assert proved.rolls[0].result.session == 0
 
 
-def with_params(shown: Shown, **params: Any) -> Table:
-    """Return another table whose members agreed to these terms."""
-    old = decode_params(shown.table.descriptor.params)
-    return agreed_table(World().keys, encode(but(old, **params)))
+def with_params(example: ProofSamples, **params: Any) -> Table:
+    """Return a new table whose members accepted these parameters."""
+    old = decode_params(example.table.descriptor.params)
+    return build_signed_table(ExampleTable().keys, encode(with_fields(old, **params)))
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize(
     ("params", "kind", "match"),
     [
         ({"rules": b"\xff"}, MissingError, "^the rules of the table cannot be read: "),
-        ({"rules": encode((77, b""))}, MissingError, "knows no game number 77"),
+        ({"rules": encode((77, b""))}, MissingError, "does not support game number 77"),
         ({"bank": 0, "bank_mode": 2, "banker": 9}, RefutedError, "player 9 is the bank"),
     ],
 )
-def test_terms_that_this_version_cannot_play_by_are_named(
-    shown: Shown, tmp_path: Path, params: dict[str, Any], kind: type[Exception], match: str
+def test_unsupported_table_parameters_are_reported_for_proofs_and_audits(
+    example: ProofSamples, tmp_path: Path, params: dict[str, Any], kind: type[Exception], match: str
 ) -> None:
-    table = with_params(shown, **params)
-    bundle = but(shown.bundle, descriptor=table.descriptor, accepts=table.accepts)
+    table = with_params(example, **params)
+    bundle = with_fields(example.bundle, descriptor=table.descriptor, accepts=table.accepts)
     with pytest.raises(kind, match=match):
         check_bundle(MAGIC + encode(bundle), verify)
     with pytest.raises(kind, match=match):
-        audit_folder(written(tmp_path / "node", table), None)
+        audit_data_dir(write_data_dir(tmp_path / "node", table), None)
 
 
-def test_terms_that_do_not_parse_are_no_terms_of_this_version(shown: Shown) -> None:
-    bundle = but(shown.bundle, descriptor=but(shown.bundle.descriptor, params=b"\x80"))
-    with pytest.raises(MissingError, match=r"^the terms of the table cannot be read: "):
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_malformed_table_parameters_make_verification_inconclusive(example: ProofSamples) -> None:
+    bundle = with_fields(
+        example.bundle, descriptor=with_fields(example.bundle.descriptor, params=b"\x80")
+    )
+    with pytest.raises(MissingError, match=r"^the table parameters cannot be read: "):
         check_bundle(MAGIC + encode(bundle), verify)
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize("magic", [b"", b"bitcraps proof 3\n", b"bitcraps proof 5\n"])
-def test_of_another_version_of_proofs_nothing_can_be_said(shown: Shown, magic: bytes) -> None:
-    with pytest.raises(MissingError, match="of another version than 4"):
-        check_bundle(magic + encode(shown.bundle), verify)
+def test_proof_of_another_format_version_is_inconclusive(
+    example: ProofSamples, magic: bytes
+) -> None:
+    with pytest.raises(MissingError, match="its format version is not 4"):
+        check_bundle(magic + encode(example.bundle), verify)
 
 
-def bet_of_no_kind(shown: Shown) -> tuple[Bundle, bytes]:
-    """Let a bet lie on the layout that the rules do not know."""
-    seats = list(shown.roll.closed.seats)
-    at = next(at for at, seat in enumerate(seats) if seat)
-    *fields, (bet, *others) = items_of(seats[at])
-    seats[at] = encode([*fields, [[99, *items_of(encode(bet))[1:]], *others]])
-    game = shown.roll.closed
+def bet_of_unknown_kind(example: ProofSamples) -> tuple[Bundle, bytes]:
+    """Put a bet of an unknown kind on the layout."""
+    seats = list(example.roll.closed.seats)
+    index = next(index for index, seat in enumerate(seats) if seat)
+    *fields, (bet, *others) = items_of(seats[index])
+    seats[index] = encode([*fields, [[99, *items_of(encode(bet))[1:]], *others]])
+    game = example.roll.closed
     content = game.session.content.replace(merkle_root(game.seats), merkle_root(tuple(seats)))
-    session = but(game.session, content=content)
-    return with_game(shown, session=session, seats=tuple(seats)), content
+    session = with_fields(game.session, content=content)
+    return with_game(example, session=session, seats=tuple(seats)), content
 
 
 def items_of(data: bytes) -> list[Any]:
@@ -472,132 +534,156 @@ def items_of(data: bytes) -> list[Any]:
     return items
 
 
-def test_a_state_that_no_rules_lead_to_is_no_crash_whoever_signed_it(
-    shown: Shown, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_signed_impossible_game_state_is_reported_without_a_crash(
+    example: ProofSamples, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever makes up a whole table has every key of it, and signs any state."""
-    bundle, content = bet_of_no_kind(shown)
-    under = Leaf.is_under
+    """The creator of a fake table holds all its keys and can sign any state."""
+    bundle, content = bet_of_unknown_kind(example)
+    real_is_under = Leaf.is_in_tree
     monkeypatch.setattr(
-        Leaf, "is_under", lambda self, root: self.content == content or under(self, root)
+        Leaf, "is_in_tree", lambda self, root: self.content == content or real_is_under(self, root)
     )
-    with pytest.raises(MissingError, match=r"rules lead nowhere to: KeyError: BetKey\(kind=99"):
+    with pytest.raises(
+        MissingError, match=r"impossible under the rules: KeyError: BetKey\(kind=99"
+    ):
         check_bundle(MAGIC + encode(bundle), verify)
 
 
-# Anything at all.
+# Random mutations.
 
 
-def judged(shown: Shown, data: bytes) -> None:
-    """Check a bundle, which proves nothing, or something that is true of this table."""
-    proved = found(lambda: check_bundle(data, verify))
+def assert_rejected_or_true(example: ProofSamples, data: bytes) -> None:
+    """Assert that a bundle is either rejected or proves only true facts about this table."""
+    proved = result_or_none(lambda: check_bundle(data, verify))
     if proved is not None:
-        assert proved.table == but_addresses(shown.table)
-        assert all(roll.result in shown.played.rolls for roll in proved.rolls)
-        assert proved.bet in (None, *shown.bets)
+        assert proved.table == without_addresses(example.table)
+        assert all(roll.result in example.cluster.rolls for roll in proved.rolls)
+        assert proved.bet in (None, *example.bets)
 
 
 T = TypeVar("T")
 
 
-def found(check: Callable[[], T]) -> T | None:
-    """Return what is proved, None if nothing is, for a reason of one sentence."""
-    why = ""
+def result_or_none(check: Callable[[], T]) -> T | None:
+    """Return the result of `check`, or None if it fails with a one-line error message."""
+    message = ""
     try:
         return check()
     except (RefutedError, MissingError) as error:
-        why = str(error)
-    assert why
-    assert "\n" not in why
+        message = str(error)
+    assert message
+    assert "\n" not in message
     return None
 
 
-def but_addresses(table: Table) -> Table:
+def without_addresses(table: Table) -> Table:
     return Table(table.descriptor, table.accepts, ((),) * len(table.addresses))
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @settings(max_examples=60, deadline=None)
 @given(cut=st.tuples(st.integers(0), st.integers(0), st.integers(0, 9)), bits=st.binary(max_size=3))
-def test_no_flip_cut_or_splice_of_bytes_makes_a_proof_of_something_else(
-    shown: Shown, cut: tuple[int, int, int], bits: bytes
+def test_mutated_proof_bytes_never_prove_a_false_fact(
+    example: ProofSamples, cut: tuple[int, int, int], bits: bytes
 ) -> None:
-    data, other = shown.proofs
-    first, at, length = cut[0] % len(data), cut[1] % len(other), cut[2]
-    judged(shown, data[:first] + bits + data[first + len(bits) :])
-    judged(shown, data[:first] + other[at : at + length] + data[first + length :])
-    judged(shown, data[:first] + other[first:])
-    judged(shown, data[:first])
+    data, other = example.proofs
+    first, index, length = cut[0] % len(data), cut[1] % len(other), cut[2]
+    assert_rejected_or_true(example, data[:first] + bits + data[first + len(bits) :])
+    assert_rejected_or_true(
+        example, data[:first] + other[index : index + length] + data[first + length :]
+    )
+    assert_rejected_or_true(example, data[:first] + other[first:])
+    assert_rejected_or_true(example, data[:first])
 
 
-def bent(draw: st.DrawFn, value: Any, other: Any) -> Any:
-    """Return a value that differs in one place of it, or takes that of another proof."""
+def mutate(draw: st.DrawFn, value: Any, other: Any) -> Any:
+    """Return `value` with one nested item mutated, or replaced by that of another proof."""
     if isinstance(value, list | tuple) and value and draw(st.integers(0, 9)):
-        items, at = list(value), draw(st.integers(0, len(value) - 1))
+        items, index = list(value), draw(st.integers(0, len(value) - 1))
         match draw(st.sampled_from(("in", "in", "in", "in", "drop", "twice"))):
             case "drop":
-                del items[at]
+                del items[index]
             case "twice":
-                items.insert(at, items[at])
+                items.insert(index, items[index])
             case _:
-                same = other[at] if isinstance(other, list | tuple) and at < len(other) else ()
-                items[at] = bent(draw, items[at], same)
+                same = (
+                    other[index] if isinstance(other, list | tuple) and index < len(other) else ()
+                )
+                items[index] = mutate(draw, items[index], same)
         return items
     if isinstance(value, bytes) and value and draw(st.booleans()):
-        at = draw(st.integers(0, len(value) - 1))
-        return value[:at] + bytes([value[at] ^ 1 << draw(st.integers(0, 7))]) + value[at + 1 :]
+        index = draw(st.integers(0, len(value) - 1))
+        return (
+            value[:index]
+            + bytes([value[index] ^ 1 << draw(st.integers(0, 7))])
+            + value[index + 1 :]
+        )
     if isinstance(value, int) and draw(st.booleans()):
         return draw(st.sampled_from((0, value + 1, max(value - 1, 0), 2**63 - 1)))
     return draw(st.sampled_from((other, 0, b"", bytes(32), ())))
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @settings(max_examples=200, deadline=None)
 @given(choices=st.data())
-def test_no_change_of_a_field_makes_a_proof_of_something_else(
-    shown: Shown, choices: st.DataObject
+def test_mutated_proof_field_never_proves_a_false_fact(
+    example: ProofSamples, choices: st.DataObject
 ) -> None:
-    data, other = (decode(one[len(MAGIC) :]) for one in shown.proofs)
-    judged(shown, MAGIC + encode(choices.draw(st.composite(bent)(data, other))))
+    data, other = (decode(proof[len(MAGIC) :]) for proof in example.proofs)
+    assert_rejected_or_true(
+        example, MAGIC + encode(choices.draw(st.composite(mutate)(data, other)))
+    )
 
 
-def told(root: Path) -> Audited | None:
-    """Return what a folder proves, None if nothing."""
-    told = found(lambda: audit_folder(root, None))
-    return None if told is None else replace(told, signatures=0)
+def audit_or_none(root: Path) -> AuditResult | None:
+    """Audit a data directory and return the result, or None if the audit fails."""
+    result = result_or_none(lambda: audit_data_dir(root, None))
+    return None if result is None else replace(result, signatures=0)
 
 
 @pytest.fixture(scope="module")
-def whole(shown: Shown, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def intact_dir(example: ProofSamples, tmp_path_factory: pytest.TempPathFactory) -> Path:
     root = tmp_path_factory.mktemp("whole") / "node"
-    return shown.played.write(root)
+    return example.cluster.write(root)
 
 
 @pytest.fixture(scope="module")
-def truth(whole: Path) -> Audited | None:
-    return told(whole)
+def expected_audit(intact_dir: Path) -> AuditResult | None:
+    return audit_or_none(intact_dir)
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @settings(max_examples=25, deadline=None)
 @given(choices=st.data())
-def test_no_changed_record_of_a_store_makes_a_folder_prove_something_else(
-    shown: Shown, truth: Audited | None, choices: st.DataObject
+def test_mutated_store_record_never_changes_a_successful_audit_result(
+    example: ProofSamples, expected_audit: AuditResult | None, choices: st.DataObject
 ) -> None:
-    records = list(shown.played.records)
+    records = list(example.cluster.records)
     kind = choices.draw(st.sampled_from(CHAIN_RECORDS))
-    places = [at for at, one in enumerate(records) if isinstance(one, kind)]
-    at, other = (choices.draw(st.sampled_from(places)) for _ in range(2))
-    names = [n for n in kind.__struct_fields__ if isinstance(getattr(records[at], n), bytes)]
+    indices = [index for index, record in enumerate(records) if isinstance(record, kind)]
+    index, other = (choices.draw(st.sampled_from(indices)) for _ in range(2))
+    names = [n for n in kind.__struct_fields__ if isinstance(getattr(records[index], n), bytes)]
     name = choices.draw(st.sampled_from(names))
-    value = getattr(records[at], name), getattr(records[other], name)
-    changed = choices.draw(st.composite(bent)(*value))
-    records[at] = but(records[at], **{name: changed if isinstance(changed, bytes) else b""})
+    value = getattr(records[index], name), getattr(records[other], name)
+    changed = choices.draw(st.composite(mutate)(*value))
+    records[index] = with_fields(
+        records[index], **{name: changed if isinstance(changed, bytes) else b""}
+    )
     with tempfile.TemporaryDirectory() as root:
         try:
-            folder = shown.played.write(Path(root) / "node", records)
+            data_dir = example.cluster.write(Path(root) / "node", records)
         except (AssertionError, DecodeError):
-            return  # no node writes this
-        assert told(folder) in (None, truth)
+            return  # The store refuses to write such a record.
+        assert audit_or_none(data_dir) in (None, expected_audit)
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize(
     ("kind", "field", "value"),
     [
@@ -610,76 +696,94 @@ def test_no_changed_record_of_a_store_makes_a_folder_prove_something_else(
         (SealLogged, "certificate", "text"),
     ],
 )
-def test_a_value_of_another_kind_in_a_store_is_damage_whoever_sealed_it(
-    shown: Shown, tmp_path: Path, kind: type[LogRecord], field: str, value: object
+def test_store_value_of_wrong_type_is_reported_as_corrupt_despite_valid_checksum(
+    example: ProofSamples, tmp_path: Path, kind: type[LogRecord], field: str, value: object
 ) -> None:
-    """SQLite keeps any kind of value in any column, and whoever makes up a store can hash it."""
-    records = list(shown.played.records)
-    at = max(at for at, one in enumerate(records) if isinstance(one, kind))
-    records[at] = but(records[at], **{field: value})
-    with pytest.raises(MissingError, match="a value of another kind"):
-        audit_folder(shown.played.write(tmp_path / "node", records), None)
+    """SQLite accepts any type in any column, and a forger can recompute the row checksums."""
+    records = list(example.cluster.records)
+    index = max(index for index, record in enumerate(records) if isinstance(record, kind))
+    records[index] = with_fields(records[index], **{field: value})
+    with pytest.raises(MissingError, match="a value of the wrong type"):
+        audit_data_dir(example.cluster.write(tmp_path / "node", records), None)
 
 
+@pytest.mark.slow
+@pytest.mark.simulation
 @pytest.mark.parametrize(
-    ("seal", "match"), [(1 << 40, "the row seal of meta"), (b"short", "its seal has 5 bytes")]
+    ("seal", "match"), [(1 << 40, "the meta row seal"), (b"short", "its manifest has 5 bytes")]
 )
-def test_a_seal_of_a_store_that_is_none_is_damage(
-    whole: Path, tmp_path: Path, seal: Any, match: str
+def test_malformed_store_checksum_is_reported_as_corrupt(
+    intact_dir: Path, tmp_path: Path, seal: Any, match: str
 ) -> None:
     root = tmp_path / "node"
-    shutil.copytree(whole, root)
+    shutil.copytree(intact_dir, root)
     with closing(sqlite3.connect(root / STORE_FILE)) as db:
         _put_meta(db, "seal", seal)
         db.commit()
     with pytest.raises(MissingError, match=match):
-        audit_folder(root, None)
+        audit_data_dir(root, None)
 
 
-def test_a_newest_block_that_no_header_names_is_damage(shown: Shown, tmp_path: Path) -> None:
-    records = list(shown.played.records)
-    [newest] = [one.hash for one in records if isinstance(one, FinalLogged)][-1:]
-    [at] = [
-        at for at, one in enumerate(records) if isinstance(one, BlockLogged) and one.hash == newest
-    ]
-    records[at] = but(records[at], header=b"\x80")
-    with pytest.raises(MissingError, match=r"the final block at height \d+ cannot be read"):
-        audit_folder(shown.played.write(tmp_path / "node", records), None)
-
-
-@settings(max_examples=40, deadline=None)
-@given(place=st.integers(0), bit=st.integers(0, 7), cut=st.integers(0, 3))
-def test_no_damage_to_a_store_makes_a_folder_prove_something_else(
-    whole: Path, truth: Audited | None, place: int, bit: int, cut: int
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_newest_block_with_malformed_header_is_reported_as_unreadable(
+    example: ProofSamples, tmp_path: Path
 ) -> None:
-    data = bytearray((whole / STORE_FILE).read_bytes())
-    at = place % len(data)
-    data[at] ^= 1 << bit
+    records = list(example.cluster.records)
+    [newest] = [record.hash for record in records if isinstance(record, FinalLogged)][-1:]
+    [index] = [
+        index
+        for index, record in enumerate(records)
+        if isinstance(record, BlockLogged) and record.hash == newest
+    ]
+    records[index] = with_fields(records[index], header=b"\x80")
+    with pytest.raises(MissingError, match=r"the final block at height \d+ cannot be read"):
+        audit_data_dir(example.cluster.write(tmp_path / "node", records), None)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@settings(max_examples=40, deadline=None)
+@given(position=st.integers(0), bit=st.integers(0, 7), cut=st.integers(0, 3))
+def test_corrupted_store_file_never_changes_a_successful_audit_result(
+    intact_dir: Path, expected_audit: AuditResult | None, position: int, bit: int, cut: int
+) -> None:
+    data = bytearray((intact_dir / STORE_FILE).read_bytes())
+    index = position % len(data)
+    data[index] ^= 1 << bit
     with tempfile.TemporaryDirectory() as root:
-        folder = Path(root) / "node"
-        shutil.copytree(whole, folder)
-        (folder / STORE_FILE).write_bytes(data if cut else data[:at])
-        assert told(folder) in (None, truth)
+        data_dir = Path(root) / "node"
+        shutil.copytree(intact_dir, data_dir)
+        (data_dir / STORE_FILE).write_bytes(data if cut else data[:index])
+        assert audit_or_none(data_dir) in (None, expected_audit)
 
 
-def test_a_folder_that_lacks_a_stored_roll_is_not_whole(shown: Shown, tmp_path: Path) -> None:
-    records = list(shown.played.records)
-    records.remove(next(one for one in records if isinstance(one, RollLogged)))
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_audit_is_inconclusive_if_a_stored_roll_is_missing(
+    example: ProofSamples, tmp_path: Path
+) -> None:
+    records = list(example.cluster.records)
+    records.remove(next(record for record in records if isinstance(record, RollLogged)))
     with pytest.raises(MissingError, match="1 stored rolls are missing"):
-        audit_folder(shown.played.write(tmp_path / "node", records), None)
+        audit_data_dir(example.cluster.write(tmp_path / "node", records), None)
 
 
-def test_a_store_of_another_table_than_the_terms_is_refuted(shown: Shown, tmp_path: Path) -> None:
-    root = written(tmp_path / "node", shown.table, chain_id=bytes(32))
-    with pytest.raises(RefutedError, match=f"^the store is of table {bytes(32).hex()}"):
-        audit_folder(root, None)
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_audit_refutes_a_store_that_belongs_to_another_table(
+    example: ProofSamples, tmp_path: Path
+) -> None:
+    root = write_data_dir(tmp_path / "node", example.table, chain_id=bytes(32))
+    with pytest.raises(RefutedError, match=f"^the store belongs to table {bytes(32).hex()}"):
+        audit_data_dir(root, None)
 
 
-def test_a_file_that_is_longer_than_any_proof_is_not_read_as_one(tmp_path: Path) -> None:
+def test_proof_file_over_the_size_limit_is_rejected_before_parsing(tmp_path: Path) -> None:
     path = tmp_path / "long.proof"
     path.write_bytes(MAGIC + bytes(BUNDLE_BYTES_MAX))
     with pytest.raises(MissingError, match="is longer than 8388608 bytes"):
         audit_file(path, None)
     path.write_bytes(MAGIC + bytes(BUNDLE_BYTES_MAX - len(MAGIC)))
-    with pytest.raises(MissingError, match="cut off or damaged"):
+    with pytest.raises(MissingError, match="truncated or corrupt"):
         audit_file(path, None)

@@ -1,4 +1,4 @@
-"""What tests of recordings share: a live evening beside the same one played again."""
+"""Helpers for comparing a live simulated run with the replay of its recording."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -9,64 +9,67 @@ import pytest
 from consensus.encoding import decode_as, encode_array, encode_values
 from consensus.protocol.effects import Persist
 from netsim.cluster.event_loop import Network
-from node.recording.entries import BareInput, Entry, Input, RunBegins, blind
+from node.recording.entries import BareInput, Entry, Input, RunStart, redact_secrets
 from node.recording.playback import Playback
-from node.recording.recorder import Plain
+from node.recording.recorder import EntryValues
 from node.recording.ring_buffer import Gap
 from node.replica.effects import ReplicaEffect
 from node.replica.replica import Setup
 
 
-class Evening:
-    """Everything that simulated hosts were told, and a hash over all that each of them did."""
+class RecordedCluster:
+    """Captures each simulated host's recorded entries and a hash of each step's live effects."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.entries: defaultdict[int, list[bytes]] = defaultdict(list)
-        self.did: defaultdict[int, list[bytes]] = defaultdict(list)
+        self.live_hashes: defaultdict[int, list[bytes]] = defaultdict(list)
         perform = Network.perform
 
-        def watched(network: Network, host: int, effects: Sequence[object]) -> None:
+        def perform_and_hash(network: Network, host: int, effects: Sequence[object]) -> None:
             if host in self.entries:
                 setup = getattr(network.hosts[host].node, "_untaped", None)
-                self.did[host].append(trace(effects, setup))
+                self.live_hashes[host].append(hash_effects(effects, setup))
             perform(network, host, effects)
 
-        monkeypatch.setattr(Network, "perform", watched)
+        monkeypatch.setattr(Network, "perform", perform_and_hash)
 
-    def keep(self, host: int, entry: Plain) -> None:
+    def append(self, host: int, entry: EntryValues) -> None:
         self.entries[host].append(encode_values(entry))
 
     def replay(self, host: int) -> list[bytes]:
-        """Play all runs of a host again; return a hash for each input."""
-        return [trace(effects) for _, _, effects in replayed(map(decoded, self.entries[host]))]
+        """Replay all runs of a host and return the hash of each input's effects."""
+        return [
+            hash_effects(effects)
+            for _, _, effects in replay_inputs(map(decode_entry, self.entries[host]))
+        ]
 
 
-def decoded(data: bytes) -> Entry:
-    """Return an entry of its bytes."""
+def decode_entry(data: bytes) -> Entry:
+    """Decode one encoded entry."""
     (entry,) = decode_as(encode_array((data,)), tuple[Entry | BareInput, ...])
-    return entry.whole() if isinstance(entry, BareInput) else entry
+    return entry.to_input() if isinstance(entry, BareInput) else entry
 
 
-def replayed(
+def replay_inputs(
     entries: Iterable[Entry | Gap],
 ) -> Iterator[tuple[Playback, Input, list[ReplicaEffect]]]:
-    """Play runs again; yield each input and what it led to."""
-    played: Playback | None = None
+    """Replay recorded runs, yielding the playback, each input and its effects."""
+    playback: Playback | None = None
     for entry in entries:
-        if isinstance(entry, RunBegins):
-            played = Playback(entry)
+        if isinstance(entry, RunStart):
+            playback = Playback(entry)
             continue
         assert isinstance(entry, Input), entry
-        assert played is not None
-        yield played, entry, played.play(entry)
+        assert playback is not None
+        yield playback, entry, playback.play(entry)
 
 
-def trace(effects: Sequence[object], setup: Setup | None = None) -> bytes:
-    """Return a hash over effects, without their secrets if there may be some."""
-    shown = [
-        Persist(tuple(blind(record, setup) for record in effect.records))
+def hash_effects(effects: Sequence[object], setup: Setup | None = None) -> bytes:
+    """Return a hash of `effects`. If `setup` is given, secrets are redacted first."""
+    redacted = [
+        Persist(tuple(redact_secrets(record, setup) for record in effect.records))
         if isinstance(effect, Persist) and setup is not None
         else effect
         for effect in effects
     ]
-    return blake2b(repr(shown).encode(), digest_size=16).digest()
+    return blake2b(repr(redacted).encode(), digest_size=16).digest()

@@ -1,63 +1,71 @@
-"""PROTOCOL 9: a replica answers the same to the same inputs, so a recording is the whole evening."""
+"""A replica is deterministic, so its recording reproduces all its effects (PROTOCOL 9)."""
 
 import pytest
 
 from consensus.encoding import decode_as
 from consensus.protocol.effects import EpochKeysLogged, Persist, SharesLogged
-from consensus.vss.dealing import split
+from consensus.vss.dealing import split_digests
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import load_scenario
 from netsim.tiers.core import CoreTierRun
-from tests.node.recording.harness import Evening
+from tests.node.recording.harness import RecordedCluster
 
-SCENARIOS = {"churn": 12, "crashes": 25, "flood": 4, "squall": 10, "wipes": 12}
-"""Restarts, lost folders, newcomers, epochs, cheats; with so many virtual seconds of each."""
+pytestmark = pytest.mark.simulation
+
+SCENARIOS = {"churn": 12, "crashes": 25, "flood": 4, "swarm-short": 10, "wipes": 12}
+"""Virtual seconds to run each scenario. Together they cover restarts, wiped data directories,
+joins, epoch changes and Byzantine nodes.
+"""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_an_evening_is_played_again_to_the_byte(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    evening = Evening(monkeypatch)
-    run = CoreTierRun(resolve(load_scenario(name), 5), 5, record=evening.keep)
+def test_replay_reproduces_every_effect_of_the_live_run(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    recorded = RecordedCluster(monkeypatch)
+    run = CoreTierRun(resolve(load_scenario(name), 5), 5, record=recorded.append)
     run.advance(SCENARIOS[name] * 1_000)
     assert run.violation is None
-    assert sum(map(len, evening.did.values())) > 1_000
-    for host in run.game.honest:
-        assert evening.replay(host) == evening.did[host]
+    assert sum(map(len, recorded.live_hashes.values())) > 1_000
+    for host in run.cluster.honest:
+        assert recorded.replay(host) == recorded.live_hashes[host]
 
 
-def test_a_recording_holds_no_key_and_no_share_of_dice_to_come(
+@pytest.mark.slow
+def test_recording_contains_no_private_keys_or_unrevealed_shares(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    evening = Evening(monkeypatch)
+    recorded = RecordedCluster(monkeypatch)
     secrets: list[bytes] = []
     shares: list[bytes] = []
     perform = Network.perform
 
-    def note(network: Network, host: int, effects: list[object]) -> None:
+    def collect_secrets(network: Network, host: int, effects: list[object]) -> None:
         for effect in effects:
             for record in effect.records if isinstance(effect, Persist) else ():
                 if isinstance(record, EpochKeysLogged):
                     secrets.extend((record.vote_seed, record.box_secret))
                 elif isinstance(record, SharesLogged):
                     _, dealt, _ = decode_as(record.shares, tuple[bytes, bytes, bytes])
-                    shares.extend(split(dealt))
+                    shares.extend(split_digests(dealt))
         perform(network, host, effects)
 
-    monkeypatch.setattr(Network, "perform", note)
+    monkeypatch.setattr(Network, "perform", collect_secrets)
     table = CrapsCluster(4, seed=1, signatures="ed25519", begin=False)
-    table.keep = evening.keep
+    table.on_record = recorded.append
     table.begin()
     table.play(3, limit_ms=300_000)
-    table.change_vote(3, 0)  # an epoch with new keys
-    for host in (0, 1):  # from a journal with secrets
+    table.change_vote(3, 0)  # Start an epoch with new keys.
+    for host in (0, 1):  # Restart from journals that contain secrets.
         table.network.crash(host)
         table.network.boot(host)
     table.play(6, limit_ms=300_000)
-    written = b"".join(map(b"".join, evening.entries.values()))
+    written = b"".join(map(b"".join, recorded.entries.values()))
     assert len(secrets) >= 8
-    assert [secret for secret in (*secrets, *table._boxes) if secret in written] == []
-    shown = [share for share in shares if share in written]
-    assert 0 < len(set(shown)) <= 4 * 4 * len(table.rolls) < len(set(shares)) // 4
-    assert evening.replay(0) == evening.did[0]
+    assert [secret for secret in (*secrets, *table._box_seeds) if secret in written] == []
+    recorded_shares = [share for share in shares if share in written]
+    assert 0 < len(set(recorded_shares)) <= 4 * 4 * len(table.rolls) < len(set(shares)) // 4
+    assert recorded.replay(0) == recorded.live_hashes[0]

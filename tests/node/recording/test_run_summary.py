@@ -1,19 +1,24 @@
-"""What a node keeps for the account of its evening, while it runs."""
+"""Memory use of the observer that builds a running node's report."""
+
+import pytest
 
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.operations import CreateSession
 from node.game.registry import CRAPS
-from node.recording.entries import Kind
-from node.recording.run_summary import ROUND_BYTES_MAX, Observer
+from node.recording.entries import InputKind
+from node.recording.run_summary import ROUND_BYTES_MAX, RunObserver
 
 
-def test_a_peer_that_says_a_lot_while_the_table_stands_still_fills_no_memory() -> None:
+@pytest.mark.simulation
+def test_frames_retained_during_a_stall_stay_within_the_size_limit() -> None:
     table = CrapsCluster(4, seed=1)
     table.network.partition((0,), (1, 2, 3))
     table.submit(0, CreateSession(CRAPS))
-    observer = Observer(table.replicas[0], goes_on=False)
-    kept = []
+    observer = RunObserver(table.replicas[0], same_process=False)
+    retained_bytes = []
     for ms in range(100):
-        observer.take(int(Kind.RECEIVE), ms, ms, [(1, bytes(1 << 20))], ())
-        kept.append(sum(len(frame) for _, frames in observer._round for _, frame in frames))
-    assert 0 < max(kept) <= ROUND_BYTES_MAX
+        observer.observe(int(InputKind.RECEIVE), ms, ms, [(1, bytes(1 << 20))], ())
+        retained_bytes.append(
+            sum(len(frame) for _, frames in observer._round_frames for _, frame in frames)
+        )
+    assert 0 < max(retained_bytes) <= ROUND_BYTES_MAX

@@ -1,4 +1,4 @@
-"""PROTOCOL 12.1: what a leader puts into a block fits it, and what only a lying leader puts there."""
+"""Building blocks within their limits, and rejecting invalid blocks (PROTOCOL 12.1)."""
 
 from collections.abc import Callable
 
@@ -21,12 +21,12 @@ from consensus.protocol.messages import (
 from consensus.simplex.engine import genesis
 from node.game.operations import CreateSession, PlaceBet, Ready, Sit
 from node.game.params import CHIPS_MAX, GameParams, JoinRule
-from node.game.players import PATIENCE_MS, WORD_MS
+from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
-from node.replica import mempool as waiting
-from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Change
+from node.replica import mempool
+from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
 from node.replica.genesis import Join, MemberKeys
-from node.replica.membership import Admit, Membership, SetVote, founder
+from node.replica.membership import Admit, Membership, SetVote, new_member
 from node.replica.mempool import (
     OPERATIONS_PER_ACTION_MAX,
     OPERATIONS_PER_BLOCK_MAX,
@@ -41,8 +41,8 @@ PLAYERS = 16
 KEYS = [SigningKey(digest("key", bytes((i,)))) for i in range(PLAYERS)]
 
 
-class Machine:
-    """The state machine of one voter, with what it would put into a block of its own."""
+class ExecutionHarness:
+    """One validator's `Execution` and mempool. It proposes `items` as its system items."""
 
     def __init__(
         self,
@@ -50,11 +50,11 @@ class Machine:
         items: tuple[bytes, ...] = (),
         *,
         params: GameParams = GameParams(),  # noqa: B008  (it is frozen)
-        voters: int = PLAYERS,
+        validators: int = PLAYERS,
         sealed: bool = False,
     ) -> None:
         members = [
-            founder(
+            new_member(
                 KEYS[i].public_key,
                 f"player {i}",
                 SigningKey(digest("vote", bytes((i,)))).public_key,
@@ -63,36 +63,39 @@ class Machine:
             )
             for i in range(players)
         ]
-        terms = ChainContext(CHAIN, params, verify)
+        context = ChainContext(CHAIN, params, verify)
         self.pool = Mempool(CHAIN, verify)
         self.pool.prune([0] * players)
-        state = genesis_state(terms, Membership.genesis(members, range(min(players, voters))))
+        state = genesis_state(context, Membership.genesis(members, range(min(players, validators))))
         if sealed:
-            state = replace(state, place=replace(state.place, flags=BlockFlag.SEAL))
+            state = replace(state, position=replace(state.position, flags=BlockFlag.SEAL))
         self.tip = genesis(CHAIN).hash
         self.height = 0
-        self.execution = Execution(terms, self.tip, state, self.pool, lambda _state: items)
+        self.execution = Execution(context, self.tip, state, self.pool, lambda _state: items)
 
     def build(self, *actions: Action, time_ms: int = 0) -> tuple[Header, Body]:
-        """Make the next block, of these actions and whatever else waits; agreement sees to the rest."""
+        """Build the next block from the mempool, after adding these actions to it.
+
+        Header fields that only consensus checks get placeholder values.
+        """
         for action in actions:
             self.pool.add(action)
-        at = self.height + 1
-        time_ms = time_ms or at * 1_000
-        built = self.execution.build(self.tip, at, time_ms, at)
+        height = self.height + 1
+        time_ms = time_ms or height * 1_000
+        built = self.execution.build(self.tip, height, time_ms, height)
         body = Body(b"", (), built.system, built.actions)
         roots = (body_hash(body), built.state_root, built.receipts_root)
-        place = (1, CHAIN, 0, at, at, time_ms, self.height, self.tip, 0)
-        return Header(*place, built.flags, *roots), body
+        header_fields = (1, CHAIN, 0, height, height, time_ms, self.height, self.tip, 0)
+        return Header(*header_fields, built.flags, *roots), body
 
-    def judge(self, header: Header, body: Body) -> str | None:
-        """Execute a block; a valid one is final at once."""
-        name = BlockHash(digest("block", bytes((header.height,))))
-        why = self.execution.execute(name, header, body)
-        if why is None:
-            self.execution.finalize(name)
-            self.tip, self.height = name, header.height
-        return why
+    def execute(self, header: Header, body: Body) -> str | None:
+        """Execute a block. Finalize it and return None if it is valid, or return the error."""
+        block_hash = BlockHash(digest("block", bytes((header.height,))))
+        error = self.execution.execute(block_hash, header, body)
+        if error is None:
+            self.execution.finalize(block_hash)
+            self.tip, self.height = block_hash, header.height
+        return error
 
 
 def bet(player: int, seq: int) -> Action:
@@ -101,180 +104,200 @@ def bet(player: int, seq: int) -> Action:
 
 
 @pytest.mark.parametrize("kib", [0, 100, 300, 380])
-def test_system_items_go_first_and_leave_actions_only_the_room_behind_them(
+def test_leader_includes_all_system_items_and_fills_the_remaining_space_with_actions(
     kib: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # Real items of this size need a hundred voters; what they say does not matter here.
-    monkeypatch.setattr(_Change, "take_item", lambda _change, _item: None)
+    # Real items of this size would need a hundred validators. Their content is irrelevant here.
+    monkeypatch.setattr(_Transition, "apply_item", lambda _transition, _item: None)
     items = (bytes(10 << 10),) * (kib // 10)
     bets = [PlaceBet(1023, 255, 255, 2**53 - 1)] * OPERATIONS_PER_ACTION_MAX
     actions = [sign_action(key, CHAIN, player, 1, bets) for player, key in enumerate(KEYS)]
-    _, body = Machine(PLAYERS, items).build(*actions)
+    _, body = ExecutionHarness(PLAYERS, items).build(*actions)
     assert body.system == items
     assert body.actions
-    size = sum(len(one) for one in (*body.system, *body.actions))
+    size = sum(len(item) for item in (*body.system, *body.actions))
     assert size <= BODY_BYTES_MAX
 
 
-def test_what_an_honest_leader_makes_is_valid() -> None:
-    voter = Machine(4)
-    assert voter.judge(*Machine(4).build(bet(1, 1), bet(0, 1))) is None
+def test_block_built_by_an_honest_leader_is_valid() -> None:
+    validator = ExecutionHarness(4)
+    assert validator.execute(*ExecutionHarness(4).build(bet(1, 1), bet(0, 1))) is None
 
 
 @pytest.mark.parametrize(
-    ("lie", "why"),
+    ("falsify", "error"),
     [
-        (lambda header: replace(header, flags=BlockFlag.SEAL), "flags 1 where 0 belongs"),
-        (lambda header: replace(header, flags=BlockFlag.TAIL), "flags 2 where 0 belongs"),
+        (lambda header: replace(header, flags=BlockFlag.SEAL), "block has flags 1, expected 0"),
+        (lambda header: replace(header, flags=BlockFlag.TAIL), "block has flags 2, expected 0"),
         (lambda header: replace(header, state_root=bytes(32)), "state root differs"),
         (lambda header: replace(header, receipts_root=bytes(32)), "receipts root differs"),
     ],
     ids=["seal", "tail", "state", "receipts"],
 )
-def test_a_header_says_what_its_block_led_to(lie: Callable[[Header], Header], why: str) -> None:
-    header, body = Machine(4).build(bet(0, 1))
-    assert Machine(4).judge(lie(header), body) == why
+def test_block_with_wrong_flags_or_roots_in_its_header_is_rejected(
+    falsify: Callable[[Header], Header], error: str
+) -> None:
+    header, body = ExecutionHarness(4).build(bet(0, 1))
+    assert ExecutionHarness(4).execute(falsify(header), body) == error
 
 
-def test_no_leader_plays_an_old_bet_again_nor_one_before_its_turn() -> None:
-    voter, first = Machine(4), bet(0, 1)
-    header, body = Machine(4).build(first)
-    assert voter.judge(header, body) is None
-    again = replace(header, height=2, parent_hash=voter.tip)
-    assert voter.judge(again, body) == "action 1 of player 0 is not its next"
-    early = replace(body, actions=(bet(0, 3).envelope,))
-    assert voter.judge(again, early) == "action 3 of player 0 is not its next"
+def test_block_that_replays_an_action_or_skips_a_sequence_number_is_rejected() -> None:
+    validator, first = ExecutionHarness(4), bet(0, 1)
+    header, body = ExecutionHarness(4).build(first)
+    assert validator.execute(header, body) is None
+    next_header = replace(header, height=2, parent_hash=validator.tip)
+    assert validator.execute(next_header, body) == "action 1 of player 0 is out of sequence"
+    with_gap = replace(body, actions=(bet(0, 3).envelope,))
+    assert validator.execute(next_header, with_gap) == "action 3 of player 0 is out of sequence"
 
 
-def test_the_players_of_a_block_come_in_its_order() -> None:
-    header, body = Machine(4).build(bet(0, 1), bet(1, 1))
-    turned = replace(body, actions=body.actions[::-1])
-    assert Machine(4).judge(header, turned) == "actions out of order"
+def test_block_with_actions_in_the_wrong_player_order_is_rejected() -> None:
+    header, body = ExecutionHarness(4).build(bet(0, 1), bet(1, 1))
+    reversed_body = replace(body, actions=body.actions[::-1])
+    assert ExecutionHarness(4).execute(header, reversed_body) == "actions out of order"
 
 
-def test_a_block_holds_no_more_operations_than_a_voter_can_execute_in_time(
+def test_block_with_too_many_operations_is_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    many = [Ready(0)] * (OPERATIONS_PER_BLOCK_MAX // 4)
-    actions = [sign_action(KEYS[0], CHAIN, 0, seq, many) for seq in range(1, 6)]
-    monkeypatch.setattr(waiting, "OPERATIONS_PER_BLOCK_MAX", 2 * OPERATIONS_PER_BLOCK_MAX)
-    header, body = Machine(4).build(*actions)
-    why = f"block of more than {OPERATIONS_PER_BLOCK_MAX} operations"
+    operations = [Ready(0)] * (OPERATIONS_PER_BLOCK_MAX // 4)
+    actions = [sign_action(KEYS[0], CHAIN, 0, seq, operations) for seq in range(1, 6)]
+    monkeypatch.setattr(mempool, "OPERATIONS_PER_BLOCK_MAX", 2 * OPERATIONS_PER_BLOCK_MAX)
+    header, body = ExecutionHarness(4).build(*actions)
+    error = f"block has more than {OPERATIONS_PER_BLOCK_MAX} operations"
     assert len(body.actions) == len(actions)
-    assert Machine(4).judge(header, body) == why
+    assert ExecutionHarness(4).execute(header, body) == error
 
 
-def test_a_block_holds_no_more_system_items_than_a_voter_can_check_in_time() -> None:
-    header, body = Machine(4).build()
-    crowded = replace(body, system=(b"\x81\x03",) * (SYSTEM_ITEMS_MAX + 1))
-    why = f"{SYSTEM_ITEMS_MAX + 1} system items; the limit is {SYSTEM_ITEMS_MAX}"
-    assert Machine(4).judge(header, crowded) == why
+def test_block_with_too_many_system_items_is_rejected() -> None:
+    header, body = ExecutionHarness(4).build()
+    oversized_body = replace(body, system=(b"\x81\x03",) * (SYSTEM_ITEMS_MAX + 1))
+    error = f"block has {SYSTEM_ITEMS_MAX + 1} system items; the limit is {SYSTEM_ITEMS_MAX}"
+    assert ExecutionHarness(4).execute(header, oversized_body) == error
 
 
-def test_who_moves_no_chips_waits_for_what_its_words_cost_and_nobody_else_does() -> None:
-    voter = Machine(4)
-    idle = 2 * PATIENCE_MS // WORD_MS
-    loud = sign_action(KEYS[0], CHAIN, 0, 1, [PlaceBet(0, 1, 0, 10)] * idle)
-    leader = Machine(4)
-    made = leader.build(loud, bet(1, 1))
-    assert leader.judge(*made) is voter.judge(*made) is None
-    free_ms = made[0].time_ms + idle * WORD_MS - PATIENCE_MS
-    accounts = voter.execution.final.game.accounts
+def test_player_who_floods_refused_operations_is_rate_limited_and_others_are_not() -> None:
+    validator = ExecutionHarness(4)
+    operation_count = 2 * BURST_ALLOWANCE_MS // OPERATION_COST_MS
+    flood = sign_action(KEYS[0], CHAIN, 0, 1, [PlaceBet(0, 1, 0, 10)] * operation_count)
+    leader = ExecutionHarness(4)
+    block = leader.build(flood, bet(1, 1))
+    assert leader.execute(*block) is validator.execute(*block) is None
+    free_ms = block[0].time_ms + operation_count * OPERATION_COST_MS - BURST_ALLOWANCE_MS
+    accounts = validator.execution.final.game.accounts
     assert [account.free_ms for account in accounts] == [free_ms, 20, 0, 0]
-    early = leader.build(
+    early_block = leader.build(
         sign_action(KEYS[0], CHAIN, 0, 2, [Ready(0)]), bet(1, 2), time_ms=free_ms - 1
     )
-    assert early[1].actions == (bet(1, 2).envelope,)
-    in_time = leader.build(time_ms=free_ms)
-    assert len(in_time[1].actions) == 2
-    hurried = replace(in_time[0], time_ms=free_ms - 1)
-    assert voter.judge(hurried, in_time[1]) == "player 0 has to wait for 1 ms more"
-    assert voter.judge(*in_time) is None
+    assert early_block[1].actions == (bet(1, 2).envelope,)
+    timely_block = leader.build(time_ms=free_ms)
+    assert len(timely_block[1].actions) == 2
+    premature_header = replace(timely_block[0], time_ms=free_ms - 1)
+    assert (
+        validator.execute(premature_header, timely_block[1])
+        == "player 0 is rate limited for another 1 ms"
+    )
+    assert validator.execute(*timely_block) is None
 
 
-def test_who_has_to_wait_is_no_work_for_the_table_until_then() -> None:
-    voter = Machine(4)
-    loud = sign_action(KEYS[0], CHAIN, 0, 1, [Ready(0)] * (2 * PATIENCE_MS // WORD_MS))
-    assert voter.judge(*Machine(4).build(loud)) is None
-    voter.pool.add(sign_action(KEYS[0], CHAIN, 0, 2, [Ready(0)]))
-    execution, free_ms = voter.execution, voter.execution.final.game.accounts[0].free_ms
+def test_rate_limited_action_does_not_count_as_pending_work_until_the_limit_expires() -> None:
+    validator = ExecutionHarness(4)
+    flood = sign_action(
+        KEYS[0], CHAIN, 0, 1, [Ready(0)] * (2 * BURST_ALLOWANCE_MS // OPERATION_COST_MS)
+    )
+    assert validator.execute(*ExecutionHarness(4).build(flood)) is None
+    validator.pool.add(sign_action(KEYS[0], CHAIN, 0, 2, [Ready(0)]))
+    execution, free_ms = validator.execution, validator.execution.final.game.accounts[0].free_ms
     assert not execution.set_clocks(1, free_ms - 7, 1)
-    assert not execution.has_work(voter.tip)
+    assert not execution.has_work(validator.tip)
     assert execution.wait_ms() == 7
     assert execution.set_clocks(8, free_ms, 1)
-    assert execution.has_work(voter.tip)
+    assert execution.has_work(validator.tip)
     assert execution.wait_ms() is None
     assert not execution.set_clocks(9, free_ms + 1, 1)
 
 
 @pytest.mark.parametrize("field", ["system", "actions"])
-def test_behind_the_seal_of_an_epoch_comes_nothing_but_empty_blocks(field: str) -> None:
-    leader, voter = Machine(4, sealed=True), Machine(4, sealed=True)
+def test_block_after_the_seal_of_an_epoch_must_be_empty(field: str) -> None:
+    leader, validator = ExecutionHarness(4, sealed=True), ExecutionHarness(4, sealed=True)
     header, body = leader.build(bet(0, 1))
     assert (header.flags, body.actions) == (BlockFlag.TAIL, ())
     leader.execution.set_clocks(1, 2**40, 1)
     assert not leader.execution.has_work(leader.tip)
-    full = replace(body, **{field: (bet(0, 1).envelope,)})
-    assert voter.judge(header, full) == "content behind the seal of an epoch"
-    assert voter.judge(header, body) is None
+    nonempty_body = replace(body, **{field: (bet(0, 1).envelope,)})
+    assert (
+        validator.execute(header, nonempty_body)
+        == "a block after the seal of an epoch must be empty"
+    )
+    assert validator.execute(header, body) is None
 
 
-def test_system_items_are_of_a_known_kind_and_in_their_order(
+def test_block_with_unknown_or_misordered_system_items_is_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    header, body = Machine(4).build()
+    header, body = ExecutionHarness(4).build()
     unknown = replace(body, system=(b"\x81\x09",))
-    assert Machine(4).judge(header, unknown) == "system item of unknown kind 9"
-    monkeypatch.setattr(_Change, "_take_settle", lambda _change, _item: None)
-    turned = replace(body, system=(b"\x81\x02", b"\x81\x03"))
-    assert Machine(4).judge(header, turned) == "system items out of order"
+    assert ExecutionHarness(4).execute(header, unknown) == "system item has unknown kind 9"
+    monkeypatch.setattr(_Transition, "_apply_settlement", lambda _transition, _item: None)
+    reversed_body = replace(body, system=(b"\x81\x02", b"\x81\x03"))
+    assert ExecutionHarness(4).execute(header, reversed_body) == "system items out of order"
 
 
-def test_a_player_says_no_more_about_members_in_one_block_than_is_cheap_to_check() -> None:
-    voter = Machine(4)
-    wishes = [SetVote(1)] * (MEMBER_OPERATIONS_MAX + 1)
-    assert voter.judge(*Machine(4).build(sign_action(KEYS[0], CHAIN, 0, 1, wishes))) is None
-    [(_, _, receipts)] = voter.execution.final.result.actions
-    assert [one.code for one in receipts] == [0] * MEMBER_OPERATIONS_MAX + [ReceiptCode.OPERATIONS]
+def test_membership_operations_beyond_a_players_limit_for_one_block_are_refused() -> None:
+    validator = ExecutionHarness(4)
+    operations = [SetVote(1)] * (MEMBER_OPERATIONS_MAX + 1)
+    assert (
+        validator.execute(*ExecutionHarness(4).build(sign_action(KEYS[0], CHAIN, 0, 1, operations)))
+        is None
+    )
+    [(_, _, receipts)] = validator.execution.final.result.actions
+    assert [receipt.code for receipt in receipts] == [0] * MEMBER_OPERATIONS_MAX + [
+        ReceiptCode.TOO_MANY_OPERATIONS
+    ]
 
 
 @pytest.mark.parametrize(
     ("rule", "player", "code"),
     [
         (JoinRule.CLOSED, 0, ReceiptCode.CLOSED_TABLE),
-        (JoinRule.MAJORITY, 3, ReceiptCode.NO_VOTE),
+        (JoinRule.MAJORITY, 3, ReceiptCode.NOT_A_VALIDATOR),
         (JoinRule.MAJORITY, 0, ReceiptCode.JOIN_INVALID),
     ],
 )
-def test_nobody_comes_to_a_closed_table_nor_by_who_has_no_vote_nor_without_a_request(
+def test_admit_is_refused_at_a_closed_table_from_a_follower_or_with_an_invalid_request(
     rule: JoinRule, player: int, code: ReceiptCode
 ) -> None:
     params = GameParams(join_rule=rule)
-    voter, leader = (Machine(4, params=params, voters=3) for _ in range(2))
+    validator, leader = (ExecutionHarness(4, params=params, validators=3) for _ in range(2))
     admit = sign_action(KEYS[player], CHAIN, player, 1, [Admit(b"no request")])
-    assert voter.judge(*leader.build(admit)) is None
-    [(_, _, [receipt])] = voter.execution.final.result.actions
+    assert validator.execute(*leader.build(admit)) is None
+    [(_, _, [receipt])] = validator.execution.final.result.actions
     assert receipt.code == code
 
 
-def test_nobody_comes_to_a_table_whose_chips_leave_no_room_for_another_buy_in() -> None:
+def test_admit_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -> None:
     params = GameParams(buy_in=CHIPS_MAX // 4, bank=0, join_rule=JoinRule.ANY_VOTER)
     keys = [SigningKey(digest("newcomer", name)) for name in (b"identity", b"vote")]
     newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")
     request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(bytes(16), newcomer, ())))
     for players, code in ((3, ReceiptCode.DONE), (4, ReceiptCode.TABLE_FULL)):
-        voter, leader = (Machine(players, params=params) for _ in range(2))
+        validator, leader = (ExecutionHarness(players, params=params) for _ in range(2))
         admit = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(request)])
-        assert voter.judge(*leader.build(admit)) is None
-        [(_, _, [receipt])] = voter.execution.final.result.actions
+        assert validator.execute(*leader.build(admit)) is None
+        [(_, _, [receipt])] = validator.execution.final.result.actions
         assert receipt.code == code
 
 
-def test_evidence_of_an_epoch_that_no_voter_can_look_up_any_more_is_no_item() -> None:
+def test_block_with_evidence_from_an_epoch_with_unknown_validators_is_rejected() -> None:
     votes = [
-        sign_envelope(KEYS[0], Domain.VOTE, CHAIN, vote_payload(VoteKind.NOTARIZE, 5, 1, about))
-        for about in (digest("block", b"a"), digest("block", b"b"))
+        sign_envelope(
+            KEYS[0], Domain.VOTE, CHAIN, vote_payload(VoteKind.NOTARIZE, 5, 1, voted_hash)
+        )
+        for voted_hash in (digest("block", b"a"), digest("block", b"b"))
     ]
-    header, body = Machine(4).build()
-    late = replace(body, system=(build_evidence(Domain.VOTE, *votes),))
-    assert Machine(4).judge(header, late) == "evidence of epoch 5 in epoch 0"
+    header, body = ExecutionHarness(4).build()
+    body_with_evidence = replace(body, system=(build_evidence(Domain.VOTE, *votes),))
+    assert (
+        ExecutionHarness(4).execute(header, body_with_evidence)
+        == "evidence from epoch 5 is not valid in epoch 0"
+    )

@@ -1,4 +1,4 @@
-"""Identity files, descriptors, invites and table files: what holds and what is refused."""
+"""Validation of key files, table descriptors, invites and table files."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from consensus.encoding import DecodeError, decode_as, encode
-from netsim.cluster.genesis import agreed_table, member_keys
+from netsim.cluster.genesis import build_signed_table, member_keys
 from node.errors import OperatorError
 from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.genesis import (
@@ -23,9 +23,9 @@ from node.storage.table_file import (
     is_accepted_by,
     load_table,
     member_of,
-    open_join,
     save_table,
     sign_join,
+    verify_join,
 )
 
 KEYS = member_keys(bytes([i]) * 32 for i in range(3))
@@ -35,30 +35,35 @@ INVITE = format_invite(
 )
 
 
-def table() -> Table:
-    return agreed_table(KEYS, b"params", addresses=[("127.0.0.1:7000",)] * 3)
+def signed_table() -> Table:
+    return build_signed_table(KEYS, b"params", addresses=[("127.0.0.1:7000",)] * 3)
 
 
-def problem_of(*members: MemberKeys) -> str:
-    """Return why nobody should sign a table of these members."""
+def descriptor_error(*members: MemberKeys) -> str:
+    """Return the validation error of a descriptor with these members, or "" if it is valid."""
     return validate_descriptor(build_descriptor("t", bytes(16), members, b"")) or ""
 
 
 @pytest.mark.parametrize("passphrase", ["", "correct horse"])
-def test_keys_come_back_from_their_file(tmp_path: Path, passphrase: str) -> None:
-    made = create_keys(tmp_path / "identity.key", passphrase)
+def test_key_file_is_private_and_loads_the_keys_that_were_saved(
+    tmp_path: Path, passphrase: str
+) -> None:
+    created = create_keys(tmp_path / "identity.key", passphrase)
     assert (tmp_path / "identity.key").stat().st_mode & 0o777 == 0o600
-    assert load_keys(tmp_path / "identity.key", passphrase).master == made.master
+    assert load_keys(tmp_path / "identity.key", passphrase).master == created.master
 
 
-def test_a_key_file_is_refused_when_shared_damaged_sealed_or_already_there(tmp_path: Path) -> None:
+@pytest.mark.slow
+def test_key_file_overwrite_bad_passphrase_loose_permissions_and_damage_are_errors(
+    tmp_path: Path,
+) -> None:
     path = tmp_path / "identity.key"
     create_keys(path, "right")
-    with pytest.raises(OperatorError, match="exists already"):
+    with pytest.raises(OperatorError, match="already exists"):
         create_keys(path)
-    with pytest.raises(OperatorError, match="does not open"):
+    with pytest.raises(OperatorError, match="wrong passphrase"):
         load_keys(path, "wrong")
-    with pytest.raises(OperatorError, match="none was given"):
+    with pytest.raises(OperatorError, match="needs a passphrase"):
         load_keys(path)
     path.chmod(0o640)
     with pytest.raises(OperatorError, match="0640"):
@@ -69,30 +74,30 @@ def test_a_key_file_is_refused_when_shared_damaged_sealed_or_already_there(tmp_p
         load_keys(path, "right")
 
 
-def test_a_table_file_comes_back_and_a_damaged_one_is_refused(tmp_path: Path) -> None:
+def test_table_file_round_trips_and_a_damaged_one_is_rejected(tmp_path: Path) -> None:
     path = tmp_path / "table.cbor"
-    save_table(path, table())
-    assert load_table(path) == table()
+    save_table(path, signed_table())
+    assert load_table(path) == signed_table()
     data = path.read_bytes()
     path.write_bytes(data[:50] + bytes((data[50] ^ 1,)) + data[51:])
     with pytest.raises(OperatorError, match="damaged"):
         load_table(path)
 
 
-def test_a_missing_or_foreign_consent_is_named() -> None:
-    good = table()
-    swapped = Table(good.descriptor, (good.accepts[1], *good.accepts[1:]), good.addresses)
-    assert good.problem() is None
-    assert "does not verify" in (swapped.problem() or "")
+def test_table_signature_from_another_member_or_for_another_table_is_rejected() -> None:
+    valid = signed_table()
+    swapped = Table(valid.descriptor, (valid.accepts[1], *valid.accepts[1:]), valid.addresses)
+    assert valid.validate() is None
+    assert "has an invalid signature" in (swapped.validate() or "")
     other = build_descriptor("saturday", bytes(16), MEMBERS, b"params")
-    assert not is_accepted_by(good.descriptor.members[0], other, good.accepts[0])
+    assert not is_accepted_by(valid.descriptor.members[0], other, valid.accepts[0])
 
 
-def test_members_with_one_nickname_one_key_or_wrong_order_are_refused() -> None:
-    twin = member_of(KEYS[1], "Player 0")
-    assert "nickname" in problem_of(MEMBERS[0], twin)
-    assert "same" in problem_of(MEMBERS[0], member_of(KEYS[0], "other"))
-    descriptor = table().descriptor
+def test_descriptor_with_duplicate_unsorted_or_badly_named_members_is_rejected() -> None:
+    same_nickname = member_of(KEYS[1], "Player 0")
+    assert "nickname" in descriptor_error(MEMBERS[0], same_nickname)
+    assert "are identical" in descriptor_error(MEMBERS[0], member_of(KEYS[0], "other"))
+    descriptor = signed_table().descriptor
     unsorted = msgspec.structs.replace(descriptor, members=descriptor.members[::-1])
     assert "not sorted" in (validate_descriptor(unsorted) or "")
     for name in ("", " x", "a\x1b[2J", "x" * 25):
@@ -101,16 +106,19 @@ def test_members_with_one_nickname_one_key_or_wrong_order_are_refused() -> None:
 
 
 @pytest.mark.parametrize("field", ["identity", "consensus_key"])
-def test_a_key_with_a_component_of_low_order_takes_no_seat(field: str) -> None:
-    # It verifies (see the vectors of the signing test), but verifiers could disagree about it.
-    mixed = bytes.fromhex("cdb267ce40c5cd45306fa5d2f29731459387dbf9eb933b7bd5aed9a765b88d4d")
-    member = msgspec.structs.replace(MEMBERS[1], **{field: mixed})
-    assert "not an acceptable Ed25519 key" in problem_of(MEMBERS[0], member)
+def test_member_key_with_a_low_order_component_is_rejected(field: str) -> None:
+    # Signatures by this key verify here (see the signing test vectors), but other verifiers may
+    # reject them.
+    mixed_order_key = bytes.fromhex(
+        "cdb267ce40c5cd45306fa5d2f29731459387dbf9eb933b7bd5aed9a765b88d4d"
+    )
+    member = msgspec.structs.replace(MEMBERS[1], **{field: mixed_order_key})
+    assert "has an invalid Ed25519 key" in descriptor_error(MEMBERS[0], member)
 
 
-def test_a_consent_is_for_every_bit_of_the_terms() -> None:
-    good = table()
-    data = encode(good.descriptor)
+def test_flipping_any_bit_of_the_descriptor_invalidates_a_members_signature() -> None:
+    valid = signed_table()
+    data = encode(valid.descriptor)
     for bit in range(8 * len(data)):
         altered = bytearray(data)
         altered[bit // 8] ^= 1 << bit % 8
@@ -118,19 +126,19 @@ def test_a_consent_is_for_every_bit_of_the_terms() -> None:
             descriptor = decode_as(bytes(altered), Descriptor)
         except DecodeError:
             continue
-        assert not is_accepted_by(good.descriptor.members[0], descriptor, good.accepts[0])
+        assert not is_accepted_by(valid.descriptor.members[0], descriptor, valid.accepts[0])
 
 
-def test_a_join_holds_for_its_lobby_only() -> None:
+def test_join_request_is_valid_only_for_the_lobby_it_was_signed_for() -> None:
     join = Join(bytes(16), MEMBERS[0], ("[::1]:9",))
     envelope = sign_join(KEYS[0], bytes(32), join)
-    assert open_join(bytes(32), envelope) == join
+    assert verify_join(bytes(32), envelope) == join
     with pytest.raises(DecodeError):
-        open_join(bytes([1]) * 32, envelope)
+        verify_join(bytes([1]) * 32, envelope)
 
 
 @pytest.mark.parametrize(
-    "handed_over",
+    "template",
     [
         "<{}>",
         '"{}"',
@@ -144,59 +152,66 @@ def test_a_join_holds_for_its_lobby_only() -> None:
         "\ufeff{}\u200b",
     ],
 )
-def test_whatever_holds_one_whole_invite_is_one(handed_over: str) -> None:
-    loud = INVITE.replace("bitcraps", "BitCraps")
-    for invite in (INVITE, loud, f" {INVITE[:50]}\n{INVITE[50:]}\n"):
-        text = handed_over.format(invite, invite)
+def test_invite_is_extracted_from_surrounding_text_quotes_and_line_breaks(template: str) -> None:
+    mixed_case = INVITE.replace("bitcraps", "BitCraps")
+    for invite in (INVITE, mixed_case, f" {INVITE[:50]}\n{INVITE[50:]}\n"):
+        text = template.format(invite, invite)
         for quoted in (text, "> " + text.replace("\n", "\n> "), ">> " + text.replace("\n", "\n>>")):
             assert format_invite(parse_invite(quoted)) == INVITE
 
 
-def test_a_text_without_a_whole_invite_or_with_two_is_refused_by_what_is_wrong() -> None:
-    with pytest.raises(OperatorError, match="is not an invite: one begins with"):
+def test_missing_damaged_truncated_or_ambiguous_invite_gives_a_specific_error() -> None:
+    with pytest.raises(OperatorError, match="is not an invite: invites start with"):
         parse_invite("hello")
     other = format_invite(msgspec.structs.replace(parse_invite(INVITE), secret=bytes([1]) * 16))
-    with pytest.raises(OperatorError, match="holds 2 different invites"):
+    with pytest.raises(OperatorError, match="contains 2 different invites"):
         parse_invite(f"{INVITE} or {other}")
-    with pytest.raises(OperatorError, match="cannot be in one"):
+    with pytest.raises(OperatorError, match="has an invalid character"):
         parse_invite(INVITE[:40] + "!" + INVITE[41:])
     for garbage in ("hellohello", "AAAA", "_" * 300, "A" * 300):
-        with pytest.raises(OperatorError, match="is not an invite: copy all of the line"):
+        with pytest.raises(OperatorError, match="is not an invite: copy the whole line"):
             parse_invite("bitcraps2:" + garbage)
     for end in range(len("bitcraps2:"), len(INVITE)):
         with pytest.raises(OperatorError, match="cut off"):
             parse_invite(INVITE[:end])
-    for at in range(len("bitcraps2:"), len(INVITE)):
+    for index in range(len("bitcraps2:"), len(INVITE)):
         with pytest.raises(OperatorError):
-            parse_invite(INVITE[:at] + ("A" if INVITE[at] != "A" else "B") + INVITE[at + 1 :])
+            parse_invite(
+                INVITE[:index] + ("A" if INVITE[index] != "A" else "B") + INVITE[index + 1 :]
+            )
 
 
 @pytest.mark.parametrize("validators", [(0, 0), (1, 0), (0, 3), (2, 4)])
-def test_voters_that_are_no_members_in_order_are_refused(validators: tuple[int, ...]) -> None:
-    good = build_descriptor("t", bytes(16), MEMBERS, b"")
-    bad = msgspec.structs.replace(good, validators=validators)
-    assert validate_descriptor(bad) == "the voters are not members in order, each once"
+def test_descriptor_with_duplicate_unsorted_or_unknown_validator_slots_is_rejected(
+    validators: tuple[int, ...],
+) -> None:
+    valid = build_descriptor("t", bytes(16), MEMBERS, b"")
+    invalid = msgspec.structs.replace(valid, validators=validators)
+    assert (
+        validate_descriptor(invalid)
+        == "the validators must be distinct member slots in ascending order"
+    )
 
 
-def test_of_those_who_come_the_first_vote_and_nobody_else() -> None:
-    for voters in (1, 2, 3):
-        made = build_descriptor("t", bytes(16), MEMBERS, b"", voters)
-        assert validate_descriptor(made) is None
-        voting = {made.members[at].nickname for at in made.validators}
-        assert voting == {f"player {i}" for i in range(voters)}
-        keys = Table(made, (), ()).validators().keys
-        assert set(keys) == {member.consensus_key for member in MEMBERS[:voters]}
+def test_first_members_to_join_become_the_genesis_validators() -> None:
+    for validator_count in (1, 2, 3):
+        descriptor = build_descriptor("t", bytes(16), MEMBERS, b"", validator_count)
+        assert validate_descriptor(descriptor) is None
+        validator_names = {descriptor.members[slot].nickname for slot in descriptor.validators}
+        assert validator_names == {f"player {i}" for i in range(validator_count)}
+        keys = Table(descriptor, (), ()).validators().keys
+        assert set(keys) == {member.consensus_key for member in MEMBERS[:validator_count]}
 
 
-def test_a_lobby_names_how_many_vote_where_not_all_do() -> None:
-    terms = KEYS[0].identity.public_key, "friday", bytes(16), 3, b""
-    assert lobby_id_of(*terms) == lobby_id_of(*terms, 3)
-    assert len({lobby_id_of(*terms, voters) for voters in (1, 2, 3)}) == 3
+def test_lobby_id_depends_on_the_validator_count_which_defaults_to_all_members() -> None:
+    lobby_args = KEYS[0].identity.public_key, "friday", bytes(16), 3, b""
+    assert lobby_id_of(*lobby_args) == lobby_id_of(*lobby_args, 3)
+    assert len({lobby_id_of(*lobby_args, validator_count) for validator_count in (1, 2, 3)}) == 3
 
 
-def test_only_an_invite_to_a_running_table_expires() -> None:
+def test_lobby_invite_with_an_expiry_or_table_invite_without_one_is_rejected() -> None:
     host = KEYS[0].identity.public_key
     for version, expires_s in ((1, 5), (2, 0)):
         invite = Invite(version, bytes(32), host, bytes(16), ("127.0.0.1:7000",), expires_s)
-        with pytest.raises(OperatorError, match="only one to a running table expires"):
+        with pytest.raises(OperatorError, match="expiry time does not match its type"):
             parse_invite(format_invite(invite))

@@ -1,10 +1,10 @@
-"""PROTOCOL 15: names as people type them, and none that shows nothing or looks like another."""
+"""Name validation: real names pass, invisible and look-alike ones do not (PROTOCOL 15)."""
 
 import unicodedata
 
 import pytest
 
-from node.replica.names import name_key, typed_name, validate_name
+from node.replica.names import name_key, normalize_name, validate_name
 
 FAMILY = "\U0001f468\u200d\U0001f469\u200d\U0001f467\u200d\U0001f466"
 ENGLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0065\U000e006e\U000e0067\U000e007f"
@@ -24,8 +24,8 @@ ENGLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0065\U000e006e\U000e0067\U000e007
         "O'Neill-Jones",
     ],
 )
-def test_a_name_may_be_what_people_type(name: str) -> None:
-    assert validate_name("nickname", typed_name(name)) is None
+def test_names_with_accents_emoji_and_non_latin_scripts_are_valid(name: str) -> None:
+    assert validate_name("nickname", normalize_name(name)) is None
 
 
 @pytest.mark.parametrize(
@@ -42,19 +42,19 @@ def test_a_name_may_be_what_people_type(name: str) -> None:
         "\ud800",
     ],
 )
-def test_a_name_with_a_character_that_nobody_sees_is_refused(name: str) -> None:
-    assert "does not print" in (validate_name("nickname", typed_name(name)) or "")
+def test_name_with_an_invisible_or_control_character_is_rejected(name: str) -> None:
+    assert "unprintable character" in (validate_name("nickname", normalize_name(name)) or "")
 
 
-def test_names_that_look_alike_are_the_same() -> None:
+def test_names_that_differ_only_in_case_or_unicode_form_have_the_same_key() -> None:
     assert name_key("\u2764\ufe0fAnna") == name_key("\u2764anna")
-    assert name_key(typed_name("Ju\u0308rgen")) == name_key("J\xdcRGEN")
+    assert name_key(normalize_name("Ju\u0308rgen")) == name_key("J\xdcRGEN")
     assert name_key("anna") != name_key("hanna")
 
 
-def test_what_a_python_knows_of_unicode_decides_nothing() -> None:
-    """Two nodes would otherwise hold another state after a newcomer with a new emoji in the name."""
-    unknown = next(
+def test_name_validation_does_not_depend_on_pythons_unicode_version() -> None:
+    """Otherwise, a name with a new emoji could make nodes on different versions diverge."""
+    unassigned_char = next(
         char for char in map(chr, range(0x1FA70, 0x1FB00)) if unicodedata.category(char) == "Cn"
     )
-    assert validate_name("nickname", unknown) is None
+    assert validate_name("nickname", unassigned_char) is None

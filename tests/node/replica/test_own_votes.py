@@ -1,4 +1,4 @@
-"""PROTOCOL 9: the votes that a node keeps are its own, and none speaks against another."""
+"""The audit checks that a node's stored votes are its own and do not conflict (PROTOCOL 9)."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -10,76 +10,86 @@ import pytest
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.protocol.effects import VoteLogged
 from consensus.protocol.messages import NO_DIGEST, VoteKind, vote_payload
-from node.proofs.audit import audit_folder
+from node.proofs.audit import audit_data_dir
 from node.proofs.replay import RefutedError
-from tests.node.signed_table import DescribedTable
+from tests.node.signed_table import SignedTable
+
+pytestmark = pytest.mark.simulation
 
 VIEW = 1_000
-"""Above every block: a store forgets votes below."""
+"""A view above every block, because the store prunes votes for finalized views."""
 
 
 @pytest.fixture(scope="module")
-def played() -> DescribedTable:
-    table = DescribedTable()
-    table.play(1, limit_ms=300_000)
-    table.settle()
-    return table
+def table() -> SignedTable:
+    described = SignedTable()
+    described.play(1, limit_ms=300_000)
+    described.settle()
+    return described
 
 
-def written(played: DescribedTable, root: Path, votes: Sequence[VoteLogged]) -> Path:
-    """Return a node's folder that keeps these votes."""
-    others = [one for one in played.records if not isinstance(one, VoteLogged)]
-    return played.write(root, [*others, *votes])
+def write_data_dir(table: SignedTable, root: Path, votes: Sequence[VoteLogged]) -> Path:
+    """Write a data directory that contains these votes, and return its path."""
+    other_records = [record for record in table.records if not isinstance(record, VoteLogged)]
+    return table.write(root, [*other_records, *votes])
 
 
-def vote(played: DescribedTable, kind: VoteKind = VoteKind.NULLIFY, **fields: Any) -> VoteLogged:
-    """Return a vote as the first member keeps it, changed behind its signature."""
+def vote(table: SignedTable, kind: VoteKind = VoteKind.NULLIFY, **fields: Any) -> VoteLogged:
+    """Return a stored vote of the first member, with `fields` changed after signing."""
     payload = vote_payload(kind, 0, VIEW, NO_DIGEST)
-    envelope = sign_envelope(played._keys[0][0], Domain.VOTE, played.chain_id, payload)
-    made = VoteLogged(kind=kind, epoch=0, view=VIEW, digest=NO_DIGEST, envelope=envelope)
-    return msgspec.structs.replace(made, **fields)
+    envelope = sign_envelope(table._keys[0][0], Domain.VOTE, table.chain_id, payload)
+    logged = VoteLogged(kind=kind, epoch=0, view=VIEW, digest=NO_DIGEST, envelope=envelope)
+    return msgspec.structs.replace(logged, **fields)
 
 
-def by_player(played: DescribedTable) -> VoteLogged:
-    """Return a vote under a key with which nobody votes."""
+def vote_by_identity_key(table: SignedTable) -> VoteLogged:
+    """Return a vote signed with a key that is not a validator's consensus key."""
     payload = vote_payload(VoteKind.NULLIFY, 0, VIEW, NO_DIGEST)
-    key = played._keys[0][1]
-    return vote(played, envelope=sign_envelope(key, Domain.VOTE, played.chain_id, payload))
+    key = table._keys[0][1]
+    return vote(table, envelope=sign_envelope(key, Domain.VOTE, table.chain_id, payload))
 
 
-def unsigned(played: DescribedTable) -> VoteLogged:
-    *head, last = vote(played).envelope
-    return vote(played, envelope=bytes([*head, last ^ 1]))
+def vote_with_bad_signature(table: SignedTable) -> VoteLogged:
+    *head, last = vote(table).envelope
+    return vote(table, envelope=bytes([*head, last ^ 1]))
 
 
-FORGED: dict[str, tuple[Callable[[DescribedTable], list[VoteLogged]], str]] = {
-    "no envelope": (lambda t: [vote(t, envelope=b"\x80")], "does not parse"),
-    "another kind": (
+FORGED: dict[str, tuple[Callable[[SignedTable], list[VoteLogged]], str]] = {
+    "malformed envelope": (lambda t: [vote(t, envelope=b"\x80")], "is malformed"),
+    "wrong kind": (
         lambda t: [msgspec.structs.replace(vote(t), kind=VoteKind.NOTARIZE)],
-        "is another one",
+        "does not match its signed payload",
     ),
-    "another view": (lambda t: [vote(t, view=VIEW + 1)], "is another one"),
-    "another block": (lambda t: [vote(t, digest=bytes([1]) * 32)], "is another one"),
-    "who does not vote": (lambda t: [by_player(t)], "is another one"),
-    "a signature of nobody": (lambda t: [unsigned(t)], "is not signed"),
-    "for a block and for none": (
+    "wrong view": (lambda t: [vote(t, view=VIEW + 1)], "does not match its signed payload"),
+    "wrong block": (
+        lambda t: [vote(t, digest=bytes([1]) * 32)],
+        "does not match its signed payload",
+    ),
+    "signer is not a validator": (
+        lambda t: [vote_by_identity_key(t)],
+        "does not match its signed payload",
+    ),
+    "invalid signature": (lambda t: [vote_with_bad_signature(t)], "has an invalid signature"),
+    "nullify and finalize in one view": (
         lambda t: [vote(t), vote(t, VoteKind.FINALIZE)],
-        f"two votes of view {VIEW} in epoch 0 exclude each other",
+        f"conflicting votes for view {VIEW} of epoch 0",
     ),
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FORGED)
-def test_a_vote_that_no_honest_node_keeps_is_refuted(
-    played: DescribedTable, tmp_path: Path, name: str
+def test_audit_rejects_a_stored_vote_that_is_forged_or_conflicts_with_another(
+    table: SignedTable, tmp_path: Path, name: str
 ) -> None:
-    make, match = FORGED[name]
-    with pytest.raises(RefutedError, match=match):
-        audit_folder(written(played, tmp_path / "node", make(played)), None)
+    make_votes, message = FORGED[name]
+    with pytest.raises(RefutedError, match=message):
+        audit_data_dir(write_data_dir(table, tmp_path / "node", make_votes(table)), None)
 
 
-def test_votes_that_go_together_and_those_of_a_later_epoch_are_left_alone(
-    played: DescribedTable, tmp_path: Path
+@pytest.mark.slow
+def test_audit_accepts_compatible_stored_votes_and_votes_of_a_later_epoch(
+    table: SignedTable, tmp_path: Path
 ) -> None:
-    kept = [vote(played), vote(played, VoteKind.NOTARIZE), vote(played, epoch=1)]
-    assert audit_folder(written(played, tmp_path / "node", kept), None).epochs == 1
+    votes = [vote(table), vote(table, VoteKind.NOTARIZE), vote(table, epoch=1)]
+    assert audit_data_dir(write_data_dir(table, tmp_path / "node", votes), None).epochs == 1

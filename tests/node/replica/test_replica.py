@@ -1,4 +1,4 @@
-"""Operations of the player at a node: tried, gathered, signed, answered (PROTOCOL 9)."""
+"""Local operations at a replica: preview, batching, signing and results (PROTOCOL 9)."""
 
 import pytest
 
@@ -21,66 +21,72 @@ from node.game.receipts import GAME_CODES, Receipt, ReceiptCode
 from node.replica.effects import PeerId, Submission
 from node.replica.mempool import sign_action
 from node.replica.outbox import PREVIEWED_MAX
-from node.replica.replica import REST_MS
+from node.replica.replica import DEFER_MS_MAX
 
-TOO_MUCH = PlaceBet(0, CrapsBet.PASS, 0, 10_001)
+pytestmark = pytest.mark.simulation
+
+OVER_MAXIMUM = PlaceBet(0, CrapsBet.PASS, 0, 10_001)
 BET = PlaceBet(0, CrapsBet.PASS, 0, 5)
 
 
-def seated(params: GameParams | None = None, players: int = 1) -> CrapsCluster:
+def seated_cluster(params: GameParams | None = None, players: int = 1) -> CrapsCluster:
     table = CrapsCluster(players, seed=1, params=params)
-    table.ask(0, CreateSession(CRAPS))
-    table.ask(0, Sit(0))
+    table.submit_and_wait(0, CreateSession(CRAPS))
+    table.submit_and_wait(0, Sit(0))
     table.answers[0].clear()
     return table
 
 
-def test_few_operations_are_tried_at_once_and_many_are_left_to_their_block() -> None:
-    table = seated()
-    table.submit(0, *[TOO_MUCH] * PREVIEWED_MAX)
+def test_few_invalid_operations_are_refused_locally_and_many_are_refused_in_a_block() -> None:
+    table = seated_cluster()
+    table.submit(0, *[OVER_MAXIMUM] * PREVIEWED_MAX)
     assert [answer.height for answer in table.answers[0]] == [0] * PREVIEWED_MAX
     table.answers[0].clear()
     height = table.replicas[0].final.height
-    table.submit(0, *[TOO_MUCH] * (PREVIEWED_MAX + 1))
+    table.submit(0, *[OVER_MAXIMUM] * (PREVIEWED_MAX + 1))
     table.settle()
     assert {answer.height for answer in table.answers[0]} == {height + 1}
     [(_, _, receipts)] = table.results[height].actions
-    assert len(receipts) >= PREVIEWED_MAX + 1, "they share a signature"
+    assert len(receipts) >= PREVIEWED_MAX + 1, "the operations must share one action"
     assert all(answer.receipt.code >= GAME_CODES for answer in table.answers[0])
 
 
-def test_an_operation_is_tried_behind_those_under_way_if_they_are_few() -> None:
-    table = seated(GameParams(buy_in=1_000), players=4)
+def test_local_check_accounts_for_in_flight_operations_only_while_they_are_few() -> None:
+    table = seated_cluster(GameParams(buy_in=1_000), players=4)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 10)
     table.submit(0, BET)
-    assert [(one.height, one.receipt.code) for one in table.answers[0]] == [(0, ReceiptCode.RACK)]
+    assert [(answer.height, answer.receipt.code) for answer in table.answers[0]] == [
+        (0, ReceiptCode.NOT_ENOUGH_CHIPS)
+    ]
     table.settle()
     table.submit(0, *[TakeDown(0, CrapsBet.FIELD, 0)], *[PlaceBet(0, CrapsBet.FIELD, 0, 50)] * 20)
     table.answers[0].clear()
     table.submit(0, BET)
     assert table.answers[0] == []
     table.settle()
-    assert [one.receipt.code for one in table.answers[0]] == [0] * 21 + [ReceiptCode.RACK]
+    assert [answer.receipt.code for answer in table.answers[0]] == [0] * 21 + [
+        ReceiptCode.NOT_ENOUGH_CHIPS
+    ]
 
 
-def test_a_block_s_worth_of_operations_is_signed_at_a_time_and_none_is_refused() -> None:
-    table = seated(GameParams(operations_per_block=3))
+def test_operations_beyond_the_per_block_limit_are_split_into_actions_and_all_succeed() -> None:
+    table = seated_cluster(GameParams(operations_per_block=3))
     table.submit(0, *[BET] * 10)
     table.settle()
     assert [answer.receipt.code for answer in table.answers[0]] == [0] * 10
     sizes = [sum(len(receipts) for _, _, receipts in r.actions) for r in table.results]
-    assert max(sizes) <= 4  # the next keys may ride along
+    assert max(sizes) <= 4  # A `NextKeys` operation may be added to the three bets.
 
 
-def test_one_operation_behind_others_is_not_refused_for_their_number() -> None:
-    table = seated(GameParams(operations_per_block=1))
+def test_local_check_does_not_count_queued_operations_toward_the_per_block_limit() -> None:
+    table = seated_cluster(GameParams(operations_per_block=1))
     table.submit(0, BET, BET, BET)
     table.settle()
     assert [answer.receipt.code for answer in table.answers[0]] == [0, 0, 0]
 
 
-def test_what_waits_for_the_next_action_counts_on_a_new_tip_as_well() -> None:
-    table = seated(GameParams(buy_in=1_000), players=4)
+def test_local_check_still_accounts_for_queued_operations_after_the_tip_changes() -> None:
+    table = seated_cluster(GameParams(buy_in=1_000), players=4)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 5)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 5)
     tip = table.replicas[0].engine.tip
@@ -88,23 +94,25 @@ def test_what_waits_for_the_next_action_counts_on_a_new_tip_as_well() -> None:
         table.network.run(table.network.now_ms + 1)
     table.answers[0].clear()
     table.submit(0, BET)
-    assert [(one.height, one.receipt.code) for one in table.answers[0]] == [(0, ReceiptCode.RACK)]
+    assert [(answer.height, answer.receipt.code) for answer in table.answers[0]] == [
+        (0, ReceiptCode.NOT_ENOUGH_CHIPS)
+    ]
 
 
 @pytest.mark.parametrize(
-    ("other", "code"), [(BET, ReceiptCode.DONE), (TOO_MUCH, ReceiptCode.OTHER_DEVICE)]
+    ("other_bet", "code"), [(BET, ReceiptCode.DONE), (OVER_MAXIMUM, ReceiptCode.OTHER_DEVICE)]
 )
-def test_an_action_whose_number_another_device_used_gets_no_receipt_of_the_other_s(
-    other: PlaceBet, code: ReceiptCode
+def test_operation_is_dropped_if_another_device_used_its_sequence_number_differently(
+    other_bet: PlaceBet, code: ReceiptCode
 ) -> None:
-    """The same content is the same action, whichever device signed it."""
-    table = seated(players=4)
+    """If the other device signed the same operation, it is the same action and succeeds."""
+    table = seated_cluster(players=4)
     table.settle()
     replica, network = table.replicas[0], table.network
     seq = replica.final.game.accounts[0].seq + 1
-    elsewhere = sign_action(replica.setup.identity, table.chain_id, 0, seq, [other])
+    other_action = sign_action(replica.setup.identity, table.chain_id, 0, seq, [other_bet])
     network.partition((0,), (1, 2, 3))
-    gossip = [(PeerId(0), frame(FrameType.ACTION, elsewhere.envelope))]
+    gossip = [(PeerId(0), frame(FrameType.ACTION, other_action.envelope))]
     for host in (1, 2, 3):
         network.perform(host, table.replicas[host].receive(gossip, network.clock(host)))
     table.submit(0, BET)
@@ -118,19 +126,27 @@ def test_an_action_whose_number_another_device_used_gets_no_receipt_of_the_other
     table.answers[0].clear()
     table.submit(0, BET)
     table.settle()
-    assert [one.receipt.code for one in table.answers[0]] == [ReceiptCode.DONE]
+    assert [answer.receipt.code for answer in table.answers[0]] == [ReceiptCode.DONE]
 
 
 def stored_actions(table: CrapsCluster, host: int) -> list[int]:
-    return [one.seq for one in table.network.hosts[host].disk.records if type(one) is ActionLogged]
+    return [
+        record.seq
+        for record in table.network.hosts[host].disk.records
+        if type(record) is ActionLogged
+    ]
 
 
-def cut_off_after_an_action(operation: PlaceBet) -> tuple[CrapsCluster, int]:
-    """Return a table whose player 0 has just sent an action to all and is heard no more, and its number."""
-    table = seated(players=4)
+def partition_after_action(operation: PlaceBet) -> tuple[CrapsCluster, int]:
+    """Have player 0 send an action to all peers, and partition it from them.
+
+    Returns the cluster and the action's sequence number.
+    """
+    table = seated_cluster(players=4)
     replica, network = table.replicas[0], table.network
     while replica.final.height < 12 or replica.validators.leader(replica.engine.view) == 0:
-        table.submit(0, BET)  # a leader would store its action with its block
+        # Advance until node 0 is not the leader, which would store the action with its block.
+        table.submit(0, BET)
         table.settle()
     table.answers[0].clear()
     network.partition((0,), (1, 2, 3))
@@ -138,20 +154,21 @@ def cut_off_after_an_action(operation: PlaceBet) -> tuple[CrapsCluster, int]:
     assert isinstance(sent, Send)
     network.perform(0, [sent])
     for host in (1, 2, 3):
-        heard = table.replicas[host].receive([(PeerId(0), sent.frame)], network.clock(host))
-        network.perform(host, heard)
+        effects = table.replicas[host].receive([(PeerId(0), sent.frame)], network.clock(host))
+        network.perform(host, effects)
     return table, replica.final.game.accounts[0].seq + 1
 
 
-def test_an_own_action_is_durable_a_moment_after_it_is_sent() -> None:
-    table, seq = cut_off_after_an_action(BET)
+def test_own_action_is_written_to_disk_within_the_deferral_limit_after_it_is_sent() -> None:
+    table, seq = partition_after_action(BET)
     assert seq not in stored_actions(table, 0)
-    table.network.run(table.network.now_ms + REST_MS)
+    table.network.run(table.network.now_ms + DEFER_MS_MAX)
     assert seq in stored_actions(table, 0)
 
 
-def test_a_bet_under_the_number_of_one_that_a_crash_took_is_played_behind_it() -> None:
-    table, seq = cut_off_after_an_action(PlaceBet(0, CrapsBet.FIELD, 0, 7))
+@pytest.mark.slow
+def test_bet_that_reuses_the_sequence_number_of_an_action_lost_in_a_crash_runs_after_it() -> None:
+    table, seq = partition_after_action(PlaceBet(0, CrapsBet.FIELD, 0, 7))
     chips, network = table.replicas[0].final.game.accounts[0].chips, table.network
     network.crash(0)
     network.boot(0)
@@ -161,32 +178,36 @@ def test_a_bet_under_the_number_of_one_that_a_crash_took_is_played_behind_it() -
     table.settle()
     account = table.replicas[0].final.game.accounts[0]
     assert (account.seq, account.chips) == (seq + 1, chips - 7 - 11)
-    assert [one.receipt.code for one in table.answers[0]] == [ReceiptCode.DONE]
+    assert [answer.receipt.code for answer in table.answers[0]] == [ReceiptCode.DONE]
 
 
-def test_nothing_overtakes_a_bet_that_has_to_be_signed_anew() -> None:
-    table, _ = cut_off_after_an_action(BET)
+@pytest.mark.slow
+def test_operations_keep_their_order_when_the_first_must_be_signed_again_after_a_crash() -> None:
+    table, _ = partition_after_action(BET)
     network = table.network
     network.crash(0)
     network.boot(0)
     table.submit(0, PlaceBet(0, CrapsBet.PLACE, 6, 12))
     table.submit(0, TakeDown(0, CrapsBet.PLACE, 6))
     network.heal()
-    network.drops = lambda _sender, _to, data: (
+    network.should_drop = lambda _sender, _to, data: (
         data[0] == FrameType.VOTE
         and parse_vote(parse_envelope(data[1:]).payload).kind == VoteKind.FINALIZE
     )
-    network.run(network.now_ms + 1_000)  # the forgotten one is notarized, and not final
-    network.drops = lambda *_: False
+    # The action lost in the crash is now notarized but not final.
+    network.run(network.now_ms + 1_000)
+    network.should_drop = lambda *_: False
     table.settle()
-    assert [one.receipt for one in table.answers[0]] == [Receipt(0), Receipt(0, (12,))]
+    assert [answer.receipt for answer in table.answers[0]] == [Receipt(0), Receipt(0, (12,))]
 
 
-def test_who_casts_no_votes_to_take_them_along_has_stored_all_its_actions_but_the_last(
+@pytest.mark.slow
+def test_follower_has_stored_all_of_its_actions_except_at_most_the_last(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("node.replica.replica.REST_MS", 60_000)
-    table = seated(players=5)
+    """Deferred actions are normally written together with a vote, but a follower casts none."""
+    monkeypatch.setattr("node.replica.replica.DEFER_MS_MAX", 60_000)
+    table = seated_cluster(players=5)
     table.change_vote(0, 0)
     for _ in range(6):
         table.submit(0, BET)
@@ -195,52 +216,62 @@ def test_who_casts_no_votes_to_take_them_along_has_stored_all_its_actions_but_th
         assert max(stored_actions(table, 0)) >= table.replicas[0].final.game.accounts[0].seq - 1
 
 
-def test_that_a_block_is_final_is_durable_a_moment_after_it_is_shown() -> None:
-    table = seated(players=4)
-    for _ in range(4):  # until the dice of the next rolls are dealt: that is stored as well
+@pytest.mark.slow
+def test_finalization_is_written_to_disk_within_the_deferral_limit_after_it_is_reported() -> None:
+    table = seated_cluster(players=4)
+    # Play until dealing for the next rolls has finished, because dealing also writes to disk.
+    for _ in range(4):
         table.submit(0, BET)
         table.settle()
     height = table.replicas[0].final.height + 1
 
-    def stored() -> list[int]:
-        return [max(one.height for one in host.disk.load().finals) for host in table.network.hosts]
+    def stored_heights() -> list[int]:
+        return [
+            max(final.height for final in host.disk.load().finals) for host in table.network.hosts
+        ]
 
     table.submit(0, BET)
     while min(replica.final.height for replica in table.replicas) < height:
         table.network.run(table.network.now_ms + 1)
-    assert stored() == [height - 1] * 4
-    table.network.run(table.network.now_ms + REST_MS)
-    assert stored() == [height] * 4
+    assert stored_heights() == [height - 1] * 4
+    table.network.run(table.network.now_ms + DEFER_MS_MAX)
+    assert stored_heights() == [height] * 4
 
 
-def test_what_is_wrong_with_a_message_is_reported_at_once_though_nothing_else_comes_of_it() -> None:
-    table = seated(players=4)
+def test_invalid_message_is_reported_as_a_peer_fault_even_if_it_has_no_other_effect() -> None:
+    table = seated_cluster(players=4)
     table.settle()
     replica, now, block = table.replicas[0], table.network.clock(0), bytes(range(32))
     assert now.mono_ms < (replica.deadline_ms or 0)
     vote = vote_payload(VoteKind.NOTARIZE, 0, replica.engine.view, block)
-    stranger = build_envelope(KeyId(b"stranger"), vote, bytes(64))
-    signed = (b"\x07", (bytes(64),) * 3)
-    forged = Certificate(VoteKind.NOTARIZE, 0, replica.engine.view, block, *signed)
+    non_validator_vote = build_envelope(KeyId(b"stranger"), vote, bytes(64))
+    signatures = (b"\x07", (bytes(64),) * 3)
+    forged = Certificate(VoteKind.NOTARIZE, 0, replica.engine.view, block, *signatures)
     for data, fault in (
-        (frame(FrameType.VOTE, stranger), "vote of a stranger"),
-        (frame(FrameType.CERTIFICATE, forged), "certificate that does not verify"),
+        (frame(FrameType.VOTE, non_validator_vote), "vote signer is not a validator"),
+        (frame(FrameType.CERTIFICATE, forged), "invalid certificate"),
     ):
         peer = PeerId(1)
         assert replica.receive([(peer, data)], now) == [PeerFault(peer, fault)]
 
 
-def test_a_table_clock_that_moves_to_an_agreed_time_has_it_said_at_once() -> None:
-    table = seated(players=4)
+@pytest.mark.slow
+def test_tick_is_submitted_at_once_when_a_table_clock_correction_expires_a_timer() -> None:
+    table = seated_cluster(players=4)
     table.submit(0, BET)
     table.settle()
     replica, now = table.replicas[0], table.network.clock(0)
-    replica.peer_up(PeerId(1), now)  # it asks where the peer is, and what its clock says
+    # This sends a status request, whose response includes the peer's clock.
+    replica.peer_up(PeerId(1), now)
     tip, epoch, view = replica.engine.final, replica.final.membership.epoch, replica.engine.view
     later_ms = now.wall_ms + 3_600_000
-    place = Status(0, epoch, view, tip.height, tip.view, tip.hash, later_ms, now.wall_ms)
-    said = [
-        replica.receive([(PeerId(peer), frame(FrameType.STATUS, place))], now) for peer in (1, 2, 3)
+    status = Status(0, epoch, view, tip.height, tip.view, tip.hash, later_ms, now.wall_ms)
+    effects_by_peer = [
+        replica.receive([(PeerId(peer), frame(FrameType.STATUS, status))], now)
+        for peer in (1, 2, 3)
     ]
-    sent = [[one.frame[0] for one in effects if isinstance(one, Send)] for effects in said]
+    sent = [
+        [effect.frame[0] for effect in effects if isinstance(effect, Send)]
+        for effects in effects_by_peer
+    ]
     assert sent == [[], [], [FrameType.ACTION, FrameType.DRAFT, FrameType.VOTE]]

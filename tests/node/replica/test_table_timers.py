@@ -1,4 +1,4 @@
-"""The agreed timers are said on time (PROTOCOL 8), at a table where nothing happens and at a busy one."""
+"""Replicas fire game timers on time, at both idle and busy tables (PROTOCOL 8)."""
 
 from itertools import pairwise
 
@@ -12,34 +12,43 @@ from node.game.operations import CreateSession, PlaceBet, Sit, TakeDown
 from node.game.params import GameParams
 from node.replica.effects import Submission
 
+pytestmark = pytest.mark.simulation
+
 WINDOW_MS = 2_000
 LATE_MS_MAX = 500
 
 
-def with_a_lasting_bet(players: int) -> CrapsCluster:
-    """Return a table whose first game is thrown by its timer alone; there is a second game."""
-    params = GameParams(betting_min_ms=1_000, thrower_ms=WINDOW_MS, betting_max_ms=WINDOW_MS)
+def cluster_with_place_bet(players: int) -> CrapsCluster:
+    """Return a cluster with two sessions, where only the timer rolls the dice in session 0."""
+    params = GameParams(betting_min_ms=1_000, shooter_ms=WINDOW_MS, betting_max_ms=WINDOW_MS)
     table = CrapsCluster(
         players, seed=1, params=params, links=Links(latency=DurationDistribution("1ms"))
     )
     for operation in CreateSession(CRAPS), CreateSession(CRAPS), Sit(0), Sit(1):
-        table.ask(0, operation)
-    table.ask(0, PlaceBet(0, CrapsBet.PLACE, 6, 30))  # off on a come-out, so it outlives the first
+        table.submit_and_wait(0, operation)
+    # A place bet is off on the come-out, so it survives the first roll.
+    table.submit_and_wait(0, PlaceBet(0, CrapsBet.PLACE, 6, 30))
     return table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("players", [1, 2, 3, 4])
-def test_the_window_behind_a_roll_ends_on_time_though_nobody_says_a_word(players: int) -> None:
-    table = with_a_lasting_bet(players)
+def test_automatic_roll_happens_on_time_when_no_player_acts_after_the_previous_roll(
+    players: int,
+) -> None:
+    table = cluster_with_place_bet(players)
     table.network.run(table.network.now_ms + 2 * (WINDOW_MS + LATE_MS_MAX))
     rolled_ms = [result.time_ms for result in table.results if result.rolls]
     [(first, second)] = pairwise(rolled_ms)
     assert WINDOW_MS <= second - first < WINDOW_MS + LATE_MS_MAX
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("players", [1, 4])
-def test_a_window_ends_on_time_while_another_game_makes_block_after_block(players: int) -> None:
-    table = with_a_lasting_bet(players)
+def test_automatic_roll_happens_on_time_while_another_session_keeps_producing_blocks(
+    players: int,
+) -> None:
+    table = cluster_with_place_bet(players)
     until_ms = table.network.now_ms + WINDOW_MS + LATE_MS_MAX
     while table.network.now_ms < until_ms:
         for operation in PlaceBet(1, CrapsBet.PLACE, 8, 30), TakeDown(1, CrapsBet.PLACE, 8):
@@ -49,9 +58,9 @@ def test_a_window_ends_on_time_while_another_game_makes_block_after_block(player
     assert any(0 in result.closed for result in table.results)
 
 
-def test_who_played_alone_looks_after_a_newcomer_without_waiting_for_a_timer() -> None:
+def test_lone_node_schedules_a_consensus_deadline_as_soon_as_it_admits_a_member() -> None:
     table = CrapsCluster(1, seed=1, newcomers=1)
-    table.ask(0, CreateSession(CRAPS))
+    table.submit_and_wait(0, CreateSession(CRAPS))
     [replica] = table.replicas
     replica.submit([Submission(100, table.admission_of(1))], table.network.clock(0))
     assert len(replica.final.membership.members) == 2

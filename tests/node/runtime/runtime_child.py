@@ -1,4 +1,7 @@
-"""A node process for tests: `runtime_child.py FOLDER CASE` runs a lone node until it is ended."""
+"""Child script: `runtime_child.py DATA_DIR CASE` runs a one-member node until it is stopped.
+
+If CASE is "broken", the replica fails an assertion on the first submitted operation.
+"""
 
 import sys
 from collections.abc import Sequence
@@ -16,15 +19,15 @@ from node.replica.replica import Replica
 from node.runtime.control_socket import serve_control
 from node.runtime.log_setup import logging_to
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.startup import setup_of
+from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import credentials_of
 from tests.node.tables import HOST, make_table
 from transport.base import Address
 
 
-class Broken(Replica):
-    """A replica with a fault of ours."""
+class BuggyReplica(Replica):
+    """A replica with a simulated bug: submitting any operation fails an assertion."""
 
     def submit(  # type: ignore[explicit-override]  # typing.override is 3.12
         self, batch: Sequence[Submission], now: Now
@@ -33,23 +36,23 @@ class Broken(Replica):
         return super().submit(batch, now)
 
 
-async def serve(folder: Path, case: str) -> None:
+async def serve(data_dir: Path, case: str) -> None:
     table, keys, _ = make_table(1, params=encode(GameParams()))
-    journal = NodeJournal(folder, table.chain_id, key_id(keys[0].identity.public_key))
-    replica = (Broken if case == "broken" else Replica)(
-        setup_of(table, keys[0]), journal.load(), journal.block
+    journal = NodeJournal(data_dir, table.chain_id, key_id(keys[0].identity.public_key))
+    replica = (BuggyReplica if case == "broken" else Replica)(
+        replica_setup(table, keys[0]), journal.load(), journal.block
     )
     runtime = ProtocolRuntime(replica, journal, table, credentials_of(keys[0]))
     async with trio.open_nursery() as nursery:
         await nursery.start(runtime.run, Address(HOST, 0))
-        await nursery.start(serve_control, runtime, folder)
+        await nursery.start(serve_control, runtime, data_dir)
         print("ready", flush=True)
 
 
 def main() -> None:
-    folder = Path(sys.argv[1])
-    with logging_to(folder):
-        run_until_ended(lambda: serve(folder, sys.argv[2]))
+    data_dir = Path(sys.argv[1])
+    with logging_to(data_dir):
+        run_until_ended(lambda: serve(data_dir, sys.argv[2]))
 
 
 if __name__ == "__main__":

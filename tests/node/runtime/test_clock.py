@@ -1,4 +1,4 @@
-"""Time-outs count the time in which a process ran, not that in which it stood still."""
+"""Timeouts count only the time in which the process was running, not time spent suspended."""
 
 import os
 import signal
@@ -12,21 +12,21 @@ from node.runtime import clock as clock_module
 from node.runtime.clock import STEP_SECONDS_MAX, RunningClock
 
 STOPPED_SECONDS = 3.2
-WAITS = """
+WAIT_SCRIPT = """
 import sys, trio
 from node.cli.lifecycle import run_until_ended
 
 async def wait():
-    with trio.move_on_after(3) as patience:
+    with trio.move_on_after(3) as timeout:
         print("ready", flush=True)
         await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
-    print(patience.cancelled_caught, flush=True)
+    print(timeout.cancelled_caught, flush=True)
 
 run_until_ended(wait)
 """
 
 
-def test_a_clock_leaves_out_what_no_running_process_would_miss(
+def test_running_clock_caps_a_large_step_of_the_monotonic_clock(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = 100.0
@@ -35,15 +35,19 @@ def test_a_clock_leaves_out_what_no_running_process_would_miss(
     now += 0.5
     assert clock.current_time() == 0.5
     assert clock.deadline_to_sleep_time(0.75) == 0.25
-    assert clock.deadline_to_sleep_time(1e9) == clock_module.READ_SECONDS
+    assert clock.deadline_to_sleep_time(1e9) == clock_module.READ_INTERVAL_SECONDS
     now += 3_600
     assert clock.current_time() == 0.5 + STEP_SECONDS_MAX
 
 
+@pytest.mark.process
 @pytest.mark.slow
-def test_an_answer_that_came_while_a_process_was_stopped_is_in_time() -> None:
+def test_input_that_arrives_while_process_is_suspended_does_not_time_out() -> None:
     process = subprocess.Popen(
-        [sys.executable, "-c", WAITS], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        [sys.executable, "-c", WAIT_SCRIPT],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
     )
     assert process.stdin is not None
     assert process.stdout is not None

@@ -1,4 +1,4 @@
-"""The control socket: what it serves, to whom, and what becomes of those who misuse it."""
+"""The control socket: requests and events, access control, limits and reconnection."""
 
 import contextlib
 import json
@@ -14,7 +14,7 @@ import trio.testing
 from node.errors import NODE_ENDED, NodeEndedError, OperatorError
 from node.game.operations import CreateSession, PlaceBet, Ready, Sit
 from node.game.receipts import Receipt
-from node.replica.effects import Answer, PeerId, Played
+from node.replica.effects import BlockExecuted, PeerId, SubmissionResult
 from node.runtime import control_socket as control_module
 from node.runtime.control import OPERATIONS_MAX, Control, NodeAccess
 from node.runtime.control_socket import (
@@ -26,43 +26,44 @@ from node.runtime.control_socket import (
     open_control,
     serve_control,
 )
-from node.runtime.events import EVENTS_MAX, Final, Halted, LinkChanged, Missed
+from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted, LinkChanged
+from node.runtime.reporting import collect_statistics
 from node.runtime.runtime import ProtocolRuntime
-from tests.node.fake_replicas import Machine, Scripted, lone_replica
+from tests.node.fake_replicas import AnyReplica, ScriptedReplica, single_player_replica
 from tests.node.runtime.test_runtime import make_runtime
 
 
 @contextlib.asynccontextmanager
-async def controlled(
-    folder: Path, machine: Machine, **kwargs: Any
+async def running_with_control(
+    data_dir: Path, machine: AnyReplica, **kwargs: Any
 ) -> AsyncIterator[ProtocolRuntime]:
-    """Run a runtime with its control socket in a folder, within 10 s."""
+    """Run a runtime with a control socket in `data_dir`. Fail after 10 seconds."""
     runtime, address = make_runtime(machine, **kwargs)
     with trio.fail_after(10):
         async with trio.open_nursery() as nursery:
             await nursery.start(runtime.run, address)
-            await nursery.start(serve_control, runtime, folder)
+            await nursery.start(serve_control, runtime, data_dir)
             yield runtime
             nursery.cancel_scope.cancel()
 
 
 @contextlib.asynccontextmanager
-async def real_node(folder: Path) -> AsyncIterator[ControlClient]:
-    """A lone node with the real game behind a control socket, and a client of it."""
-    replica, journal, table = lone_replica()
+async def real_node(data_dir: Path) -> AsyncIterator[ControlClient]:
+    """Run a one-member node with a real replica, and yield a client of its control socket."""
+    replica, journal, table = single_player_replica()
     async with (
-        controlled(folder, replica, journal=journal, table=table),
-        await open_control(folder) as client,
+        running_with_control(data_dir, replica, journal=journal, table=table),
+        await open_control(data_dir) as client,
     ):
         yield client
 
 
-class Raw:
-    """A connection without manners; reads one JSON line at a time."""
+class RawConnection:
+    """A control socket connection that sends arbitrary bytes and reads one JSON line at a time."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self.stream = stream
-        self._lines = control_module._Lines(stream, 1 << 22)
+        self._lines = control_module._LineReader(stream, 1 << 22)
 
     async def __call__(self, line: bytes) -> Any:
         await self.stream.send_all(line + b"\n")
@@ -74,192 +75,218 @@ class Raw:
 
 
 @contextlib.asynccontextmanager
-async def raw(folder: Path) -> AsyncIterator[Raw]:
-    stream = await trio.open_unix_socket(folder / SOCKET_FILE)
+async def raw_connection(data_dir: Path) -> AsyncIterator[RawConnection]:
+    stream = await trio.open_unix_socket(data_dir / SOCKET_FILE)
     async with stream:
-        yield Raw(stream)
+        yield RawConnection(stream)
 
 
-# What it serves
+# Requests and events
 
 
-async def test_a_client_sees_plays_and_waits_at_a_real_node(tmp_path: Path) -> None:
+async def test_client_can_view_submit_and_wait_at_a_real_node(tmp_path: Path) -> None:
     async with real_node(tmp_path) as client:
         assert (await client.view()).session == -1
-        (answer,) = await client.submit([CreateSession(1)])
-        assert answer == Answer(0, 1, Receipt(0, (0,)))
+        (result,) = await client.submit([CreateSession(1)])
+        assert result == SubmissionResult(0, 1, Receipt(0, (0,)))
         await client.submit([Sit(0)])
-        assert (await client.see(lambda view: view.height > 1)).height == 2
-        answers = await client.submit([PlaceBet(0, 1, 0, 10), PlaceBet(0, 1, 0, 10**9)])
-        assert [(answer.ticket, answer.height) for answer in answers] == [(0, 3), (1, 0)]
-        assert answers[1].receipt.code > 0
+        assert (await client.wait_for_view(lambda view: view.height > 1)).height == 2
+        results = await client.submit([PlaceBet(0, 1, 0, 10), PlaceBet(0, 1, 0, 10**9)])
+        assert [(result.ticket, result.height) for result in results] == [(0, 3), (1, 0)]
+        assert results[1].receipt.code > 0
         view = await client.view()
-        assert view.height >= 3  # the first bet makes the players deal: blocks of their own
+        assert view.height >= 3  # The first bet triggers dealing, which takes additional blocks.
         assert (view.own.rack, view.chips) == (9_990, view.minted)
         assert [(bet.kind, bet.stake) for bet in view.own.bets] == [(1, 10)]
         status = await client.status()
-        assert (status["operations"], status["refused_here"]) == (4, 1)  # and the next keys
+        # The count includes the node's own operation that registers its next keys.
+        assert (status["operations"], status["refused_locally"]) == (4, 1)
         assert status["latency_p50_us"] > 0
         assert (status["halted"], status["peers"][0]["name"]) == ("", "player 0")
         assert status["state_root"] == (await client.view()).state_root
         assert status["view"] > status["height"] >= 3
 
 
-async def test_requests_of_one_client_overtake_each_other(tmp_path: Path) -> None:
-    async with controlled(tmp_path, Scripted()) as runtime, await open_control(tmp_path) as client:
-        answers: list[Answer] = []
+async def test_pending_submit_does_not_block_later_requests_of_the_same_client(
+    tmp_path: Path,
+) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()) as runtime,
+        await open_control(tmp_path) as client,
+    ):
+        results: list[SubmissionResult] = []
 
         async def submit() -> None:
-            answers.extend(await client.submit([Ready(0)]))
+            results.extend(await client.submit([Ready(0)]))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(submit)
-            while not (await client.status())["waiting"]:
+            while not (await client.status())["operations_pending"]:
                 await trio.testing.wait_all_tasks_blocked(0.01)
-            assert answers == []
-            runtime._submissions.answer([Answer(1, 7, Receipt(0))])
-        assert answers == [Answer(0, 7, Receipt(0))]
+            assert results == []
+            runtime.submissions.answer([SubmissionResult(1, 7, Receipt(0))])
+        assert results == [SubmissionResult(0, 7, Receipt(0))]
 
 
-@pytest.mark.parametrize("way", ["in the node's process", "through its socket"])
-async def test_who_watches_hears_what_happens_and_what_they_asked_for(
-    tmp_path: Path, way: str
+@pytest.mark.parametrize("access", ["in-process", "socket"])
+async def test_subscribers_receive_only_the_event_types_they_requested(
+    tmp_path: Path, access: str
 ) -> None:
-    replica, journal, table = lone_replica()
+    replica, journal, table = single_player_replica()
     async with (
-        controlled(tmp_path, replica, journal=journal, table=table) as runtime,
+        running_with_control(tmp_path, replica, journal=journal, table=table) as runtime,
         await open_control(tmp_path) as client,
     ):
-        node: NodeAccess = Control(runtime) if way == "in the node's process" else client
-        async with node.watch() as events, node.watch(Played) as blocks, node.watch(Halted) as none:
+        node: NodeAccess = Control(runtime) if access == "in-process" else client
+        async with (
+            node.watch() as events,
+            node.watch(BlockExecuted) as blocks,
+            node.watch(Halted) as halts,
+        ):
             await node.submit([CreateSession(1)])
-            final, played = await events.receive(), await events.receive()
-            assert isinstance(final, Final)
-            assert (final.height, final.actions) == (1, 1)
-            assert isinstance(played, Played)
-            assert await blocks.receive() == played
-            assert played.result.actions
+            finalized, executed = await events.receive(), await events.receive()
+            assert isinstance(finalized, BlockFinalized)
+            assert (finalized.height, finalized.actions) == (1, 1)
+            assert isinstance(executed, BlockExecuted)
+            assert await blocks.receive() == executed
+            assert executed.result.actions
             runtime.stop()
             with pytest.raises(NodeEndedError):
-                await none.receive()
+                await halts.receive()
 
 
-async def test_what_cannot_be_asked_through_the_socket_cannot_be_asked_in_the_process_either(
+async def test_invalid_submissions_get_the_same_errors_in_process_and_over_the_socket(
     tmp_path: Path,
 ) -> None:
-    machine = Scripted()
-    async with controlled(tmp_path, machine) as runtime, await open_control(tmp_path) as client:
-        sentences = set()
+    machine = ScriptedReplica()
+    async with (
+        running_with_control(tmp_path, machine) as runtime,
+        await open_control(tmp_path) as client,
+    ):
+        errors = set()
         for node in (Control(runtime), client):
             for operations in ([PlaceBet(0, 1, 0, -5)], [Ready(0)] * (OPERATIONS_MAX + 1)):
                 with pytest.raises(OperatorError) as refused:
                     await node.submit(operations)
-                sentences.add(str(refused.value))
-        assert len(sentences) == 2
-        assert machine.of("submit") == []
+                errors.add(str(refused.value))
+        assert len(errors) == 2
+        assert machine.calls_of("submit") == []
 
 
-async def test_a_watcher_that_does_not_read_loses_events_and_learns_how_many(
+@pytest.mark.slow
+async def test_subscriber_that_does_not_read_loses_events_and_receives_the_count(
     tmp_path: Path,
 ) -> None:
-    async with controlled(tmp_path, Scripted()) as runtime, raw(tmp_path) as ask:
-        await ask.stream.send_all(b'{"do":"watch","id":7}\n')
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()) as runtime,
+        raw_connection(tmp_path) as connection,
+    ):
+        await connection.stream.send_all(b'{"do":"watch","id":7}\n')
         while not len(runtime.events):
             await trio.testing.wait_all_tasks_blocked(0.01)
-        count = 20_000  # more than a socket's buffers hold
+        count = 20_000  # more than the socket buffers can hold
         for _ in range(count // EVENTS_MAX):
             for i in range(EVENTS_MAX):
                 runtime.events.publish(LinkChanged(PeerId(i), up=True))
             await trio.testing.wait_all_tasks_blocked()
-        told = lost = 0
-        while told + lost < count - count % EVENTS_MAX:
-            reply = await ask.reply()
+        received = lost = 0
+        while received + lost < count - count % EVENTS_MAX:
+            reply = await connection.reply()
             assert reply["id"] == 7
-            if reply["event"] == "Missed":
-                lost += reply["of"]["count"]
+            if reply["event"] == "EventsDropped":
+                lost += reply["data"]["count"]
             else:
-                told += 1
+                received += 1
         assert lost == runtime.events.lost > 0
-        assert told > EVENTS_MAX
+        assert received > EVENTS_MAX
 
 
-async def test_stop_ends_the_node_and_whoever_waits_at_it(tmp_path: Path) -> None:
-    machine = Scripted()
+async def test_stop_request_ends_the_node_and_fails_all_pending_requests(tmp_path: Path) -> None:
+    machine = ScriptedReplica()
     runtime, address = make_runtime(machine)
-    sentences: list[str] = []
+    errors: list[str] = []
 
-    async def wait(call: Callable[..., Awaitable[object]], *args: object) -> None:
+    async def record_error(call: Callable[..., Awaitable[object]], *args: object) -> None:
         try:
             await call(*args)
         except OperatorError as error:
-            sentences.append(str(error))
+            errors.append(str(error))
 
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
             await nursery.start(runtime.run, address)
             await nursery.start(serve_control, runtime, tmp_path)
-            one, two = await open_control(tmp_path), await open_control(tmp_path)
-            async with one, two, trio.open_nursery() as waiting:
-                waiting.start_soon(wait, one.submit, [Ready(0)])
-                waiting.start_soon(wait, one.submit, [Ready(1)])
+            first, second = await open_control(tmp_path), await open_control(tmp_path)
+            async with first, second, trio.open_nursery() as waiting:
+                waiting.start_soon(record_error, first.submit, [Ready(0)])
+                waiting.start_soon(record_error, first.submit, [Ready(1)])
                 await trio.testing.wait_all_tasks_blocked(0.02)
-                waiting.start_soon(wait, two.stop)
-    assert set(sentences) == {NODE_ENDED}
+                waiting.start_soon(record_error, second.stop)
+    assert set(errors) == {NODE_ENDED}
     assert not (tmp_path / SOCKET_FILE).exists()
-    with pytest.raises(OperatorError, match="no node runs on"):
+    with pytest.raises(OperatorError, match="no node is running in"):
         await open_control(tmp_path)
 
 
-# Who may, and what is refused
+# Access control, invalid requests and limits
 
 
-async def test_only_the_owner_of_the_folder_may_use_the_socket(tmp_path: Path) -> None:
-    async with controlled(tmp_path, Scripted()):
+async def test_socket_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
+    async with running_with_control(tmp_path, ScriptedReplica()):
         assert stat.S_IMODE((tmp_path / SOCKET_FILE).stat().st_mode) == 0o600
 
 
-async def test_a_socket_that_a_crash_left_is_replaced(tmp_path: Path) -> None:
+async def test_stale_socket_file_from_a_crash_is_replaced(tmp_path: Path) -> None:
     with contextlib.closing(control_module._listen(tmp_path)):
         pass
-    with pytest.raises(OperatorError, match="no node runs on"):
+    with pytest.raises(OperatorError, match="no node is running in"):
         await open_control(tmp_path)
-    async with controlled(tmp_path, Scripted()), await open_control(tmp_path) as client:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        await open_control(tmp_path) as client,
+    ):
         assert (await client.status())["height"] == 0
 
 
-async def test_a_folder_may_have_a_longer_path_than_a_socket(tmp_path: Path) -> None:
-    folder = tmp_path / ("x" * 200)
-    folder.mkdir()
-    async with controlled(folder, Scripted()), await open_control(folder) as client:
+async def test_data_directory_path_may_exceed_the_unix_socket_path_limit(tmp_path: Path) -> None:
+    data_dir = tmp_path / ("x" * 200)
+    data_dir.mkdir()
+    async with (
+        running_with_control(data_dir, ScriptedReplica()),
+        await open_control(data_dir) as client,
+    ):
         assert (await client.status())["height"] == 0
-        assert (folder / SOCKET_FILE).is_socket()
+        assert (data_dir / SOCKET_FILE).is_socket()
 
 
-async def test_where_open_folders_have_no_names_a_long_path_is_an_operators_error(
+async def test_long_socket_path_raises_operator_error_on_systems_without_proc_fd(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(control_module, "OPEN_FILES", tmp_path / "nothing")
-    folder = tmp_path / ("x" * 200)
-    folder.mkdir()
-    with pytest.raises(OperatorError, match="107 at most: use a folder with a shorter path"):
-        control_module._listen(folder)
-    with pytest.raises(OperatorError, match="107 at most"):
-        await open_control(folder)
+    monkeypatch.setattr(control_module, "PROC_FD_DIR", tmp_path / "nothing")
+    data_dir = tmp_path / ("x" * 200)
+    data_dir.mkdir()
+    with pytest.raises(
+        OperatorError, match="the limit is 107: use a data directory with a shorter path"
+    ):
+        control_module._listen(data_dir)
+    with pytest.raises(OperatorError, match="but the limit is 107"):
+        await open_control(data_dir)
 
 
-async def test_a_folder_that_cannot_hold_a_socket_is_an_operators_error(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match=r"cannot make .*No such file or directory"):
+async def test_missing_data_directory_raises_operator_error(tmp_path: Path) -> None:
+    with pytest.raises(OperatorError, match=r"cannot create .*No such file or directory"):
         control_module._listen(tmp_path / "gone")
-    with pytest.raises(OperatorError, match="no node runs on"):
+    with pytest.raises(OperatorError, match="no node is running in"):
         await open_control(tmp_path / "gone")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("line", "sentence"),
+    ("line", "expected_error"),
     [
-        (b"", "the request cannot be read"),
-        (b"\xff\xfe", "the request cannot be read"),
-        (b"[1,2]", "the request cannot be read: Expected `object`, got `array`"),
+        (b"", "invalid request"),
+        (b"\xff\xfe", "invalid request"),
+        (b"[1,2]", "invalid request: Expected `object`, got `array`"),
         (b'{"do":"dance","id":1}', "Invalid value 'dance'"),
         (b'{"id":1}', "missing required field `do`"),
         (b'{"do":"view","id":-1}', "Expected `int` >= 0"),
@@ -271,32 +298,38 @@ async def test_a_folder_that_cannot_hold_a_socket_is_an_operators_error(tmp_path
         (b'{"do":"submit","operations":[' + b"[8,0]," * 4096 + b"[8,0]]}", "length <= 4096"),
     ],
 )
-async def test_a_bad_request_gets_one_sentence_and_the_client_goes_on(
-    tmp_path: Path, line: bytes, sentence: str
+async def test_invalid_request_gets_an_error_reply_and_the_connection_stays_usable(
+    tmp_path: Path, line: bytes, expected_error: str
 ) -> None:
-    machine = Scripted()
-    async with controlled(tmp_path, machine), raw(tmp_path) as ask:
-        reply = await ask(line)
+    machine = ScriptedReplica()
+    async with running_with_control(tmp_path, machine), raw_connection(tmp_path) as connection:
+        reply = await connection(line)
         assert reply.keys() == {"id", "error"}
-        assert sentence in reply["error"]
-        assert (await ask(b'{"do":"status","id":5}'))["status"]["height"] == 0
-        assert machine.of("submit") == []
+        assert expected_error in reply["error"]
+        assert (await connection(b'{"do":"status","id":5}'))["status"]["height"] == 0
+        assert machine.calls_of("submit") == []
 
 
-async def test_a_line_without_end_is_cut_off_at_the_limit(tmp_path: Path) -> None:
-    async with controlled(tmp_path, Scripted()), raw(tmp_path) as ask:
+async def test_request_line_over_the_size_limit_is_refused_and_disconnected(tmp_path: Path) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        raw_connection(tmp_path) as connection,
+    ):
         with contextlib.suppress(trio.BrokenResourceError):
             while True:
-                await ask.stream.send_all(b"x" * LINE_BYTES_MAX)
-        assert (await ask.reply())["error"] == f"a line of more than {LINE_BYTES_MAX} bytes"
+                await connection.stream.send_all(b"x" * LINE_BYTES_MAX)
+        assert (await connection.reply())[
+            "error"
+        ] == f"the request is longer than {LINE_BYTES_MAX} bytes"
         async with await open_control(tmp_path) as client:
             assert (await client.status())["height"] == 0
 
 
-async def test_one_client_too_many_is_told_so_and_a_free_place_is_used_again(
+@pytest.mark.slow
+async def test_client_over_the_limit_is_refused_until_other_clients_disconnect(
     tmp_path: Path,
 ) -> None:
-    async with controlled(tmp_path, Scripted()):
+    async with running_with_control(tmp_path, ScriptedReplica()):
         async with contextlib.AsyncExitStack() as stack:
             clients = [
                 await stack.enter_async_context(await open_control(tmp_path))
@@ -304,84 +337,98 @@ async def test_one_client_too_many_is_told_so_and_a_free_place_is_used_again(
             ]
             await clients[-1].status()
             async with await open_control(tmp_path) as late:
-                with pytest.raises(OperatorError, match="64 clients use this node already"):
+                with pytest.raises(
+                    OperatorError, match="too many clients: this node serves at most 64"
+                ):
                     await late.status()
         await trio.testing.wait_all_tasks_blocked(0.02)
         async with await open_control(tmp_path) as client:
             await client.status()
 
 
-async def test_a_client_with_too_many_requests_under_way_is_not_read_until_one_is_answered(
+async def test_reading_from_a_client_pauses_while_it_has_too_many_pending_requests(
     tmp_path: Path,
 ) -> None:
-    machine = Scripted()
-    async with controlled(tmp_path, machine) as runtime, raw(tmp_path) as ask:
+    machine = ScriptedReplica()
+    async with (
+        running_with_control(tmp_path, machine) as runtime,
+        raw_connection(tmp_path) as connection,
+    ):
         for _ in range(REQUESTS_MAX + 1):
-            await ask.stream.send_all(b'{"do":"submit","operations":[[8,0]]}\n')
+            await connection.stream.send_all(b'{"do":"submit","operations":[[8,0]]}\n')
         await trio.testing.wait_all_tasks_blocked(0.02)
-        assert submitted(machine) == REQUESTS_MAX
-        runtime._submissions.answer([Answer(1, 0, Receipt(1))])
-        assert (await ask.reply())["answers"] == [[0, [1, []]]]
+        assert submitted_count(machine) == REQUESTS_MAX
+        runtime.submissions.answer([SubmissionResult(1, 0, Receipt(1))])
+        assert (await connection.reply())["answers"] == [[0, [1, []]]]
         await trio.testing.wait_all_tasks_blocked(0.02)
-        assert submitted(machine) == REQUESTS_MAX + 1
+        assert submitted_count(machine) == REQUESTS_MAX + 1
 
 
-def submitted(machine: Scripted) -> int:
-    return sum(len(batch) for (batch,) in machine.of("submit"))
+def submitted_count(machine: ScriptedReplica) -> int:
+    return sum(len(batch) for (batch,) in machine.calls_of("submit"))
 
 
-async def test_a_client_that_takes_no_replies_is_disconnected(
+@pytest.mark.slow
+async def test_client_that_does_not_read_replies_is_disconnected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(control_module, "WRITE_SECONDS", 0.2)
-    async with controlled(tmp_path, Scripted()), raw(tmp_path) as ask:
+    monkeypatch.setattr(control_module, "WRITE_TIMEOUT_SECONDS", 0.2)
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        raw_connection(tmp_path) as connection,
+    ):
         with contextlib.suppress(trio.BrokenResourceError):
             while True:
-                await ask.stream.send_all(b'{"do":"status"}\n' * 10)
+                await connection.stream.send_all(b'{"do":"status"}\n' * 10)
         async with await open_control(tmp_path) as client:
             await client.status()
 
 
-async def test_a_client_that_goes_away_in_the_middle_leaves_nothing_behind(tmp_path: Path) -> None:
-    async with controlled(tmp_path, Scripted()) as runtime:
-        async with raw(tmp_path) as ask:
-            await ask.stream.send_all(
+async def test_client_disconnect_releases_its_subscription_and_pending_operations(
+    tmp_path: Path,
+) -> None:
+    async with running_with_control(tmp_path, ScriptedReplica()) as runtime:
+        async with raw_connection(tmp_path) as connection:
+            await connection.stream.send_all(
                 b'{"do":"submit","operations":[[8,0]]}\n{"do":"watch"}\n{"do"'
             )
-            while not (len(runtime.events) and runtime.statistics().waiting):
+            while not (len(runtime.events) and collect_statistics(runtime).operations_pending):
                 await trio.testing.wait_all_tasks_blocked(0.01)
-        while len(runtime.events) or runtime.statistics().waiting:
+        while len(runtime.events) or collect_statistics(runtime).operations_pending:
             await trio.testing.wait_all_tasks_blocked(0.01)
 
 
-async def test_a_caller_that_gives_up_before_it_has_said_anything_leaves_the_connection_open(
+async def test_call_cancelled_before_its_request_is_written_leaves_the_connection_open(
     tmp_path: Path,
 ) -> None:
     async with (
-        controlled(tmp_path, Scripted()),
+        running_with_control(tmp_path, ScriptedReplica()),
         await open_control(tmp_path) as client,
         trio.open_nursery() as nursery,
     ):
         connection = client._connection
 
-        async def lose_patience(patience: trio.CancelScope) -> None:
-            while not connection._writing.locked():
+        async def cancel_when_writing(scope: trio.CancelScope) -> None:
+            while not connection._write_lock.locked():
                 await trio.lowlevel.checkpoint()
-            patience.cancel()
+            scope.cancel()
 
-        # The time is up between the turn to write and the write, if the scheduler's coin says so.
+        # Cancel between acquiring the write lock and writing. Scheduling is random, so repeat.
         for _ in range(20):
-            with trio.CancelScope() as patience:
-                nursery.start_soon(lose_patience, patience)
+            with trio.CancelScope() as scope:
+                nursery.start_soon(cancel_when_writing, scope)
                 await client.submit([Ready(0)])
-            assert patience.cancelled_caught
+            assert scope.cancelled_caught
         assert (await client.status())["height"] == 0
         assert client._connection is connection
         assert connection._replies == {}
 
 
-async def test_a_caller_that_gives_up_does_not_take_the_replies_of_others(tmp_path: Path) -> None:
-    async with controlled(tmp_path, Scripted()), await open_control(tmp_path) as client:
+async def test_cancelled_call_does_not_consume_the_replies_to_other_calls(tmp_path: Path) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        await open_control(tmp_path) as client,
+    ):
         with trio.move_on_after(0.05):
             await client.submit([Ready(0)])
         async with trio.open_nursery() as nursery:
@@ -390,25 +437,29 @@ async def test_a_caller_that_gives_up_does_not_take_the_replies_of_others(tmp_pa
         assert client._connection._replies == {}
 
 
-# A connection that is cut is no end
+# Reconnection
 
 
-async def test_who_was_cut_off_comes_back_and_does_nothing_twice(tmp_path: Path) -> None:
-    machine = Scripted()
-    async with controlled(tmp_path, machine), await open_control(tmp_path) as client:
+async def test_client_reconnects_after_a_broken_connection_without_resubmitting(
+    tmp_path: Path,
+) -> None:
+    machine = ScriptedReplica()
+    async with running_with_control(tmp_path, machine), await open_control(tmp_path) as client:
 
         async def submit() -> None:
-            with pytest.raises(OperatorError, match="look at the table for what became of it"):
+            with pytest.raises(
+                OperatorError, match="check the table to see whether your request went"
+            ):
                 await client.submit([Ready(0)])
 
         async with client.watch() as events, trio.open_nursery() as nursery:
             nursery.start_soon(submit)
-            while not machine.of("submit"):
+            while not machine.calls_of("submit"):
                 await trio.testing.wait_all_tasks_blocked(0.01)
-            assert isinstance(events, control_module._DistantEvents)
+            assert isinstance(events, control_module._RemoteEvents)
             for connection in (client._connection, events._connection):
                 assert connection is not None
                 connection._stream.socket.shutdown(trio.socket.SHUT_RDWR)
-            assert await events.receive() == Missed(0)
+            assert await events.receive() == EventsDropped(0)
         assert (await client.status())["height"] == 0
-        assert submitted(machine) == 1
+        assert submitted_count(machine) == 1

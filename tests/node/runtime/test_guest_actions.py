@@ -1,4 +1,4 @@
-"""Actions that members signed elsewhere: what became of them is told whoever passed them on."""
+"""A node that forwards a guest's signed action reports the action's result to the guest."""
 
 from consensus.crypto.signing import SigningKey
 from node.game.operations import Operation, Sit, TakeDown
@@ -10,15 +10,18 @@ KEY = SigningKey(b"k" * 32)
 GUEST = 3
 
 
-def signed(seq: int, operation: Operation) -> Action:
+def make_action(seq: int, operation: Operation) -> Action:
     return sign_action(KEY, bytes(32), GUEST, seq, [operation])
 
 
-async def test_an_action_that_another_node_passed_on_has_its_answer_here_as_well() -> None:
-    relayed, bet = GuestActions(lambda: None), signed(7, Sit(0))
-    relayed.settle(BlockResult(12, 0, ((GUEST, 7, (DONE,)),), (), ()), [bet.envelope])
-    assert await relayed.relay(bet, final_seq=7) == (12, (DONE,))
-    for other in (signed(7, TakeDown(0, 1, 0)), signed(6, Sit(0))):
-        height, (receipt,) = await relayed.relay(other, final_seq=7)
+async def test_action_finalized_through_another_node_returns_its_receipts_here_too() -> None:
+    """A different action with a sequence number that is already used is refused."""
+    guest_actions, action = GuestActions(lambda: None), make_action(7, Sit(0))
+    guest_actions.on_block_executed(
+        BlockResult(12, 0, ((GUEST, 7, (DONE,)),), (), ()), [action.envelope]
+    )
+    assert await guest_actions.relay(action, final_seq=7) == (12, (DONE,))
+    for other in (make_action(7, TakeDown(0, 1, 0)), make_action(6, Sit(0))):
+        height, (receipt,) = await guest_actions.relay(other, final_seq=7)
         assert (height, receipt.code) == (0, ReceiptCode.OTHER_DEVICE)
-    assert relayed.take() == []
+    assert guest_actions.take() == []

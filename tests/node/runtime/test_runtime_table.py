@@ -1,5 +1,6 @@
-"""Whole nodes at one table over loopback and SQLite: they play, agree, restart and put up with
-what one of them does.
+"""Full nodes at one table, with loopback links and SQLite stores.
+
+The tests cover agreement on bets and rolls, a member that sends garbage, and wrong clocks.
 """
 
 import contextlib
@@ -13,15 +14,17 @@ import trio
 
 from consensus.crypto.signing import key_id
 from consensus.protocol.messages import FrameType
-from node.client.terminal import standing_texts
+from node.client.terminal import member_notices
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit, TakeDown
 from node.game.params import GameParams, encode_params
 from node.network.mesh import LocalLinkProvider
 from node.replica.replica import Replica
+from node.runtime.clock import wall_clock_ms
 from node.runtime.control import Control
-from node.runtime.runtime import ProtocolRuntime, wall_clock_ms
-from node.runtime.startup import setup_of
+from node.runtime.reporting import collect_statistics, node_status, table_view
+from node.runtime.runtime import ProtocolRuntime
+from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
@@ -34,82 +37,85 @@ PARAMS = GameParams(betting_min_ms=0)
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 
 
-class MemberPlace:
-    """One member's place: its folder stays, its node may come and go."""
+class MemberNode:
+    """One member's data directory and keys, with a node that can be started and stopped."""
 
     def __init__(
-        self, folder: Path, table: Table, keys: Sequence[Keys], ports: Sequence[int], index: int
+        self, root: Path, table: Table, keys: Sequence[Keys], ports: Sequence[int], index: int
     ) -> None:
-        self.folder = folder / str(index)
-        self.folder.mkdir()
+        self.data_dir = root / str(index)
+        self.data_dir.mkdir()
         self.table, self.keys, self.index = table, keys[index], index
         self.address = Address(HOST, ports[index])
         self.clock_ahead_ms = 0
-        self.neighbours: LocalLinkProvider | None = None
+        self.local_links: LocalLinkProvider | None = None
         self._runtime: ProtocolRuntime | None = None
 
     @property
     def runtime(self) -> ProtocolRuntime:
-        assert self._runtime is not None, "its node was never started"
+        assert self._runtime is not None, "the node has not been started"
         return self._runtime
 
     async def run(
         self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
     ) -> None:
         journal = NodeJournal(
-            self.folder, self.table.chain_id, key_id(self.keys.identity.public_key)
+            self.data_dir, self.table.chain_id, key_id(self.keys.identity.public_key)
         )
         try:
-            setup = setup_of(self.table, self.keys)
+            setup = replica_setup(self.table, self.keys)
             replica = Replica(setup, journal.load(), journal.block)
             self._runtime = ProtocolRuntime(
                 replica, journal, self.table, credentials_of(self.keys),
                 wall_ms=lambda: wall_clock_ms() + self.clock_ahead_ms,
             )  # fmt: skip
-            self._runtime.mesh.neighbours = self.neighbours
+            self._runtime.mesh.local_links = self.local_links
             await self._runtime.run(self.address, task_status)
         finally:
             journal.close()
 
-    async def do(self, *operations: Operation) -> None:
-        """Submit operations that cannot be refused."""
-        answers = await self.runtime.submit(operations)
-        assert [answer.receipt.code for answer in answers] == [0] * len(operations)
+    async def submit_ok(self, *operations: Operation) -> None:
+        """Submit operations and assert that all of them succeed."""
+        results = await self.runtime.submit(operations)
+        assert [result.receipt.code for result in results] == [0] * len(operations)
 
     async def roll(self) -> None:
-        """Throw as soon as the players have dice, and wait until the roll is settled."""
-        before = self.runtime.view().rolls
-        while (await self.runtime.submit([Roll(0)]))[0].receipt.code:  # noqa: ASYNC110  (no event tells)
+        """Retry a roll until it is accepted, then wait until it is settled."""
+        before = table_view(self.runtime).rolls
+        while (await self.runtime.submit([Roll(0)]))[0].receipt.code:  # noqa: ASYNC110  (no event to wait for)
             await trio.sleep(0.05)
-        await until(self, lambda view: view.rolls > before)
+        await wait_for_view(self, lambda view: view.rolls > before)
 
 
-async def until(member: MemberPlace, condition: Callable[[TableView], bool]) -> TableView:
-    """Wait until the view of a member fulfils a condition; return the view."""
-    return await Control(member.runtime).see(condition)
+async def wait_for_view(member: MemberNode, condition: Callable[[TableView], bool]) -> TableView:
+    """Wait until a member's table view satisfies `condition`, and return that view."""
+    return await Control(member.runtime).wait_for_view(condition)
 
 
-def reaches(height: int, view: TableView) -> bool:
+def has_reached(height: int, view: TableView) -> bool:
     return view.height >= height
 
 
-async def all_agree(members: Sequence[MemberPlace]) -> list[TableView]:
-    """Wait until all stand at one height; assert that they hold the same, to the chip."""
-    while len(heights := {member.runtime.view().height for member in members}) > 1:
+async def wait_for_agreement(members: Sequence[MemberNode]) -> list[TableView]:
+    """Wait until all members are at one height, and return their views.
+
+    Asserts that the state roots are equal and that no chips were created or lost.
+    """
+    while len(heights := {table_view(member.runtime).height for member in members}) > 1:
         for member in members:
-            await until(member, partial(reaches, max(heights)))
-    views = [member.runtime.view() for member in members]
+            await wait_for_view(member, partial(has_reached, max(heights)))
+    views = [table_view(member.runtime) for member in members]
     assert len({view.state_root for view in views}) == 1
     assert all(view.chips == view.minted for view in views)
     return views
 
 
 @contextlib.asynccontextmanager
-async def playing(
-    folder: Path, size: int, start: Sequence[int] | None = None, ahead_ms: Sequence[int] = ()
-) -> AsyncIterator[tuple[list[MemberPlace], trio.Nursery]]:
+async def running_members(
+    root: Path, size: int, start: Sequence[int] | None = None, ahead_ms: Sequence[int] = ()
+) -> AsyncIterator[tuple[list[MemberNode], trio.Nursery]]:
     table, keys, ports = make_table(size, params=encode_params(PARAMS))
-    members = [MemberPlace(folder, table, keys, ports, index) for index in range(size)]
+    members = [MemberNode(root, table, keys, ports, index) for index in range(size)]
     for member, ms in zip(members, ahead_ms, strict=False):
         member.clock_ahead_ms = ms
     with trio.fail_after(30):
@@ -120,50 +126,56 @@ async def playing(
             nursery.cancel_scope.cancel()
 
 
-async def sit_down(members: Sequence[MemberPlace]) -> None:
-    await members[0].do(CreateSession(1))
+async def sit_and_bet(members: Sequence[MemberNode]) -> None:
+    await members[0].submit_ok(CreateSession(1))
     for member in members:
-        await until(member, lambda view: view.session == 0)
-        await member.do(Sit(0), PASS)
+        await wait_for_view(member, lambda view: view.session == 0)
+        await member.submit_ok(Sit(0), PASS)
 
 
-async def test_four_nodes_agree_on_bets_and_dice_to_the_chip(tmp_path: Path) -> None:
-    async with playing(tmp_path, 4) as (members, _):
-        await sit_down(members)
+@pytest.mark.slow
+async def test_four_nodes_agree_on_bets_dice_and_balances(tmp_path: Path) -> None:
+    async with running_members(tmp_path, 4) as (members, _):
+        await sit_and_bet(members)
         async with trio.open_nursery() as nursery:
             for member in members:
-                nursery.start_soon(bet_much, member)
-        thrower = members[members[0].runtime.view().thrower]
-        await thrower.roll()
-        views = await all_agree(members)
+                nursery.start_soon(place_and_remove_bets, member)
+        shooter = members[table_view(members[0].runtime).shooter]
+        await shooter.roll()
+        views = await wait_for_agreement(members)
         assert views[0].rolls == 1
-        assert len(views[0].last[0].dice) == 2
-        assert all(view.last == views[0].last for view in views)
-        statistics = members[1].runtime.statistics()
+        assert len(views[0].recent_rolls[0].dice) == 2
+        assert all(view.recent_rolls == views[0].recent_rolls for view in views)
+        statistics = collect_statistics(members[1].runtime)
         assert (statistics.rolls, sum(statistics.outcomes.values())) == (1, 1)
         assert statistics.games_active == 1
         assert statistics.house_profit == views[0].bank - PARAMS.bank
         assert statistics.peer_faults == {}
 
 
-async def bet_much(member: MemberPlace) -> None:
+async def place_and_remove_bets(member: MemberNode) -> None:
     for _ in range(5):
         bets = [PlaceBet(0, CrapsBet.PLACE, number, 30) for number in (4, 5, 6, 8, 9, 10)]
-        await member.do(*bets, *(TakeDown(0, CrapsBet.PLACE, bet.number) for bet in bets))
+        await member.submit_ok(*bets, *(TakeDown(0, CrapsBet.PLACE, bet.number) for bet in bets))
 
 
-@pytest.mark.parametrize("attack", ["garbage", "votes of nobody", "cut off", "replay"])
-async def test_a_member_that_sends_garbage_stops_nobody(tmp_path: Path, attack: str) -> None:
-    async with playing(tmp_path, 4, start=[0, 1, 2]) as (members, nursery):
-        await sit_down(members[:3])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "attack", ["garbage", "malformed votes", "truncated proposal", "empty status"]
+)
+async def test_member_that_floods_garbage_is_banned_and_does_not_stall_the_table(
+    tmp_path: Path, attack: str
+) -> None:
+    async with running_members(tmp_path, 4, start=[0, 1, 2]) as (members, nursery):
+        await sit_and_bet(members[:3])
         target, hostile = members[0], members[3]
-        kinds: dict[str, Callable[[], bytes]] = {
+        generators: dict[str, Callable[[], bytes]] = {
             "garbage": lambda: os.urandom(200),
-            "votes of nobody": lambda: bytes((FrameType.VOTE,)) + os.urandom(200),
-            "cut off": lambda: bytes((FrameType.PROPOSAL, 0x83)),
-            "replay": lambda: bytes((FrameType.STATUS,)),
+            "malformed votes": lambda: bytes((FrameType.VOTE,)) + os.urandom(200),
+            "truncated proposal": lambda: bytes((FrameType.PROPOSAL, 0x83)),
+            "empty status": lambda: bytes((FrameType.STATUS,)),
         }
-        junk = kinds[attack]
+        make_junk = generators[attack]
 
         async def flood() -> None:
             while True:
@@ -174,7 +186,7 @@ async def test_a_member_that_sends_garbage_stops_nobody(tmp_path: Path, attack: 
                     )  # fmt: skip
                     try:
                         while True:
-                            await link.send([junk() for _ in range(100)])
+                            await link.send([make_junk() for _ in range(100)])
                     finally:
                         await link.aclose()
                 await trio.sleep(0.01)
@@ -182,31 +194,37 @@ async def test_a_member_that_sends_garbage_stops_nobody(tmp_path: Path, attack: 
         nursery.start_soon(flood)
         for _ in range(5):
             for member in members[:3]:
-                await member.do(PlaceBet(0, CrapsBet.PASS, 0, 1))
-        await all_agree(members[:3])
-        faults = target.runtime.statistics().peer_faults
+                await member.submit_ok(PlaceBet(0, CrapsBet.PASS, 0, 1))
+        await wait_for_agreement(members[:3])
+        faults = collect_statistics(target.runtime).peer_faults
         assert sum(faults.values()) >= 100
-        assert target.runtime.mesh.statistics()[3].counters.hold_offs >= 1
-        assert members[1].runtime.statistics().peer_faults == {}
+        assert target.runtime.mesh.statistics()[3].counters.bans >= 1
+        assert collect_statistics(members[1].runtime).peer_faults == {}
 
 
-async def test_two_of_four_with_a_wrong_clock_play_on_and_read_that_it_is(tmp_path: Path) -> None:
+@pytest.mark.slow
+async def test_table_plays_when_two_of_four_clocks_are_wrong_and_all_see_a_warning(
+    tmp_path: Path,
+) -> None:
     hours_ms = 8 * 3_600_000
-    async with playing(tmp_path, 4, ahead_ms=[hours_ms, 0, 0, hours_ms]) as (members, _):
-        await sit_down(members)
-        thrower = members[members[0].runtime.view().thrower]
-        await thrower.roll()
-        for member, side in zip(members, ("ahead of", "behind", "behind", "ahead of"), strict=True):
-            view = await until(member, lambda view: view.clock_text != "")
-            assert f"is 8 hours {side} those of most others at the table" in view.clock_text
-            assert member.runtime.status()["clock"] == view.clock_text
-            (line,) = [line for line in standing_texts(view) if "clock" in line]
-            assert "set date and time right" in line
+    async with running_members(tmp_path, 4, ahead_ms=[hours_ms, 0, 0, hours_ms]) as (members, _):
+        await sit_and_bet(members)
+        shooter = members[table_view(members[0].runtime).shooter]
+        await shooter.roll()
+        for member, direction in zip(
+            members, ("ahead of", "behind", "behind", "ahead of"), strict=True
+        ):
+            view = await wait_for_view(member, lambda view: view.clock_text != "")
+            assert f"is 8 hours {direction} most other players' clocks" in view.clock_text
+            assert node_status(member.runtime)["clock"] == view.clock_text
+            (line,) = [line for line in member_notices(view) if "clock" in line]
+            assert "check your date and time settings" in line
 
 
-async def test_one_wrong_clock_is_told_to_its_owner_alone(tmp_path: Path) -> None:
-    async with playing(tmp_path, 4, ahead_ms=[-120_000]) as (members, _):
-        await sit_down(members)
-        late = await until(members[0], lambda view: view.clock_text != "")
-        assert "is 2 minutes behind" in late.clock_text
-        assert [member.runtime.view().clock_text for member in members[1:]] == [""] * 3
+@pytest.mark.slow
+async def test_single_wrong_clock_causes_a_warning_only_on_that_node(tmp_path: Path) -> None:
+    async with running_members(tmp_path, 4, ahead_ms=[-120_000]) as (members, _):
+        await sit_and_bet(members)
+        view_behind = await wait_for_view(members[0], lambda view: view.clock_text != "")
+        assert "is 2 minutes behind" in view_behind.clock_text
+        assert [table_view(member.runtime).clock_text for member in members[1:]] == [""] * 3

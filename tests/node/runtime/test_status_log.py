@@ -1,61 +1,80 @@
-"""What an operator finds in the log of a node, and what is not worth a line."""
+"""The status log reports stalls, clock jumps, progress and low disk space, and nothing else."""
 
 import logging
 from dataclasses import replace
 
-from node.runtime.status_log import JUMP_MS, PLAY_MS, STALL_MS, StatusLog, StatusSample
+from node.runtime.status_log import (
+    CLOCK_JUMP_MS,
+    PROGRESS_INTERVAL_MS,
+    STALL_MS,
+    StatusLog,
+    StatusSample,
+)
 from node.views.diagnosis import Cause
 
-FIRST = StatusSample(0, 1_700_000_000_000, 10, 0, Cause.PLAYERS, "", 1 << 40)
+FIRST_SAMPLE = StatusSample(0, 1_700_000_000_000, 10, 0, Cause.PLAYERS, "", 1 << 40)
 
 
-def lines(*looks: StatusSample) -> list[str]:
-    book = StatusLog(FIRST)
-    return [text % values for look in looks for _, text, values in book.look(look)]
+def logged_lines(*samples: StatusSample) -> list[str]:
+    status_log = StatusLog(FIRST_SAMPLE)
+    return [text % values for sample in samples for _, text, values in status_log.update(sample)]
 
 
-def later(ms: int, **changes: object) -> StatusSample:
-    return replace(FIRST, mono_ms=ms, wall_ms=FIRST.wall_ms + ms, **changes)  # type: ignore[arg-type]
+def sample_at(ms: int, **changes: object) -> StatusSample:
+    return replace(FIRST_SAMPLE, mono_ms=ms, wall_ms=FIRST_SAMPLE.wall_ms + ms, **changes)  # type: ignore[arg-type]
 
 
-def test_a_stall_is_two_lines_with_its_reason_and_how_long_it_was() -> None:
-    away = {"cause": Cause.VOTES, "reason": "Ben is away"}
-    seen = [later(ms, **away) for ms in range(1_000, STALL_MS + 20_000, 1_000)]
-    assert lines(*seen, later(60_000, height=11)) == [
-        "stall height=10 reason=Ben is away",
-        "stall over seconds=60 height=11",
+def test_stall_logs_its_reason_at_the_start_and_its_duration_at_the_end() -> None:
+    offline = {"cause": Cause.VOTES, "reason": "Ben is offline"}
+    samples = [sample_at(ms, **offline) for ms in range(1_000, STALL_MS + 20_000, 1_000)]
+    assert logged_lines(*samples, sample_at(60_000, height=11)) == [
+        "stall height=10 reason=Ben is offline",
+        "stall ended seconds=60 height=11",
     ]
 
 
-def test_a_table_that_waits_for_its_players_or_moves_slowly_is_no_stall() -> None:
-    assert lines(later(1_000), later(50_000), later(100_000)) == []
-    slow = [later(ms, cause=Cause.SHARES, height=ms // 5_000) for ms in range(0, 60_000, 2_500)]
-    assert lines(*slow) == []
+def test_waiting_for_players_or_slow_progress_is_not_logged_as_a_stall() -> None:
+    assert logged_lines(sample_at(1_000), sample_at(50_000), sample_at(100_000)) == []
+    slow = [sample_at(ms, cause=Cause.SHARES, height=ms // 5_000) for ms in range(0, 60_000, 2_500)]
+    assert logged_lines(*slow) == []
 
 
-def test_a_clock_that_jumps_is_told_by_how_much() -> None:
-    jumped = replace(later(2_000), wall_ms=FIRST.wall_ms - 3_600_000)
-    assert lines(jumped) == ["clock jumped seconds=-3602 reason=it was set, or this computer slept"]
-    assert lines(replace(later(2_000), wall_ms=FIRST.wall_ms + 2_000 + JUMP_MS - 1)) == []
+def test_clock_jump_is_logged_with_its_size() -> None:
+    jumped = replace(sample_at(2_000), wall_ms=FIRST_SAMPLE.wall_ms - 3_600_000)
+    assert logged_lines(jumped) == [
+        "clock jumped seconds=-3602 reason=the clock was set or the computer slept"
+    ]
+    assert (
+        logged_lines(
+            replace(sample_at(2_000), wall_ms=FIRST_SAMPLE.wall_ms + 2_000 + CLOCK_JUMP_MS - 1)
+        )
+        == []
+    )
 
 
-def test_play_is_one_line_in_ten_minutes_and_none_where_nobody_plays() -> None:
-    rolls = [later(ms, height=ms // 100, rolls=ms // 10_000) for ms in range(0, 3_000_000, 2_000)]
-    told = lines(*rolls)
-    assert len(told) == 3_000_000 // PLAY_MS - 1
-    assert told[0] == "played height=6000 rolls=60"
-    assert lines(*[later(ms) for ms in range(0, 3_000_000, 2_000)]) == []
+def test_progress_is_logged_every_ten_minutes_but_not_while_idle() -> None:
+    rolls = [
+        sample_at(ms, height=ms // 100, rolls=ms // 10_000) for ms in range(0, 3_000_000, 2_000)
+    ]
+    lines = logged_lines(*rolls)
+    assert len(lines) == 3_000_000 // PROGRESS_INTERVAL_MS - 1
+    assert lines[0] == "progress height=6000 rolls=60"
+    assert logged_lines(*[sample_at(ms) for ms in range(0, 3_000_000, 2_000)]) == []
 
 
-def test_a_disk_that_fills_is_told_once_before_it_is_full() -> None:
+def test_low_disk_space_is_logged_once_each_time_it_falls_below_the_threshold() -> None:
     free = [1 << 30, 200 << 20, 100 << 20, 300 << 20, 1 << 30, 90 << 20]
-    assert lines(*[later(at, free_bytes=left) for at, left in enumerate(free)]) == [
+    assert logged_lines(
+        *[sample_at(ms, free_bytes=free_bytes) for ms, free_bytes in enumerate(free)]
+    ) == [
         "disk nearly full free_mib=200",
         "disk nearly full free_mib=90",
     ]
 
 
-def test_all_that_goes_wrong_is_a_warning() -> None:
-    book = StatusLog(FIRST)
-    stuck = [later(ms, cause=Cause.BEHIND, reason="x") for ms in (0, STALL_MS)]
-    assert [level for look in stuck for level, *_ in book.look(look)] == [logging.WARNING]
+def test_stall_is_logged_as_a_warning() -> None:
+    status_log = StatusLog(FIRST_SAMPLE)
+    stalled = [sample_at(ms, cause=Cause.BEHIND, reason="x") for ms in (0, STALL_MS)]
+    assert [level for sample in stalled for level, *_ in status_log.update(sample)] == [
+        logging.WARNING
+    ]

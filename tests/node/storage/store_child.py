@@ -1,6 +1,7 @@
-"""A process that appends steps to a journal until it is killed, and says each one that is durable.
+"""Subprocess that appends numbered batches of records to a store until it is killed.
 
-Step n logs the vote of view n and the action n; every fifth step a block becomes final with it.
+It prints the number of each batch once the batch is durable. Batch n holds the vote of view n and
+action n. Every fifth batch also finalizes a block.
 """
 
 import sys
@@ -18,7 +19,7 @@ FINAL_EVERY = 5
 
 
 def block_at(height: int, view: int, actions: tuple[bytes, ...] = ()) -> BlockLogged:
-    """Return a block that the store can tell from others."""
+    """Return a block whose hash is unique to its height and view."""
     zeros = bytes(32)
     header = encode(
         Header(1, CHAIN_ID, 0, view, height, height, 0, zeros, 0, 0, zeros, zeros, zeros)
@@ -27,8 +28,8 @@ def block_at(height: int, view: int, actions: tuple[bytes, ...] = ()) -> BlockLo
     return BlockLogged(hash=block_hash(header), height=height, view=view, header=header, body=body)
 
 
-def step(n: int) -> list[LogRecord]:
-    """Return the records of step n."""
+def make_batch(n: int) -> list[LogRecord]:
+    """Return the records of batch `n`."""
     vote = VoteLogged(kind=1, epoch=0, view=n, digest=bytes(32), envelope=b"v%d" % n)
     records: list[LogRecord] = [vote, ActionLogged(seq=n, envelope=b"a%d" % n)]
     if n % FINAL_EVERY == 0:
@@ -41,13 +42,13 @@ def step(n: int) -> list[LogRecord]:
 
 
 def main() -> None:
-    """Append steps from the given one on; print each number once its step is durable."""
-    folder, first = Path(sys.argv[1]), int(sys.argv[2])
-    journal = NodeStore(folder, CHAIN_ID, OWNER)
+    """Append batches, starting at the number in argv[2], and print each number once durable."""
+    data_dir, first = Path(sys.argv[1]), int(sys.argv[2])
+    journal = NodeStore(data_dir, CHAIN_ID, OWNER)
     n = first
     while True:
         try:
-            journal.append(step(n))
+            journal.append(make_batch(n))
         except OperatorError as error:
             print(error, flush=True)
             return

@@ -1,4 +1,4 @@
-"""PROTOCOL 9.2: whoever copies a folder reads no key and no share in it without the passphrase."""
+"""A copied data directory reveals no key or share without the passphrase (PROTOCOL 9.2)."""
 
 import shutil
 from collections.abc import Sequence
@@ -17,96 +17,106 @@ from consensus.protocol.effects import (
 )
 from node.storage.encryption import EncryptedJournal
 from node.storage.journal import NodeJournal
-from node.storage.keystore import Keys, create_keys, is_sealed, load_keys
+from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
 from tests.node.storage.store_child import CHAIN_ID
 
 PASSPHRASE = "seven come eleven"
 
 
 def secrets_of(records: Sequence[LogRecord]) -> list[bytes]:
-    """Return every secret that records of a journal hold."""
-    found: list[bytes] = []
+    """Return every secret key and share in the journal records."""
+    secrets: list[bytes] = []
     for record in records:
         match record:
             case EpochKeysLogged():
-                found += [record.vote_seed, record.box_secret]
+                secrets += [record.vote_seed, record.box_secret]
             case SharesLogged():
-                found.append(record.shares)
+                secrets.append(record.shares)
             case _:
                 pass
-    return found
+    return secrets
 
 
-def lying_open(folder: Path, secrets: Sequence[bytes]) -> list[str]:
-    """Return the files of a folder that hold a secret as it is, or either end of one."""
+def files_with_plaintext(data_dir: Path, secrets: Sequence[bytes]) -> list[str]:
+    """Return the names of files that contain the first or last 32 bytes of any secret."""
     parts = {part for secret in secrets for part in (secret[:32], secret[-32:])}
-    files = {path.name: path.read_bytes() for path in folder.iterdir() if path.is_file()}
+    files = {path.name: path.read_bytes() for path in data_dir.iterdir() if path.is_file()}
     return sorted(name for name, data in files.items() if any(part in data for part in parts))
 
 
-def keys_of(epoch: int) -> EpochKeysLogged:
+def epoch_keys(epoch: int) -> EpochKeysLogged:
     return EpochKeysLogged(
         epoch=epoch, vote_seed=b"vote%04d" % epoch * 4, box_secret=b"box %04d" % epoch * 4
     )
 
 
-def shares_of(epoch: int, dealer: int) -> SharesLogged:
-    text = b"".join(b"share %03d %03d %017d" % (epoch, dealer, at) for at in range(60))
-    return SharesLogged(epoch=epoch, dealer=dealer, batch=0, deal=b"deal", shares=text)
+def dealer_shares(epoch: int, dealer: int) -> SharesLogged:
+    shares = b"".join(b"share %03d %03d %017d" % (epoch, dealer, index) for index in range(60))
+    return SharesLogged(epoch=epoch, dealer=dealer, batch=0, deal=b"deal", shares=shares)
 
 
 def vote(view: int) -> VoteLogged:
     return VoteLogged(kind=1, epoch=0, view=view, digest=bytes(32), envelope=bytes(100))
 
 
-SECRETS: list[LogRecord] = [keys_of(1), *(shares_of(1, dealer) for dealer in range(12)), keys_of(2)]
+SECRETS: list[LogRecord] = [
+    epoch_keys(1),
+    *(dealer_shares(1, dealer) for dealer in range(12)),
+    epoch_keys(2),
+]
 
 
 @pytest.fixture(scope="module")
 def keys(tmp_path_factory: pytest.TempPathFactory) -> Keys:
     path = tmp_path_factory.mktemp("keys") / "identity.key"
     create_keys(path, PASSPHRASE)
-    assert is_sealed(path)
+    assert is_encrypted(path)
     return load_keys(path, PASSPHRASE)
 
 
-def opened(folder: Path, keys: Keys) -> NodeJournal:
-    return NodeJournal(folder, CHAIN_ID, key_id(keys.identity.public_key))
+def open_journal(data_dir: Path, keys: Keys) -> NodeJournal:
+    return NodeJournal(data_dir, CHAIN_ID, key_id(keys.identity.public_key))
 
 
-def test_a_copy_of_a_running_nodes_folder_holds_no_secret_that_can_be_read(
-    tmp_path: Path, keys: Keys
-) -> None:
-    with closing(opened(tmp_path / "node", keys)) as store:
+@pytest.mark.slow
+def test_copy_of_live_data_dir_contains_no_plaintext_secret(tmp_path: Path, keys: Keys) -> None:
+    with closing(open_journal(tmp_path / "node", keys)) as store:
         journal = EncryptedJournal(store, keys)
         for view, record in enumerate(SECRETS):
             journal.append([record, vote(view)])
-        journal.append([keys_of(1)])  # logged twice it is there once
+        journal.append([epoch_keys(1)])  # a record that is appended twice is stored once
         shutil.copytree(tmp_path / "node", tmp_path / "copy")
-        found = journal.load()
-        assert {*found.epoch_keys, *found.shares} == {*SECRETS}
+        recovered = journal.load()
+        assert {*recovered.epoch_keys, *recovered.shares} == {*SECRETS}
         store.check()
-    assert (tmp_path / "copy" / "store.db-wal").stat().st_size > 0, "the log was looked at too"
-    assert lying_open(tmp_path / "copy", secrets_of(SECRETS)) == []
+    assert (tmp_path / "copy" / "store.db-wal").stat().st_size > 0, (
+        "the search must cover SQLite's log too"
+    )
+    assert files_with_plaintext(tmp_path / "copy", secrets_of(SECRETS)) == []
 
 
-def test_an_old_folder_is_encrypted_at_its_next_start_and_keeps_no_trace(
+@pytest.mark.slow
+def test_plaintext_store_is_encrypted_at_next_start_and_leaves_no_plaintext(
     tmp_path: Path, keys: Keys
 ) -> None:
-    """Rows that went and came have left copies in pages that SQLite has moved or freed."""
-    with closing(opened(tmp_path, keys)) as store:
+    """Deleted and moved rows leave copies in SQLite's free pages, which must be wiped too."""
+    with closing(open_journal(tmp_path, keys)) as store:
         for epoch in range(1, 20):
-            store.append([keys_of(epoch), *(shares_of(epoch, dealer) for dealer in range(12))])
+            store.append(
+                [epoch_keys(epoch), *(dealer_shares(epoch, dealer) for dealer in range(12))]
+            )
             store.append([vote(view) for view in range(20 * epoch, 20 * epoch + 20)])
         store.append([EpochKeysErased(epoch=15, keys=15)])
         before = store.load()
-    ever: list[LogRecord] = [keys_of(epoch) for epoch in range(1, 20)]
-    ever += [shares_of(epoch, dealer) for epoch in range(1, 20) for dealer in range(12)]
-    assert lying_open(tmp_path, secrets_of(ever)) == ["store.db"], "this search does find them"
-    for _ in range(2):  # the second start has nothing to do
-        with closing(opened(tmp_path, keys)) as store:
+    all_written: list[LogRecord] = [epoch_keys(epoch) for epoch in range(1, 20)]
+    all_written += [dealer_shares(epoch, dealer) for epoch in range(1, 20) for dealer in range(12)]
+    assert files_with_plaintext(tmp_path, secrets_of(all_written)) == ["store.db"], (
+        "the search must find the secrets before encryption"
+    )
+    for _ in range(2):  # the second start has nothing left to encrypt
+        with closing(open_journal(tmp_path, keys)) as store:
             journal = EncryptedJournal(store, keys)
-            assert lying_open(tmp_path, secrets_of(ever)) == []
+            assert files_with_plaintext(tmp_path, secrets_of(all_written)) == []
             assert journal.load() == before
             store.check()
-    assert lying_open(tmp_path, secrets_of(ever)) == []
+    assert files_with_plaintext(tmp_path, secrets_of(all_written)) == []

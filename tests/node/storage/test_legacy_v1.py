@@ -1,7 +1,8 @@
-"""A folder whose table was made for rules version 1: why it cannot go on, and what everybody had.
+"""A table with rules version 1 cannot be resumed, but its chip balances can be read.
 
-`tests/data/rules-1` was left by the program of that time, which printed the chips below at its end: 30 of
-them lay on the layout. Its snapshot is of the middle of the game, with bets.
+`tests/data/rules-1` was written by a version 1 node, which printed `EXPECTED_BALANCES` when it
+exited. The balances include 30 chips in open bets. The snapshot was taken in mid-game and contains
+bets.
 """
 
 import shutil
@@ -15,41 +16,46 @@ from node.errors import OperatorError
 from node.storage.legacy_v1 import read_last_chips
 from node.storage.table_file import load_table
 
-LEFT = Path(__file__).parents[2] / "data" / "rules-1"
-OWNED = {"anna": 10_030, "carla": 9_990, "ben": 9_990, "dmitri": 9_975}
+V1_DATA_DIR = Path(__file__).parents[2] / "data" / "rules-1"
+EXPECTED_BALANCES = {"anna": 10_030, "carla": 9_990, "ben": 9_990, "dmitri": 9_975}
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
-    return Path(shutil.copytree(LEFT, tmp_path / "friday"))
+def data_dir(tmp_path: Path) -> Path:
+    return Path(shutil.copytree(V1_DATA_DIR, tmp_path / "friday"))
 
 
-def test_a_table_of_the_first_version_says_why_not_and_where_its_chips_are(folder: Path) -> None:
+def test_loading_version_1_table_fails_and_suggests_the_status_command(data_dir: Path) -> None:
     with pytest.raises(
-        OperatorError, match=f"version 1 .* by 2, .*`bitcraps status --data {folder}`"
+        OperatorError, match=f"version 1, .* uses 2: .*`bitcraps status --data {data_dir}`"
     ):
-        load_table(folder / "table.bin")
+        load_table(data_dir / "table.bin")
 
 
 @pytest.mark.parametrize("statement", ["", "DELETE FROM snapshots"])
-def test_its_chips_are_those_that_its_own_program_printed(folder: Path, statement: str) -> None:
-    """With a snapshot, and from the first block on, as at a table of less than 1,000 blocks."""
-    with closing(sqlite3.connect(folder / "store.db")) as store:
+def test_balances_match_those_printed_by_version_1(data_dir: Path, statement: str) -> None:
+    """Check with a snapshot and without one, as at a table with fewer than 1,000 blocks."""
+    with closing(sqlite3.connect(data_dir / "store.db")) as store:
         store.execute(statement)
         store.commit()
-    left = read_last_chips(folder)
-    assert left is not None
-    assert (left.table, left.height, left.rolls_unknown, left.chips) == ("demo", 61, 0, OWNED)
+    balances = read_last_chips(data_dir)
+    assert balances is not None
+    assert (balances.table, balances.height, balances.rolls_unknown, balances.chips) == (
+        "demo",
+        61,
+        0,
+        EXPECTED_BALANCES,
+    )
 
 
-def test_rolls_whose_pays_are_lost_are_counted(folder: Path) -> None:
-    (folder / "statistics.json").unlink()
-    left = read_last_chips(folder)
-    assert left is not None
-    assert left.rolls_unknown > 0
+def test_rolls_without_saved_payouts_are_counted_as_unknown(data_dir: Path) -> None:
+    (data_dir / "statistics.json").unlink()
+    balances = read_last_chips(data_dir)
+    assert balances is not None
+    assert balances.rolls_unknown > 0
 
 
-def test_a_damaged_folder_is_refused(folder: Path) -> None:
-    (folder / "store.db").write_bytes(b"nothing of the kind")
-    with pytest.raises(OperatorError, match="cannot be read"):
-        read_last_chips(folder)
+def test_reading_balances_from_a_damaged_store_fails(data_dir: Path) -> None:
+    (data_dir / "store.db").write_bytes(b"not a SQLite database")
+    with pytest.raises(OperatorError, match="cannot read the chip balances"):
+        read_last_chips(data_dir)

@@ -1,4 +1,4 @@
-"""PROTOCOL 9: what was acknowledged is there after any crash, and damage is named, never returned."""
+"""The store keeps every acknowledged record and reports corrupted data (PROTOCOL 9)."""
 
 import fcntl
 import os
@@ -72,12 +72,12 @@ def roll(number: int, height: int, session: int = 1) -> RollLogged:
     return RollLogged(session=session, number=number, height=height, proof=b"dice%d" % number)
 
 
-def one_of_each() -> list[LogRecord]:
-    """Return every kind of record, all of which a start needs."""
-    below, block = block_at(1, 1), block_at(2, 3, (b"another's",))
+def sample_records() -> list[LogRecord]:
+    """Return records of every stored type, all of which `load` returns after a restart."""
+    parent, block = block_at(1, 1), block_at(2, 3, (b"another's",))
     return [
-        below,
-        final(below, b""),
+        parent,
+        final(parent, b""),
         block,
         final(block),
         snapshot(block),
@@ -99,41 +99,42 @@ def one_of_each() -> list[LogRecord]:
 
 @pytest.fixture
 def journal(tmp_path: Path) -> Iterator[NodeStore]:
-    with closing(NodeStore(tmp_path / "node", CHAIN_ID, OWNER)) as opened:
-        yield opened
+    with closing(NodeStore(tmp_path / "node", CHAIN_ID, OWNER)) as node_store:
+        yield node_store
 
 
-def reopened(journal: NodeStore) -> NodeStore:
+def reopen(journal: NodeStore) -> NodeStore:
+    """Close the store and open it again."""
     journal.close()
     return NodeStore(journal.path.parent, journal.chain_id, journal.owner)
 
 
-def test_every_kind_of_record_there_is_has_a_place() -> None:
-    kinds = {*map(type, one_of_each()), EpochKeysErased, FetchEnded, EvidenceErased}
+def test_sample_records_and_erasures_cover_every_record_type() -> None:
+    kinds = {*map(type, sample_records()), EpochKeysErased, FetchEnded, EvidenceErased}
     assert kinds == set(get_args(LogRecord))
 
 
-def test_keys_and_secrets_of_past_epochs_are_gone_from_the_file_once_they_are_erased(
+def test_erased_epoch_keys_and_shares_are_wiped_from_the_file(
     journal: NodeStore,
 ) -> None:
     old = EpochKeysLogged(epoch=1, vote_seed=b"old vote" * 4, box_secret=b"old box " * 4)
     new = EpochKeysLogged(epoch=2, vote_seed=b"new vote" * 4, box_secret=b"new box " * 4)
-    held = SharesLogged(epoch=1, dealer=2, batch=0, deal=b"deal", shares=b"old part" * 256)
-    journal.append([old, new, held])
+    shares = SharesLogged(epoch=1, dealer=2, batch=0, deal=b"deal", shares=b"old part" * 256)
+    journal.append([old, new, shares])
     journal.append([EpochKeysErased(epoch=2, keys=1)])
     assert journal.load().epoch_keys == (old, new), (
-        "who named no other keys votes on with those of epoch 1"
+        "a validator that announced no new keys still votes with those of epoch 1"
     )
     journal.append([EpochKeysErased(epoch=2, keys=2)])
     assert journal.load() == Recovered(epoch_keys=(new,))
     journal.check()
-    journal = reopened(journal)
+    journal = reopen(journal)
     assert journal.load() == Recovered(epoch_keys=(new,))
     journal.close()
     data = journal.path.read_bytes()
     assert old.vote_seed not in data
     assert old.box_secret not in data
-    assert held.shares not in data
+    assert shares.shares not in data
     assert new.vote_seed in data
 
 
@@ -142,41 +143,46 @@ PROOFS = tuple(EvidenceLogged(slot=slot, proof=b"proof%d" % slot) for slot in ra
 
 
 @pytest.mark.parametrize(
-    ("first", "then", "left"),
+    ("first", "erasure", "remaining"),
     [
         (FETCHED, [FetchEnded(), FETCHED[0]], Recovered(fetched=FETCHED[:1])),
         (PROOFS, [EvidenceErased(slot=0)], Recovered(evidence=PROOFS[1:])),
     ],
-    ids=["a state", "proofs of fault"],
+    ids=["state sync chunks", "evidence"],
 )
-def test_what_is_kept_for_a_while_is_there_until_that_is_over(
-    journal: NodeStore, first: Sequence[LogRecord], then: Sequence[LogRecord], left: Recovered
+def test_temporary_records_survive_restarts_until_they_are_erased(
+    journal: NodeStore,
+    first: Sequence[LogRecord],
+    erasure: Sequence[LogRecord],
+    remaining: Recovered,
 ) -> None:
     journal.append(first)
-    journal = reopened(journal)
+    journal = reopen(journal)
     assert journal.load() == Recovered.of(first)
-    journal.append(then)
+    journal.append(erasure)
     journal.check()
-    journal = reopened(journal)
-    assert journal.load() == left
+    journal = reopen(journal)
+    assert journal.load() == remaining
     journal.close()
 
 
-def test_every_kind_of_record_comes_back_as_it_was(tmp_path: Path) -> None:
-    records = one_of_each()
+def test_every_record_type_is_loaded_unchanged(tmp_path: Path) -> None:
+    records = sample_records()
     with closing(NodeStore(tmp_path, CHAIN_ID, OWNER)) as journal:
         journal.append(records)
-        assert journal.load() == expected(records)
+        assert journal.load() == expected_recovery(records)
     with closing(NodeStore(tmp_path, CHAIN_ID, OWNER)) as journal:
-        assert journal.load() == expected(records)
+        assert journal.load() == expected_recovery(records)
         assert [
-            one.name for one in fields(Recovered) if not getattr(expected(records), one.name)
+            field.name
+            for field in fields(Recovered)
+            if not getattr(expected_recovery(records), field.name)
         ] == []
         journal.check()
 
 
-def test_history_is_served_by_hash_height_and_roll(journal: NodeStore) -> None:
-    journal.append(one_of_each())
+def test_blocks_and_rolls_can_be_looked_up_by_hash_height_and_number(journal: NodeStore) -> None:
+    journal.append(sample_records())
     first, second = block_at(1, 1), block_at(2, 3, (b"another's",))
     assert journal.block(first.hash) == (first.header, first.body, b"")
     assert journal.block(second.hash) == (second.header, second.body, b"proof")
@@ -189,7 +195,7 @@ def test_history_is_served_by_hash_height_and_roll(journal: NodeStore) -> None:
     assert journal.roll(1, 1) == roll(1, 2)
     assert journal.roll(1, 2) is None
     journal.append([roll(1, 2, session=5), roll(2, 2), roll(10, 2)])
-    assert [(found.session, found.number) for found in journal.rolls()] == [
+    assert [(record.session, record.number) for record in journal.rolls()] == [
         (1, 1), (1, 2), (1, 10), (5, 1),
     ]  # fmt: skip
     assert journal.newest_roll() == roll(1, 2, session=5)
@@ -197,7 +203,7 @@ def test_history_is_served_by_hash_height_and_roll(journal: NodeStore) -> None:
     assert journal.newest_roll() == roll(11, 3)
 
 
-def test_a_new_store_is_empty_and_for_its_owner_only(journal: NodeStore) -> None:
+def test_new_store_is_empty_and_accessible_only_to_its_owner(journal: NodeStore) -> None:
     assert journal.load() == Recovered()
     assert journal.final_height() == 0
     assert journal.snapshot() is None
@@ -207,16 +213,16 @@ def test_a_new_store_is_empty_and_for_its_owner_only(journal: NodeStore) -> None
         assert path.name == LOCK_FILE or path.stat().st_mode & 0o077 == 0, path
 
 
-def test_what_is_appended_twice_is_there_once(journal: NodeStore) -> None:
-    records = one_of_each()
+def test_record_appended_twice_is_stored_once(journal: NodeStore) -> None:
+    records = sample_records()
     journal.append(records)
     journal.append(records[1:4] + records[5:])
-    assert journal.load() == expected(records)
+    assert journal.load() == expected_recovery(records)
     journal.check()
 
 
 @pytest.mark.parametrize(
-    "other",
+    "conflicting",
     [
         vote(4, digest=b"d" * 32),
         final(block_at(2, 99)),
@@ -225,30 +231,32 @@ def test_what_is_appended_twice_is_there_once(journal: NodeStore) -> None:
     ],
     ids=lambda record: type(record).__name__,
 )
-def test_a_node_cannot_log_the_opposite_of_what_it_logged(tmp_path: Path, other: LogRecord) -> None:
+def test_conflicting_record_fails_the_whole_batch_and_all_later_writes(
+    tmp_path: Path, conflicting: LogRecord
+) -> None:
     with closing(NodeStore(tmp_path, CHAIN_ID, OWNER)) as journal:
-        journal.append(one_of_each())
-        with pytest.raises(AssertionError, match="holds another record"):
-            journal.append([vote(50), other])
-        with pytest.raises(OperatorError, match="earlier step could not be made durable"):
+        journal.append(sample_records())
+        with pytest.raises(AssertionError, match="conflicts with a stored row"):
+            journal.append([vote(50), conflicting])
+        with pytest.raises(OperatorError, match=r"an earlier write to .* failed"):
             journal.append([vote(51)])
     with closing(NodeStore(tmp_path, CHAIN_ID, OWNER)) as journal:
-        assert journal.load() == expected(one_of_each())
+        assert journal.load() == expected_recovery(sample_records())
 
 
-def test_a_block_must_be_there_before_it_is_final(journal: NodeStore) -> None:
-    with pytest.raises(AssertionError, match="final at 1 that was never logged"):
+def test_finalizing_a_block_that_was_never_stored_fails(journal: NodeStore) -> None:
+    with pytest.raises(AssertionError, match="final block at height 1 was never stored"):
         journal.append([final(block_at(1, 1))])
 
 
-def test_own_actions_go_when_a_final_block_holds_them(journal: NodeStore) -> None:
+def test_local_actions_are_deleted_once_a_final_block_contains_them(journal: NodeStore) -> None:
     actions = [ActionLogged(seq=n, envelope=b"mine%d" % n) for n in range(1, 5)]
     journal.append(actions)
     block = block_at(1, 1, (b"another's", actions[1].envelope))
     journal.append([block])
-    journal = reopened(journal)
+    journal = reopen(journal)
     journal.append([final(block)])
-    # 1 cannot become final any more: its number is passed.
+    # Action 1 is deleted too, because its sequence number has been passed.
     assert journal.load().actions == tuple(actions[2:])
     other = block_at(2, 2, tuple(action.envelope for action in actions))
     journal.append([other, final(other)])
@@ -256,98 +264,105 @@ def test_own_actions_go_when_a_final_block_holds_them(journal: NodeStore) -> Non
     journal.close()
 
 
-def count(journal: Store, table: str) -> int:
+def count_rows(journal: Store, table: str) -> int:
     with closing(sqlite3.connect(journal.path)) as db:
         return int(db.execute(f"SELECT count(*) FROM {table}").fetchone()[0])
 
 
-def test_votes_and_certificates_do_not_pile_up(journal: NodeStore) -> None:
+def test_old_votes_and_certificates_are_pruned(journal: NodeStore) -> None:
     journal.append([certificate(1, kind=2), vote(1, kind=2)])
     for height in range(1, 3 * store.FINALS_PER_PRUNING + 1):
         block = block_at(height, height + 1)
         journal.append([block, vote(block.view), certificate(block.view), final(block)])
-    assert count(journal, "vote_log") == store.VIEWS_KEPT + 1
-    assert count(journal, "certificates") == store.VIEWS_KEPT + 1
-    assert count(journal, "blocks") == count(journal, "finals") == 3 * store.FINALS_PER_PRUNING
+    assert count_rows(journal, "vote_log") == store.VIEWS_KEPT + 1
+    assert count_rows(journal, "certificates") == store.VIEWS_KEPT + 1
+    assert (
+        count_rows(journal, "blocks")
+        == count_rows(journal, "finals")
+        == 3 * store.FINALS_PER_PRUNING
+    )
     journal.check()
 
 
-def test_the_newest_vote_of_a_node_that_only_follows_stays(journal: NodeStore) -> None:
+def test_newest_vote_survives_pruning_after_the_node_stops_voting(journal: NodeStore) -> None:
     journal.append([vote(1), vote(2), vote(2, kind=3)])
     for height in range(1, 2 * store.FINALS_PER_PRUNING + 1):
         block = block_at(height, height + 2)
         journal.append([block, final(block)])
     assert journal.newest_vote() == (0, 2)
-    assert count(journal, "vote_log") == 2
+    assert count_rows(journal, "vote_log") == 2
     journal.check()
 
 
-def test_a_higher_floor_takes_the_place_of_the_one_before(journal: NodeStore) -> None:
+def test_higher_signing_floor_replaces_the_previous_one_of_its_epoch(journal: NodeStore) -> None:
     floors = [FloorLogged(epoch=0, view=7), FloorLogged(epoch=1, view=3)]
     journal.append([*floors, FloorLogged(epoch=0, view=40)])
-    journal = reopened(journal)
+    journal = reopen(journal)
     assert set(journal.load().floors) == {FloorLogged(epoch=0, view=40), floors[1]}
     journal.check()
     journal.close()
 
 
-def test_votes_of_a_later_epoch_outlive_the_last_view_of_the_one_before(journal: NodeStore) -> None:
+def test_new_epoch_votes_are_loaded_although_the_old_epoch_reached_a_higher_view(
+    journal: NodeStore,
+) -> None:
     seal = block_at(1, 500)
     journal.append([vote(499), vote(500), vote(501), vote(1, epoch=1), seal, final(seal)])
     assert journal.load().votes == (vote(501), vote(1, epoch=1))
 
 
-def test_two_snapshots_stay_and_a_start_begins_at_the_newest(journal: NodeStore) -> None:
+def test_store_keeps_two_snapshots_and_loads_from_the_newest(journal: NodeStore) -> None:
     blocks = [block_at(height, height) for height in range(1, 11)]
     for block in blocks:
         journal.append([block, final(block), roll(block.height, block.height)])
         if block.height % 3 == 0:
             journal.append([snapshot(block)])
-    assert count(journal, "snapshots") == store.SNAPSHOTS_KEPT
-    journal = reopened(journal)
-    found = journal.load()
-    assert found.snapshot == snapshot(blocks[8])
-    for kind in (found.blocks, found.finals, found.rolls):
-        assert [record.height for record in kind] == [9, 10]
+    assert count_rows(journal, "snapshots") == store.SNAPSHOTS_KEPT
+    journal = reopen(journal)
+    recovered = journal.load()
+    assert recovered.snapshot == snapshot(blocks[8])
+    for records in (recovered.blocks, recovered.finals, recovered.rolls):
+        assert [record.height for record in records] == [9, 10]
     assert journal.final(1) is not None
     journal.check()
     journal.close()
 
 
-def test_a_second_node_on_the_folder_is_refused(journal: NodeStore) -> None:
-    folder = journal.path.parent
-    with pytest.raises(OperatorError, match=r"another node runs on this folder: .* \(process \d"):
-        NodeStore(folder, CHAIN_ID, OWNER)
+@pytest.mark.process
+def test_second_node_in_the_same_data_dir_is_refused(journal: NodeStore) -> None:
+    data_dir = journal.path.parent
+    with pytest.raises(OperatorError, match=r"another node is already running in .* \(process \d"):
+        NodeStore(data_dir, CHAIN_ID, OWNER)
     child = subprocess.run(
-        [sys.executable, "-m", "tests.node.storage.store_child", str(folder), "1"],
+        [sys.executable, "-m", "tests.node.storage.store_child", str(data_dir), "1"],
         capture_output=True, text=True, check=False,
     )  # fmt: skip
-    assert "another node runs on this folder" in child.stderr
+    assert "another node is already running in" in child.stderr
     journal.append([vote(1)])
-    reopened(journal).close()
+    reopen(journal).close()
 
 
-def test_whoever_looks_if_a_node_runs_keeps_none_from_starting(tmp_path: Path) -> None:
+def test_checking_the_lock_does_not_prevent_a_node_from_starting(tmp_path: Path) -> None:
     lock_data_dir(tmp_path).close()
-    with (tmp_path / LOCK_FILE).open() as looking:
-        fcntl.flock(looking, fcntl.LOCK_SH)  # as `is_held` does
-        done = threading.Timer(0.03, fcntl.flock, (looking, fcntl.LOCK_UN))
-        done.start()
+    with (tmp_path / LOCK_FILE).open() as observer:
+        fcntl.flock(observer, fcntl.LOCK_SH)  # as `is_locked` does
+        unlock_timer = threading.Timer(0.03, fcntl.flock, (observer, fcntl.LOCK_UN))
+        unlock_timer.start()
         lock_data_dir(tmp_path).close()
-        done.join()
+        unlock_timer.join()
 
 
-def test_a_lock_that_its_holder_removed_meanwhile_keeps_nobody_off(
+def test_lock_stays_exclusive_if_its_file_is_deleted_while_it_is_acquired(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real = fcntl.flock
-    seen: list[IO[str]] = []
+    real_flock = fcntl.flock
+    calls: list[IO[str]] = []
 
-    def flock(lock: IO[str], how: int) -> None:
-        if not seen:
+    def flock(lock: IO[str], operation: int) -> None:
+        if not calls:
             (tmp_path / LOCK_FILE).unlink()
-        seen.append(lock)
-        real(lock, how)
+        calls.append(lock)
+        real_flock(lock, operation)
 
     monkeypatch.setattr(fcntl, "flock", flock)
     with lock_data_dir(tmp_path), pytest.raises(OperatorError, match="another node"):
@@ -355,7 +370,7 @@ def test_a_lock_that_its_holder_removed_meanwhile_keeps_nobody_off(
 
 
 @pytest.mark.parametrize(("chain_id", "owner"), [(bytes(32), OWNER), (CHAIN_ID, b"somebody")])
-def test_the_store_of_another_table_or_identity_is_refused(
+def test_store_of_another_table_or_identity_is_refused(
     journal: NodeStore, chain_id: bytes, owner: bytes
 ) -> None:
     journal.close()
@@ -363,64 +378,65 @@ def test_the_store_of_another_table_or_identity_is_refused(
         OperatorError, match=f"key {OWNER.hex()} of table {CHAIN_ID.hex()}, not to key"
     ):
         NodeStore(journal.path.parent, chain_id, owner)
-    reopened(journal).close()
+    reopen(journal).close()
 
 
 @pytest.mark.parametrize(
-    ("pragma", "sentence"),
+    ("pragma", "message"),
     [
         (
             "user_version = 8",
-            "written by a newer version of BitCraps: its schema is 8, this one reads 7",
+            "written by a newer version of BitCraps: "
+            "it has schema version 8, but this program uses 7",
         ),
-        ("user_version = 0", "written by another version of BitCraps: its schema is 0"),
-        ("application_id = 5", "is not a store of BitCraps"),
+        ("user_version = 0", "written by another version of BitCraps: it has schema version 0"),
+        ("application_id = 5", "is not a BitCraps store"),
     ],
 )
-def test_a_store_that_this_version_does_not_know_is_refused_untouched(
-    journal: NodeStore, pragma: str, sentence: str
+def test_store_with_unknown_version_or_format_is_refused_and_left_unchanged(
+    journal: NodeStore, pragma: str, message: str
 ) -> None:
-    journal.append(one_of_each())
+    journal.append(sample_records())
     journal.close()
     with closing(sqlite3.connect(journal.path)) as db:
         db.execute(f"PRAGMA {pragma}")
         db.commit()
     before = journal.path.read_bytes()
-    openings: tuple[Callable[[], object], ...] = (
-        lambda: reopened(journal),
+    openers: tuple[Callable[[], object], ...] = (
+        lambda: reopen(journal),
         lambda: Store(journal.path.parent),
     )
-    for opening in openings:
-        with pytest.raises(OperatorError, match=sentence):
-            opening()
+    for opener in openers:
+        with pytest.raises(OperatorError, match=message):
+            opener()
     assert journal.path.read_bytes() == before
 
 
-def test_reading_needs_a_store(tmp_path: Path) -> None:
+def test_reader_reports_a_missing_store_file(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match=r"has no store\.db"):
         Store(tmp_path)
 
 
-def test_a_folder_that_may_only_be_read_is_read() -> None:
-    """A stopped node leaves no write-ahead log, and SQLite wants to make one to read."""
+def test_store_in_read_only_directory_can_be_read() -> None:
+    """A stopped node leaves no SQLite log, and SQLite normally creates one in order to read."""
     with TemporaryDirectory() as name:
-        folder = Path(name)
-        with closing(NodeStore(folder, CHAIN_ID, OWNER)) as journal:
+        data_dir = Path(name)
+        with closing(NodeStore(data_dir, CHAIN_ID, OWNER)) as journal:
             journal.append([vote(1)])
-        assert not (folder / "store.db-wal").exists()
-        (folder / "store.db").chmod(0o444)
-        folder.chmod(0o555)
+        assert not (data_dir / "store.db-wal").exists()
+        (data_dir / "store.db").chmod(0o444)
+        data_dir.chmod(0o555)
         user = os.geteuid()
-        os.seteuid(user or 65_534)  # root may write everywhere
+        os.seteuid(user or 65_534)  # root ignores file permissions
         try:
-            with closing(Store(folder)) as reader:
+            with closing(Store(data_dir)) as reader:
                 assert reader.load() == Recovered(votes=(vote(1),))
         finally:
             os.seteuid(user)
-            folder.chmod(0o755)
+            data_dir.chmod(0o755)
 
 
-def test_a_creation_that_was_cut_short_begins_again(tmp_path: Path) -> None:
+def test_store_is_created_despite_files_left_by_an_interrupted_creation(tmp_path: Path) -> None:
     for leftover in ("store.db.new", "store.db.new-journal"):
         (tmp_path / leftover).write_bytes(b"half")
     with closing(NodeStore(tmp_path, CHAIN_ID, OWNER)) as journal:
@@ -429,61 +445,64 @@ def test_a_creation_that_was_cut_short_begins_again(tmp_path: Path) -> None:
         assert reader.load() == Recovered(votes=(vote(1),))
 
 
-def test_a_folder_that_cannot_be_written_is_named(tmp_path: Path) -> None:
+def test_unwritable_data_dir_is_reported_with_the_cause(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(OperatorError, match=r"cannot write .*Not a directory"):
         NodeStore(tmp_path / "file" / "node", CHAIN_ID, OWNER)
 
 
-# Load after any history equals a model that keeps a list, as a simulated disk does.
+# Model-based test: `load` must match a plain list of records, such as the simulator's disk.
 
 
-def expected(records: list[LogRecord]) -> Recovered:
-    """Return what a start needs of a list of records, by the words of the specification."""
+def expected_recovery(records: list[LogRecord]) -> Recovered:
+    """Return what the specification requires `load` to return after these appends."""
     snapshots = [r for r in records if isinstance(r, SnapshotLogged)]
     finals = [r for r in records if isinstance(r, FinalLogged)]
     bodies = {r.hash: r.body for r in records if isinstance(r, BlockLogged)}
     base = max((r.height for r in snapshots), default=0)
     view = max((r.view for r in finals), default=-1)
     final_bodies = b"".join(bodies[r.hash] for r in finals)
-    own = [r for r in records if isinstance(r, ActionLogged)]
-    spent = max((r.seq for r in own if r.envelope in final_bodies), default=0)
-    kept: list[LogRecord] = [*[r for r in snapshots if r.height == base][:1]]
+    actions = [r for r in records if isinstance(r, ActionLogged)]
+    last_final_seq = max((r.seq for r in actions if r.envelope in final_bodies), default=0)
+    live_records: list[LogRecord] = [*[r for r in snapshots if r.height == base][:1]]
     for record in records:
         match record:
             case BlockLogged() | FinalLogged() | RollLogged():
-                alive = record.height >= base
+                is_live = record.height >= base
             case VoteLogged() | CertificateLogged():
-                alive = record.view > view
+                is_live = record.view > view
             case ActionLogged():
-                alive = record.seq > spent
+                is_live = record.seq > last_final_seq
             case SnapshotLogged():
-                alive = False
+                is_live = False
             case _:
-                alive = True
-        if alive and record not in kept:
-            kept.append(record)
-    return Recovered.of(kept)
+                is_live = True
+        if is_live and record not in live_records:
+            live_records.append(record)
+    return Recovered.of(live_records)
 
 
 class History:
-    """Turns small integers into a history that a node could have."""
+    """Generator that maps random integers to a valid sequence of a node's records."""
 
     def __init__(self) -> None:
-        self.open: list[BlockLogged] = []
+        self.unfinalized: list[BlockLogged] = []
         self.final = block_at(0, 0)
         self.view = self.seq = self.number = self.base = 0
 
-    def next(self, what: int, size: int) -> list[LogRecord]:
+    def next(self, choice: int, size: int) -> list[LogRecord]:
+        """Return the next records, with `choice` selecting their type and `size` their content."""
         self.view += 1
-        tip = self.open[-1] if self.open else self.final
-        match what:
+        tip = self.unfinalized[-1] if self.unfinalized else self.final
+        match choice:
             case 0:
-                held = tuple(b"<%d>" % n for n in range(self.seq - size % 4, self.seq + 1) if n > 0)
-                self.open.append(block_at(tip.height + 1, self.view, held))
-                return [self.open[-1], vote(self.view, digest=self.open[-1].hash)]
-            case 1 if self.open:
-                self.final = self.open.pop(0)
+                actions = tuple(
+                    b"<%d>" % n for n in range(self.seq - size % 4, self.seq + 1) if n > 0
+                )
+                self.unfinalized.append(block_at(tip.height + 1, self.view, actions))
+                return [self.unfinalized[-1], vote(self.view, digest=self.unfinalized[-1].hash)]
+            case 1 if self.unfinalized:
+                self.final = self.unfinalized.pop(0)
                 return [final(self.final, b"p" * (size % 3))]
             case 2 if self.final.height > self.base:
                 self.base = self.final.height
@@ -499,48 +518,52 @@ class History:
             case 6:
                 return [
                     DealCertificateLogged(epoch=0, batch=self.view, item=b"e" * 32),
-                    SharesLogged(epoch=0, dealer=size, batch=self.view, deal=b"d", shares=b"s" * size),
-                ]  # fmt: skip
+                    SharesLogged(
+                        epoch=0, dealer=size, batch=self.view, deal=b"d", shares=b"s" * size
+                    ),
+                ]
             case _:
                 return [vote(self.view, kind=3)]
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(
     steps=st.lists(
         st.tuples(st.integers(0, 7), st.integers(0, 90), st.sampled_from("...:!")), max_size=60
     )
 )
-def test_load_after_any_history_equals_the_list_without_the_dead(
+def test_load_matches_the_reference_model_after_any_sequence_of_appends(
     steps: list[tuple[int, int, str]], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    folder = tmp_path_factory.mktemp("history")
+    """Each step buffers its records ("."), appends them (":") or appends and reopens ("!")."""
+    data_dir = tmp_path_factory.mktemp("history")
     history, appended, pending = History(), list[LogRecord](), list[LogRecord]()
-    journal = NodeStore(folder, CHAIN_ID, OWNER)
-    for what, size, after in steps:
-        pending += history.next(what, size)
-        if after == ".":
+    journal = NodeStore(data_dir, CHAIN_ID, OWNER)
+    for choice, size, follow_up in steps:
+        pending += history.next(choice, size)
+        if follow_up == ".":
             continue
         journal.append(pending)
         appended += pending
         pending = []
-        if after == "!":
-            journal = reopened(journal)
-        assert journal.load() == expected(appended)
+        if follow_up == "!":
+            journal = reopen(journal)
+        assert journal.load() == expected_recovery(appended)
     journal.check()
     journal.close()
-    shutil.rmtree(folder)
+    shutil.rmtree(data_dir)
 
 
-# Damage.
+# Corruption.
 
 
-def everything(reader: Store) -> tuple[object, Recovered, object]:
-    """Return all that a store has to say."""
+def read_everything(reader: Store) -> tuple[object, Recovered, object]:
+    """Return everything that can be read from a store."""
     heights = range(reader.final_height() + 1)
     finals = [reader.final(height) for height in heights]
     rolls = list(reader.rolls())
-    blocks = [reader.block(found.hash) for found in finals if found is not None]
+    blocks = [reader.block(final_block.hash) for final_block in finals if final_block is not None]
     return (
         (reader.chain_id, reader.owner, reader.snapshot()),
         reader.load(),
@@ -548,10 +571,10 @@ def everything(reader: Store) -> tuple[object, Recovered, object]:
     )
 
 
-def damaged_folder(tmp_path: Path) -> Path:
-    """Return a folder whose closed store has some pages of every table."""
-    folder = tmp_path / "whole"
-    with closing(NodeStore(folder, CHAIN_ID, OWNER)) as journal:
+def populated_data_dir(tmp_path: Path) -> Path:
+    """Return a data directory whose closed store has several pages of data for tests to corrupt."""
+    data_dir = tmp_path / "intact"
+    with closing(NodeStore(data_dir, CHAIN_ID, OWNER)) as journal:
         for height in range(1, 31):
             block = block_at(height, height, (b"x" * 50 * height,))
             journal.append([block, final(block), roll(height, height), vote(height)])
@@ -563,35 +586,36 @@ def damaged_folder(tmp_path: Path) -> Path:
         for n in range(9):
             shares = bytes(1_500 + n)
             journal.append([SharesLogged(epoch=0, dealer=n, batch=1, deal=b"d", shares=shares)])
-    return folder
+    return data_dir
 
 
 @pytest.mark.long
-def test_a_flipped_bit_anywhere_in_the_file_is_named_or_changes_nothing(tmp_path: Path) -> None:
-    folder = damaged_folder(tmp_path)
-    with closing(Store(folder)) as reader:
-        whole = everything(reader)
-    data = (folder / store.STORE_FILE).read_bytes()
+def test_flipped_bit_anywhere_in_the_store_is_reported_or_harmless(tmp_path: Path) -> None:
+    data_dir = populated_data_dir(tmp_path)
+    with closing(Store(data_dir)) as reader:
+        intact = read_everything(reader)
+    data = (data_dir / store.STORE_FILE).read_bytes()
     rng, broken = random.Random(1), tmp_path / "broken"
-    sentences = []
+    messages = []
     for _ in range(500):
-        at, bit = rng.randrange(len(data)), rng.randrange(8)
+        offset, bit = rng.randrange(len(data)), rng.randrange(8)
         broken.mkdir()
-        flipped = data[:at] + bytes((data[at] ^ 1 << bit,)) + data[at + 1 :]
+        flipped = data[:offset] + bytes((data[offset] ^ 1 << bit,)) + data[offset + 1 :]
         (broken / store.STORE_FILE).write_bytes(flipped)
         try:
             with closing(NodeStore(broken, CHAIN_ID, OWNER)) as journal:
-                assert everything(journal) == whole, f"byte {at} bit {bit}"
+                assert read_everything(journal) == intact, f"byte {offset} bit {bit}"
                 journal.append([vote(1_000)])
             with closing(Store(broken)) as reader:
-                assert reader.load().votes == (*whole[1].votes, vote(1_000))
+                assert reader.load().votes == (*intact[1].votes, vote(1_000))
         except OperatorError as error:
-            sentences.append(str(error))
+            messages.append(str(error))
         shutil.rmtree(broken)
-    assert all(str(broken) in sentence for sentence in sentences)
-    assert len(sentences) > 100  # most of the file's bytes are unused, the others count
+    assert all(str(broken) in message for message in messages)
+    assert len(messages) > 100  # most bytes of the file are unused, so most flips are harmless
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [
@@ -608,56 +632,74 @@ def test_a_flipped_bit_anywhere_in_the_file_is_named_or_changes_nothing(tmp_path
         "UPDATE rolls SET proof = (SELECT proof FROM rolls WHERE number = 29) WHERE number = 28",
     ],
 )
-def test_rows_that_vanish_appear_or_change_are_missed_at_the_start(
+def test_deleted_inserted_or_modified_rows_are_detected_at_startup(
     tmp_path: Path, change: str
 ) -> None:
-    folder = damaged_folder(tmp_path)
-    with closing(sqlite3.connect(folder / store.STORE_FILE)) as db:
+    data_dir = populated_data_dir(tmp_path)
+    with closing(sqlite3.connect(data_dir / store.STORE_FILE)) as db:
         db.execute(change)
         db.commit()
     with pytest.raises(OperatorError, match="is damaged"):
-        NodeStore(folder, CHAIN_ID, OWNER)
+        NodeStore(data_dir, CHAIN_ID, OWNER)
 
 
 @pytest.mark.parametrize(
-    ("change", "reading", "sentence"),
+    ("change", "read", "message"),
     [
-        ("DELETE FROM finals WHERE height = 4", lambda s: s.final(4), "the final block at height 4 is"),
-        ("DELETE FROM blocks WHERE height = 4", lambda s: s.final(4), "the final block at height 4 is"),
-        ("UPDATE blocks SET body = x'00' WHERE height = 4", lambda s: s.final(4), "a row of blocks"),
-        ("DELETE FROM rolls WHERE number = 3", lambda s: list(s.rolls()), "rolls has other rows"),
-        ("DELETE FROM rolls WHERE number = 3", Store.check, "rolls has other rows"),
-        ("DELETE FROM blocks WHERE height = 4", Store.check, "blocks has other rows"),
+        (
+            "DELETE FROM finals WHERE height = 4",
+            lambda s: s.final(4),
+            "the final block at height 4 is",
+        ),
+        (
+            "DELETE FROM blocks WHERE height = 4",
+            lambda s: s.final(4),
+            "the final block at height 4 is",
+        ),
+        (
+            "UPDATE blocks SET body = x'00' WHERE height = 4",
+            lambda s: s.final(4),
+            "a row of blocks",
+        ),
+        (
+            "DELETE FROM rolls WHERE number = 3",
+            lambda s: list(s.rolls()),
+            "the rows of rolls do not",
+        ),
+        ("DELETE FROM rolls WHERE number = 3", Store.check, "the rows of rolls do not"),
+        ("DELETE FROM blocks WHERE height = 4", Store.check, "the rows of blocks do not"),
     ],
-)  # fmt: skip
-def test_old_history_is_missed_where_it_is_read(
-    tmp_path: Path, change: str, reading: Callable[[Store], object], sentence: str
+)
+def test_damage_to_rows_older_than_the_snapshot_is_detected_when_they_are_read(
+    tmp_path: Path, change: str, read: Callable[[Store], object], message: str
 ) -> None:
-    folder = damaged_folder(tmp_path)
-    with closing(sqlite3.connect(folder / store.STORE_FILE)) as db:
+    data_dir = populated_data_dir(tmp_path)
+    with closing(sqlite3.connect(data_dir / store.STORE_FILE)) as db:
         db.execute(change)
         db.commit()
-    with closing(Store(folder)) as reader:
+    with closing(Store(data_dir)) as reader:
         reader.load()
         assert reader.final(5) is not None
-        with pytest.raises(OperatorError, match=f"is damaged: {sentence}"):
-            reading(reader)
+        with pytest.raises(OperatorError, match=f"is damaged: {message}"):
+            read(reader)
 
 
 @pytest.mark.parametrize(
-    ("whole", "damaged"), [(b"blocks_by_hash", b"blocks\xdfby_hash"), (b"envelope", b"envelopf")]
+    ("original", "damaged"), [(b"blocks_by_hash", b"blocks\xdfby_hash"), (b"envelope", b"envelopf")]
 )
-def test_a_schema_with_a_flipped_bit_is_named(tmp_path: Path, whole: bytes, damaged: bytes) -> None:
-    folder = damaged_folder(tmp_path)
-    path = folder / store.STORE_FILE
-    path.write_bytes(path.read_bytes().replace(whole, damaged))
+def test_flipped_bit_in_the_schema_is_reported_as_damage(
+    tmp_path: Path, original: bytes, damaged: bytes
+) -> None:
+    data_dir = populated_data_dir(tmp_path)
+    path = data_dir / store.STORE_FILE
+    path.write_bytes(path.read_bytes().replace(original, damaged))
     with pytest.raises(OperatorError, match="is damaged"):
-        NodeStore(folder, CHAIN_ID, OWNER)
+        NodeStore(data_dir, CHAIN_ID, OWNER)
 
 
-def test_a_store_without_its_index_is_refused(journal: NodeStore) -> None:
+def test_store_with_a_missing_index_is_refused(journal: NodeStore) -> None:
     journal.close()
     with closing(sqlite3.connect(journal.path)) as db:
         db.execute("DROP INDEX rolls_by_height")
-    with pytest.raises(OperatorError, match="its schema is not the one of its version"):
-        reopened(journal)
+    with pytest.raises(OperatorError, match="its schema does not match its schema version"):
+        reopen(journal)

@@ -1,4 +1,4 @@
-"""What a settled roll shows: every bet that it touched, and in which way."""
+"""Tests of `build_view`: payouts of settled rolls, timers, the shooter and recent rolls."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -12,19 +12,19 @@ from node.game.params import GameParams
 from node.game.receipts import BetResult, ReturnedBet, RollResult
 from node.game.session import GameSession
 from node.game.state import GameState
-from node.views.table import PaidView, build_view
+from node.views.table import PayoutView, build_view
 
 NAMES = ("anna", "ben")
 
 
-def row(kind: int, number: int = 0, **chips: int) -> BetResult:
-    """A bet's result; what is not named is nothing."""
+def bet_result(kind: int, number: int = 0, **chips: int) -> BetResult:
+    """Return a `BetResult` in which all fields that are not given are zero."""
     fields = dict.fromkeys(BetResult.__struct_fields__, 0)
     return BetResult(**{**fields, "kind": kind, "number": number, **chips})
 
 
-def one_game() -> tuple[GameState, GameSession]:
-    """Return a table of two with its only game."""
+def table_with_session() -> tuple[GameState, GameSession]:
+    """Return the state of a two-player table and its only session."""
     state = GameState.genesis(GameParams(), len(NAMES))
     state.begin_block(1, 1_000, can_close=True)
     state.apply(0, CreateSession(1), 0)
@@ -33,89 +33,95 @@ def one_game() -> tuple[GameState, GameSession]:
     return state, session
 
 
-def rolled(session: GameSession, number: int) -> RollResult:
-    """Return a roll of the game that touched no bet."""
+def empty_roll(session: GameSession, number: int) -> RollResult:
+    """Return a roll of the session that affected no bet."""
     return RollResult(
         session=0, serial=session.serial, number=number, outcome=0, dice=(4, 4),
-        board_before=session.board, board=session.board, thrower=(), next_thrower=(), hand_ended=0,
+        board_before=session.board, board=session.board, shooter=(), next_shooter=(), hand_ended=0,
         bets=(), returned=(), postings=(), seed=bytes(32),
     )  # fmt: skip
 
 
-def shown(
+def payouts_for(
     bets: Sequence[BetResult] = (), returned: Sequence[ReturnedBet] = ()
-) -> tuple[PaidView, ...]:
-    """Return what a roll with these results shows at a table of two."""
-    state, session = one_game()
-    roll = msgspec.structs.replace(rolled(session, 1), bets=tuple(bets), returned=tuple(returned))
+) -> tuple[PayoutView, ...]:
+    """Return the payouts that the view shows for a roll with these bet results."""
+    state, session = table_with_session()
+    roll = msgspec.structs.replace(
+        empty_roll(session, 1), bets=tuple(bets), returned=tuple(returned)
+    )
     view = build_view(state, [roll], table="t", names=NAMES, me=0, state_root=Digest(bytes(32)))
-    (last,) = view.last
+    (last,) = view.recent_rolls
     assert last.dice == (4, 4)
-    return last.paid
+    return last.payouts
 
 
-def test_a_win_is_shown_less_rake_and_vig() -> None:
-    won = row(CrapsBet.BUY, 8, player=1, profit=24, rake=2, vig=1, returned=42)
-    assert shown([won]) == (PaidView(player=1, name="buy 8", chips=21, stake=20),)
+def test_payout_of_a_win_is_net_of_rake_and_vig() -> None:
+    won = bet_result(CrapsBet.BUY, 8, player=1, profit=24, rake=2, vig=1, returned=42)
+    assert payouts_for([won]) == (PayoutView(player=1, name="buy 8", chips=21, stake=20),)
 
 
-def test_a_loss_is_shown_with_its_vig() -> None:
-    lost = row(CrapsBet.BUY, 8, lost=20, vig=1)
-    assert shown([lost]) == (PaidView(player=0, name="buy 8", chips=-21, stake=20),)
+def test_payout_of_a_loss_includes_the_vig() -> None:
+    lost = bet_result(CrapsBet.BUY, 8, lost=20, vig=1)
+    assert payouts_for([lost]) == (PayoutView(player=0, name="buy 8", chips=-21, stake=20),)
 
 
-def test_a_bet_that_moves_is_shown_where_it_goes() -> None:
-    moved = row(CrapsBet.COME, left=10, new_kind=CrapsBet.COME, new_number=8)
-    assert shown([moved]) == (PaidView(player=0, name="come", chips=0, moved="come 8", stake=10),)
+def test_payout_of_a_moved_come_bet_names_its_new_number() -> None:
+    moved = bet_result(CrapsBet.COME, left=10, new_kind=CrapsBet.COME, new_number=8)
+    assert payouts_for([moved]) == (
+        PayoutView(player=0, name="come", chips=0, moved_to="come 8", stake=10),
+    )
 
 
-def test_a_bet_that_the_bank_gave_back_is_shown() -> None:
-    back = ReturnedBet(session=0, player=1, kind=CrapsBet.PLACE, number=6, chips=12)
-    assert shown(returned=[back]) == (PaidView(player=1, name="place 6", chips=0),)
+def test_bet_returned_by_the_bank_is_shown_with_a_payout_of_zero() -> None:
+    returned_bet = ReturnedBet(session=0, player=1, kind=CrapsBet.PLACE, number=6, chips=12)
+    assert payouts_for(returned=[returned_bet]) == (PayoutView(player=1, name="place 6", chips=0),)
 
 
-def test_a_view_says_from_when_the_dice_may_go_and_when_they_go_anyway() -> None:
-    state, _ = one_game()
-    look = partial(build_view, table="t", names=NAMES, me=0, state_root=Digest(bytes(32)))
-    assert (look(state, []).throw_ms, look(state, []).due_ms) == (0, 0)
+def test_view_has_the_earliest_roll_time_and_the_shooter_deadline() -> None:
+    state, _ = table_with_session()
+    make_view = partial(build_view, table="t", names=NAMES, me=0, state_root=Digest(bytes(32)))
+    assert (make_view(state, []).roll_allowed_ms, make_view(state, []).due_ms) == (0, 0)
     for index, player in enumerate((0, 1)):
         state.apply(player, Sit(0), index)
         state.apply(player, PlaceBet(0, CrapsBet.PASS, 0, 10), index + 2)
-    view, terms = look(state, [], clock_ms=1_500), state.params
-    assert view.throw_ms == state.time_ms + terms.betting_min_ms
-    assert (view.due_ms, view.due_passes) == (state.time_ms + terms.thrower_ms, True)
-    assert view == look(state, [], clock_ms=1_600), "time alone is no news"
+    view, params = make_view(state, [], clock_ms=1_500), state.params
+    assert view.roll_allowed_ms == state.time_ms + params.betting_min_ms
+    assert (view.due_ms, view.due_passes_dice) == (state.time_ms + params.shooter_ms, True)
+    assert view == make_view(state, [], clock_ms=1_600), (
+        "views that differ only in the clock must be equal"
+    )
 
 
-def test_a_view_says_whether_another_bet_could_still_take_the_dice() -> None:
-    state, _ = one_game()
-    look = partial(
+def test_shooter_is_tentative_while_an_earlier_player_could_still_bet() -> None:
+    state, _ = table_with_session()
+    make_view = partial(
         build_view, state, [], table="t", names=NAMES, me=0, state_root=Digest(bytes(32))
     )
     for player in (0, 1):
-        assert not look().thrower_open  # nobody, or anna alone
+        assert not make_view().shooter_tentative  # nobody is seated, or only anna
         state.apply(player, Sit(0), player)
-    assert (look().thrower, look().thrower_open) == (0, True)
+    assert (make_view().shooter, make_view().shooter_tentative) == (0, True)
     state.apply(1, PlaceBet(0, CrapsBet.PASS, 0, 10), 2)
-    assert (look().thrower, look().thrower_open) == (1, True)
+    assert (make_view().shooter, make_view().shooter_tentative) == (1, True)
     state.apply(0, Ready(0), 3)
-    assert (look().thrower, look().thrower_open) == (1, False)
+    assert (make_view().shooter, make_view().shooter_tentative) == (1, False)
     state.apply(0, PlaceBet(0, CrapsBet.PASS, 0, 10), 4)
-    assert (look().thrower, look().thrower_open) == (0, False)
+    assert (make_view().shooter, make_view().shooter_tentative) == (0, False)
 
 
-def test_rolls_of_other_games_are_not_shown() -> None:
+def test_view_of_a_table_without_a_session_has_no_rolls() -> None:
     state = GameState.genesis(GameParams(), len(NAMES))
     view = build_view(state, [], table="t", names=NAMES, me=1, state_root=Digest(bytes(32)))
-    assert (view.session, view.last, view.own.name) == (-1, (), "ben")
+    assert (view.session, view.recent_rolls, view.own.name) == (-1, (), "ben")
 
 
-def test_who_has_not_looked_for_a_while_sees_what_was_missed_up_to_a_limit() -> None:
-    state, session = one_game()
+def test_view_includes_the_rolls_since_the_last_view_up_to_a_limit() -> None:
+    state, session = table_with_session()
     session.rolls = 100
-    rolls = [rolled(session, number) for number in range(1, 101)]
+    rolls = [empty_roll(session, number) for number in range(1, 101)]
     for since, first in ((None, 95), (100, 95), (97, 95), (90, 91), (0, 37)):
         view = build_view(
             state, rolls, table="t", names=NAMES, me=0, state_root=Digest(bytes(32)), since=since
         )
-        assert [roll.number for roll in view.last] == [*range(first, 101)], since
+        assert [roll.number for roll in view.recent_rolls] == [*range(first, 101)], since

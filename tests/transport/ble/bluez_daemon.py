@@ -1,9 +1,10 @@
-"""BlueZ without a kernel: a bus of its own, on it an `org.bluez` that answers with a device of the air.
+"""A fake BlueZ daemon: an `org.bluez` service on a private D-Bus, backed by a virtual controller.
 
-It does as much as bleak and `transport/ble/bluez.py` ask of the real one, in the same form.
+It implements only the methods that bleak and `transport/ble/bluez.py` call, with the same
+signatures as the real daemon.
 """
 # mypy: disable-error-code="no-untyped-call, unused-awaitable"
-# (what the bus is given to send goes out in order, and nobody waits for it)
+# (The bus sends queued messages in order, so `send` does not need to be awaited.)
 
 import asyncio
 import re
@@ -27,13 +28,14 @@ from tests.transport.ble.virtual_radio import uuid_text, uuids_of
 ADAPTER = "/org/bluez/hci0"
 PROPERTIES, OBJECTS = "org.freedesktop.DBus.Properties", "org.freedesktop.DBus.ObjectManager"
 DEVICE, CHARACTERISTIC = "org.bluez.Device1", "org.bluez.GattCharacteristic1"
-SERVICE, NEAR = "org.bluez.GattService1", "org.bluez.LEAdvertisement1"
+SERVICE, ADVERTISEMENT = "org.bluez.GattService1", "org.bluez.LEAdvertisement1"
 UUIDS = AdvertisingData.COMPLETE_LIST_OF_128_BIT_SERVICE_CLASS_UUIDS
-BUS = """<busconfig><type>session</type><listen>unix:path={path}</listen><policy context="default">
+BUS_CONFIG = """<busconfig><type>session</type><listen>unix:path={path}</listen>
+<policy context="default">
 <allow send_destination="*"/><allow receive_sender="*"/><allow own="*"/></policy></busconfig>"""
 
-own_bus = pytest.mark.skipif(
-    shutil.which("dbus-daemon") is None, reason="there is no dbus-daemon here to run a bus with"
+needs_dbus_daemon = pytest.mark.skipif(
+    shutil.which("dbus-daemon") is None, reason="needs dbus-daemon"
 )
 
 
@@ -47,7 +49,7 @@ def variants(properties: dict[str, object]) -> dict[str, Variant]:
 
 
 class BluezDaemon:
-    """One adapter of a system, and what its programs ask of it."""
+    """Serves the BlueZ D-Bus API for one adapter."""
 
     def __init__(self, device: Device) -> None:
         self._device = device
@@ -62,15 +64,15 @@ class BluezDaemon:
         self._proxies: dict[str, Any] = {}
         self._tasks = set[asyncio.Task[None]]()
         self._registered = set[tuple[str, str]]()
-        self._notified: dict[str, Characteristic[bytes]] = {}  # by the path of a program's object
+        self._notified: dict[str, Characteristic[bytes]] = {}  # by the client's object path
 
     async def serve(self, address: str) -> None:
-        """Answer until cancelled."""
+        """Connect to the bus at `address` and handle method calls until cancelled."""
         self._bus = await MessageBus(bus_address=address).connect()
         await self._bus.request_name("org.bluez")
         self._bus.add_message_handler(self._handle)
-        self._device.on("advertisement", self._see)
-        self._device.on("connection", self._connected)
+        self._device.on("advertisement", self._on_advertisement)
+        self._device.on("connection", self._on_connection)
         try:
             await self._bus.wait_for_disconnect()
         finally:
@@ -82,20 +84,20 @@ class BluezDaemon:
         if message.message_type is not MessageType.METHOD_CALL:
             return None
         method = re.sub(r"(?<!^)(?=[A-Z])", "_", message.member or "").lower()
-        if (work := getattr(self, f"_do_{method}", None)) is None:
+        if (handler := getattr(self, f"_do_{method}", None)) is None:
             return None
-        task = asyncio.get_running_loop().create_task(self._reply(message, work))
+        task = asyncio.get_running_loop().create_task(self._reply(message, handler))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         return True
 
-    async def _reply(self, message: Message, work: Callable[..., Any]) -> None:
+    async def _reply(self, message: Message, handler: Callable[..., Any]) -> None:
         try:
-            signature, *body = await work(message) or ("",)
+            signature, *body = await handler(message) or ("",)
             reply = Message.new_method_return(message, signature, body)
         except FileExistsError:
             reply = Message.new_error(message, "org.bluez.Error.AlreadyExists", "Already Exists")
-        except Exception as error:  # noqa: BLE001  (whoever asked is told)
+        except Exception as error:  # noqa: BLE001  (returned to the caller as a D-Bus error)
             reply = Message.new_error(message, "org.bluez.Error.Failed", repr(error))
         self._bus.send(reply)
 
@@ -120,7 +122,7 @@ class BluezDaemon:
             for path, interfaces in self._objects.items()
         }
 
-    # The role that calls.
+    # Central role.
 
     async def _do_set_discovery_filter(self, _: Message) -> None:
         pass
@@ -134,12 +136,12 @@ class BluezDaemon:
     def _path(self, address: object) -> str:
         return f"{ADAPTER}/dev_{str(address)[:17].replace(':', '_')}"
 
-    def _see(self, seen: Advertisement) -> None:
-        path = self._path(seen.address)
-        uuids = uuids_of(seen)
+    def _on_advertisement(self, advertisement: Advertisement) -> None:
+        path = self._path(advertisement.address)
+        uuids = uuids_of(advertisement)
         if path not in self._objects:
-            self._proxies[path] = seen.address
-            address = str(seen.address)[:17]
+            self._proxies[path] = advertisement.address
+            address = str(advertisement.address)[:17]
             self._add(
                 path,
                 DEVICE,
@@ -156,16 +158,23 @@ class BluezDaemon:
         connection = await self._device.connect(self._proxies[path])
         peer = self._peers[path] = Peer(connection)
         self._change(path, DEVICE, {"Connected": True})
-        unit = await peer.request_mtu(517)
+        mtu = await peer.request_mtu(517)
         for service in await peer.discover_services():
-            at = f"{path}/service{service.handle:04x}"
+            service_path = f"{path}/service{service.handle:04x}"
             uuid = uuid_text(service.uuid)
-            self._add(at, SERVICE, {"UUID": uuid, "Primary": True, "Device": path})
-            for one in await service.discover_characteristics():
-                self._proxies[f"{at}/char{one.handle:04x}"] = one
-                uuid = uuid_text(one.uuid)
-                told = {"UUID": uuid, "Service": at, "Flags": list[str](), "MTU": unit}
-                self._add(f"{at}/char{one.handle:04x}", CHARACTERISTIC, told)
+            self._add(service_path, SERVICE, {"UUID": uuid, "Primary": True, "Device": path})
+            for characteristic in await service.discover_characteristics():
+                self._proxies[f"{service_path}/char{characteristic.handle:04x}"] = characteristic
+                uuid = uuid_text(characteristic.uuid)
+                properties = {
+                    "UUID": uuid,
+                    "Service": service_path,
+                    "Flags": list[str](),
+                    "MTU": mtu,
+                }
+                self._add(
+                    f"{service_path}/char{characteristic.handle:04x}", CHARACTERISTIC, properties
+                )
         self._change(path, DEVICE, {"ServicesResolved": True})
 
     async def _do_disconnect(self, message: Message) -> None:
@@ -183,23 +192,24 @@ class BluezDaemon:
 
     async def _do_start_notify(self, message: Message) -> None:
         path = message.path or ""
-        one = self._proxies[path]
+        characteristic = self._proxies[path]
         await self._peers[path[:-21]].subscribe(
-            one, lambda value: self._change(path, CHARACTERISTIC, {"Value": bytes(value)})
+            characteristic,
+            lambda value: self._change(path, CHARACTERISTIC, {"Value": bytes(value)}),
         )
 
-    # The role that is called.
+    # Peripheral role.
 
-    async def _ask(
-        self, program: str, path: str, interface: str, method: str, signature: str, *body: object
+    async def _call(
+        self, client: str, path: str, interface: str, method: str, signature: str, *body: object
     ) -> Any:
-        call = Message(program, path, interface, method, signature=signature, body=[*body])
+        call = Message(client, path, interface, method, signature=signature, body=[*body])
         reply = await self._bus.call(call)
         assert reply.message_type is MessageType.METHOD_RETURN, reply.body
         return reply.body[0] if reply.body else None
 
-    def _new_object(self, message: Message) -> tuple[str, str]:
-        """Return whose object is registered, and where it is."""
+    def _register_object(self, message: Message) -> tuple[str, str]:
+        """Register a client's object and return (bus name, object path). Duplicates are errors."""
         registered = message.sender or "", str(message.body[0])
         if registered in self._registered:
             raise FileExistsError
@@ -207,91 +217,93 @@ class BluezDaemon:
         return registered
 
     async def _do_register_application(self, message: Message) -> None:
-        program, root = self._new_object(message)
-        objects = await self._ask(program, root, OBJECTS, "GetManagedObjects", "")
-        (service,) = (one[SERVICE] for one in objects.values() if SERVICE in one)
-        made = []
+        client, root = self._register_object(message)
+        objects = await self._call(client, root, OBJECTS, "GetManagedObjects", "")
+        (service,) = (entry[SERVICE] for entry in objects.values() if SERVICE in entry)
+        characteristics = []
         for path, interfaces in objects.items():
             if CHARACTERISTIC not in interfaces:
                 continue
-            told = interfaces[CHARACTERISTIC]
+            properties = interfaces[CHARACTERISTIC]
             flags = Characteristic.Properties(0)
-            for flag in told["Flags"].value:
+            for flag in properties["Flags"].value:
                 flags |= Characteristic.Properties[flag.upper().replace("-", "_")]
             value = CharacteristicValue(
-                read=partial(self._read, program, path), write=partial(self._write, program, path)
+                read=partial(self._read, client, path), write=partial(self._write, client, path)
             )
             permissions = Characteristic.READABLE | Characteristic.WRITEABLE
-            self._notified[path] = Characteristic(told["UUID"].value, flags, permissions, value)
-            self._notified[path].on("subscription", partial(self._subscribed, program, path))
-            made.append(self._notified[path])
-        self._device.add_service(Service(service["UUID"].value, made))
-        rule = f"type='signal',sender='{program}',interface='{PROPERTIES}'"
+            self._notified[path] = Characteristic(
+                properties["UUID"].value, flags, permissions, value
+            )
+            self._notified[path].on("subscription", partial(self._on_subscription, client, path))
+            characteristics.append(self._notified[path])
+        self._device.add_service(Service(service["UUID"].value, characteristics))
+        rule = f"type='signal',sender='{client}',interface='{PROPERTIES}'"
         bus = "org.freedesktop.DBus"
-        await self._ask(bus, "/org/freedesktop/DBus", bus, "AddMatch", "s", rule)
+        await self._call(bus, "/org/freedesktop/DBus", bus, "AddMatch", "s", rule)
 
     def _options(self, connection: Connection) -> dict[str, Variant]:
         path = self._path(connection.peer_address)
         return {"device": Variant("o", path), "mtu": Variant("q", connection.att_mtu)}
 
-    async def _read(self, program: str, path: str, connection: Connection) -> bytes:
+    async def _read(self, client: str, path: str, connection: Connection) -> bytes:
         options = self._options(connection)
-        return bytes(await self._ask(program, path, CHARACTERISTIC, "ReadValue", "a{sv}", options))
+        return bytes(await self._call(client, path, CHARACTERISTIC, "ReadValue", "a{sv}", options))
 
-    async def _write(self, program: str, path: str, connection: Connection, value: bytes) -> None:
+    async def _write(self, client: str, path: str, connection: Connection, value: bytes) -> None:
         options = self._options(connection)
         call = Message(
-            program, path, CHARACTERISTIC, "WriteValue", signature="aya{sv}", body=[value, options]
+            client, path, CHARACTERISTIC, "WriteValue", signature="aya{sv}", body=[value, options]
         )
-        self._bus.send(call)  # it waits for no answer, and keeps the order
+        self._bus.send(call)  # no reply is awaited, which keeps the writes in order
 
-    def _subscribed(
-        self, program: str, path: str, connection: Connection, notify: bool, _: bool
+    def _on_subscription(
+        self, client: str, path: str, connection: Connection, notify: bool, _: bool
     ) -> None:
         if notify:
-            connection.on("disconnection", lambda _: self._stopped(program, path))
+            connection.on("disconnection", lambda _: self._stop_notify(client, path))
 
-    def _stopped(self, program: str, path: str) -> None:
-        if self._bus.connected:  # in the end the bus goes before the connections do
-            self._bus.send(Message(program, path, CHARACTERISTIC, "StopNotify"))
+    def _stop_notify(self, client: str, path: str) -> None:
+        if self._bus.connected:  # at teardown, the bus closes before the connections
+            self._bus.send(Message(client, path, CHARACTERISTIC, "StopNotify"))
 
     def _notify(self, message: Message) -> None:
-        one = self._notified.get(message.path or "")
-        if one is not None:
+        characteristic = self._notified.get(message.path or "")
+        if characteristic is not None:
             value = message.body[1]["Value"].value
             task = asyncio.get_running_loop().create_task(
-                self._device.notify_subscribers(one, bytes(value))
+                self._device.notify_subscribers(characteristic, bytes(value))
             )
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
     async def _do_register_advertisement(self, message: Message) -> None:
-        program, path = self._new_object(message)
-        told = await self._ask(program, path, PROPERTIES, "GetAll", "s", NEAR)
-        assert told["Type"].value == "peripheral"
-        (name,) = told["ServiceUUIDs"].value
+        client, path = self._register_object(message)
+        properties = await self._call(client, path, PROPERTIES, "GetAll", "s", ADVERTISEMENT)
+        assert properties["Type"].value == "peripheral"
+        (name,) = properties["ServiceUUIDs"].value
         data = AdvertisingData([(AdvertisingData.FLAGS, b"\x06"), (UUIDS, bytes(UUID(name)))])
         await self._device.start_advertising(
             advertising_data=bytes(data), advertising_interval_min=20, advertising_interval_max=20,
             auto_restart=True,
         )  # fmt: skip
 
-    def _connected(self, connection: Connection) -> None:
+    def _on_connection(self, connection: Connection) -> None:
         path = self._path(connection.peer_address)
 
-        def lost(_: int) -> None:
+        def on_disconnection(_: int) -> None:
             if path in self._peers:
                 self._change(path, DEVICE, {"Connected": False, "ServicesResolved": False})
 
-        connection.on("disconnection", lost)
+        connection.on("disconnection", on_disconnection)
 
 
 @contextmanager
-def system_bus(folder: Path) -> Iterator[str]:
-    """Run a bus of its own and yield its address."""
-    path = folder / "bus"
-    settings = folder / "bus.conf"
-    settings.write_text(BUS.format(path=path), encoding="utf-8")
+def system_bus(directory: Path) -> Iterator[str]:
+    """Run a private dbus-daemon and yield its address."""
+    path = directory / "bus"
+    settings = directory / "bus.conf"
+    settings.write_text(BUS_CONFIG.format(path=path), encoding="utf-8")
     daemon = subprocess.Popen(
         ["dbus-daemon", f"--config-file={settings}", "--nofork", "--print-address"],
         stdout=subprocess.PIPE, text=True,

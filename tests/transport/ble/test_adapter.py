@@ -1,4 +1,4 @@
-"""PROTOCOL 14.4 over bumble's virtual controllers: real attributes, real bleak, no radio."""
+"""BLE streams through bleak and GATT, on Bumble's virtual controllers (PROTOCOL 14.4)."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -10,49 +10,49 @@ from bleak import BleakClient
 
 from tests.transport.ble.virtual_radio import computers
 from transport.base import LinkClosed, LinkFault
-from transport.ble.adapter import NAME_PREFIX, Bluetooth, DiscoveredDevice
+from transport.ble.adapter import SERVICE_UUID_PREFIX, Bluetooth, DiscoveredDevice
 from transport.ble.asyncio_bridge import (
     QUEUE_CHUNKS_MAX,
     BleConnection,
     ChunkStream,
     asyncio_thread,
 )
-from transport.ble.gatt import LINK_UUIDS, PLACE_UUID
+from transport.ble.gatt import LINK_UUIDS, SLOT_UUID
 from transport.framing import join_frames
 from transport.stream_carrier import StreamCarrier
 
-NAME = f"{NAME_PREFIX}9a51-2d6f7c3eabcd"
+NAME = f"{SERVICE_UUID_PREFIX}9a51-2d6f7c3eabcd"
 
 
-async def meet(
-    caller: Bluetooth, called: Bluetooth, name: str, nursery: trio.Nursery
+async def connect_pair(
+    central: Bluetooth, peripheral: Bluetooth, name: str, nursery: trio.Nursery
 ) -> tuple[ChunkStream, ChunkStream]:
-    """Let one computer call another; return both ends."""
-    arriving, arrived = trio.open_memory_channel[ChunkStream](1)
-    nursery.start_soon(called.answer, name, arriving.send_nowait)
-    found: DiscoveredDevice | None = None
-    while found is None:
-        found = await caller.look([name])
-    return await caller.connect(found), await arrived.receive()
+    """Advertise `name` on the peripheral and connect the central. Return both stream ends."""
+    incoming_sender, incoming = trio.open_memory_channel[ChunkStream](1)
+    nursery.start_soon(peripheral.advertise, name, incoming_sender.send_nowait)
+    discovered: DiscoveredDevice | None = None
+    while discovered is None:
+        discovered = await central.find_device([name])
+    return await central.connect(discovered), await incoming.receive()
 
 
 async def read(stream: ChunkStream, size: int) -> bytes:
-    """Return so many bytes of a stream."""
-    got = b""
-    while len(got) < size:
-        more = await stream.receive_some()
-        assert more, f"it ended after {len(got)} bytes"
-        got += more
-    return got
+    """Read at least `size` bytes from a stream."""
+    received = b""
+    while len(received) < size:
+        data = await stream.receive_some()
+        assert data, f"the stream ended after {len(received)} bytes"
+        received += data
+    return received
 
 
-async def until(so: Callable[[], bool]) -> None:
-    while not so():  # noqa: ASYNC110  (asyncio's thread tells nobody)
+async def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():  # noqa: ASYNC110  (the asyncio thread signals no event)
         await trio.sleep(0.01)
 
 
-async def echoed(left: ChunkStream, right: ChunkStream, data: bytes) -> None:
-    """Send data there and back."""
+async def assert_echo(left: ChunkStream, right: ChunkStream, data: bytes) -> None:
+    """Send `data` from `left` to `right` and back, and check that it is unchanged."""
 
     async def echo() -> None:
         await right.send_all(await read(right, len(data)))
@@ -63,10 +63,10 @@ async def echoed(left: ChunkStream, right: ChunkStream, data: bytes) -> None:
         assert await read(left, len(data)) == data
 
 
-async def test_a_stream_goes_both_ways_and_ends_at_both_ends() -> None:
+async def test_ble_stream_carries_data_both_ways_and_signals_its_close_to_the_peer() -> None:
     async with computers(2) as (_, (one, two), nursery):
-        left, right = await meet(one, two, NAME, nursery)
-        await echoed(left, right, bytes(range(256)) * 200)
+        left, right = await connect_pair(one, two, NAME, nursery)
+        await assert_echo(left, right, bytes(range(256)) * 200)
         await left.send_all(b"the last words")
         await left.aclose()
         assert await read(right, 14) == b"the last words"
@@ -74,54 +74,58 @@ async def test_a_stream_goes_both_ways_and_ends_at_both_ends() -> None:
         await right.aclose()
 
 
-async def test_two_who_call_each_other_share_a_connection_and_close_one_link_of_two() -> None:
+@pytest.mark.slow
+async def test_two_streams_in_opposite_roles_share_a_connection_and_close_independently() -> None:
     other = NAME[:-1] + "0"
-    async with computers(2) as (air, (one, two), nursery):
-        left, right = await meet(one, two, NAME, nursery)
-        second, first = await meet(two, one, other, nursery)
-        assert [len(device.connections) for device in air.devices] == [1, 1]
-        await echoed(first, second, bytes(5000))
+    async with computers(2) as (radio, (one, two), nursery):
+        left, right = await connect_pair(one, two, NAME, nursery)
+        second, first = await connect_pair(two, one, other, nursery)
+        assert [len(device.connections) for device in radio.devices] == [1, 1]
+        await assert_echo(first, second, bytes(5000))
         await second.aclose()
         assert await first.receive_some() == b""
         await first.aclose()
-        await until(lambda: first._line.is_over and second._line.is_over)
-        await echoed(left, right, bytes(5000))
+        await wait_until(lambda: first._connection.is_closed and second._connection.is_closed)
+        await assert_echo(left, right, bytes(5000))
         await left.aclose()
         await right.aclose()
-        await until(lambda: not any(device.connections for device in air.devices))
+        await wait_until(lambda: not any(device.connections for device in radio.devices))
 
 
-async def test_a_link_that_is_cut_in_a_frame_ends_at_both_ends_and_there_is_another() -> None:
-    async with computers(2) as (air, (one, two), nursery):
-        left, right = await meet(one, two, NAME, nursery)
+async def test_disconnect_in_mid_frame_ends_both_sides_and_the_central_can_reconnect() -> None:
+    async with computers(2) as (radio, (one, two), nursery):
+        left, right = await connect_pair(one, two, NAME, nursery)
         carrier = StreamCarrier(right, "left")
         await left.send_all(join_frames([b"whole", bytes(60_000)])[:3_000])
         assert await carrier.receive_frames() == [b"whole"]
-        nursery.start_soon(one._thread.call, air.cut())
+        nursery.start_soon(one._thread.call, radio.disconnect_all())
         with pytest.raises(LinkClosed) as ended:
             await carrier.receive_frames()
-        assert ended.value.fault is LinkFault.CUT
+        assert ended.value.fault is LinkFault.BROKEN
         assert await left.receive_some() == b""
         with pytest.raises(trio.BrokenResourceError):
             await left.send_all(b"too late")
-        found = await one.look([NAME])
-        assert found is not None
-        again = await one.connect(found)
-        await again.send_all(b"here I am")
+        discovered = await one.find_device([NAME])
+        assert discovered is not None
+        new_stream = await one.connect(discovered)
+        await new_stream.send_all(b"here I am")
 
 
-async def raw(
+async def write_raw_chunks(
     adapter: Bluetooth,
-    found: DiscoveredDevice,
+    discovered: DiscoveredDevice,
     chunks: Sequence[bytes],
     *,
-    place: int | None = None,
+    slot: int | None = None,
 ) -> None:
-    """Write these chunks as no program of ours does; at one's own place unless told otherwise."""
-    client = BleakClient(found.device, backend=adapter._backend.client)
+    """Write raw chunks to a link characteristic, bypassing the chunk protocol.
+
+    The chunks go to the slot that the peripheral assigned, unless `slot` names another.
+    """
+    client = BleakClient(discovered.device, backend=adapter._backend.client)
     await client.connect()
-    own = await client.read_gatt_char(PLACE_UUID)
-    link = LINK_UUIDS[own[0] if place is None else place]
+    assigned_slot = await client.read_gatt_char(SLOT_UUID)
+    link = LINK_UUIDS[assigned_slot[0] if slot is None else slot]
     for chunk in chunks:
         await client.write_gatt_char(link, chunk, response=False)
 
@@ -129,64 +133,70 @@ async def raw(
 @pytest.mark.parametrize(
     ("chunks", "reason"),
     [
-        ([b"\0\0fine", b"\2\0one is missing"], "got lost"),
-        ([b"\0\1I have read what you never sent"], "more than was sent"),
+        ([b"\0\0fine", b"\2\0one is missing"], "out of sequence"),
+        ([b"\0\1I have read what you never sent"], "more chunks than were sent"),
         ([bytes((i, 0)) + bytes(510) for i in range(200)], "without waiting"),
     ],
 )
-async def test_who_does_not_keep_to_the_rules_is_cut_off_and_costs_little(
+async def test_stream_breaks_when_the_central_violates_the_chunk_protocol(
     chunks: Sequence[bytes], reason: str
 ) -> None:
     async with computers(2) as (_, (one, two), nursery):
-        arriving, arrived = trio.open_memory_channel[ChunkStream](1)
-        nursery.start_soon(two.answer, NAME, arriving.send_nowait)
-        found = await one.look([NAME])
-        assert found is not None
-        nursery.start_soon(one._thread.call, raw(one, found, chunks))
-        stream = await arrived.receive()
-        while not stream._is_over:
+        incoming_sender, incoming = trio.open_memory_channel[ChunkStream](1)
+        nursery.start_soon(two.advertise, NAME, incoming_sender.send_nowait)
+        discovered = await one.find_device([NAME])
+        assert discovered is not None
+        nursery.start_soon(one._thread.call, write_raw_chunks(one, discovered, chunks))
+        stream = await incoming.receive()
+        while not stream._has_ended:
             await stream._changed.wait()
         with pytest.raises(trio.BrokenResourceError, match=reason):
             await read(stream, 1 << 20)
 
 
-async def test_nobody_writes_at_the_place_of_another() -> None:
+async def test_writes_to_the_slot_of_another_central_are_ignored() -> None:
     async with computers(3) as (_, (one, two, three), nursery):
-        left, right = await meet(one, two, NAME, nursery)
-        found = await three.look([NAME])
-        assert found is not None
-        await three._thread.call(raw(three, found, [b"\0\0not mine", b"\1\0"], place=0))
-        await echoed(left, right, b"as if nothing had happened")
+        left, right = await connect_pair(one, two, NAME, nursery)
+        discovered = await three.find_device([NAME])
+        assert discovered is not None
+        await three._thread.call(
+            write_raw_chunks(three, discovered, [b"\0\0not mine", b"\1\0"], slot=0)
+        )
+        await assert_echo(left, right, b"as if nothing had happened")
 
 
-@pytest.mark.parametrize("way", ["in", "out"])
-async def test_a_line_holds_no_more_than_its_bound_though_nobody_takes_anything(way: str) -> None:
+@pytest.mark.parametrize("direction", ["in", "out"])
+async def test_ble_connection_closes_when_its_send_or_receive_queue_overflows(
+    direction: str,
+) -> None:
     async with asyncio_thread() as thread:
-        news, hung_up = trio.Event(), []
+        changed, disconnects = trio.Event(), []
 
-        async def begin() -> BleConnection:
-            async def stuck(_: bytes) -> None:
+        async def create_connection() -> BleConnection:
+            async def send_forever(_: bytes) -> None:
                 await asyncio.Event().wait()
 
             async def drop_connection() -> None:
-                hung_up.append(True)
+                disconnects.append(True)
 
-            line = BleConnection(thread, lines, "somebody", 100, stuck, drop_connection)
-            line.on_news = news.set
-            if way == "in":
+            connection = BleConnection(
+                thread, connections, "somebody", 100, send_forever, drop_connection
+            )
+            connection.on_change = changed.set
+            if direction == "in":
                 for _ in range(1000):
-                    line.hear(b"chunk")
-            return line
+                    connection.receive(b"chunk")
+            return connection
 
-        lines = set[BleConnection]()
-        line = await thread.call(begin())
-        if way == "out":
+        connections = set[BleConnection]()
+        connection = await thread.call(create_connection())
+        if direction == "out":
             for _ in range(1000):
-                line.send(b"chunk")
+                connection.send(b"chunk")
         with trio.fail_after(5):
-            while lines or not hung_up:
-                await news.wait()
+            while connections or not disconnects:
+                await changed.wait()
                 await trio.sleep(0.001)
-        assert line.is_over
-        assert len(line.arrived) == (QUEUE_CHUNKS_MAX if way == "in" else 0)
-        assert line._outgoing.qsize() <= QUEUE_CHUNKS_MAX
+        assert connection.is_closed
+        assert len(connection.incoming) == (QUEUE_CHUNKS_MAX if direction == "in" else 0)
+        assert connection._outgoing.qsize() <= QUEUE_CHUNKS_MAX

@@ -1,6 +1,9 @@
-"""Bluetooth without a radio: bumble's controllers below bleak's own interface, with a range to be out of."""
+"""A virtual Bluetooth radio: bleak backends built on Bumble's software controllers.
+
+Tests can put pairs of devices out of range, and can limit the bandwidth.
+"""
 # mypy: disable-error-code="explicit-override, no-untyped-call"
-# (typing.override is 3.12, and bumble has types in part)
+# (`typing.override` needs Python 3.12, and Bumble is only partly annotated.)
 
 import asyncio
 import math
@@ -33,45 +36,45 @@ from bumble.transport.common import AsyncPipeSink
 
 from transport.ble.adapter import Backend, Bluetooth
 from transport.ble.asyncio_bridge import AsyncioThread, asyncio_thread
-from transport.ble.gatt import ABOUT_UUID, LINK_UUIDS, PLACE_UUID, ConnectedCentrals
+from transport.ble.gatt import LINK_UUIDS, SLOT_UUID, TABLE_INFO_UUID, ConnectedCentrals
 
 ADVERTISING_MS = 100
 BYTES_PER_SECOND = float(os.environ.get("AIR_BYTES_PER_SECOND", "inf"))
-"""What an adapter sends to all others together, for who wants to see how a radio would do."""
+"""Total send bandwidth of one adapter. Set `AIR_BYTES_PER_SECOND` to approximate a real radio."""
 INTERVAL_SECONDS = 0.04
-"""Then everything waits for the next event of its connection as well."""
-UNIT_BYTES = 517
-PACKET_TURNS = 10
-"""Of asyncio's loop: more than a packet takes from one controller to the task that handles it at another."""
+"""With limited bandwidth, each packet is also delayed by this connection interval."""
+MTU_BYTES = 517
+DRAIN_ITERATIONS = 10
+"""More asyncio loop iterations than a packet needs to reach its handler on another controller."""
 
 
-# It writes out every packet, in colours, for a log that nobody reads: half of its time.
+# Bumble formats a colored log message for every packet, which takes half of its run time.
 for name in ("controller", "device", "gatt_client", "gatt_server", "host", "l2cap"):
     vars(import_module(f"bumble.{name}"))["color"] = lambda text, *_: text
 setattr(HCI_Object, "format_fields", staticmethod(lambda *_, **__: ""))  # noqa: B010
 
 
-def uuids_of(seen: Advertisement) -> list[str]:
-    """Return the services that a device advertises, as bleak writes them."""
-    found = seen.data.get(AdvertisingData.COMPLETE_LIST_OF_128_BIT_SERVICE_CLASS_UUIDS)
-    return [uuid_text(uuid) for uuid in found] if isinstance(found, list) else []
+def uuids_of(advertisement: Advertisement) -> list[str]:
+    """Return the service UUIDs in an advertisement, in bleak's string format."""
+    uuids = advertisement.data.get(AdvertisingData.COMPLETE_LIST_OF_128_BIT_SERVICE_CLASS_UUIDS)
+    return [uuid_text(uuid) for uuid in uuids] if isinstance(uuids, list) else []
 
 
 def uuid_text(uuid: UUID) -> str:
     return uuid.to_hex_str("-").lower()
 
 
-class Air(LocalLink):
-    """Where devices hear each other, as far as they are in range."""
+class VirtualRadio(LocalLink):
+    """The shared medium that carries packets between virtual controllers."""
 
     def __init__(self, thread: AsyncioThread) -> None:
         super().__init__()
         self.thread = thread
         self.devices: list[Device] = []
         self._busy_until = defaultdict[str, float](float)
-        self._is_silent = False
+        self._is_shut_down = False
         self.out_of_range: set[frozenset[int]] = set()
-        """Pairs of devices, by their numbers."""
+        """Pairs of device indices that do not receive each other's advertisements."""
 
     def send_advertising_pdu(self, sender_controller: Controller, packet: AdvertisingPdu) -> None:
         if isinstance(packet, ConnectInd):
@@ -92,8 +95,8 @@ class Air(LocalLink):
         transport: PhysicalTransport,
         data: bytes,
     ) -> None:
-        """Deliver, as fast as a radio would if this is to be one."""
-        if self._is_silent:
+        """Deliver a data packet, with a delay if the bandwidth is limited."""
+        if self._is_shut_down:
             return
         deliver = super().send_acl_data
         if math.isinf(BYTES_PER_SECOND):
@@ -105,70 +108,74 @@ class Air(LocalLink):
         self._busy_until[sender_controller.name] = sent_at
         loop.call_at(sent_at, deliver, sender_controller, destination_address, transport, data)
 
-    def _connect(self, caller: Controller, packet: ConnectInd) -> None:
-        """Let a call reach its device, or the caller learn that somebody else was faster."""
-        for called in self.controllers:
-            if called.random_address == packet.advertiser_address:
-                called.on_ll_advertising_pdu(packet)
-                if packet.initiator_address in called.le_connections:
+    def _connect(self, central: Controller, packet: ConnectInd) -> None:
+        """Deliver a connection request, or fail it if another central connected first."""
+        for peripheral in self.controllers:
+            if peripheral.random_address == packet.advertiser_address:
+                peripheral.on_ll_advertising_pdu(packet)
+                if packet.initiator_address in peripheral.le_connections:
                     return
-        connection = caller.le_connections[packet.advertiser_address]
-        caller.on_le_disconnected(
+        connection = central.le_connections[packet.advertiser_address]
+        central.on_le_disconnected(
             connection, HCI_ErrorCode.CONNECTION_FAILED_TO_BE_ESTABLISHED_ERROR
         )
 
-    async def cut(self) -> None:
-        """End all connections, as if everybody had gone out of range."""
+    async def disconnect_all(self) -> None:
+        """Close all connections, as if every device had moved out of range."""
         for device in self.devices:
             for connection in list(device.connections.values()):
                 await connection.disconnect()
 
-    async def fall_silent(self) -> None:
-        """Carry no more data, and let what is under way arrive.
+    async def shut_down(self) -> None:
+        """Drop all further data, and wait for the packets in flight to arrive.
 
-        Bumble makes a task for each packet, and one that the loop's end finds unstarted is a warning.
+        Bumble creates a task for each packet. A task that has not started when the loop closes
+        causes a warning, which fails the test.
         """
-        self._is_silent = True
-        for _ in range(PACKET_TURNS):
+        self._is_shut_down = True
+        for _ in range(DRAIN_ITERATIONS):
             await asyncio.sleep(0)
 
     async def device(self, index: int) -> Device:
-        """Return a new device that is switched on."""
+        """Create and power on a device."""
         address = Address(f"F{index}:00:00:00:00:0{index}")
         controller = Controller(str(index), link=self, public_address=str(address))
-        controller.le_acl_data_packet_length = 1021  # its 27 would cut a chunk into 20 packets
+        # The default of 27 would split a chunk into 20 packets.
+        controller.le_acl_data_packet_length = 1021
         device = Device(address=address, host=Host(controller, AsyncPipeSink(controller)))
         await device.power_on()
         self.devices.append(device)
         return device
 
     async def backends(self, count: int) -> list[Backend]:
-        """Return the Bluetooth of so many computers."""
+        """Create `count` devices and return a Bluetooth backend for each."""
         devices = [await self.device(index) for index in range(count)]
         return [
             Backend(
-                type("Scanner", (AirScanner,), {"device": device}),
-                type("Client", (AirClient,), {"device": device}),
-                AirServer(device),
+                type("Scanner", (VirtualScanner,), {"device": device}),
+                type("Client", (VirtualClient,), {"device": device}),
+                VirtualServer(device),
             )
             for device in devices
         ]
 
 
 @asynccontextmanager
-async def computers(count: int) -> AsyncIterator[tuple[Air, list[Bluetooth], trio.Nursery]]:
-    """Yield so many computers that hear each other, for 90 s at most."""
+async def computers(
+    count: int,
+) -> AsyncIterator[tuple[VirtualRadio, list[Bluetooth], trio.Nursery]]:
+    """Yield a radio, `count` adapters in range of each other, and a nursery. Fails after 90 s."""
     with trio.fail_after(90):
         async with asyncio_thread() as thread, trio.open_nursery() as nursery:
-            air = Air(thread)
-            backends = await thread.call(air.backends(count))
-            yield air, [Bluetooth(thread, backend) for backend in backends], nursery
-            await thread.call(air.fall_silent())
+            radio = VirtualRadio(thread)
+            backends = await thread.call(radio.backends(count))
+            yield radio, [Bluetooth(thread, backend) for backend in backends], nursery
+            await thread.call(radio.shut_down())
             nursery.cancel_scope.cancel()
 
 
-class AirScanner(BaseBleakScanner):
-    """Scans with a virtual controller; a subclass names the device."""
+class VirtualScanner(BaseBleakScanner):
+    """A bleak scanner on a virtual controller. A subclass sets `device`."""
 
     device: Device
 
@@ -179,24 +186,26 @@ class AirScanner(BaseBleakScanner):
         self.seen_devices = {}
 
     async def start(self) -> None:
-        self.device.on("advertisement", self._see)
+        self.device.on("advertisement", self._on_advertisement)
         await self.device.start_scanning(legacy=True)
 
     async def stop(self) -> None:
-        self.device.remove_listener("advertisement", self._see)
+        self.device.remove_listener("advertisement", self._on_advertisement)
         await self.device.stop_scanning(legacy=True)
 
-    def _see(self, seen: Advertisement) -> None:
-        uuids = uuids_of(seen)
+    def _on_advertisement(self, advertisement: Advertisement) -> None:
+        uuids = uuids_of(advertisement)
         if self.is_allowed_uuid(uuids):
-            told = AdvertisementData(None, {}, {}, uuids, None, seen.rssi, ())
-            address = str(seen.address)
-            device = self.create_or_update_device(address, address, None, seen.address, told)
-            self.call_detection_callbacks(device, told)
+            advertising_data = AdvertisementData(None, {}, {}, uuids, None, advertisement.rssi, ())
+            address = str(advertisement.address)
+            device = self.create_or_update_device(
+                address, address, None, advertisement.address, advertising_data
+            )
+            self.call_detection_callbacks(device, advertising_data)
 
 
-class AirClient(BaseBleakClient):
-    """Connects with a virtual controller; a subclass names the device."""
+class VirtualClient(BaseBleakClient):
+    """A bleak client on a virtual controller. A subclass sets `device`."""
 
     device: Device
 
@@ -206,7 +215,7 @@ class AirClient(BaseBleakClient):
             disconnected_callback=kwargs["disconnected_callback"],
             timeout=kwargs["timeout"],
         )
-        self._place: Address = address_or_ble_device.details
+        self._peer_address: Address = address_or_ble_device.details
         self._connection: Connection | None = None
 
     @property
@@ -215,7 +224,7 @@ class AirClient(BaseBleakClient):
 
     @property
     def mtu_size(self) -> int:
-        return UNIT_BYTES
+        return MTU_BYTES
 
     @property
     def is_connected(self) -> bool:
@@ -227,26 +236,33 @@ class AirClient(BaseBleakClient):
         except asyncio.CancelledError:
             if self.is_connected:
                 raise
-            raise BleakError("the connection failed") from None  # bumble cancels who waits
+            # Bumble reports a failed connection by cancelling the waiting task.
+            raise BleakError("the connection failed") from None
 
     async def _connect(self) -> None:
-        """Connect, or share the connection that there is, as with BlueZ."""
-        there = (one for one in self.device.connections.values() if one.peer_address == self._place)
-        self._connection = next(there, None) or await self.device.connect(self._place)
-        self._connection.on("disconnection", self._lost)
+        """Connect and discover services. Reuse an existing connection, as BlueZ does."""
+        existing = (
+            item
+            for item in self.device.connections.values()
+            if item.peer_address == self._peer_address
+        )
+        self._connection = next(existing, None) or await self.device.connect(self._peer_address)
+        self._connection.on("disconnection", self._on_disconnection)
         self._peer = Peer(self._connection)
-        unit = await self._peer.request_mtu(UNIT_BYTES)
+        mtu = await self._peer.request_mtu(MTU_BYTES)
         self.services = BleakGATTServiceCollection()
         for service in await self._peer.discover_services():
-            known = BleakGATTService(service, service.handle, uuid_text(service.uuid))
-            self.services.add_service(known)
-            for one in await service.discover_characteristics():
-                uuid = uuid_text(one.uuid)
+            bleak_service = BleakGATTService(service, service.handle, uuid_text(service.uuid))
+            self.services.add_service(bleak_service)
+            for item in await service.discover_characteristics():
+                uuid = uuid_text(item.uuid)
                 self.services.add_characteristic(
-                    BleakGATTCharacteristic(one, one.handle, uuid, [], lambda: unit - 3, known)
+                    BleakGATTCharacteristic(
+                        item, item.handle, uuid, [], lambda: mtu - 3, bleak_service
+                    )
                 )
 
-    def _lost(self, _reason: int) -> None:
+    def _on_disconnection(self, _reason: int) -> None:
         self._connection = None
         if self._disconnected_callback is not None:
             self._disconnected_callback()
@@ -286,75 +302,81 @@ class AirClient(BaseBleakClient):
         raise NotImplementedError
 
 
-class AirServer:
-    """Lets a virtual controller be called, as `BluezServer` does with a real one."""
+class VirtualServer:
+    """The GATT server of a virtual controller; the counterpart of `BluezServer`."""
 
     def __init__(self, device: Device) -> None:
         self.device = device
         self._links: list[Characteristic[bytes]] = []
-        self._callers: dict[str, Connection] = {}
+        self._connections: dict[str, Connection] = {}
 
-    async def serve(self, name: str, callers: ConnectedCentrals) -> None:
-        def place_for(connection: Connection) -> bytes:
+    async def serve(self, service_uuid: str, centrals: ConnectedCentrals) -> None:
+        def assign_slot(connection: Connection) -> bytes:
             device = str(connection.peer_address)
-            self._callers[device] = connection
-            place = callers.place_for(device, connection.att_mtu)
-            connection.on("disconnection", lambda _: left(place))
-            return place
+            self._connections[device] = connection
+            slot = centrals.assign_slot(device, connection.att_mtu)
+            connection.on("disconnection", lambda _: release_slot(slot))
+            return slot
 
-        def left(place: bytes) -> None:
-            if place:
-                callers.left(place[0])
+        def release_slot(slot: bytes) -> None:
+            if slot:
+                centrals.release_slot(slot[0])
 
-        def hear(place: int, connection: Connection, chunk: bytes) -> None:
-            callers.hear(str(connection.peer_address), place, chunk)
+        def on_write(slot: int, connection: Connection, chunk: bytes) -> None:
+            centrals.receive(str(connection.peer_address), slot, chunk)
 
-        either = Characteristic.Properties.WRITE_WITHOUT_RESPONSE | Characteristic.Properties.NOTIFY
+        link_properties = (
+            Characteristic.Properties.WRITE_WITHOUT_RESPONSE | Characteristic.Properties.NOTIFY
+        )
         self._links = [
             Characteristic(
-                uuid, either, Characteristic.WRITEABLE, CharacteristicValue(write=partial(hear, i))
+                uuid,
+                link_properties,
+                Characteristic.WRITEABLE,
+                CharacteristicValue(write=partial(on_write, i)),
             )
             for i, uuid in enumerate(LINK_UUIDS)
         ]
-        place = Characteristic[bytes](
-            PLACE_UUID,
+        slot = Characteristic[bytes](
+            SLOT_UUID,
             Characteristic.Properties.READ,
             Characteristic.READABLE,
-            CharacteristicValue(read=place_for),
+            CharacteristicValue(read=assign_slot),
         )
-        about = Characteristic[bytes](
-            ABOUT_UUID,
+        table_info = Characteristic[bytes](
+            TABLE_INFO_UUID,
             Characteristic.Properties.READ,
             Characteristic.READABLE,
-            CharacteristicValue(read=lambda _: callers.about()),
+            CharacteristicValue(read=lambda _: centrals.table_info()),
         )
-        self.device.add_service(Service(name, [about, place, *self._links]))
-        told = bytes(
+        self.device.add_service(Service(service_uuid, [table_info, slot, *self._links]))
+        advertising_data = bytes(
             AdvertisingData(
                 [
                     (AdvertisingData.FLAGS, b"\x06"),
                     (
                         AdvertisingData.COMPLETE_LIST_OF_128_BIT_SERVICE_CLASS_UUIDS,
-                        bytes(UUID(name)),
+                        bytes(UUID(service_uuid)),
                     ),
                 ]
             )
         )
-        assert len(told) <= 31
-        again = asyncio.Event()
-        self.device.on("connection", lambda _: again.set())  # each connection ends advertising
+        assert len(advertising_data) <= 31
+        restart_advertising = asyncio.Event()
+        # Advertising stops whenever a central connects.
+        self.device.on("connection", lambda _: restart_advertising.set())
         while True:
             await self.device.start_advertising(
-                advertising_data=told,
+                advertising_data=advertising_data,
                 advertising_interval_min=ADVERTISING_MS,
                 advertising_interval_max=ADVERTISING_MS,
             )
-            await again.wait()
-            again.clear()
+            await restart_advertising.wait()
+            restart_advertising.clear()
 
-    async def say(self, place: int, chunk: bytes) -> None:
-        await self.device.notify_subscribers(self._links[place], chunk)
+    async def notify(self, slot: int, chunk: bytes) -> None:
+        await self.device.notify_subscribers(self._links[slot], chunk)
 
     async def drop_connection(self, device: str) -> None:
-        if (connection := self._callers.pop(device, None)) is not None:
+        if (connection := self._connections.pop(device, None)) is not None:
             await connection.disconnect()

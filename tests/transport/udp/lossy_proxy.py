@@ -1,4 +1,4 @@
-"""A road for datagrams alone: a proxy on loopback that loses, delays and doubles them."""
+"""A UDP proxy on loopback that drops and delays datagrams."""
 
 import random
 from collections.abc import Awaitable, Callable
@@ -11,21 +11,24 @@ from transport.base import Address
 HOST = "127.0.0.1"
 
 
-class LossyRoad:
-    """Carries datagrams between whoever sends to its port and a target, as a home router does."""
+class LossyProxy:
+    """Forwards datagrams between clients and `target`.
+
+    Like a NAT, it uses a separate outside port for each client.
+    """
 
     def __init__(
-        self, target: Address, loss: float = 0.0, late: float = 0.0, seed: int = 1
+        self, target: Address, loss: float = 0.0, max_delay: float = 0.0, seed: int = 1
     ) -> None:
-        """Lose a share of them, and let the others take up to `late` seconds."""
-        self.target, self.loss, self.late = target, loss, late
-        self.carried = 0
+        """Drop the fraction `loss` of datagrams; delay the rest by up to `max_delay` seconds."""
+        self.target, self.loss, self.max_delay = target, loss, max_delay
+        self.forwarded = 0
         self._rng = random.Random(seed)
         self._outside: dict[tuple[str, int], trio.socket.SocketType] = {}
         self._nursery: trio.Nursery
 
     async def run(self, task_status: "trio.TaskStatus[Address]" = trio.TASK_STATUS_IGNORED) -> None:
-        """Carry until cancelled; reports where."""
+        """Forward datagrams until cancelled. Reports the proxy's address through `task_status`."""
         with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as inside:
             await inside.bind((HOST, 0))
             async with trio.open_nursery() as self._nursery:
@@ -36,35 +39,36 @@ class LossyRoad:
                         outside = trio.socket.socket(type=trio.socket.SOCK_DGRAM)
                         self._outside[source] = outside
                         await outside.connect(self.target)
-                        self._nursery.start_soon(self._back, outside, inside, source)
-                    self._pass(self._outside[source].send, datagram)
+                        self._nursery.start_soon(self._forward_replies, outside, inside, source)
+                    self._forward(self._outside[source].send, datagram)
 
     def change_addresses(self) -> None:
-        """Let everybody inside have another address outside from now on."""
+        """Give every client a new outside port, as a NAT does when it loses its mappings."""
         for outside in self._outside.values():
             outside.close()
         self._outside.clear()
 
-    async def _back(
+    async def _forward_replies(
         self,
         outside: trio.socket.SocketType,
         inside: trio.socket.SocketType,
         source: tuple[str, int],
     ) -> None:
-        with outside, suppress(OSError, trio.ClosedResourceError):  # nobody listens, or closed
+        # the target is down, or the socket was closed
+        with outside, suppress(OSError, trio.ClosedResourceError):
             while True:
                 datagram = await outside.recv(2000)
-                self._pass(lambda data: inside.sendto(data, source), datagram)
+                self._forward(lambda data: inside.sendto(data, source), datagram)
 
-    def _pass(self, send: Callable[[bytes], Awaitable[object]], datagram: bytes) -> None:
+    def _forward(self, send: Callable[[bytes], Awaitable[object]], datagram: bytes) -> None:
         if self._rng.random() < self.loss:
             return
-        self.carried += 1
-        late = self._rng.random() * self.late
+        self.forwarded += 1
+        delay = self._rng.random() * self.max_delay
 
-        async def later() -> None:
-            await trio.sleep(late)
+        async def send_later() -> None:
+            await trio.sleep(delay)
             with suppress(OSError, trio.ClosedResourceError):
                 await send(datagram)
 
-        self._nursery.start_soon(later)
+        self._nursery.start_soon(send_later)

@@ -1,7 +1,7 @@
-"""A laptop that changes its network while a link is open: two hosts in network namespaces of their own.
+"""Change a laptop's IP address while a UDP link is open, using two network namespaces.
 
-`python -m tests.transport.udp.roaming calls` prints how many seconds the first answer took after the laptop
-had another address, with a link that the laptop had dialled; `called` with one that it had accepted.
+`python -m tests.transport.udp.roaming dial` prints the number of seconds from the address change to
+the first reply, on a link that the laptop dialed. With `accept`, the peer dials the laptop.
 """
 
 import subprocess
@@ -9,17 +9,17 @@ import sys
 
 import trio
 
-from tests.transport.links import TABLE, A, B, anybody, credentials
+from tests.transport.links import TABLE, A, B, accept_any, credentials
 from transport.base import Address, Counters
 from transport.endpoint import LinkListener, dial
 from transport.link import Link
 
 PORT = 7777
-AT_HOME, ON_THE_WAY, FRIEND = "10.1.0.2", "10.2.0.2", "10.9.0.1"
+FIRST_IP, SECOND_IP, FRIEND = "10.1.0.2", "10.2.0.2", "10.9.0.1"
 
 
-def ip(words: str) -> None:
-    subprocess.run(["ip", *words.split()], check=True)
+def ip(command: str) -> None:
+    subprocess.run(["ip", *command.split()], check=True)
 
 
 async def echo(link: Link) -> None:
@@ -27,80 +27,82 @@ async def echo(link: Link) -> None:
         await link.send(await link.receive())
 
 
-async def be_friend(how: str) -> None:
-    """Be the host that stays where it is, and answer."""
-    print("here", flush=True)  # a namespace that the other can put a wire into
+async def run_peer(role: str) -> None:
+    """Run the peer whose address stays the same, and echo every frame."""
+    print("here", flush=True)  # the namespace exists, so the laptop can add the veth pair
     sys.stdin.readline()
     ip(f"addr add {FRIEND}/32 dev wire")
     ip("link set wire up")
-    if how == "calls":  # it answers by other addresses than the one that is called
-        for place in ("10.1.0.1/24", "10.2.0.1/24"):
-            ip(f"addr add {place} dev wire")
+    if role == "dial":  # its default source address differs from the dialed one
+        for address in ("10.1.0.1/24", "10.2.0.1/24"):
+            ip(f"addr add {address} dev wire")
     else:
-        for place in (AT_HOME, ON_THE_WAY):
-            ip(f"route add {place} dev wire")
-    if how == "calls":
-        door = LinkListener(credentials(B), TABLE, anybody, Counters(), echo)
+        for address in (FIRST_IP, SECOND_IP):
+            ip(f"route add {address} dev wire")
+    if role == "dial":
+        listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
         async with trio.open_nursery() as nursery:
-            await nursery.start(door.serve, Address("0.0.0.0", PORT))
+            await nursery.start(listener.serve, Address("0.0.0.0", PORT))
             print("ready", flush=True)
     print("ready", flush=True)
-    await echo(await dial(Address(AT_HOME, PORT), credentials(B), TABLE, anybody, Counters()))
+    await echo(await dial(Address(FIRST_IP, PORT), credentials(B), TABLE, accept_any, Counters()))
 
 
 async def roam(link: Link) -> None:
-    """Talk, change the network, and say how soon the talk goes on."""
-    assert link.road.name == "udp"
-    await link.send([b"at home"])
+    """Exchange a frame, change the local address, and print how long the next echo takes."""
+    assert link.path.name == "udp"
+    await link.send([b"old address"])
     await link.receive()
-    ip(f"addr del {AT_HOME}/24 dev wire")
+    ip(f"addr del {FIRST_IP}/24 dev wire")
     await trio.sleep(0.2)
-    ip(f"addr add {ON_THE_WAY}/24 dev wire")
+    ip(f"addr add {SECOND_IP}/24 dev wire")
     ip(f"route add {FRIEND} dev wire")
-    began = trio.current_time()
-    await link.send([b"on the way"])
-    assert await link.receive() == [b"on the way"]
-    print(trio.current_time() - began)
+    started = trio.current_time()
+    await link.send([b"new address"])
+    assert await link.receive() == [b"new address"]
+    print(trio.current_time() - started)
 
 
-async def be_laptop(how: str) -> None:
-    """Be the host that moves."""
-    words = ["unshare", "-n", sys.executable, "-m", "tests.transport.udp.roaming", how, "friend"]
-    # Its namespace is that of a process, which has to be there before the wire.
+async def run_laptop(role: str) -> None:
+    """Run the host that changes its address. It starts the peer as a child process."""
+    argv = ["unshare", "-n", sys.executable, "-m", "tests.transport.udp.roaming", role, "peer"]
+    # The peer's namespace is identified by its PID, so start it before creating the veth pair.
     with subprocess.Popen(  # noqa: ASYNC220
-        words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as friend:
-        assert friend.stdin is not None
-        assert friend.stdout is not None
+        argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as peer:
+        assert peer.stdin is not None
+        assert peer.stdout is not None
         try:
-            friend.stdout.readline()
-            ip(f"link add wire type veth peer name wire netns {friend.pid}")
-            ip(f"addr add {AT_HOME}/24 dev wire")
+            peer.stdout.readline()
+            ip(f"link add wire type veth peer name wire netns {peer.pid}")
+            ip(f"addr add {FIRST_IP}/24 dev wire")
             ip("link set wire up")
             ip(f"route add {FRIEND} dev wire")
-            door = LinkListener(credentials(A), TABLE, anybody, Counters(), meet)
+            listener = LinkListener(credentials(A), TABLE, accept_any, Counters(), roam_and_finish)
             with trio.fail_after(15):
                 async with trio.open_nursery() as nursery:
-                    if how == "called":
-                        await nursery.start(door.serve, Address("0.0.0.0", PORT))
-                    print("go", file=friend.stdin, flush=True)
-                    await trio.to_thread.run_sync(friend.stdout.readline)
-                    if how == "calls":
-                        place = Address(FRIEND, PORT)
-                        await meet(await dial(place, credentials(A), TABLE, anybody, Counters()))
-                    await met.wait()
+                    if role == "accept":
+                        await nursery.start(listener.serve, Address("0.0.0.0", PORT))
+                    print("go", file=peer.stdin, flush=True)
+                    await trio.to_thread.run_sync(peer.stdout.readline)
+                    if role == "dial":
+                        address = Address(FRIEND, PORT)
+                        await roam_and_finish(
+                            await dial(address, credentials(A), TABLE, accept_any, Counters())
+                        )
+                    await finished.wait()
                     nursery.cancel_scope.cancel()
         finally:
-            friend.kill()
+            peer.kill()
 
 
-met = trio.Event()
+finished = trio.Event()
 
 
-async def meet(link: Link) -> None:
+async def roam_and_finish(link: Link) -> None:
     await roam(link)
-    met.set()
+    finished.set()
 
 
 if __name__ == "__main__":
-    trio.run(be_friend if sys.argv[-1] == "friend" else be_laptop, sys.argv[1])
+    trio.run(run_peer if sys.argv[-1] == "peer" else run_laptop, sys.argv[1])

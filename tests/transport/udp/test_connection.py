@@ -1,4 +1,4 @@
-"""PROTOCOL 14.1 over loopback sockets: how two ends meet over UDP, part, and follow each other."""
+"""UDP links over loopback: handshake, close, address changes and abuse (PROTOCOL 14.1)."""
 
 import os
 import random
@@ -14,25 +14,25 @@ import pytest
 import trio
 import trio.lowlevel
 
-from tests.namespaces import own_network
-from tests.transport.links import TABLE, A, B, anybody, credentials
-from tests.transport.udp.lossy_proxy import LossyRoad
+from tests.namespaces import needs_network_namespaces
+from tests.transport.links import TABLE, A, B, accept_any, credentials
+from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
 from transport.endpoint import LinkListener, dial
 from transport.link import Link
 from transport.udp import connection as udp
 from transport.udp.congestion import DATAGRAM_BYTES_MAX
 from transport.udp.connection import (
-    GONE,
     HELLO,
-    HERE,
-    KNOCKS_MAX,
+    HELLO_ATTEMPTS_MAX,
     LINGERING_MAX,
-    TO_CALLED,
-    TO_CALLER,
+    PATH_CHALLENGE,
+    PATH_RESPONSE,
+    RESET,
+    TO_CLIENT,
+    TO_SERVER,
     WELCOME,
     WELCOME_BYTES,
-    WHO,
     DatagramStream,
     UdpListener,
 )
@@ -42,287 +42,327 @@ SECONDS_MAX = 20
 
 
 async def echo(link: Link) -> None:
-    """Answer every batch with itself."""
+    """Send every received batch of frames back."""
     while True:
         await link.send(await link.receive())
 
 
 @asynccontextmanager
-async def by_udp_alone(
-    loss: float = 0.0, late: float = 0.0
-) -> AsyncIterator[tuple[Link, LossyRoad, Counters]]:
-    """Open a link to a door by a road on which there is no TCP."""
+async def udp_link(
+    loss: float = 0.0, max_delay: float = 0.0
+) -> AsyncIterator[tuple[Link, LossyProxy, Counters]]:
+    """Open a link to an echo listener through a UDP proxy, so that TCP cannot be used.
+
+    Yields the link, the proxy and the listener's counters.
+    """
     counters = Counters()
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
-            door = LinkListener(credentials(B), TABLE, anybody, counters, echo)
-            (target, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
-            road = LossyRoad(target, loss, late)
-            place = await nursery.start(road.run)
-            link = await dial(place, credentials(A), TABLE, anybody, Counters())
-            yield link, road, counters
+            listener = LinkListener(credentials(B), TABLE, accept_any, counters, echo)
+            (target, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            proxy = LossyProxy(target, loss, max_delay)
+            address = await nursery.start(proxy.run)
+            link = await dial(address, credentials(A), TABLE, accept_any, Counters())
+            yield link, proxy, counters
             await link.aclose()
             nursery.cancel_scope.cancel()
 
 
 async def read(link: Link, count: int) -> list[bytes]:
-    """Read so many frames."""
+    """Read at least `count` frames."""
     frames: list[bytes] = []
     while len(frames) < count:
         frames += await link.receive()
     return frames
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.3])
-async def test_a_link_over_udp_keeps_its_frames_and_their_order(loss: float) -> None:
-    async with by_udp_alone(loss, late=0.01) as (link, _, _):
+async def test_udp_link_delivers_frames_in_order_with_and_without_packet_loss(loss: float) -> None:
+    async with udp_link(loss, max_delay=0.01) as (link, _, _):
         frames = [os.urandom(size) for size in (1, 200, 70_000, 3, 1200, 8)]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(link.send, frames)
             assert await read(link, len(frames)) == frames
-        assert link.road.name == "udp"
-        assert 0 < link.road.round_trip < 1
-        assert (link.road.loss > 0.1) == (loss > 0.1)
+        assert link.path.name == "udp"
+        assert 0 < link.path.round_trip < 1
+        assert (link.path.loss > 0.1) == (loss > 0.1)
 
 
-async def test_a_link_goes_on_when_the_callers_address_changes() -> None:
-    async with by_udp_alone() as (link, road, counters):
+async def test_udp_link_survives_a_change_of_the_dialers_address() -> None:
+    async with udp_link() as (link, proxy, counters):
         await link.send([b"before"])
         assert await link.receive() == [b"before"]
-        road.change_addresses()
-        began = trio.current_time()
-        await link.send([b"behind"])
-        assert await link.receive() == [b"behind"]
-        assert trio.current_time() - began < 1
+        proxy.change_addresses()
+        started = trio.current_time()
+        await link.send([b"after"])
+        assert await link.receive() == [b"after"]
+        assert trio.current_time() - started < 1
         assert (counters.opened, counters.faults) == (1, {})
 
 
-@own_network
-@pytest.mark.parametrize("how", ["calls", "called"])
-def test_a_laptop_in_another_network_goes_on_with_the_same_link_within_a_second(how: str) -> None:
-    words = ["unshare", "-rn", sys.executable, "-m", "tests.transport.udp.roaming", how]
-    took = []
-    for _ in range(3):  # beside other tests a process may have to wait for its turn
-        done = subprocess.run(words, cwd=ROOT, check=True, capture_output=True, text=True)
-        took.append(float(done.stdout))
-        if took[-1] < 1:
+@pytest.mark.namespace
+@needs_network_namespaces
+@pytest.mark.parametrize("role", ["dial", "accept"])
+def test_udp_link_resumes_within_a_second_after_a_host_changes_networks(role: str) -> None:
+    argv = ["unshare", "-rn", sys.executable, "-m", "tests.transport.udp.roaming", role]
+    durations = []
+    for _ in range(3):  # retry, because parallel tests can delay the process
+        result = subprocess.run(argv, cwd=ROOT, check=True, capture_output=True, text=True)
+        durations.append(float(result.stdout))
+        if durations[-1] < 1:
             return
-    pytest.fail(f"the first answer in another network took {took} s")
+    pytest.fail(f"the first reply after the address change took {durations} s")
 
 
-async def test_what_was_written_before_a_close_arrives() -> None:
-    got: list[bytes] = []
+@pytest.mark.slow
+async def test_frames_sent_before_close_arrive_despite_packet_loss() -> None:
+    received: list[bytes] = []
     ended = trio.Event()
 
-    async def take(link: Link) -> None:
-        with pytest.raises(LinkClosed) as error:  # noqa: PT012  (it ends in one of them)
+    async def collect(link: Link) -> None:
+        with pytest.raises(LinkClosed) as error:  # noqa: PT012  (any iteration may raise)
             while True:
-                got.extend(await link.receive())
+                received.extend(await link.receive())
         assert error.value.fault is LinkFault.CLOSED
         ended.set()
 
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
-            door = LinkListener(credentials(B), TABLE, anybody, Counters(), take)
-            (target, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
-            place = await nursery.start(LossyRoad(target, loss=0.2).run)
-            link = await dial(place, credentials(A), TABLE, anybody, Counters())
+            listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), collect)
+            (target, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            address = await nursery.start(LossyProxy(target, loss=0.2).run)
+            link = await dial(address, credentials(A), TABLE, accept_any, Counters())
             frames = [os.urandom(5000) for _ in range(20)]
             await link.send(frames)
             await link.aclose()
             await ended.wait()
-            assert got == frames
+            assert received == frames
             nursery.cancel_scope.cancel()
 
 
-async def test_who_only_knows_the_id_of_a_link_draws_nothing_of_it_away() -> None:
-    async with by_udp_alone() as (link, road, _):
+async def test_attacker_with_only_the_connection_id_cannot_redirect_the_link() -> None:
+    async with udp_link() as (link, proxy, _):
         await link.send([b"before"])
         await link.receive()
-        own_id = link._carrier._stream._prefix[1:]  # type: ignore[attr-defined]
-        with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as spy:
-            await spy.connect(road.target)
-            for datagram in (TO_CALLED + own_id + bytes(60), HERE + own_id + bytes(8)):
-                await spy.send(datagram)
-            asked = await spy.recv(2000)
-            assert asked[:17] == WHO + own_id
-            assert len(asked) == 25
-            carried = road.carried
-            await link.send([b"behind"])
-            assert await link.receive() == [b"behind"]
-            assert road.carried > carried
+        connection_id = link._carrier._stream._prefix[1:]  # type: ignore[attr-defined]
+        with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as attacker:
+            await attacker.connect(proxy.target)
+            for datagram in (
+                TO_SERVER + connection_id + bytes(60),
+                PATH_RESPONSE + connection_id + bytes(8),
+            ):
+                await attacker.send(datagram)
+            challenge = await attacker.recv(2000)
+            assert challenge[:17] == PATH_CHALLENGE + connection_id
+            assert len(challenge) == 25
+            forwarded = proxy.forwarded
+            await link.send([b"after"])
+            assert await link.receive() == [b"after"]
+            assert proxy.forwarded > forwarded
             with trio.move_on_after(0.1):
-                raise AssertionError(f"drawn away: {await spy.recv(2000)!r}")
+                raise AssertionError(f"traffic was redirected: {await attacker.recv(2000)!r}")
 
 
-async def test_a_caller_whose_link_is_forgotten_learns_it_at_once() -> None:
-    async with by_udp_alone() as (link, road, _):
+async def test_dialer_detects_within_a_second_that_a_restarted_peer_has_lost_the_link() -> None:
+    async with udp_link() as (link, proxy, _):
         await link.send([b"x"])
         await link.receive()
         async with trio.open_nursery() as nursery:
-            door = LinkListener(credentials(B), TABLE, anybody, Counters(), echo)
-            (another, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
-            road.target = another  # the node was started again: it knows nothing of links
-            road.change_addresses()
-            began = trio.current_time()
+            listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
+            (restarted, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            proxy.target = restarted  # simulates a restart: the new listener has no links
+            proxy.change_addresses()
+            started = trio.current_time()
             await link.send([b"y"])
             with pytest.raises(LinkClosed) as error:
                 await link.receive()
-            assert error.value.fault is LinkFault.CUT
-            assert trio.current_time() - began < 1
+            assert error.value.fault is LinkFault.BROKEN
+            assert trio.current_time() - started < 1
             nursery.cancel_scope.cancel()
 
 
-async def test_strangers_are_told_no_more_than_they_say_and_leave_nothing_behind() -> None:
+async def test_udp_listener_does_not_amplify_or_keep_state_for_unvalidated_addresses() -> None:
     rng = random.Random(1)
-    let_in: list[object] = []
-    porch = UdpListener(Address("127.0.0.1", 0), lambda *found: let_in.append(found))
-    here, there = ("127.0.0.1", 5), ("127.0.0.1", 6)
+    accepted: list[object] = []
+    udp_listener = UdpListener(
+        Address("127.0.0.1", 0), lambda *arguments: accepted.append(arguments)
+    )
+    source, other_source = ("127.0.0.1", 5), ("127.0.0.1", 6)
     hello = (HELLO + b"12345678").ljust(DATAGRAM_BYTES_MAX, b"\0")
-    welcome = porch._answer(hello, here)
+    welcome = udp_listener._process_datagram(hello, source)
     assert welcome.startswith(WELCOME + b"12345678")
-    assert porch._answer(hello[: WELCOME_BYTES - 1], here) == b""
-    for kind in (HELLO, WELCOME, TO_CALLED, TO_CALLER, GONE, WHO, HERE, b"\0", b"\xff", b""):
+    assert udp_listener._process_datagram(hello[: WELCOME_BYTES - 1], source) == b""
+    for kind in (
+        HELLO,
+        WELCOME,
+        TO_SERVER,
+        TO_CLIENT,
+        RESET,
+        PATH_CHALLENGE,
+        PATH_RESPONSE,
+        b"\0",
+        b"\xff",
+        b"",
+    ):
         for size in (0, 1, 7, 8, 15, 16, 17, 30, 60, 61, 300, DATAGRAM_BYTES_MAX - 1):
             datagram = kind + rng.randbytes(size)
-            assert len(porch._answer(datagram, here)) <= len(datagram)
-    shown = TO_CALLED + welcome[1:17] + bytes(60)
-    assert porch._answer(shown, there) == GONE + welcome[1:17]  # shown from where it was not given
-    assert not porch._streams
-    assert not let_in
-    assert porch._answer(shown, here) == b""
-    assert len(let_in) == 1
-    for stream in porch._streams.values():
-        stream.abandon()
+            assert len(udp_listener._process_datagram(datagram, source)) <= len(datagram)
+    with_cookie = TO_SERVER + welcome[1:17] + bytes(60)
+    # the cookie was issued to a different address
+    assert udp_listener._process_datagram(with_cookie, other_source) == RESET + welcome[1:17]
+    assert not udp_listener._streams
+    assert not accepted
+    assert udp_listener._process_datagram(with_cookie, source) == b""
+    assert len(accepted) == 1
+    for stream in udp_listener._streams.values():
+        stream.abort()
     await trio.lowlevel.checkpoint()
-    porch._wire.close()
+    udp_listener._socket.close()
 
 
-async def test_callers_that_never_hear_a_goodbye_are_not_waited_for_beyond_a_bound() -> None:
-    let_in: list[DatagramStream] = []
-    porch = UdpListener(Address("127.0.0.1", 0), lambda stream, _: let_in.append(stream))
+@pytest.mark.slow
+async def test_number_of_closed_streams_awaiting_an_acknowledgment_is_limited() -> None:
+    accepted: list[DatagramStream] = []
+    udp_listener = UdpListener(Address("127.0.0.1", 0), lambda stream, _: accepted.append(stream))
     for number in range(LINGERING_MAX + 20):
         hello = (HELLO + number.to_bytes(8, "big")).ljust(DATAGRAM_BYTES_MAX, b"\0")
-        welcome = porch._answer(hello, ("127.0.0.1", 5))
-        porch._answer(TO_CALLED + welcome[1:17] + bytes(60), ("127.0.0.1", 5))
-        await let_in[-1].aclose()
-        assert sum(one.is_lingering for one in let_in) <= LINGERING_MAX
-    for stream in let_in:
-        stream.abandon()
+        welcome = udp_listener._process_datagram(hello, ("127.0.0.1", 5))
+        udp_listener._process_datagram(TO_SERVER + welcome[1:17] + bytes(60), ("127.0.0.1", 5))
+        await accepted[-1].aclose()
+        assert sum(stream.is_lingering for stream in accepted) <= LINGERING_MAX
+    for stream in accepted:
+        stream.abort()
     await trio.testing.wait_all_tasks_blocked()
-    assert not porch._streams
-    porch._wire.close()
+    assert not udp_listener._streams
+    udp_listener._socket.close()
 
 
-async def test_who_answers_a_call_with_what_the_caller_said_itself_ends_nothing() -> None:
+async def test_peer_that_reflects_the_dialers_handshake_does_not_crash_the_listener() -> None:
     streams: list[DatagramStream | None] = []
-    porch = UdpListener(Address("127.0.0.1", 0), lambda stream, _: streams.append(stream))
-    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as called:
-        await called.bind(("127.0.0.1", 0))
-        place = called.getsockname()
+    udp_listener = UdpListener(Address("127.0.0.1", 0), lambda stream, _: streams.append(stream))
+    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as peer_socket:
+        await peer_socket.bind(("127.0.0.1", 0))
+        address = peer_socket.getsockname()
 
-        async def call() -> None:
-            streams.append(await porch.call(place))
+        async def dial_peer() -> None:
+            streams.append(await udp_listener.dial(address))
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(call)
-            welcome = porch._answer(await called.recv(DATAGRAM_BYTES_MAX), place)
-            porch._answer(welcome, place)
-            porch._answer(TO_CALLED + welcome[1:17] + bytes(60), place)
+            nursery.start_soon(dial_peer)
+            welcome = udp_listener._process_datagram(
+                await peer_socket.recv(DATAGRAM_BYTES_MAX), address
+            )
+            udp_listener._process_datagram(welcome, address)
+            udp_listener._process_datagram(TO_SERVER + welcome[1:17] + bytes(60), address)
     assert len(streams) == 2
     for stream in filter(None, streams):
-        stream.abandon()
+        stream.abort()
     await trio.testing.wait_all_tasks_blocked()
-    assert not porch._streams
-    porch._wire.close()
+    assert not udp_listener._streams
+    udp_listener._socket.close()
 
 
-async def test_where_nobody_answers_little_is_sent_whoever_named_the_place() -> None:
+@pytest.mark.slow
+async def test_dialing_an_unresponsive_address_sends_a_limited_number_of_datagrams() -> None:
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as victim:
         await victim.bind(("127.0.0.1", 0))
-        with trio.fail_after(SECONDS_MAX), pytest.raises(OSError, match="nobody answers"):
+        with (
+            trio.fail_after(SECONDS_MAX),
+            pytest.raises(OSError, match="no response to UDP handshake"),
+        ):
             await udp.connect(Address(*victim.getsockname()))
-        for _ in range(KNOCKS_MAX + 1):
+        for _ in range(HELLO_ATTEMPTS_MAX + 1):
             assert len(await victim.recv(2 * DATAGRAM_BYTES_MAX)) == DATAGRAM_BYTES_MAX
-        with trio.move_on_after(0) as rest:
+        with trio.move_on_after(0) as timeout:
             await victim.recv(1)
-        assert rest.cancelled_caught
+        assert timeout.cancelled_caught
 
 
-async def test_a_caller_for_whom_the_system_has_no_socket_left_ends_nothing() -> None:
-    let_in: list[DatagramStream] = []
-    porch = UdpListener(Address("127.0.0.1", 0), lambda stream, _: let_in.append(stream))
-    welcome = porch._answer((HELLO + bytes(8)).ljust(DATAGRAM_BYTES_MAX, b"\0"), ("127.0.0.1", 5))
-    first = TO_CALLED + welcome[1:17] + bytes(60)
+async def test_udp_listener_survives_running_out_of_file_descriptors() -> None:
+    accepted: list[DatagramStream] = []
+    udp_listener = UdpListener(Address("127.0.0.1", 0), lambda stream, _: accepted.append(stream))
+    welcome = udp_listener._process_datagram(
+        (HELLO + bytes(8)).ljust(DATAGRAM_BYTES_MAX, b"\0"), ("127.0.0.1", 5)
+    )
+    first = TO_SERVER + welcome[1:17] + bytes(60)
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (1, limits[1]))
     try:
-        assert porch._answer(first, ("127.0.0.1", 5)) == b""
+        assert udp_listener._process_datagram(first, ("127.0.0.1", 5)) == b""
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-    assert not let_in
-    porch._answer(first, ("127.0.0.1", 5))  # it asks again, as all do
-    let_in[0].abandon()
+    assert not accepted
+    udp_listener._process_datagram(first, ("127.0.0.1", 5))  # the dialer retransmits
+    accepted[0].abort()
     await trio.testing.wait_all_tasks_blocked()
-    porch._wire.close()
+    udp_listener._socket.close()
 
 
-async def test_a_door_learns_as_what_it_is_seen_and_calls_from_its_own_port() -> None:
+@pytest.mark.slow
+async def test_listener_discovers_its_observed_address_and_dials_from_its_listening_port() -> None:
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
-            doors, places = [], []
+            listeners, addresses = [], []
             for keys in (A, B):
-                doors.append(LinkListener(credentials(keys), TABLE, anybody, Counters(), echo))
-                (place, *_) = await nursery.start(doors[-1].serve, Address("127.0.0.1", 0))
-                places.append(place)
-            road = await nursery.start(LossyRoad(places[1], loss=0.3).run)
-            nowhere = Address("127.0.0.1", 9)
-            assert await doors[0].knock([places[1]]) == (places[0],)
-            (seen,) = await doors[0].knock([road])
-            assert seen.port not in {places[0].port, road.port}  # it is the proxy's outside
-            link = await doors[0].call([nowhere, places[1]], anybody)
+                listeners.append(
+                    LinkListener(credentials(keys), TABLE, accept_any, Counters(), echo)
+                )
+                (address, *_) = await nursery.start(listeners[-1].serve, Address("127.0.0.1", 0))
+                addresses.append(address)
+            proxy = await nursery.start(LossyProxy(addresses[1], loss=0.3).run)
+            unreachable = Address("127.0.0.1", 9)
+            assert await listeners[0].discover_address([addresses[1]]) == (addresses[0],)
+            (observed,) = await listeners[0].discover_address([proxy])
+            assert observed.port not in {
+                addresses[0].port,
+                proxy.port,
+            }  # it is the proxy's outside port
+            link = await listeners[0].dial_through_nat([unreachable, addresses[1]], accept_any)
             await link.send([b"from port to port"])
             assert await link.receive() == [b"from port to port"]
-            assert link.remote == str(places[1])
-            # The port is taken for that place by a link; who knocks and calls again is met all the same.
+            assert link.remote == str(addresses[1])
+            # A link already connects these two ports. Dialing again must still succeed.
             for _ in range(2):
-                again = await doors[0].call([places[1]], anybody)
-                await again.send([b"once more"])
-                assert await again.receive() == [b"once more"]
+                new_link = await listeners[0].dial_through_nat([addresses[1]], accept_any)
+                await new_link.send([b"once more"])
+                assert await new_link.receive() == [b"once more"]
                 await link.aclose()
-                link = again
+                link = new_link
             with pytest.raises(LinkRefused):
-                await doors[0].call([nowhere], anybody)
+                await listeners[0].dial_through_nat([unreachable], accept_any)
             await link.aclose()
             nursery.cancel_scope.cancel()
 
 
-async def test_a_mark_serves_for_two_minutes_at_most(
+async def test_address_cookie_expires_after_at_most_two_minutes(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    porch = UdpListener(Address("127.0.0.1", 0), lambda *_: None)
-    place = ("127.0.0.1", 5)
-    welcome = porch._answer((HELLO + b"12345678").ljust(DATAGRAM_BYTES_MAX, b"\0"), place)
-    await trio.sleep(2 * udp.MARK_SECONDS)
-    shown = TO_CALLED + welcome[1:17] + bytes(60)
-    assert porch._answer(shown, place) == GONE + welcome[1:17]
-    porch._wire.close()
+    udp_listener = UdpListener(Address("127.0.0.1", 0), lambda *_: None)
+    address = ("127.0.0.1", 5)
+    welcome = udp_listener._process_datagram(
+        (HELLO + b"12345678").ljust(DATAGRAM_BYTES_MAX, b"\0"), address
+    )
+    await trio.sleep(2 * udp.COOKIE_PERIOD_SECONDS)
+    with_cookie = TO_SERVER + welcome[1:17] + bytes(60)
+    assert udp_listener._process_datagram(with_cookie, address) == RESET + welcome[1:17]
+    udp_listener._socket.close()
 
 
-async def test_a_link_is_not_slowed_down_by_junk_on_the_port() -> None:
-    """Its datagrams have a socket of their own; the door reads junk for a quarter of the time."""
+async def test_junk_datagrams_sent_to_the_listening_port_cause_no_loss_on_an_open_link() -> None:
+    """Each link has its own socket, and the listener reads junk only a quarter of the time."""
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
-            door = LinkListener(credentials(B), TABLE, anybody, Counters(), echo)
-            (target, *_) = await nursery.start(door.serve, Address("127.0.0.1", 0))
-            place = await nursery.start(LossyRoad(target).run)
-            link = await dial(place, credentials(A), TABLE, anybody, Counters())
-            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as stranger:
+            listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
+            (target, *_) = await nursery.start(listener.serve, Address("127.0.0.1", 0))
+            address = await nursery.start(LossyProxy(target).run)
+            link = await dial(address, credentials(A), TABLE, accept_any, Counters())
+            with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as attacker:
                 for _ in range(200):
                     for _ in range(50):
-                        stranger.sendto(os.urandom(100), target)
+                        attacker.sendto(os.urandom(100), target)
                     await link.send([b"through"])
                     assert await link.receive() == [b"through"]
-            assert link.road.loss < 0.01
+            assert link.path.loss < 0.01
             await link.aclose()
             nursery.cancel_scope.cancel()

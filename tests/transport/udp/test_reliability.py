@@ -1,4 +1,4 @@
-"""PROTOCOL 14.1 in virtual time: what is written arrives, whatever the road does to datagrams."""
+"""`ReliableStream` in virtual time: retransmission, congestion and flow control (PROTOCOL 14.1)."""
 
 import heapq
 import math
@@ -9,22 +9,36 @@ from itertools import count, pairwise
 import pytest
 from hypothesis import Phase, given, settings, strategies as st
 
-from transport.udp.congestion import DATAGRAM_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_BYTES_START
-from transport.udp.reassembly import ROOM_BYTES_MAX, ROOM_BYTES_START, RUNS_MAX, ReassemblyBuffer
-from transport.udp.reliability import BACKLOG_BYTES, GIVE_UP_SECONDS, PREFIX_BYTES, ReliableStream
+from transport.udp.congestion import DATAGRAM_BYTES_MAX, WINDOW_BYTES_INITIAL, WINDOW_BYTES_MAX
+from transport.udp.reassembly import (
+    RANGES_MAX,
+    RECEIVE_WINDOW_BYTES_INITIAL,
+    RECEIVE_WINDOW_BYTES_MAX,
+    ReassemblyBuffer,
+)
+from transport.udp.reliability import (
+    BACKLOG_BYTES,
+    PREFIX_BYTES,
+    RESPONSE_TIMEOUT_SECONDS,
+    ReliableStream,
+)
 
 PREFIX = bytes(PREFIX_BYTES)
-ONE_WAY = 0.02
+ONE_WAY_SECONDS = 0.02
 
 
-class TwoEnds:
-    """Two ends, and a road between them that loses, doubles, delays and has a bottleneck."""
+class SimulatedPath:
+    """Two `ReliableStream` ends joined by a simulated network path.
+
+    `loss` and `duplication` are probabilities per datagram. `jitter` is the largest extra delay in
+    seconds, and `rate` is the bottleneck bandwidth in bytes per second.
+    """
 
     def __init__(
         self,
         *,
         loss: float = 0.0,
-        doubles: float = 0.0,
+        duplication: float = 0.0,
         jitter: float = 0.0,
         rate: float = math.inf,
         seed: int = 1,
@@ -32,257 +46,267 @@ class TwoEnds:
         self.now = 0.0
         self.ends = (ReliableStream(PREFIX, 0.0), ReliableStream(PREFIX, 0.0))
         self.sent = [0, 0]
-        self.loss, self.doubles, self.jitter, self.rate = loss, doubles, jitter, rate
-        self._free = [0.0, 0.0]
+        self.loss, self.duplication, self.jitter, self.rate = loss, duplication, jitter, rate
+        self._link_free_at = [0.0, 0.0]
         self._rng = random.Random(seed)
         self._order = count()
         self._heap: list[tuple[float, int, Callable[[], None]]] = []
 
-    def at(self, when: float, what: Callable[[], None]) -> None:
-        heapq.heappush(self._heap, (when, next(self._order), what))
+    def schedule(self, when: float, callback: Callable[[], None]) -> None:
+        heapq.heappush(self._heap, (when, next(self._order), callback))
 
     def flush(self, end: int) -> None:
-        """Let an end send what it has to, and wake it at its deadline."""
-        for datagram in self.ends[end].datagrams(self.now):
+        """Send the pending datagrams of one end, and schedule a wakeup at its next deadline."""
+        for datagram in self.ends[end].datagrams_to_send(self.now):
             assert len(datagram) <= DATAGRAM_BYTES_MAX
             self.sent[end] += 1
-            for _ in range(1 + (self._rng.random() < self.doubles)):
+            for _ in range(1 + (self._rng.random() < self.duplication)):
                 if self._rng.random() >= self.loss:
-                    self._carry(1 - end, datagram)
+                    self._transmit(1 - end, datagram)
         if (deadline := self.ends[end].deadline) < math.inf:
-            self.at(max(deadline, self.now + 0.0001), lambda: self._wake(end))
+            self.schedule(max(deadline, self.now + 0.0001), lambda: self._wake(end))
 
     def _wake(self, end: int) -> None:
         if self.ends[end].deadline <= self.now:
             self.flush(end)
 
-    def _carry(self, end: int, datagram: bytes) -> None:
-        begins = max(self._free[end], self.now)
-        if begins - self.now > 0.1:
-            return  # the queue before the bottleneck is full
-        self._free[end] = begins + len(datagram) / self.rate
-        late = ONE_WAY + self._rng.random() * self.jitter
-        self.at(self._free[end] + late, lambda: self._take(end, datagram))
+    def _transmit(self, end: int, datagram: bytes) -> None:
+        starts_at = max(self._link_free_at[end], self.now)
+        if starts_at - self.now > 0.1:
+            return  # the bottleneck's queue is full
+        self._link_free_at[end] = starts_at + len(datagram) / self.rate
+        delay = ONE_WAY_SECONDS + self._rng.random() * self.jitter
+        self.schedule(self._link_free_at[end] + delay, lambda: self._deliver(end, datagram))
 
-    def _take(self, end: int, datagram: bytes) -> None:
+    def _deliver(self, end: int, datagram: bytes) -> None:
         self.ends[end].receive(datagram, self.now)
         self.flush(end)
 
     def run(self, until: Callable[[], bool] = lambda: False, seconds: float = 600.0) -> None:
-        """Go on until something is so, nothing is left to do, or for so long."""
+        """Process events until `until()` is true, none are left, or the next is after `seconds`."""
         while self._heap and not until() and self._heap[0][0] <= seconds:
-            self.now, _, what = heapq.heappop(self._heap)
-            what()
+            self.now, _, callback = heapq.heappop(self._heap)
+            callback()
 
 
-def read_all(line: TwoEnds, end: int, into: bytearray) -> bool:
-    """Read what is there; say whether the stream has ended."""
-    if data := line.ends[end].read(line.now):
+def read_all(path: SimulatedPath, end: int, into: bytearray) -> bool:
+    """Append the readable bytes of one end to `into`. Return True if the stream has ended."""
+    if data := path.ends[end].read(path.now):
         into += data
-        line.flush(end)
-    return line.ends[end].has_ended
+        path.flush(end)
+    return path.ends[end].has_ended
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None, phases=(Phase.explicit, Phase.generate))
 @given(
-    pieces=st.lists(st.tuples(st.floats(0, 0.5), st.integers(1, 6000)), max_size=25),
+    writes=st.lists(st.tuples(st.floats(0, 0.5), st.integers(1, 6000)), max_size=25),
     loss=st.sampled_from((0.0, 0.1, 0.3, 0.4)),
-    doubles=st.sampled_from((0.0, 0.3)),
+    duplication=st.sampled_from((0.0, 0.3)),
     jitter=st.sampled_from((0.0, 0.01, 0.2)),
     seed=st.integers(0, 2**32),
 )
-def test_both_ends_read_what_the_other_wrote_whatever_happens_to_datagrams(
-    pieces: list[tuple[float, int]], loss: float, doubles: float, jitter: float, seed: int
+def test_reliable_stream_delivers_all_bytes_despite_loss_duplication_and_reordering(
+    writes: list[tuple[float, int]], loss: float, duplication: float, jitter: float, seed: int
 ) -> None:
-    line = TwoEnds(loss=loss, doubles=doubles, jitter=jitter, seed=seed)
+    path = SimulatedPath(loss=loss, duplication=duplication, jitter=jitter, seed=seed)
     rng = random.Random(seed)
-    written, got = (bytearray(), bytearray()), (bytearray(), bytearray())
+    written, received = (bytearray(), bytearray()), (bytearray(), bytearray())
 
     def write(end: int, data: bytes) -> None:
         written[end].extend(data)
-        line.ends[end].write(data)
-        line.flush(end)
+        path.ends[end].write(data)
+        path.flush(end)
 
     def finish(end: int) -> None:
-        line.ends[end].finish()
-        line.flush(end)
+        path.ends[end].finish()
+        path.flush(end)
 
-    for when, size in pieces:
+    for when, size in writes:
         end, data = rng.randrange(2), rng.randbytes(size)
-        line.at(when, lambda end=end, data=data: write(end, data))  # type: ignore[misc]
+        path.schedule(when, lambda end=end, data=data: write(end, data))  # type: ignore[misc]
     for end in (0, 1):
-        line.at(0.6, lambda end=end: finish(end))  # type: ignore[misc]
-    line.run(lambda: all(read_all(line, end, got[1 - end]) for end in (0, 1)))
-    assert got == written
-    assert line.ends[0].has_ended
-    assert line.ends[1].has_ended
+        path.schedule(0.6, lambda end=end: finish(end))  # type: ignore[misc]
+    path.run(lambda: all(read_all(path, end, received[1 - end]) for end in (0, 1)))
+    assert received == written
+    assert path.ends[0].has_ended
+    assert path.ends[1].has_ended
 
 
-def delays(loss: float, gap: float = 0.02, frames: int = 500) -> list[float]:
-    """Return how long messages of 200 bytes took, sorted; one each way in every `gap` seconds."""
-    line = TwoEnds(loss=loss)
+def message_latencies(loss: float, gap: float = 0.02, frames: int = 500) -> list[float]:
+    """Return the sorted latencies of 200-byte messages, sent each way every `gap` seconds."""
+    path = SimulatedPath(loss=loss)
     written: tuple[list[float], list[float]] = ([], [])
-    got = [0, 0]
-    took: list[float] = []
+    received = [0, 0]
+    latencies: list[float] = []
 
     def write(end: int) -> None:
-        written[end].append(line.now)
-        line.ends[end].write(bytes(200))
-        line.flush(end)
+        written[end].append(path.now)
+        path.ends[end].write(bytes(200))
+        path.flush(end)
 
-    def look() -> bool:
+    def poll() -> bool:
         for end in (0, 1):
-            got[end] += len(line.ends[end].read(line.now))
-            while got[end] >= 200:
-                got[end] -= 200
-                took.append(line.now - written[1 - end].pop(0))
-        return len(took) == 2 * frames
+            received[end] += len(path.ends[end].read(path.now))
+            while received[end] >= 200:
+                received[end] -= 200
+                latencies.append(path.now - written[1 - end].pop(0))
+        return len(latencies) == 2 * frames
 
     for i in range(frames):
-        line.at(i * gap, lambda: write(0))
-        line.at((i + 0.3) * gap, lambda: write(1))
-    line.run(look)
-    assert len(took) == 2 * frames
-    return sorted(took)
+        path.schedule(i * gap, lambda: write(0))
+        path.schedule((i + 0.3) * gap, lambda: write(1))
+    path.run(poll)
+    assert len(latencies) == 2 * frames
+    return sorted(latencies)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("loss", "ms"), [(0.0, 21), (0.1, 45), (0.3, 65)])
-def test_messages_hardly_wait_for_lost_datagrams(loss: float, ms: int) -> None:
-    took = delays(loss)
-    assert took[len(took) // 2] < 0.021
-    assert took[len(took) * 99 // 100] * 1000 < ms
+def test_packet_loss_adds_little_latency_to_frequent_small_messages(loss: float, ms: int) -> None:
+    latencies = message_latencies(loss)
+    assert latencies[len(latencies) // 2] < 0.021
+    assert latencies[len(latencies) * 99 // 100] * 1000 < ms
 
 
-def carried(line: TwoEnds, size: int) -> float:
-    """Return the bytes a second at which a large message arrives."""
-    got = 0
+def throughput(path: SimulatedPath, size: int) -> float:
+    """Transfer `size` bytes, and return the throughput in bytes per second."""
+    received = 0
 
-    def look() -> bool:
-        nonlocal got
-        if data := line.ends[1].read(line.now):
-            got += len(data)
-            line.flush(1)
-        return got >= size
+    def poll() -> bool:
+        nonlocal received
+        if data := path.ends[1].read(path.now):
+            received += len(data)
+            path.flush(1)
+        return received >= size
 
-    line.ends[0].write(bytes(size))
-    line.flush(0)
-    line.run(look)
-    assert got == size
-    return size / line.now
-
-
-def test_a_bottleneck_is_used_and_its_queue_is_not_filled() -> None:
-    line = TwoEnds(rate=1_000_000)
-    assert carried(line, 3_000_000) > 800_000
-    assert line.ends[0].pace.round_trip < 0.075
+    path.ends[0].write(bytes(size))
+    path.flush(0)
+    path.run(poll)
+    assert received == size
+    return size / path.now
 
 
-def test_a_road_that_loses_a_little_still_carries_much() -> None:
-    assert carried(TwoEnds(loss=0.01), 2_000_000) > 500_000
+@pytest.mark.slow
+def test_bulk_transfer_uses_most_of_the_bottleneck_without_filling_its_queue() -> None:
+    path = SimulatedPath(rate=1_000_000)
+    assert throughput(path, 3_000_000) > 800_000
+    assert path.ends[0].congestion.smoothed_rtt < 0.075
 
 
-def asked_until_silent(loss: float, messages: int) -> int:
-    """Return how often an end asks in vain, after so many messages each way, before it has its doubts."""
-    line = TwoEnds(loss=loss)
+@pytest.mark.slow
+def test_throughput_stays_high_at_one_percent_packet_loss() -> None:
+    assert throughput(SimulatedPath(loss=0.01), 2_000_000) > 500_000
+
+
+def probes_until_unresponsive(loss: float, messages: int) -> int:
+    """Return how many unanswered datagrams an end sends before it reports an unresponsive peer.
+
+    The ends first exchange `messages` messages each way at the given loss rate. After that, the
+    path drops everything.
+    """
+    path = SimulatedPath(loss=loss)
     for number in range(messages):
         for end in (0, 1):
-            line.ends[end].write(b"as they play")
-            line.flush(end)
-        line.run(seconds=0.1 * (number + 1))
-    line.loss, before = 1.0, line.sent[0]
-    line.ends[0].write(b"are you there?")
-    line.flush(0)
-    line.run(lambda: line.ends[0].is_silent(line.now) or line.ends[0].over)
-    return line.sent[0] - before
+            path.ends[end].write(b"game traffic")
+            path.flush(end)
+        path.run(seconds=0.1 * (number + 1))
+    path.loss, before = 1.0, path.sent[0]
+    path.ends[0].write(b"are you there?")
+    path.flush(0)
+    path.run(lambda: path.ends[0].is_unresponsive(path.now) or path.ends[0].has_timed_out)
+    return path.sent[0] - before
 
 
-def test_the_more_a_road_loses_the_more_has_to_be_unanswered_before_an_end_is_silent() -> None:
-    good, bad, young = (asked_until_silent(*one) for one in ((0.0, 100), (0.3, 100), (0.0, 2)))
-    assert 6 <= good <= 9
-    assert bad >= 15
-    assert young > 2 * good
+def test_lossier_path_needs_more_unanswered_probes_to_declare_the_peer_unresponsive() -> None:
+    lossless, lossy, few_samples = (
+        probes_until_unresponsive(*case) for case in ((0.0, 100), (0.3, 100), (0.0, 2))
+    )
+    assert 6 <= lossless <= 9
+    assert lossy >= 15
+    assert few_samples > 2 * lossless
 
 
-def test_no_more_is_sent_at_once_than_any_connection_may_begin_with() -> None:
-    line = TwoEnds(loss=1.0)
-    line.ends[0].write(bytes(100_000))
-    line.flush(0)
-    assert line.sent[0] * DATAGRAM_BYTES_MAX <= WINDOW_BYTES_START
-    line.run(lambda: line.ends[0].over)
-    assert GIVE_UP_SECONDS <= line.now < GIVE_UP_SECONDS + 3
-    assert line.sent[0] < 40
+def test_unacknowledged_sender_stays_within_the_initial_window_and_then_times_out() -> None:
+    path = SimulatedPath(loss=1.0)
+    path.ends[0].write(bytes(100_000))
+    path.flush(0)
+    assert path.sent[0] * DATAGRAM_BYTES_MAX <= WINDOW_BYTES_INITIAL
+    path.run(lambda: path.ends[0].has_timed_out)
+    assert RESPONSE_TIMEOUT_SECONDS <= path.now < RESPONSE_TIMEOUT_SECONDS + 3
+    assert path.sent[0] < 40
 
 
-def test_whoever_is_not_read_is_held_up_and_goes_on_at_once_when_there_is_room() -> None:
-    line = TwoEnds()
-    reader = line.ends[1]
-    line.ends[0].write(bytes(1_000_000))
-    line.flush(0)
-    line.run(seconds=5)
-    got = len(reader.read(line.now))
-    assert ROOM_BYTES_START <= got <= ROOM_BYTES_MAX
-    assert reader.deadline <= line.now, "the other end waits to hear of it"
-    began = line.now
-    while got < 1_000_000:
-        line.flush(1)
-        line.run(lambda: reader.has_ready)
-        got += len(reader.read(line.now))
-    assert line.now - began < 0.5
+def test_flow_control_blocks_the_sender_and_resumes_promptly_when_the_peer_reads() -> None:
+    path = SimulatedPath()
+    reader = path.ends[1]
+    path.ends[0].write(bytes(1_000_000))
+    path.flush(0)
+    path.run(seconds=5)
+    received = len(reader.read(path.now))
+    assert RECEIVE_WINDOW_BYTES_INITIAL <= received <= RECEIVE_WINDOW_BYTES_MAX
+    assert reader.deadline <= path.now, "a window update must be due"
+    started = path.now
+    while received < 1_000_000:
+        path.flush(1)
+        path.run(lambda: reader.has_ready)
+        received += len(reader.read(path.now))
+    assert path.now - started < 0.5
 
 
-def test_a_writer_has_to_wait_before_its_backlog_is_great() -> None:
+def test_stream_reports_a_full_send_buffer_and_the_limit_is_below_300_kb() -> None:
     end = ReliableStream(PREFIX, 0.0)
     while not end.is_full:
         end.write(bytes(10_000))
-    assert BACKLOG_BYTES < BACKLOG_BYTES + WINDOW_BYTES_START < 300_000
+    assert BACKLOG_BYTES < BACKLOG_BYTES + WINDOW_BYTES_INITIAL < 300_000
 
 
-def test_a_stream_goes_on_at_once_on_another_road() -> None:
-    line = TwoEnds()
-    line.ends[0].write(b"a")
-    line.flush(0)
-    line.run(lambda: line.ends[1].read(line.now) == b"a")
-    line.loss = 1.0
-    line.ends[1].write(b"b")
-    line.flush(1)
-    line.run(seconds=line.now + 3)
-    line.loss = 0.0
-    moved_at = line.now
-    line.ends[0].move(line.now)
-    line.flush(0)
-    line.ends[1].move(line.now)
-    line.flush(1)
-    line.run(lambda: line.ends[0].read(line.now) == b"b")
-    assert line.now - moved_at < 0.05
+def test_stream_retransmits_immediately_after_migrating_to_a_new_path() -> None:
+    path = SimulatedPath()
+    path.ends[0].write(b"a")
+    path.flush(0)
+    path.run(lambda: path.ends[1].read(path.now) == b"a")
+    path.loss = 1.0
+    path.ends[1].write(b"b")
+    path.flush(1)
+    path.run(seconds=path.now + 3)
+    path.loss = 0.0
+    moved_at = path.now
+    path.ends[0].reset_path(path.now)
+    path.flush(0)
+    path.ends[1].reset_path(path.now)
+    path.flush(1)
+    path.run(lambda: path.ends[0].read(path.now) == b"b")
+    assert path.now - moved_at < 0.05
 
 
-@pytest.mark.parametrize("asks", [True, False])
-def test_after_a_long_silence_the_other_end_has_all_its_time_to_answer(asks: bool) -> None:
-    line = TwoEnds()
-    line.ends[0].write(b"a")
-    line.flush(0)
-    line.run(lambda: line.ends[1].read(line.now) == b"a")
-    line.run()
-    line.now, line.loss = 100.0, 1.0
-    if asks:
-        line.ends[0].ask()
+@pytest.mark.parametrize("sends_probe", [True, False])
+def test_peer_gets_the_full_timeout_to_respond_after_a_long_idle_period(sends_probe: bool) -> None:
+    path = SimulatedPath()
+    path.ends[0].write(b"a")
+    path.flush(0)
+    path.run(lambda: path.ends[1].read(path.now) == b"a")
+    path.run()
+    path.now, path.loss = 100.0, 1.0
+    if sends_probe:
+        path.ends[0].request_ack()
     else:
-        line.ends[0].write(b"b")
-    line.flush(0)
-    line.run(seconds=100 + GIVE_UP_SECONDS - 2)
-    assert not line.ends[0].over
-    line.loss = 0.0
-    line.run(seconds=200)
-    assert not line.ends[0].over
-    assert line.ends[0].deadline == math.inf
+        path.ends[0].write(b"b")
+    path.flush(0)
+    path.run(seconds=100 + RESPONSE_TIMEOUT_SECONDS - 2)
+    assert not path.ends[0].has_timed_out
+    path.loss = 0.0
+    path.run(seconds=200)
+    assert not path.ends[0].has_timed_out
+    assert path.ends[0].deadline == math.inf
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_hostile_datagrams_are_survived_and_cost_little(seed: int) -> None:
+def test_corrupted_datagrams_cause_no_exception_and_only_bounded_output(seed: int) -> None:
     rng = random.Random(seed)
     other = ReliableStream(PREFIX, 0.0)
     other.write(bytes(50_000))
-    genuine = other.datagrams(0.0)
+    genuine = other.datagrams_to_send(0.0)
     end = ReliableStream(PREFIX, 0.0)
     end.write(bytes(3000))
     now = 0.0
@@ -291,40 +315,41 @@ def test_hostile_datagrams_are_survived_and_cost_little(seed: int) -> None:
         for _ in range(rng.randrange(5)):
             datagram[rng.randrange(PREFIX_BYTES, 90)] = rng.choice((0, 1, 2, 127, 255))
         end.receive(bytes(datagram[: rng.choice((None, rng.randrange(200)))]), now)
-        assert sum(map(len, end.datagrams(now))) < 2 * WINDOW_BYTES_START
-        assert len(end.read(now)) < ROOM_BYTES_MAX
+        assert sum(map(len, end.datagrams_to_send(now))) < 2 * WINDOW_BYTES_INITIAL
+        assert len(end.read(now)) < RECEIVE_WINDOW_BYTES_MAX
         now += rng.random() / 10
-    assert end.pace.flight >= 0
-    assert 0 <= end.lost <= 1
+    assert end.congestion.bytes_in_flight >= 0
+    assert 0 <= end.loss_rate <= 1
 
 
+@pytest.mark.slow
 @given(
-    cuts=st.lists(st.tuples(st.integers(0, 300), st.integers(1, 60)), max_size=60),
+    extra_segments=st.lists(st.tuples(st.integers(0, 300), st.integers(1, 60)), max_size=60),
     order=st.randoms(use_true_random=False),
 )
-def test_pieces_in_any_order_and_overlap_make_the_same_bytes(
-    cuts: list[tuple[int, int]], order: random.Random
+def test_reassembly_restores_the_data_from_shuffled_and_overlapping_segments(
+    extra_segments: list[tuple[int, int]], order: random.Random
 ) -> None:
-    whole = order.randbytes(360)
-    pieces = [*cuts, *((at, 10) for at in range(0, 360, 10))]
-    order.shuffle(pieces)
-    reassembly, got = ReassemblyBuffer(), b""
-    for _ in range(2):  # what found no room comes again
-        for at, size in pieces:
-            reassembly.put(at, whole[at : at + size])
-            runs = reassembly.runs
+    data = order.randbytes(360)
+    segments = [*extra_segments, *((offset, 10) for offset in range(0, 360, 10))]
+    order.shuffle(segments)
+    reassembly, received = ReassemblyBuffer(), b""
+    for _ in range(2):  # the second pass retransmits segments that were dropped
+        for offset, size in segments:
+            reassembly.put(offset, data[offset : offset + size])
+            runs = reassembly.ranges
             assert all(a < b for run in runs for a, b in [run])
-            assert all(one[1] < two[0] for one, two in pairwise(runs))
-            assert not runs or runs[0][0] > reassembly.taken
+            assert all(earlier[1] < later[0] for earlier, later in pairwise(runs))
+            assert not runs or runs[0][0] > reassembly.next_offset
             if reassembly.has_ready:
-                got += reassembly.read()
-    assert got == whole
+                received += reassembly.read()
+    assert received == data
 
 
-def test_gaps_beyond_the_bound_are_not_kept() -> None:
+def test_reassembly_drops_segments_beyond_its_range_count_and_window_limits() -> None:
     reassembly = ReassemblyBuffer()
-    for at in range(1, 3 * RUNS_MAX, 2):
-        reassembly.put(at, b"x")
-    assert len(reassembly.runs) == RUNS_MAX
+    for offset in range(1, 3 * RANGES_MAX, 2):
+        reassembly.put(offset, b"x")
+    assert len(reassembly.ranges) == RANGES_MAX
     assert not reassembly.put(reassembly.limit, b"x")
-    assert WINDOW_BYTES_MAX <= ROOM_BYTES_MAX
+    assert WINDOW_BYTES_MAX <= RECEIVE_WINDOW_BYTES_MAX

@@ -1,76 +1,76 @@
-/* The one encoding of a value (docs/protocol.md 2): counts, bytes, text, and lists of these. */
+/** @file Canonical CBOR (docs/protocol.md 2) for unsigned integers, bytes, text and arrays. */
 
 const INT_MAX = 2n ** 63n - 1n;
 const DEPTH_MAX = 8;
 const ITEMS_MAX = 2 ** 16;
-const [COUNT, BYTES, TEXT, LIST] = [0, 2, 3, 4];
+const [UINT, BYTES, TEXT, ARRAY] = [0, 2, 3, 4];
 const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-function head(kind, count) {
-  if (count < 24) return [(kind << 5) | Number(count)];
+function encodeHead(majorType, count) {
+  if (count < 24) return [(majorType << 5) | Number(count)];
   const width = [0, 1, 2, 3].find((power) => count < 2n ** (8n << BigInt(power)));
   const bytes = new DataView(new ArrayBuffer(8));
   bytes.setBigUint64(0, BigInt(count));
-  return [(kind << 5) | (24 + width), ...new Uint8Array(bytes.buffer, 8 - (1 << width))];
+  return [(majorType << 5) | (24 + width), ...new Uint8Array(bytes.buffer, 8 - (1 << width))];
 }
 
-/** Return the encoding of a value; a count is a number or a BigInt from 0 to 2^63 - 1. */
+/** Encode a value. An integer is a number or a BigInt from 0 to 2^63 - 1. */
 export function encode(value) {
   const out = [];
-  function put(item) {
+  function append(item) {
     const bytes = typeof item === "string" ? new TextEncoder().encode(item) : item;
-    const isWhole = typeof item === "bigint" || Number.isSafeInteger(item);
+    const isInteger = typeof item === "bigint" || Number.isSafeInteger(item);
     if (Array.isArray(item)) {
-      out.push(...head(LIST, item.length));
-      item.forEach(put);
+      out.push(...encodeHead(ARRAY, item.length));
+      item.forEach(append);
     } else if (bytes instanceof Uint8Array) {
-      out.push(...head(item === bytes ? BYTES : TEXT, bytes.length));
+      out.push(...encodeHead(item === bytes ? BYTES : TEXT, bytes.length));
       for (const byte of bytes) out.push(byte);
-    } else if (isWhole && item >= 0 && item <= INT_MAX) {
-      out.push(...head(COUNT, item));
-    } else throw new TypeError(`${item} has no encoding`);
+    } else if (isInteger && item >= 0 && item <= INT_MAX) {
+      out.push(...encodeHead(UINT, item));
+    } else throw new TypeError(`cannot encode ${item}`);
   }
-  put(value);
+  append(value);
   return Uint8Array.from(out);
 }
 
-/** Return the value that bytes encode, or throw if they are not its one encoding. A count from 2^53 on
-    is a BigInt. */
+/** Decode canonical CBOR, and throw on any other input. Integers from 2^53 up become BigInts. */
 export function decode(data) {
-  let [at, items] = [0, 0];
-  function refuse(why) {
-    throw new Error(`not the encoding of a value: ${why} at byte ${at}`);
+  let [offset, items] = [0, 0];
+  function fail(reason) {
+    throw new Error(`invalid CBOR: ${reason} at byte ${offset}`);
   }
-  function take(size) {
-    if (size > data.length - at) refuse("it is cut off");
-    return data.slice(at, (at += size));
+  function readBytes(size) {
+    if (size > data.length - offset) fail("input is truncated");
+    return data.slice(offset, (offset += size));
   }
-  function argument(low) {
-    if (low < 24) return low;
-    if (low > 27) refuse("a length is open");
-    const width = low - 24;
-    const count = take(1 << width).reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
-    if (count < (width ? 2n ** (4n << BigInt(width)) : 24n)) refuse("a number is too long");
+  function readArgument(info) {
+    if (info < 24) return info;
+    if (info > 27) fail("indefinite or reserved length");
+    const width = info - 24;
+    const count = readBytes(1 << width).reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
+    if (count < (width ? 2n ** (4n << BigInt(width)) : 24n))
+      fail("integer is not in its shortest form");
     return count <= Number.MAX_SAFE_INTEGER ? Number(count) : count;
   }
-  function next(depth) {
-    const [first] = take(1);
-    const count = argument(first & 31);
-    if (++items > ITEMS_MAX) refuse("there are too many items");
+  function readItem(depth) {
+    const [first] = readBytes(1);
+    const count = readArgument(first & 31);
+    if (++items > ITEMS_MAX) fail("too many items");
     switch (first >> 5) {
-      case COUNT:
-        return count <= INT_MAX ? count : refuse("a number is too great");
+      case UINT:
+        return count <= INT_MAX ? count : fail("integer is too large");
       case BYTES:
-        return take(count);
+        return readBytes(count);
       case TEXT:
-        return utf8.decode(take(count));
-      case LIST:
-        if (depth === DEPTH_MAX || count > data.length) refuse("a list is too deep or too long");
-        return Array.from({ length: count }, () => next(depth + 1));
+        return utf8.decode(readBytes(count));
+      case ARRAY:
+        if (depth === DEPTH_MAX || count > data.length) fail("array is too deep or too long");
+        return Array.from({ length: count }, () => readItem(depth + 1));
       default:
-        return refuse("a kind is unknown");
+        return fail("unsupported major type");
     }
   }
-  const value = next(0);
-  return at === data.length ? value : refuse("more follows");
+  const value = readItem(0);
+  return offset === data.length ? value : fail("trailing data");
 }

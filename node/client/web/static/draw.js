@@ -1,83 +1,104 @@
-/* The page as it looks. Everything is drawn from one object, `game`, and a little of the page's own:
-   the chosen chip, the chosen tool, and which bets change just now (what will lie there is in `game.lies`). */
+/**
+ * @file Renders the stage and the felt with a small virtual DOM.
+ *
+ * The output depends on the game model, the selected chip and the pending bet changes.
+ * `game.displayedBets` holds the viewer's stakes with those changes applied.
+ */
 
-import { NUMBERS, cellOf, oddsOf, total } from "./game.js";
-import { capital, closed, halted, isShut, listed, sentences, wordsOf } from "./moment.js";
+import { BOX_NUMBERS, areaOf, lineOddsBet, total } from "./game.js";
+import {
+  blockedReason,
+  capitalize,
+  closedReason,
+  describeBet,
+  formatList,
+  isTurnedAway,
+  statusTexts,
+} from "./next_step.js";
 import { TEXT, fill } from "./texts.js";
 
 export const CHIPS = [1, 5, 25, 100, 500];
-const HOPS = [1, 2, 3, 4, 5, 6].flatMap((a) =>
+const HOP_BETS = [1, 2, 3, 4, 5, 6].flatMap((a) =>
   [1, 2, 3, 4, 5, 6].filter((b) => b >= a).map((b) => `hop ${a} ${b}`),
 );
-const ONE_THROW = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
-const LINE = ["pass", "dont", "come", "dontcome", "field"];
-const PAY_IN_WORDS = [...LINE, "odds", "lay"];
-const FIELD = [2, 3, 4, 9, 10, 11, 12];
+const ONE_ROLL_BETS = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
+const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
+const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
+const FIELD_NUMBERS = [2, 3, 4, 9, 10, 11, 12];
+// The letters a to i are the cells of a 3 x 3 grid, row by row.
 const PIPS = { 0: "", 1: "e", 2: "ai", 3: "aei", 4: "acgi", 5: "acegi", 6: "abcghi" };
 
 export const $ = (id) => document.getElementById(id);
-export const wide = matchMedia("(min-width: 1160px)");
+export const wideScreen = matchMedia("(min-width: 1160px)");
 
-/** What an element is to be. A text or number among its kids stands for itself. */
-class Wanted {
-  constructor(tag, properties, kids) {
+/** Virtual DOM element. A string or number among its children is a text node. */
+class VNode {
+  constructor(tag, properties, children) {
     this.tag = tag;
     this.id = properties.id;
     this.properties = properties;
-    this.kids = kids;
+    this.children = children;
   }
 }
 
-const present = (kids) =>
-  kids.flat(9).filter((kid) => kid != null && kid !== false && kid !== "");
+const flattenChildren = (children) =>
+  children.flat(9).filter((child) => child != null && child !== false && child !== "");
 
-/** Describe an element: h("p.class", {id: "x"}, "text", [kids]). Names are text here, never markup. */
-export function h(tag, ...kids) {
-  const [name, look] = tag.split(".");
-  const properties = kids[0]?.constructor === Object ? kids.shift() : {};
-  return new Wanted(name, look ? { class: look, ...properties } : properties, present(kids));
+/**
+ * Create a virtual element: h("p.class", {id: "x"}, "text", [children]). Strings are never parsed
+ * as markup, so player names cannot inject HTML.
+ */
+export function h(tag, ...children) {
+  const [name, className] = tag.split(".");
+  const properties = children[0]?.constructor === Object ? children.shift() : {};
+  return new VNode(
+    name,
+    className ? { class: className, ...properties } : properties,
+    flattenChildren(children),
+  );
 }
 
-const drawn = new WeakMap(); // what `patch` has put into an element
+const rendered = new WeakMap(); // The virtual children from each element's last `patch`.
 
-/** Fill an element. What is there already stays: a button must not vanish under a finger.
-
-    The new description is held against the last one, for to ask the browser takes much longer. */
-export function patch(element, ...kids) {
-  const wanted = present(kids);
-  change(element, drawn.get(element) ?? [], wanted);
-  drawn.set(element, wanted);
+/**
+ * Update an element's children. Existing nodes are reused, so that a button is not replaced during
+ * a tap. The diff uses the previous virtual nodes because reading the DOM is much slower.
+ */
+export function patch(element, ...children) {
+  const next = flattenChildren(children);
+  patchChildren(element, rendered.get(element) ?? [], next);
+  rendered.set(element, next);
 }
 
-function change(element, before, wanted) {
-  wanted.forEach((kid, index) => {
-    const was = before[index];
-    if (kid === was) return;
-    if (was === undefined) return element.append(make(kid));
-    const there = element.childNodes[index];
-    if (kid.tag !== was.tag || kid.id !== was.id) there.replaceWith(make(kid));
-    else if (!kid.tag) there.data = kid;
+function patchChildren(element, previous, next) {
+  next.forEach((child, index) => {
+    const old = previous[index];
+    if (child === old) return;
+    if (old === undefined) return element.append(createNode(child));
+    const node = element.childNodes[index];
+    if (child.tag !== old.tag || child.id !== old.id) node.replaceWith(createNode(child));
+    else if (!child.tag) node.data = child;
     else {
-      dress(there, was.properties, kid.properties);
-      change(there, was.kids, kid.kids);
+      patchProperties(node, old.properties, child.properties);
+      patchChildren(node, old.children, child.children);
     }
   });
-  for (let left = before.length; left > wanted.length; left--) element.lastChild.remove();
+  for (let count = previous.length; count > next.length; count--) element.lastChild.remove();
 }
 
-function make(kid) {
-  if (!kid.tag) return kid;
-  const space = SVG_TAGS.includes(kid.tag) ? "2000/svg" : "1999/xhtml";
-  const element = document.createElementNS(`http://www.w3.org/${space}`, kid.tag);
-  dress(element, {}, kid.properties);
-  element.append(...kid.kids.map(make));
+function createNode(child) {
+  if (!child.tag) return child;
+  const namespace = SVG_TAGS.includes(child.tag) ? "2000/svg" : "1999/xhtml";
+  const element = document.createElementNS(`http://www.w3.org/${namespace}`, child.tag);
+  patchProperties(element, {}, child.properties);
+  element.append(...child.children.map(createNode));
   return element;
 }
 
-function dress(element, before, wanted) {
-  for (const key of Object.keys({ ...before, ...wanted })) {
-    const value = wanted[key] ?? false;
-    if (value === (before[key] ?? false)) continue;
+function patchProperties(element, previous, next) {
+  for (const key of Object.keys({ ...previous, ...next })) {
+    const value = next[key] ?? false;
+    if (value === (previous[key] ?? false)) continue;
     if (key.startsWith("on")) element[key] = value || null;
     else if (value === false) element.removeAttribute(key);
     else element.setAttribute(key, value === true ? "" : value);
@@ -85,54 +106,62 @@ function dress(element, before, wanted) {
 }
 
 const SVG_TAGS = ["svg", "rect", "circle"];
-const BODY = h("rect", { x: 1, y: 1, width: 38, height: 38, rx: 8 });
-const SPOTS = [...Array(9).keys()].map((at) =>
-  h("circle", { cx: 10.5 + Math.floor(at / 3) * 9.5, cy: 10.5 + (at % 3) * 9.5, r: 3.9 }),
+const DIE_FACE = h("rect", { x: 1, y: 1, width: 38, height: 38, rx: 8 });
+const PIP_CIRCLES = [...Array(9).keys()].map((i) =>
+  h("circle", { cx: 10.5 + Math.floor(i / 3) * 9.5, cy: 10.5 + (i % 3) * 9.5, r: 3.9 }),
 );
 
+/** Return the SVG of a die that shows `n`, or an empty outline if `n` is 0. */
 export function die(n, id) {
-  const pips = [...PIPS[n]].map((pip) => SPOTS["adgbehcfi".indexOf(pip)]);
-  const look = { class: n ? "die" : "die none", id, viewBox: "0 0 40 40", "aria-hidden": "true" };
-  return h("svg", look, BODY, pips);
+  const pips = [...PIPS[n]].map((pip) => PIP_CIRCLES["adgbehcfi".indexOf(pip)]);
+  const attributes = {
+    class: n ? "die" : "die none",
+    id,
+    viewBox: "0 0 40 40",
+    "aria-hidden": "true",
+  };
+  return h("svg", attributes, DIE_FACE, pips);
 }
 
 const initial = (name) => [...name][0].toUpperCase();
-export const signed = (n) => (n > 0 ? "+" : "−") + Math.abs(n).toLocaleString("en");
+export const formatSigned = (n) => (n > 0 ? "+" : "−") + Math.abs(n).toLocaleString("en");
 
-/* ---- the stage: what happens now ---- */
+/* ---- Stage: status, dice, puck, roll history and players ---- */
 
-export const ROLLS_DRAWN = 7;
-const FALL_MS = 600;
-let spoken = -1;
-let fell = 0; // when the newest dice did
+export const HISTORY_ROLLS = 7;
+const DICE_ANIMATION_MS = 600;
+let announcedRoll = -1;
+let lastRollAt = 0;
 
-/** Draw what happens now; `look` is called with the number of a throw that somebody wants to see. */
-export function drawStage(game, look) {
-  const [say, hint, soon] = sentences(game);
-  const isNew = spoken !== game.rolls; // read aloud even if the words are the same
-  spoken = game.rolls;
-  if (isNew) {
-    // Dice that follow each other so fast are not seen to fall.
-    $("dice").classList.toggle("quick", performance.now() - fell < FALL_MS);
-    fell = performance.now();
+/** Draw the stage. `onOpenRoll` is called with the number of a roll when it is tapped. */
+export function drawStage(game, onOpenRoll) {
+  const [headline, hint, countdown] = statusTexts(game);
+  // Screen readers must announce a new roll even if the text is unchanged.
+  const isNewRoll = announcedRoll !== game.rolls;
+  announcedRoll = game.rolls;
+  if (isNewRoll) {
+    // Skip the animation when rolls arrive faster than it can play.
+    $("dice").classList.toggle("quick", performance.now() - lastRollAt < DICE_ANIMATION_MS);
+    lastRollAt = performance.now();
   }
-  if (isNew || $("say").textContent !== say) $("say").textContent = document.title = say;
-  if (isNew || $("hint").textContent !== hint) $("hint").textContent = hint;
-  // Time that runs out takes the place of the hint for the eye; read aloud it would never end.
-  $("soon").textContent = soon;
-  $("said").className = soon && "late";
-  document.body.className = game.scene ? `solo ${game.scene}` : game.hasPuck ? "" : "plain";
+  if (isNewRoll || $("headline").textContent !== headline)
+    $("headline").textContent = document.title = headline;
+  if (isNewRoll || $("hint").textContent !== hint) $("hint").textContent = hint;
+  // The countdown replaces the hint only visually. A screen reader would announce every second.
+  $("countdown").textContent = countdown;
+  $("status").className = countdown && "counting-down";
+  document.body.className = game.scene ? `lobby ${game.scene}` : game.hasPuck ? "" : "no-puck";
   document.body.dataset.net = game.rolling
     ? 0
-    : Math.sign(Object.values(game.won).reduce((a, b) => a + b, 0));
-  const none = game.scene === "join" ? [5, 2] : game.hasPuck ? [0, 0] : [0, 0, 0];
-  const dice = game.past.at(-1) ?? none;
-  // A new throw gets new dice, which are seen to fall.
+    : Math.sign(Object.values(game.winnings).reduce((a, b) => a + b, 0));
+  const placeholder = game.scene === "join" ? [5, 2] : game.hasPuck ? [0, 0] : [0, 0, 0];
+  const dice = game.recentDice.at(-1) ?? placeholder;
+  // The ids change with each roll, so the elements are recreated and their animation restarts.
   patch(
     $("dice"),
-    dice.map((n, place) => die(n, `die-${game.rolls}-${place}`)),
+    dice.map((n, index) => die(n, `die-${game.rolls}-${index}`)),
   );
-  $("dice").setAttribute("aria-label", dice[0] ? listed(dice) : TEXT.book.none);
+  $("dice").setAttribute("aria-label", dice[0] ? formatList(dice) : TEXT.fairness.noRolls);
   $("dice").classList.toggle("rolling", game.rolling);
   $("puck").className = game.point ? "is-on" : "";
   patch(
@@ -140,166 +169,188 @@ export function drawStage(game, look) {
     h("b", game.point ? TEXT.on : TEXT.off),
     h("span", game.point ? `${TEXT.point} ${game.point}` : TEXT.noPoint),
   );
-  $("past").setAttribute("aria-label", TEXT.past);
+  $("history").setAttribute("aria-label", TEXT.history);
   patch(
-    $("past"),
-    game.last.slice(-ROLLS_DRAWN).map(({ number, dice }) => {
-      const isSigned = game.checks.get(number);
-      const mark = [game.hasPuck && total(dice) === 7 && "seven", isSigned && "signed"]
+    $("history"),
+    game.recentRolls.slice(-HISTORY_ROLLS).map(({ number, dice }) => {
+      const isVerified = game.rollValidity.get(number);
+      const className = [game.hasPuck && total(dice) === 7 && "seven", isVerified && "verified"]
         .filter(Boolean)
         .join(" ");
-      const how = {
-        class: mark || null,
-        title: isSigned && TEXT.signed,
-        onclick: () => look(number),
+      const attributes = {
+        class: className || null,
+        title: isVerified && TEXT.verified,
+        onclick: () => onOpenRoll(number),
       };
-      // One of them is enough for the keyboard: from there the others are a step away.
+      // Only the latest roll is a tab stop. Its sheet has buttons that lead to the other rolls.
       return number === game.rolls
         ? h(
             "li",
-            how,
-            h("button", { "aria-label": fill(TEXT.told.look, { n: total(dice) }) }, total(dice)),
+            attributes,
+            h(
+              "button",
+              { "aria-label": fill(TEXT.rollSheet.open, { n: total(dice) }) },
+              total(dice),
+            ),
           )
-        : h("li", how, total(dice));
+        : h("li", attributes, total(dice));
     }),
   );
   drawPlayers(game);
 }
 
-let leads; // the name of who stands first: the thrower, and after that until somebody else is
+let firstPlayerName; // The most recent shooter, who is listed first until there is a new one.
 
 function drawPlayers(game) {
-  leads = game.players.find((player) => player.is === "throws")?.name ?? leads;
+  firstPlayerName =
+    game.players.find((player) => player.status === "shooter")?.name ?? firstPlayerName;
   const first = Math.max(
     0,
-    game.players.findIndex((player) => player.name === leads),
+    game.players.findIndex((player) => player.name === firstPlayerName),
   );
   const seats = [...game.players.slice(first), ...game.players.slice(0, first)];
   $("players").className = seats.length > 4 ? "many" : "";
-  const seat = ({ name, me, is }) =>
+  const seatItem = ({ name, me, status }) =>
     h(
       "li",
-      { class: is + (me ? " me" : "") },
+      { class: status + (me ? " me" : "") },
       h("b", initial(name)),
-      h("span", me ? TEXT.you : name, h("small", (me && TEXT.isMe[is]) || TEXT.is[is])),
+      h(
+        "span",
+        me ? TEXT.you : name,
+        h("small", (me && TEXT.myStatus[status]) || TEXT.playerStatus[status]),
+      ),
     );
-  patch($("players"), seats.map(seat));
+  patch($("players"), seats.map(seatItem));
 }
 
-/* ---- the felt: what can be done ---- */
+/* ---- Felt: the betting areas ---- */
 
-function chipsOn(game, pending, name) {
-  const own = Object.entries(game.lies)
-    .filter(([bet]) => cellOf(bet) === name)
+/** Return the chips on a betting area: the viewer's stakes, then the other players' initials. */
+function areaChips(game, pending, name) {
+  const myChips = Object.entries(game.displayedBets)
+    .filter(([bet]) => areaOf(bet) === name)
     .map(([bet, chips]) => {
-      const mark =
+      const prefix =
         bet === name ? "" : bet.startsWith("dont") ? "D" : bet.startsWith("come") ? "C" : "+";
       return h(
         "b",
-        { class: pending[bet] ? "own pending" : "own" },
-        mark && h("i", mark),
+        { class: pending[bet] ? "my-chip pending" : "my-chip" },
+        prefix && h("i", prefix),
         chips.toLocaleString("en"),
       );
     });
-  const others = game.others[name] ?? [];
-  const room = /^(place|hard)/.test(name) ? (own.length ? 1 : 2) : name === "field" ? 2 : 3;
-  const seen = others.length > room ? room - 1 : room;
+  const others = game.otherBets[name] ?? [];
+  const capacity = /^(place|hard)/.test(name) ? (myChips.length ? 1 : 2) : name === "field" ? 2 : 3;
+  const visible = others.length > capacity ? capacity - 1 : capacity;
   return h(
-    "span.on",
-    own,
-    others.slice(0, seen).map(([who]) => h("span.other", initial(who))),
-    others.length > seen && h("span.other", `+${others.length - seen}`),
+    "span.chips",
+    myChips,
+    others.slice(0, visible).map(([player]) => h("span.other-chip", initial(player))),
+    others.length > visible && h("span.other-chip", `+${others.length - visible}`),
   );
 }
 
-function drawBet(game, pending, name, label, extra) {
-  const box = game.boxes.get(name);
-  if (!box) return null; // this table does not take it
-  const [words] = wordsOf(game, name);
-  const why = closed(game, name);
-  const chips = game.lies[name];
-  const won = game.rolling ? 0 : game.won[name];
+/** Return the button for a betting area, or null if the table does not offer the bet. */
+function betButton(game, pending, name, label, extra) {
+  const area = game.areas.get(name);
+  if (!area) return null;
+  const [title] = describeBet(game, name);
+  const reason = closedReason(game, name);
+  const chips = game.displayedBets[name];
+  const won = game.rolling ? 0 : game.winnings[name];
   const isPoint = name === `place ${game.point}`;
-  const pay = box.pays.split(/[ ,]/)[0]; // "1:1 on 3,4,9,10,11, 2:1 on 2, 2:1 on 12"
-  const spoken = [
-    words,
-    pay && fill(TEXT.pays, { pay }),
-    chips && fill(TEXT.yours, { n: chips }),
+  // Use the first ratio of a list such as "1:1 on 3,4,9,10,11, 2:1 on 2, 2:1 on 12".
+  const payout = area.pays.split(/[ ,]/)[0];
+  const ariaParts = [
+    title,
+    payout && fill(TEXT.pays, { payout }),
+    chips && fill(TEXT.yourBet, { n: chips }),
     pending[name] && TEXT.pending,
-    why,
-    won && signed(won),
+    reason,
+    won && formatSigned(won),
   ];
   const kind = name === "lay" ? "odds" : name.split(" ")[0];
-  const isMine = Object.keys(game.lies).some((one) => cellOf(one) === name);
-  const look = ["bet", kind, isPoint && "point", isMine && "has"].filter(Boolean).join(" ");
+  const hasMyChips = Object.keys(game.displayedBets).some((bet) => areaOf(bet) === name);
+  const className = ["bet", kind, isPoint && "point", hasMyChips && "has-chips"]
+    .filter(Boolean)
+    .join(" ");
   return h(
     "button",
     {
-      class: look,
+      class: className,
       id: `bet-${name.replaceAll(" ", "-")}`,
       "data-bet": name,
-      "aria-disabled": why ? "true" : null,
-      "aria-label": spoken.filter(Boolean).join(", "),
+      "aria-disabled": reason ? "true" : null,
+      "aria-label": ariaParts.filter(Boolean).join(", "),
     },
     isPoint && h("span.puck", TEXT.on),
-    h("span.name", label ?? words),
+    h("span.name", label ?? title),
     extra,
-    !(won && name.startsWith("place")) && pay && h("span.pay", payText(name, pay, box.pays)),
-    chipsOn(game, pending, name),
-    won && h("span", { class: won < 0 ? "won lost" : "won" }, signed(won)),
+    !(won && name.startsWith("place")) &&
+      payout &&
+      h("span.pay", payoutLabel(name, payout, area.pays)),
+    areaChips(game, pending, name),
+    won && h("span", { class: won < 0 ? "won lost" : "won" }, formatSigned(won)),
   );
 }
 
-/** Return what a box says of its pay; the field pays more on the numbers in a ring. */
-function payText(name, pay, pays) {
-  if (!PAY_IN_WORDS.includes(name)) return pay;
-  const more = name === "field" && pays.match(/([\d:]+) on 12$/)?.[1];
-  return more ? fill(TEXT.paysField, { pay, more }) : fill(TEXT.pays, { pay });
+/** Return the payout printed on a betting area. The field adds that of its circled numbers. */
+function payoutLabel(name, payout, allPayouts) {
+  if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
+  const bonus = name === "field" && allPayouts.match(/([\d:]+) on 12$/)?.[1];
+  return bonus ? fill(TEXT.paysField, { payout, bonus }) : fill(TEXT.pays, { payout });
 }
 
-/** Draw what a guest's phone scans, and the address for those who type. */
-export function drawCode(address) {
-  const code = h("i", { role: "img", "aria-label": address });
-  return h("figure.qr", code, h("figcaption", TEXT.type, h("strong", address)));
+/** Return the QR code of the guest server, captioned with its address. */
+export function qrFigure(address) {
+  const image = h("i", { role: "img", "aria-label": address });
+  return h("figure.qr", image, h("figcaption", TEXT.typeAddress, h("strong", address)));
 }
 
-export function drawFelt(game, pending, openMore) {
+/** Draw the betting areas, or the join form or QR code that replaces them before play starts. */
+export function drawFelt(game, pending, onMoreBets) {
   if (game.scene) {
-    const name = { id: "name", maxlength: 24, autocomplete: "nickname", enterkeyhint: "go" };
-    const taken = game.taken && h("p.no", { role: "alert" }, fill(TEXT.taken, { who: game.taken }));
-    const asks = [taken || h("p", TEXT.say.first), h("label", TEXT.name, h("input", name))];
-    const form = !isShut(game) && asks;
-    patch($("felt"), game.scene === "join" ? form : drawCode(game.entrance));
+    const input = { id: "name", maxlength: 24, autocomplete: "nickname", enterkeyhint: "go" };
+    const warning =
+      game.takenName &&
+      h("p.warning", { role: "alert" }, fill(TEXT.nameTaken, { name: game.takenName }));
+    const fields = [
+      warning || h("p", TEXT.hint.firstBet),
+      h("label", TEXT.name, h("input", input)),
+    ];
+    const form = !isTurnedAway(game) && fields;
+    patch($("felt"), game.scene === "join" ? form : qrFigure(game.guestAddress));
     patch($("side"));
     return;
   }
   if (!game.hasPuck) {
-    patch($("felt"), drawMore(game, pending, "h2"));
+    patch($("felt"), moreBetGroups(game, pending, "h2"));
     patch($("side"));
     return;
   }
-  const bet = (name, label, extra) => drawBet(game, pending, name, label, extra);
-  const odds = bet(oddsOf(game));
-  const numbers = NUMBERS.map((n) => bet(`place ${n}`, n));
-  const run = h(
-    "span.run",
-    FIELD.map((n) => h(n === 2 || n === 12 ? "span.double" : "span", n)),
+  const bet = (name, label, extra) => betButton(game, pending, name, label, extra);
+  const odds = bet(lineOddsBet(game));
+  const numbers = BOX_NUMBERS.map((n) => bet(`place ${n}`, n));
+  const fieldNumbers = h(
+    "span.field-numbers",
+    FIELD_NUMBERS.map((n) => h(n === 2 || n === 12 ? "span.double" : "span", n)),
   );
-  const more = h(
+  const moreButton = h(
     "button",
-    { class: halted(game) ? "bet more idle" : "bet more", id: "more", onclick: openMore },
-    h("span.name", TEXT.more[0]),
-    h("span.pay", TEXT.more[1]),
-    inMore(game),
+    { class: blockedReason(game) ? "bet more idle" : "bet more", id: "more", onclick: onMoreBets },
+    h("span.name", TEXT.moreBets[0]),
+    h("span.pay", TEXT.moreBets[1]),
+    moreBetsTotals(game),
   );
   patch(
     $("felt"),
-    wide.matches
+    wideScreen.matches
       ? [
           bet("dontcome"),
           numbers,
           bet("come"),
-          bet("field", null, run),
+          bet("field", null, fieldNumbers),
           bet("dont"),
           bet("pass"),
           odds,
@@ -308,67 +359,71 @@ export function drawFelt(game, pending, openMore) {
           numbers,
           bet("come"),
           bet("dontcome"),
-          bet("field", null, run),
+          bet("field", null, fieldNumbers),
           bet("pass"),
           odds,
           bet("dont"),
-          more,
+          moreButton,
         ],
   );
-  patch($("side"), wide.matches && drawMore(game, pending, "h2"));
+  patch($("side"), wideScreen.matches && moreBetGroups(game, pending, "h2"));
 }
 
-/** Return the bets that lie on the felt of a phone. */
-const onFelt = (game) => new Set([...NUMBERS.map((n) => `place ${n}`), ...LINE, oddsOf(game)]);
+/** Return the names of the bets on the main felt. All others are under "More bets". */
+const mainFeltBets = (game) =>
+  new Set([...BOX_NUMBERS.map((n) => `place ${n}`), ...MAIN_BETS, lineOddsBet(game)]);
 
-/** Return what I have on the bets that are a tap away, and what they have won. */
-function inMore(game) {
-  const felt = onFelt(game);
-  const sum = (chips) =>
-    Object.entries(chips).reduce((all, [name, n]) => all + (felt.has(cellOf(name)) ? 0 : n), 0);
-  const [lie, won] = [sum(game.lies), game.rolling ? 0 : sum(game.won)];
+/** Return the badges for the viewer's total stake and winnings under "More bets". */
+function moreBetsTotals(game) {
+  const mainBets = mainFeltBets(game);
+  const sum = (amounts) =>
+    Object.entries(amounts).reduce(
+      (subtotal, [name, n]) => subtotal + (mainBets.has(areaOf(name)) ? 0 : n),
+      0,
+    );
+  const [staked, won] = [sum(game.displayedBets), game.rolling ? 0 : sum(game.winnings)];
   return [
-    lie > 0 && h("span.on", h("b.own", lie.toLocaleString("en"))),
-    won !== 0 && h("span", { class: won < 0 ? "won lost" : "won" }, signed(won)),
+    staked > 0 && h("span.chips", h("b.my-chip", staked.toLocaleString("en"))),
+    won !== 0 && h("span", { class: won < 0 ? "won lost" : "won" }, formatSigned(won)),
   ];
 }
 
-/** Return the odds that may lie behind bets which have moved to a number. */
-export function drawBehind(game, pending, name) {
-  const odds = [...game.boxes.keys()].filter((one) => /odds /.test(one) && cellOf(one) === name);
+/** Return the buttons for odds on the bets that have moved to the box number `name`. */
+export function oddsButtons(game, pending, name) {
+  const odds = [...game.areas.keys()].filter((bet) => /odds /.test(bet) && areaOf(bet) === name);
   return h(
     "div.group",
     h(
       "div",
-      odds.map((one) => drawBet(game, pending, one)),
+      odds.map((bet) => betButton(game, pending, bet)),
     ),
   );
 }
 
-/** Return the bets of craps that most tables know, in the groups of the printed felt. */
-const printed = (bet) => ({
+/** Return the common craps side bets, grouped as on a casino layout. `bet` creates a button. */
+const standardGroups = (bet) => ({
   hard: [4, 6, 8, 10].map((n) => bet(`hard ${n}`, [die(n / 2), die(n / 2)])),
-  one: ONE_THROW.map((name) => bet(name)),
-  hop: HOPS.map((name) => bet(name, [die(+name[4]), die(+name[6])])),
-  buy: NUMBERS.map((n) => bet(`buy ${n}`, n)),
-  lay: NUMBERS.map((n) => bet(`lay ${n}`, n)),
-  hand: ["fire", "small", "tall", "all"].map((name) => bet(name)),
+  "one-roll": ONE_ROLL_BETS.map((name) => bet(name)),
+  hop: HOP_BETS.map((name) => bet(name, [die(+name[4]), die(+name[6])])),
+  buy: BOX_NUMBERS.map((n) => bet(`buy ${n}`, n)),
+  lay: BOX_NUMBERS.map((n) => bet(`lay ${n}`, n)),
+  bonus: ["fire", "small", "tall", "all"].map((name) => bet(name)),
 });
 
-/** Return the bets that do not lie on the felt of a phone, in groups. */
-export function drawMore(game, pending, heading = "h3") {
-  const bet = (name, label) => drawBet(game, pending, name, label);
-  const shown = onFelt(game);
-  const groups = game.hasPuck ? printed(bet) : {};
+/** Return a section for each group of bets that are not on the main felt. */
+export function moreBetGroups(game, pending, heading = "h3") {
+  const bet = (name, label) => betButton(game, pending, name, label);
+  const displayed = mainFeltBets(game);
+  const groups = game.hasPuck ? standardGroups(bet) : {};
   for (const button of Object.values(groups).flat())
-    if (button) shown.add(button.properties["data-bet"]);
-  const ours = Object.keys(groups);
-  const others = new Map();
-  for (const { name, group } of game.boxes.values())
-    if (!shown.has(name)) others.set(group, [...(others.get(group) ?? []), name]);
-  const rest = game.hasPuck ? "rest" : "simple";
-  for (const [group, names] of others) {
-    if (names.length === 1) (groups[rest] ??= []).push(bet(names[0]));
+    if (button) displayed.add(button.properties["data-bet"]);
+  const standardKeys = Object.keys(groups);
+  const remaining = new Map();
+  for (const { name, group } of game.areas.values())
+    if (!displayed.has(name)) remaining.set(group, [...(remaining.get(group) ?? []), name]);
+  const miscKey = game.hasPuck ? "misc" : "simple";
+  for (const [group, names] of remaining) {
+    if (names.length === 1) (groups[miscKey] ??= []).push(bet(names[0]));
     else groups[group] = names.map((name) => bet(name, name.split(" ").slice(1).join(" ")));
   }
   return Object.entries(groups)
@@ -376,21 +431,33 @@ export function drawMore(game, pending, heading = "h3") {
     .map(([key, buttons]) =>
       h(
         "section",
-        { class: `group ${ours.includes(key) ? key : ""} ${buttons.length % 6 ? "" : "six"}` },
-        h(heading, TEXT.groups[key] ?? capital(key)),
+        {
+          class: `group ${standardKeys.includes(key) ? key : ""} ${buttons.length % 6 ? "" : "six-columns"}`,
+        },
+        h(heading, TEXT.groups[key] ?? capitalize(key)),
         h("div", buttons),
       ),
     );
 }
 
-/** Draw the row of chips; `choose` is called with the one that is tapped. */
-export function drawTray(chip, choose, idle, name = "chip") {
-  const one = (n) =>
+/** Return the chip selector. `onSelect` is called with the value of the tapped chip. */
+export function chipTray(selected, onSelect, isDisabled, name = "chip") {
+  const chipOption = (n) =>
     h(
       "label",
       { class: `chip c${n}` },
-      h("input", { type: "radio", name, value: n, checked: n === chip, onchange: () => choose(n) }),
+      h("input", {
+        type: "radio",
+        name,
+        value: n,
+        checked: n === selected,
+        onchange: () => onSelect(n),
+      }),
       h("span", n),
     );
-  return h("fieldset.tray", { inert: idle, "aria-label": TEXT.tap }, CHIPS.map(one));
+  return h(
+    "fieldset.tray",
+    { inert: isDisabled, "aria-label": TEXT.chipValue },
+    CHIPS.map(chipOption),
+  );
 }

@@ -1,167 +1,214 @@
-/* What a state of the table means to the player here. Nothing is drawn and no rule is guessed: which
-   bets are open, and with which stakes, the node says in `boxes`. */
+/**
+ * @file Builds the game model, from which the page is drawn, out of the state that the node sends.
+ *
+ * The page does not implement betting rules. The node lists the open bets and their limits in
+ * `betting_areas`.
+ */
 
-import { isOwner } from "./node.js";
+import { isOwner } from "./api.js";
 
-export const NUMBERS = [4, 5, 6, 8, 9, 10];
+export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
 const sum = (values) => values.reduce((a, b) => a + b, 0);
 export const total = (dice) => sum(dice);
 
-/** Return what the page draws of a state that the node sent. */
-export function read({ host, chain, view, game, point, boxes, entrance, full, lost }) {
+/** Return the game model for a `PageState` (docs/openapi.json). */
+export function buildGame({
+  host,
+  chain,
+  view,
+  game,
+  point,
+  betting_areas: areas,
+  guest_address: guestAddress,
+  full,
+  node_error: connectionError,
+}) {
   const me = view.players[view.me];
-  const throws = view.thrower;
+  const shooterIndex = view.shooter;
   const players = view.players
     .map((player, index) => ({
       name: player.name,
       me: index === view.me,
-      is: standing(player, index === throws && !view.thrower_open, view.away.includes(player.name)),
+      status: playerStatus(
+        player,
+        index === shooterIndex && !view.shooter_tentative,
+        view.offline.includes(player.name),
+      ),
       seated: player.seated,
       isReady: player.ready || !player.seated,
       sitsOut: player.sits_out,
-      bets: player.bets.length,
+      betCount: player.bets.length,
       left: player.left,
     }))
     .filter((player) => !player.left && (player.seated || player.me));
-  const last = view.last.at(-1);
+  const lastRoll = view.recent_rolls.at(-1);
   const hasPuck = game === "craps";
-  const numbers = boxes.filter((box) => box.name.startsWith("place ")).map((box) => box.number);
+  const pointNumbers = areas
+    .filter((area) => area.name.startsWith("place "))
+    .map((area) => area.number);
   const bets = me ? me.bets : [];
   return {
     table: view.table,
     host,
     chain,
-    entrance,
+    guestAddress,
     isFull: full,
-    doors: view.doors,
+    guestServers: view.guest_servers,
     seq: view.seq,
     height: view.height,
-    scene: sceneOf(view, entrance),
-    me: me?.name,
-    seat: view.me,
-    rack: me ? me.rack : 0,
+    scene: chooseScene(view, guestAddress),
+    myName: me?.name,
+    myIndex: view.me,
+    stack: me ? me.rack : 0,
     isMember: view.me >= 0,
     isSeated: Boolean(me && me.seated),
     isReady: Boolean(me && me.ready),
     sitsOut: Boolean(me && me.sits_out),
-    throwMs: view.throw_ms,
+    rollAllowedMs: view.roll_allowed_ms,
     dueMs: view.due_ms,
-    duePasses: view.due_passes,
+    duePassesDice: view.due_passes_dice,
     session: view.session,
     rolls: view.rolls,
     hasPuck,
     rolling: view.session >= 0 && !view.betting,
     point,
-    past: view.last.map((roll) => roll.dice),
-    last: view.last.map((roll) => ({ ...roll, game })),
-    event: last && !point && hasPuck ? eventOf(view.last, numbers) : null,
-    won: last ? winsOf(last, view.me) : {},
-    thrower:
-      throws < 0 ? null : players.find((player) => player.name === view.players[throws].name),
-    isOpen: view.thrower_open,
+    recentDice: view.recent_rolls.map((roll) => roll.dice),
+    recentRolls: view.recent_rolls.map((roll) => ({ ...roll, game })),
+    decision:
+      lastRoll && !point && hasPuck ? passLineDecision(view.recent_rolls, pointNumbers) : null,
+    winnings: lastRoll ? winningsByArea(lastRoll, view.me) : {},
+    shooter:
+      shooterIndex < 0
+        ? null
+        : players.find((player) => player.name === view.players[shooterIndex].name),
+    isShooterTentative: view.shooter_tentative,
     players,
-    waitsFor: view.waits_for > 0 ? view.away : [],
-    lost,
-    boxes: new Map(boxes.map((box) => [box.name, box])),
-    mine: Object.fromEntries(bets.map((bet) => [bet.name, bet.stake])),
-    keys: new Map([...boxes, ...bets].map(({ name, kind, number }) => [name, [kind, number]])),
-    others: othersOf(view),
-    voters: view.players.filter((player) => player.votes).map((player) => player.name),
-    away: view.away,
+    waitingFor: view.quorum_shortfall > 0 ? view.offline : [],
+    connectionError,
+    areas: new Map(areas.map((area) => [area.name, area])),
+    myBets: Object.fromEntries(bets.map((bet) => [bet.name, bet.stake])),
+    betKeys: new Map([...areas, ...bets].map(({ name, kind, number }) => [name, [kind, number]])),
+    otherBets: otherPlayersBets(view),
+    validators: view.players.filter((player) => player.votes).map((player) => player.name),
+    offline: view.offline,
     names: view.players.map((player) => player.name),
-    asking: view.me < 0 ? view.asking : view.asking.filter((one) => !one.approved),
-    before: lastLayout(view, bets),
+    joinRequests:
+      view.me < 0 ? view.join_requests : view.join_requests.filter((request) => !request.approved),
+    resolvedBets: lastResolvedBets(view, bets),
   };
 }
 
-/** Return what the page is there for: "join" for a guest, "invite" for who waits for some, else "". */
-function sceneOf(view, entrance) {
+/**
+ * Return the screen that replaces the table: "join" for a guest who is not yet a member, "invite"
+ * for an owner who is waiting for guests, or "" to show the table.
+ */
+function chooseScene(view, guestAddress) {
   if (view.me < 0) return isOwner ? "" : "join";
-  const waits = entrance && !view.players[view.me].seated && !view.rolls;
-  return isOwner && waits ? "invite" : "";
+  const isWaitingForGuests = guestAddress && !view.players[view.me].seated && !view.rolls;
+  return isOwner && isWaitingForGuests ? "invite" : "";
 }
 
-function standing(player, throws, away) {
-  if (away) return "away";
-  if (!player.seated) return "out";
-  if (throws) return "throws";
-  if (player.sits_out) return "silent";
+/** Return a key of `TEXT.playerStatus`, which is also the player's CSS class. */
+function playerStatus(player, isShooter, isOffline) {
+  if (isOffline) return "offline";
+  if (!player.seated) return "watching";
+  if (isShooter) return "shooter";
+  if (player.sits_out) return "sitting-out";
   return player.ready ? "ready" : "betting";
 }
 
-/** Return why the dice have gone to another seat since the last throw: {why, was}, or nothing. */
-export function handedOn(game, before) {
-  const [was, who] = [before?.thrower, game.thrower];
-  if (!was || !who || before.session !== game.session || before.rolls !== game.rolls) return null;
-  if (was.name === who.name) return before.handed;
-  const now = game.players.find((player) => player.name === was.name);
-  const had = before.players.find((player) => player.name === who.name);
-  if (now?.sitsOut) return { why: "slow", was };
-  if (before.isOpen) return null; // they were only offered
-  if (!now?.seated) return { why: "left", was };
-  return who.bets === (had?.bets ?? 0) && !had?.sitsOut ? { why: "passed", was } : null;
+/**
+ * Return {reason, previous} if the shooter has changed since the last roll, otherwise null.
+ * `before` is the previous game model.
+ */
+export function detectShooterChange(game, before) {
+  const [previous, current] = [before?.shooter, game.shooter];
+  if (!previous || !current || before.session !== game.session || before.rolls !== game.rolls)
+    return null;
+  if (previous.name === current.name) return before.shooterChange;
+  const previousNow = game.players.find((player) => player.name === previous.name);
+  const currentBefore = before.players.find((player) => player.name === current.name);
+  if (previousNow?.sitsOut) return { reason: "timedOut", previous };
+  if (before.isShooterTentative) return null; // That player never held the dice.
+  if (!previousNow?.seated) return { reason: "left", previous };
+  return current.betCount === (currentBefore?.betCount ?? 0) && !currentBefore?.sitsOut
+    ? { reason: "passed", previous }
+    : null;
 }
 
-/** Return who else has chips on each bet: {bet: [[name, chips], ...]}. */
-function othersOf(view) {
-  const found = {};
+/** Return the other players' stakes as {bet name: [[player name, stake], ...]}. */
+function otherPlayersBets(view) {
+  const stakes = {};
   view.players.forEach((player, index) => {
     if (index === view.me) return;
-    for (const bet of player.bets) (found[bet.name] ??= []).push([player.name, bet.stake]);
+    for (const bet of player.bets) (stakes[bet.name] ??= []).push([player.name, bet.stake]);
   });
-  return found;
+  return stakes;
 }
 
-/** Return what a roll won or lost for a player, by the box in which the chips lay. */
-function winsOf(roll, me) {
-  const won = {};
-  for (const paid of roll.paid) {
-    if (paid.player === me && paid.chips)
-      won[cellOf(paid.name)] = (won[cellOf(paid.name)] ?? 0) + paid.chips;
+/** Return a player's net win (negative for a loss) on a roll, by betting area. */
+function winningsByArea(roll, player) {
+  const winnings = {};
+  for (const payout of roll.payouts) {
+    if (payout.player === player && payout.chips)
+      winnings[areaOf(payout.name)] = (winnings[areaOf(payout.name)] ?? 0) + payout.chips;
   }
-  return won;
+  return winnings;
 }
 
-/** Return the box on the felt where a bet lies: come bets move into those of the numbers. */
-export function cellOf(name) {
+/** Return the betting area that displays a bet. Come bets and their odds sit on the box number. */
+export function areaOf(name) {
   const [word, number] = name.split(" ");
   return number && ["come", "dontcome", "odds", "layodds", "put", "putodds"].includes(word)
     ? `place ${number}`
     : name;
 }
 
-/** Return what the last throw meant to a round that it ended or did not begin. */
-function eventOf(last, numbers) {
-  const totals = last.map((roll) => total(roll.dice));
-  const n = totals.pop();
-  // After any 7 the puck is off, and before the first throw: from there on it is known.
-  const known = totals.lastIndexOf(7);
-  if (known < 0 && last[0].number !== 1) return null;
+/**
+ * Classify the last roll, given that the puck is off after it.
+ *
+ * @returns {?string} "sevenOut", "made", "natural" or "craps". Null if `rolls` does not go back far
+ *   enough to show whether there was a point.
+ */
+function passLineDecision(rolls, pointNumbers) {
+  const totals = rolls.map((roll) => total(roll.dice));
+  const lastTotal = totals.pop();
+  // The puck is off after any 7 and before the first roll, so the point can be traced from there.
+  const lastSeven = totals.lastIndexOf(7);
+  if (lastSeven < 0 && rolls[0].number !== 1) return null;
   let point = 0;
-  for (const each of totals.slice(known + 1)) {
-    if (!point && numbers.includes(each)) point = each;
-    else if (each === point) point = 0;
+  for (const rolled of totals.slice(lastSeven + 1)) {
+    if (!point && pointNumbers.includes(rolled)) point = rolled;
+    else if (rolled === point) point = 0;
   }
-  if (point) return n === 7 ? "seven" : "made";
-  return n === 7 || n === 11 ? "natural" : "craps";
+  if (point) return lastTotal === 7 ? "sevenOut" : "made";
+  return lastTotal === 7 || lastTotal === 11 ? "natural" : "craps";
 }
 
-/** Return the bets that the last throw which decided some took or paid out, but for those that lie there. */
-function lastLayout(view, bets) {
-  const isGone = (one) =>
-    one.player === view.me && one.stake && !one.moved && one.name === cellOf(one.name);
-  const last = view.last.findLast((roll) => roll.paid.some(isGone));
-  const up = new Set(bets.map((bet) => bet.name));
-  const gone = last ? last.paid.filter((one) => isGone(one) && !up.has(one.name)) : [];
-  return Object.fromEntries(gone.map((one) => [one.name, one.stake]));
+/**
+ * Return {bet name: stake} for the viewer's bets from the most recent roll that resolved any.
+ * Bets that are on the layout now are left out.
+ */
+function lastResolvedBets(view, bets) {
+  const isResolved = (payout) =>
+    payout.player === view.me &&
+    payout.stake &&
+    !payout.moved_to &&
+    payout.name === areaOf(payout.name);
+  const lastRoll = view.recent_rolls.findLast((roll) => roll.payouts.some(isResolved));
+  const onLayout = new Set(bets.map((bet) => bet.name));
+  const resolved = lastRoll
+    ? lastRoll.payouts.filter((payout) => isResolved(payout) && !onLayout.has(payout.name))
+    : [];
+  return Object.fromEntries(resolved.map((payout) => [payout.name, payout.stake]));
 }
 
-/** Return how many of my chips lie on each bet, those that change just now as they will be. */
-export function shownBets(game, pending) {
-  const changed = Object.entries(pending).map(([name, on]) => [name, on.chips]);
-  const all = { ...game.mine, ...Object.fromEntries(changed) };
-  return Object.fromEntries(Object.entries(all).filter(([, chips]) => chips > 0));
+/** Return the viewer's stakes by bet name, with the pending changes already applied. */
+export function withPendingBets(game, pending) {
+  const changed = Object.entries(pending).map(([name, change]) => [name, change.chips]);
+  const stakes = { ...game.myBets, ...Object.fromEntries(changed) };
+  return Object.fromEntries(Object.entries(stakes).filter(([, chips]) => chips > 0));
 }
 
-/** Return the odds that belong to my bet on the line. */
-export const oddsOf = (game) => (game.mine.dont && !game.mine.pass ? "lay" : "odds");
+/** Return the name of the odds bet that goes with the viewer's line bet. */
+export const lineOddsBet = (game) => (game.myBets.dont && !game.myBets.pass ? "lay" : "odds");

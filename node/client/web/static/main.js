@@ -1,67 +1,69 @@
-/* The page of one seat: what taps and keys do, and the golden button that knows the next step. */
+/** @file Entry point of the web UI: input handling, the rail, dialogs and state updates. */
 
+import { hasFailedOver, isOwner, msUntil, request, subscribe } from "./api.js";
 import {
   $,
   CHIPS,
-  ROLLS_DRAWN,
-  drawBehind,
-  drawCode,
+  HISTORY_ROLLS,
+  chipTray,
   drawFelt,
-  drawMore,
   drawStage,
-  drawTray,
   h,
+  moreBetGroups,
+  oddsButtons,
   patch,
-  wide,
+  qrFigure,
+  wideScreen,
 } from "./draw.js";
-import { checkRoll, checkTaken } from "./check.js";
-import { cellOf, handedOn, read, shownBets } from "./game.js";
+import { areaOf, buildGame, detectShooterChange, withPendingBets } from "./game.js";
 import * as guest from "./guest.js";
 import {
-  closed,
-  halted,
-  heeded,
-  listed,
+  blockedReason,
+  closedReason,
+  describeBet,
+  formatList,
   nextStep,
-  repeatable,
-  stakeOf,
-  trustOf,
-  wordsOf,
-} from "./moment.js";
-import { ask, follow, isMoved, isOwner, left } from "./node.js";
+  repeatableBets,
+  stakePerTap,
+  trustLevel,
+  updateTapGuard,
+} from "./next_step.js";
+import { fairnessSection, payoutSection } from "./roll_details.js";
 import { TEXT, fill } from "./texts.js";
-import { madeOf, toldOf } from "./throws.js";
+import { verifyAccepted, verifyRoll } from "./verify.js";
 
-// Operations as the protocol numbers them (docs/protocol.md 11.8).
+// Operation codes (docs/protocol.md 11.8).
 const SIT = 2, BET = 4, REDUCE = 5, TAKE_DOWN = 6, READY = 8, ROLL = 9, ADMIT = 20; // prettier-ignore
-const HOLD_MS = 480;
+const LONG_PRESS_MS = 480;
 const SECOND_MS = 1000;
 
 let game = null;
-let ticking; // while the table's timers run, time alone changes what is shown
+let countdownTimer; // Redraws once a second while one of the table's timers is running.
 let chip = 5;
-let mode = null;
-let pending = {}; // what changes just now, by bet: what will lie there, and when the table has it
-let receipt = null; // of my last bet
-let undo = []; // what I did since the last throw: [bet, chips more]
-let answered = false; // whether I have bet since the last throw: then its wins are cleared away
+let tool = null; // The tool that the next tap on a bet applies: "press", "down" or "explain".
+// Unconfirmed changes by bet name: {chips: new stake, inFlight: request count, height}.
+let pending = {};
+let receipt = null; // For the viewer's last bet.
+let undoStack = []; // [bet name, change in stake] for each change since the last roll.
+let hasBetSinceRoll = false; // A new bet clears the last roll's winnings from the felt.
 
 function draw() {
-  clearTimeout(marking);
-  clearTimeout(ticking);
-  const ahead = [game.throwMs, game.dueMs].map(left).filter((ms) => ms > 0);
-  if (ahead.length) ticking = setTimeout(draw, Math.min(...ahead.map((ms) => ms % SECOND_MS)) + 1);
-  game.lies = shownBets(game, pending);
+  clearTimeout(verifiedRedrawTimer);
+  clearTimeout(countdownTimer);
+  const remaining = [game.rollAllowedMs, game.dueMs].map(msUntil).filter((ms) => ms > 0);
+  if (remaining.length)
+    countdownTimer = setTimeout(draw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
+  game.displayedBets = withPendingBets(game, pending);
   game.isJoining = isJoining;
   drawBar();
-  drawStage(game, openThrow);
+  drawStage(game, openRollSheet);
   drawFelt(game, pending, () => openSheet("more"));
   drawRail();
   if ($("sheet").open) $("sheet").refresh();
 }
 
 function drawBar() {
-  const [kind, values] = trustOf(game);
+  const [level, values] = trustLevel(game);
   patch(
     $("bar"),
     h(
@@ -70,699 +72,749 @@ function drawBar() {
       h("strong", game.table),
       h("span", TEXT.invite),
     ),
-    // Nobody knows who is there while the table is out of sight.
-    (!game.lost || game.isWrong) &&
+    // The online count is stale while the page is disconnected, so hide it.
+    (!game.connectionError || game.verificationFailed) &&
       h(
         "button",
-        { class: `trust ${kind}`, onclick: () => openSheet("trust") },
+        { class: `trust ${level}`, onclick: () => openSheet("trust") },
         h("i", {}),
-        fill(TEXT.trust[kind], values),
+        fill(TEXT.trustBadge[level], values),
       ),
   );
 }
 
-/* ---- the rail: what is mine ---- */
+/* ---- Rail: the viewer's stack, chips, tools and action buttons ---- */
 
-let taps = { means: "", from: 0 }; // what the golden button does, and the one beside it: see `heeded`
-let heeding;
-let isTapped = false; // while they do what a tap on one of them asked for
+let tapGuard = { actions: "", enabledAt: 0 }; // See `updateTapGuard`.
+let tapGuardTimer;
+let isHandlingTap = false; // True while a tap on the primary or secondary button is handled.
 
-function heed(key) {
-  if (performance.now() < taps.from) return;
-  isTapped = true;
-  go(key);
-  isTapped = false;
+function onStepButton(step) {
+  if (performance.now() < tapGuard.enabledAt) return;
+  isHandlingTap = true;
+  performStep(step);
+  isHandlingTap = false;
 }
 
-const QUIET = ["any", "asked", "full", "wait", "rolling", "soon", "perhaps", "mode", "retry", "gone", "away"];
+// For these steps the primary button is only outlined, because it does not prompt for a tap.
+const PASSIVE_STEPS = [
+  "tapBet",
+  "joining",
+  "full",
+  "waiting",
+  "rolling",
+  "rollSoon",
+  "mayRollSoon",
+  "tool",
+  "reconnecting",
+  "expired",
+  "paused",
+];
 
 function drawRail() {
-  const keep = isOwner || guest.hasLinks() ? null : "keep";
-  const own = { chip, mode, answered, keep };
-  const [key, values, second] = nextStep(game, own);
-  taps = heeded(taps, [key, second], isTapped);
-  const early = taps.from - performance.now();
-  const fresh = early > 0 ? "true" : null;
-  clearTimeout(heeding);
-  if (fresh) heeding = setTimeout(drawRail, early + 1);
-  const [label, below] = TEXT.go[key].map((text) => fill(text, values));
-  const idle = Boolean(halted(game));
-  const choose = (n) => {
+  const rejoinStep = isOwner || guest.hasSeenRejoinLinks() ? null : "rejoinLink";
+  const ui = { chip, tool, hasBetSinceRoll, rejoinStep };
+  const [step, values, secondaryStep] = nextStep(game, ui);
+  tapGuard = updateTapGuard(tapGuard, [step, secondaryStep], isHandlingTap);
+  const guardMs = tapGuard.enabledAt - performance.now();
+  const ariaDisabled = guardMs > 0 ? "true" : null;
+  clearTimeout(tapGuardTimer);
+  if (ariaDisabled) tapGuardTimer = setTimeout(drawRail, guardMs + 1);
+  const [label, caption] = TEXT.step[step].map((text) => fill(text, values));
+  const isBlocked = Boolean(blockedReason(game));
+  const selectChip = (n) => {
     chip = n;
     drawRail();
   };
-  const tool = (name) =>
+  const toolButton = (name) =>
     h(
       "button",
       {
         id: `tool-${name}`,
-        "aria-pressed": name in TEXT.mode ? String(mode === name) : null,
-        onclick: () => useTool(name),
+        "aria-pressed": name in TEXT.toolPrompt ? String(tool === name) : null,
+        onclick: () => onToolButton(name),
       },
       TEXT.tools[name],
     );
-  const purse = h("p", h("strong", rackLeft().toLocaleString("en")), h("span", TEXT.chips));
+  const stack = h("p", h("strong", availableChips().toLocaleString("en")), h("span", TEXT.chips));
   patch(
     $("rail"),
-    !game.scene && h("div.purse", purse, drawTray(chip, choose, idle)),
-    !game.scene && h("div.tools", { inert: idle }, Object.keys(TEXT.tools).map(tool)),
+    !game.scene && h("div.stack", stack, chipTray(chip, selectChip, isBlocked)),
+    !game.scene && h("div.tools", { inert: isBlocked }, Object.keys(TEXT.tools).map(toolButton)),
     h(
-      "div.go",
-      second &&
+      "div.actions",
+      secondaryStep &&
         h(
-          "button.second",
-          { id: "second", "aria-disabled": fresh, onclick: () => heed(second) },
-          TEXT.go[second][0],
+          "button.secondary",
+          {
+            id: "secondary",
+            "aria-disabled": ariaDisabled,
+            onclick: () => onStepButton(secondaryStep),
+          },
+          TEXT.step[secondaryStep][0],
         ),
       h(
         "button",
         {
-          class: QUIET.includes(key) ? "gold quiet" : "gold",
-          id: "gold",
-          "aria-disabled": fresh,
-          onclick: () => heed(key),
+          class: PASSIVE_STEPS.includes(step) ? "primary passive" : "primary",
+          id: "primary",
+          "aria-disabled": ariaDisabled,
+          onclick: () => onStepButton(step),
         },
         h("strong", label),
-        below && h("span", below),
+        caption && h("span", caption),
       ),
     ),
   );
 }
 
-function go(key) {
-  switch (key) {
-    case "here":
+function performStep(step) {
+  switch (step) {
+    case "playHere":
       return location.reload();
     case "join":
       return join();
     case "start":
     case "sit":
-      return act([[SIT, Math.max(0, game.session)]]);
-    case "keep":
-      return openSheet("seat");
+      return submit([[SIT, Math.max(0, game.session)]]);
+    case "rejoinLink":
+      return openSheet("rejoin");
     case "pass":
     case "come":
     case "odds":
-      return bet(key, stakeOf(game, key, chip));
-    case "again":
-      return repeat();
+      return placeBet(step, stakePerTap(game, step, chip));
+    case "repeat":
+      return repeatBets();
     case "ready":
-      return act([[READY, game.session]]);
+      return submit([[READY, game.session]]);
     case "roll":
-    case "throw":
-    case "soon":
-    case "perhaps":
-      return act([[ROLL, game.session]]);
-    case "mode":
-      return setMode(null);
+    case "rollAnyway":
+    case "rollSoon":
+    case "mayRollSoon":
+      return submit([[ROLL, game.session]]);
+    case "tool":
+      return selectTool(null);
     default:
       return undefined;
   }
 }
 
-let taken; // the name that was typed, if somebody here has it
-let isJoining = false; // from the tap until the table has agreed
-// A guest who looks here again, or is connected again, wants the seat, also if it was away for too long.
-let isBack = !isOwner;
-document.addEventListener("visibilitychange", () => (isBack ||= !isOwner && !document.hidden));
+let takenName; // Set if the name in the join form belongs to an existing member.
+let isJoining = false; // True from the tap until the table admits the guest.
+// A guest who returns to the tab or reconnects is seated again, in case the seat has timed out.
+let shouldSit = !isOwner;
+document.addEventListener("visibilitychange", () => (shouldSit ||= !isOwner && !document.hidden));
 
-/** Ask for a place at the table under the name that was typed; the seat follows by itself. */
+/** Send a join request with the name in the form. The guest is seated once admitted. */
 async function join() {
   const name = $("name").value.normalize("NFC").trim().replace(/\s+/g, " ");
   if (!name) {
     $("name").focus();
-    return toast(TEXT.noName);
+    return toast(TEXT.nameMissing);
   }
-  taken = game.names.find((one) => one.toLowerCase() === name.toLowerCase());
-  if (taken) {
-    game.taken = taken;
+  takenName = game.names.find((member) => member.toLowerCase() === name.toLowerCase());
+  if (takenName) {
+    game.takenName = takenName;
     return draw();
   }
   isJoining = true;
   draw();
-  const refused = await guest.join(game.chain, name);
-  if (!refused) return undefined;
+  const refusal = await guest.join(game.chain, name);
+  if (!refusal) return undefined;
   isJoining = false;
   draw();
-  return toast(refused);
+  return toast(refusal);
 }
 
-/* ---- doing: each step is sent at once, and what gathers meanwhile goes together ---- */
+/* ---- Operations: sent immediately, or batched while a request is in flight ---- */
 
 let outbox = [];
 let isSending = false;
 
-/** Submit operations; resolves to the height of their block, or says why not: then to 0. */
-function act(operations) {
-  return new Promise((done) => {
-    outbox.push({ operations, done });
-    if (!isSending) send();
+/** Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0. */
+function submit(operations) {
+  return new Promise((resolve) => {
+    outbox.push({ operations, resolve });
+    if (!isSending) flushOutbox();
   });
 }
 
-async function send() {
+async function flushOutbox() {
   isSending = true;
   while (outbox.length) {
     const batch = outbox;
     outbox = [];
-    const operations = batch.flatMap((one) => one.operations);
-    const answers = isOwner
-      ? await ask("POST", "operations", operations)
+    const operations = batch.flatMap((entry) => entry.operations);
+    const reply = isOwner
+      ? await request("POST", "operations", operations)
       : await guest.submit(() => game, operations);
-    let at = 0;
-    for (const { operations, done } of batch) {
-      const own = Array.isArray(answers)
-        ? answers.slice(at, (at += operations.length))
-        : [{ refused: answers.error || TEXT.why.lost }];
-      const refused = own.map((answer) => answer.refused).find(Boolean);
-      if (refused) toast(refused);
-      done(refused ? 0 : Math.max(...own.map((answer) => answer.height)));
+    let offset = 0;
+    for (const { operations, resolve } of batch) {
+      const results = Array.isArray(reply)
+        ? reply.slice(offset, (offset += operations.length))
+        : [{ refused: reply.error || TEXT.blocked.disconnected }];
+      const refusal = results.map((result) => result.refused).find(Boolean);
+      if (refusal) toast(refusal);
+      resolve(refusal ? 0 : Math.max(...results.map((result) => result.height)));
     }
-    if (Array.isArray(answers)) checkAnswers(answers);
+    if (Array.isArray(reply)) verifyResults(reply);
   }
   isSending = false;
 }
 
-/** Put chips on a bet, or take some off: they are seen at once, and solid when the table has them. */
-async function move(name, chips, operation) {
-  const on = (pending[name] ??= { chips: game.mine[name] ?? 0, open: 0, height: 0 });
-  on.chips += chips;
-  on.open += 1;
-  const step = [name, chips];
+/**
+ * Submit an operation that changes a stake by `chips`, which may be negative. The change is drawn
+ * immediately as pending, and is reverted if the table refuses it.
+ */
+async function changeStake(name, chips, operation) {
+  const change = (pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 });
+  change.chips += chips;
+  change.inFlight += 1;
+  const undoEntry = [name, chips];
   const roll = game.rolls + 1;
-  undo.push(step);
+  undoStack.push(undoEntry);
   draw();
-  const height = await act([operation]);
-  on.open -= 1;
-  on.height = Math.max(on.height, height);
+  const height = await submit([operation]);
+  change.inFlight -= 1;
+  change.height = Math.max(change.height, height);
   if (height && chips > 0) receipt = { n: chips, name, roll, height };
   if (!height) {
-    on.chips -= chips;
-    undo = undo.filter((one) => one !== step);
+    change.chips -= chips;
+    undoStack = undoStack.filter((entry) => entry !== undoEntry);
   }
-  settle();
+  dropConfirmedChanges();
   draw();
 }
 
-/** Let go of what changed as soon as the table that is shown here has it. */
-function settle() {
-  for (const [name, on] of Object.entries(pending))
-    if (!on.open && on.height <= game.height) delete pending[name];
+/** Remove the pending changes that the current game model already includes. */
+function dropConfirmedChanges() {
+  for (const [name, change] of Object.entries(pending))
+    if (!change.inFlight && change.height <= game.height) delete pending[name];
 }
 
-function bet(name, wanted) {
-  const why = closed(game, name);
-  if (why) return toast(why);
-  const box = game.boxes.get(name);
-  const lies = game.lies[name] ?? 0;
-  const n = Math.min(wanted ?? stakeOf(game, name, chip), box.most - lies);
-  if (n <= 0) return toast(fill(TEXT.why.full, { n: box.most }));
-  if (n > rackLeft()) return toast(TEXT.short);
-  answered = true;
-  const asked = wanted ?? chip;
-  const rest = { n, chip: asked, most: box.most };
-  if (n === asked) toast(fill(TEXT.placed, { n: lies + n, bet: wordsOf(game, name)[0] }), true);
-  else toast(fill(lies + n === box.most ? TEXT.most : TEXT.unit, rest));
-  return move(name, n, [BET, game.session, box.kind, box.number, n]);
+/** Add `amount` chips to a bet, up to its maximum. The default is one tap of the selected chip. */
+function placeBet(name, amount) {
+  const reason = closedReason(game, name);
+  if (reason) return toast(reason);
+  const area = game.areas.get(name);
+  const stake = game.displayedBets[name] ?? 0;
+  const n = Math.min(amount ?? stakePerTap(game, name, chip), area.max_bet - stake);
+  if (n <= 0) return toast(fill(TEXT.maxBet, { n: area.max_bet }));
+  if (n > availableChips()) return toast(TEXT.notEnoughChips);
+  hasBetSinceRoll = true;
+  const requested = amount ?? chip;
+  const values = { n, chip: requested, max: area.max_bet };
+  if (n === requested)
+    toast(fill(TEXT.placed, { n: stake + n, bet: describeBet(game, name)[0] }), true);
+  else toast(fill(stake + n === area.max_bet ? TEXT.capped : TEXT.rounded, values));
+  return changeStake(name, n, [BET, game.session, area.kind, area.number, n]);
 }
 
-/** Return what I can still bet, without the chips that are on their way. */
-function rackLeft() {
-  const more = Object.entries(pending).map(([name, on]) => on.chips - (game.mine[name] ?? 0));
-  return game.rack - more.reduce((a, b) => a + b, 0);
+/** Return the viewer's stack after the pending changes. */
+function availableChips() {
+  const deltas = Object.entries(pending).map(
+    ([name, change]) => change.chips - (game.myBets[name] ?? 0),
+  );
+  return game.stack - deltas.reduce((a, b) => a + b, 0);
 }
 
-function takeDown(name, some = Infinity) {
-  const lies = game.lies[name];
-  if (!lies) return toast(TEXT.notYours);
-  const key = game.keys.get(name);
-  toast(TEXT.undone, true);
-  return some < lies
-    ? move(name, -some, [REDUCE, game.session, ...key, some])
-    : move(name, -lies, [TAKE_DOWN, game.session, ...key]);
+/** Take `amount` chips off a bet. The default is the whole bet. */
+function takeDown(name, amount = Infinity) {
+  const stake = game.displayedBets[name];
+  if (!stake) return toast(TEXT.noBetHere);
+  const key = game.betKeys.get(name);
+  toast(TEXT.takenDown, true);
+  return amount < stake
+    ? changeStake(name, -amount, [REDUCE, game.session, ...key, amount])
+    : changeStake(name, -stake, [TAKE_DOWN, game.session, ...key]);
 }
 
-function repeat() {
-  const bets = repeatable(game);
-  if (!bets.length) toast(TEXT.noRepeat);
-  for (const [name, n] of bets) bet(name, n);
+function repeatBets() {
+  const bets = repeatableBets(game);
+  if (!bets.length) toast(TEXT.nothingToRepeat);
+  for (const [name, n] of bets) placeBet(name, n);
 }
 
-function tap(name) {
-  const chosen = mode;
-  if (chosen) setMode(null);
-  if (chosen) return use(chosen, name);
-  return bet(name);
+function onBetTap(name) {
+  const selected = tool;
+  if (selected) selectTool(null);
+  if (selected) return applyTool(selected, name);
+  return placeBet(name);
 }
 
-/** Use a tool on a box; where only bets lie that have moved there, all of them are shown. */
-function use(tool, name) {
-  const own = game.lies;
-  if (tool === "explain") return openSheet("bet", name);
-  if (own[name]) return tool === "press" ? bet(name, own[name]) : takeDown(name);
-  return Object.keys(own).some((one) => cellOf(one) === name)
+/** Apply a tool to a betting area. If it holds only bets that moved there, list them instead. */
+function applyTool(toolName, name) {
+  const stakes = game.displayedBets;
+  if (toolName === "explain") return openSheet("bet", name);
+  if (stakes[name]) return toolName === "press" ? placeBet(name, stakes[name]) : takeDown(name);
+  return Object.keys(stakes).some((bet) => areaOf(bet) === name)
     ? openSheet("bet", name)
-    : toast(TEXT.notYours);
+    : toast(TEXT.noBetHere);
 }
 
-function setMode(name) {
-  mode = name;
-  document.body.dataset.mode = name ?? "";
+function selectTool(name) {
+  tool = name;
+  document.body.dataset.tool = name ?? "";
   drawRail();
 }
 
-function useTool(name) {
-  if (name in TEXT.mode) {
-    setMode(mode === name ? null : name);
-    return mode && toast(TEXT.mode[name], true);
+function onToolButton(name) {
+  if (name in TEXT.toolPrompt) {
+    selectTool(tool === name ? null : name);
+    return tool && toast(TEXT.toolPrompt[name], true);
   }
-  if (name === "repeat") return repeat();
-  const last = undo.pop();
-  if (!last) return toast(TEXT.nothing);
-  const left = undo.length;
-  const [on, chips] = last;
-  if (chips > 0) takeDown(on, chips);
-  else bet(on, -chips);
-  undo.length = left; // what undoes a step is none itself
+  if (name === "repeat") return repeatBets();
+  const last = undoStack.pop();
+  if (!last) return toast(TEXT.nothingToUndo);
+  const depth = undoStack.length;
+  const [bet, chips] = last;
+  if (chips > 0) takeDown(bet, chips);
+  else placeBet(bet, -chips);
+  undoStack.length = depth; // Drop the entry that the undo itself has just pushed.
   return undefined;
 }
 
-/* ---- sheets ---- */
+/* ---- Dialog sheets: each function returns [title, ...body] ---- */
 
 const SHEETS = {
-  more: moreSheet,
+  more: moreBetsSheet,
   trust: trustSheet,
   bet: betSheet,
   invite: inviteSheet,
-  seat: seatSheet,
-  throw: throwSheet,
+  rejoin: rejoinSheet,
+  roll: rollSheet,
 };
 
 function openSheet(kind, name) {
   const sheet = $("sheet");
   sheet.className = `s-${kind}`;
   sheet.refresh = () => {
-    const [title, ...parts] = SHEETS[kind](name);
+    const [title, ...body] = SHEETS[kind](name);
     const close = { "aria-label": TEXT.close, onclick: () => sheet.close() };
     patch(
       sheet,
-      h("header", h("h2", title), h("button.x", close, "×")),
-      h("div.body", parts),
+      h("header", h("h2", title), h("button.close", close, "×")),
+      h("div.body", body),
       h("p.toast", { role: "status" }),
     );
   };
-  patch(sheet); // another sheet begins at its top
+  patch(sheet); // Emptying the dialog resets its scroll position.
   sheet.refresh();
   if (!sheet.open) sheet.showModal();
 }
 
-function moreSheet() {
-  const choose = (n) => {
+function moreBetsSheet() {
+  const selectChip = (n) => {
     chip = n;
     draw();
   };
   return [
-    TEXT.more[0],
-    h("div.pick", h("span", TEXT.tap), drawTray(chip, choose, false, "chip2")),
-    drawMore(game, pending),
+    TEXT.moreBets[0],
+    h("div.chip-picker", h("span", TEXT.chipValue), chipTray(chip, selectChip, false, "chip2")),
+    moreBetGroups(game, pending),
   ];
 }
 
-const edges = new Map(); // what a bet costs in the long run, once it was asked for
+const houseEdges = new Map(); // Percent by bet name; null until the node has supplied it.
 
-function edgeOf(name) {
-  const behind = { odds: "odds", lay: "layodds" }[name];
-  const asked = behind ? `${behind} ${game.point || 4}` : name.replace("putodds", "odds");
-  if (!edges.has(asked)) {
-    edges.set(asked, null);
-    ask("GET", `odds?bet=${encodeURIComponent(asked)}`).then((answer) => {
-      edges.set(asked, answer.edge_percent ?? null);
+/** Return the text for a bet's house edge. The first call for a bet requests it from the node. */
+function houseEdgeText(name) {
+  const lineOdds = { odds: "odds", lay: "layodds" }[name];
+  const bet = lineOdds ? `${lineOdds} ${game.point || 4}` : name.replace("putodds", "odds");
+  if (!houseEdges.has(bet)) {
+    houseEdges.set(bet, null);
+    request("GET", `odds?bet=${encodeURIComponent(bet)}`).then((reply) => {
+      houseEdges.set(bet, reply.edge_percent ?? null);
       if ($("sheet").open) $("sheet").refresh();
     });
   }
-  const edge = edges.get(asked);
-  if (edge === null) return TEXT.edgeWait;
+  const edge = houseEdges.get(bet);
+  if (edge === null) return TEXT.edgeLoading;
   if (!Number(edge)) return TEXT.edgeNone;
   return [
     h("strong", fill(TEXT.edge, { edge })),
     " ",
-    fill(TEXT.edgeWhy, { n: Math.round(100 / edge) }),
+    fill(TEXT.edgeExplained, { n: Math.round(100 / edge) }),
   ];
 }
 
 function betSheet(name) {
-  const box = game.boxes.get(name);
-  const [title, text] = wordsOf(game, name);
-  const why = closed(game, name);
-  const own = game.lies[name];
-  const others = game.others[name] ?? [];
-  const n = why ? box.least : stakeOf(game, name, chip);
-  const [win, per] = box.pays.split(":").map(Number);
-  const done = (then) => () => {
+  const area = game.areas.get(name);
+  const [title, rule] = describeBet(game, name);
+  const reason = closedReason(game, name);
+  const stake = game.displayedBets[name];
+  const others = game.otherBets[name] ?? [];
+  const n = reason ? area.min_bet : stakePerTap(game, name, chip);
+  const [win, per] = area.pays.split(":").map(Number);
+  const closeThen = (action) => () => {
     $("sheet").close();
-    then();
+    action();
   };
   return [
     title,
-    box.pays &&
+    area.pays &&
       h(
         "p.big",
-        fill(TEXT.pays, { pay: box.pays }),
-        per && h("small", fill(TEXT.example, { n, won: Math.floor((n * win) / per) })),
+        fill(TEXT.pays, { payout: area.pays }),
+        per && h("small", fill(TEXT.payoutExample, { n, won: Math.floor((n * win) / per) })),
       ),
-    h("p", text),
-    h("p.edge", edgeOf(name)),
-    own && h("p", fill(TEXT.yours, { n: own })),
+    h("p", rule),
+    h("p.edge", houseEdgeText(name)),
+    stake && h("p", fill(TEXT.yourBet, { n: stake })),
     others.length > 0 &&
-      h("p", `${TEXT.others}: ${others.map(([who, chips]) => `${who} ${chips}`).join(", ")}`),
-    why && h("p.no", why),
-    movedTo(name),
+      h(
+        "p",
+        `${TEXT.otherBets}: ${others.map(([player, chips]) => `${player} ${chips}`).join(", ")}`,
+      ),
+    reason && h("p.warning", reason),
+    movedBetsSection(name),
     h(
       "div.row",
-      own && h("button.second", { onclick: done(() => takeDown(name)) }, TEXT.back),
-      !why &&
+      stake && h("button.secondary", { onclick: closeThen(() => takeDown(name)) }, TEXT.takeDown),
+      !reason &&
         h(
-          "button.gold",
-          { onclick: done(() => bet(name, own)) },
-          h("strong", own ? TEXT.double : fill(TEXT.add, { n })),
+          "button.primary",
+          { onclick: closeThen(() => placeBet(name, stake)) },
+          h("strong", stake ? TEXT.pressBet : fill(TEXT.placeBet, { n })),
         ),
     ),
   ];
 }
 
-/** Copy what an element says, in the old way: the newer one does not exist on plain http. */
-function take(id) {
+/** Copy an element's text. Uses `execCommand` because the Clipboard API requires HTTPS. */
+function copyText(id) {
   getSelection().selectAllChildren($(id));
   if (document.execCommand("copy")) toast(TEXT.copy[1]);
 }
 
-/** The way of a guest's seat into another browser, or to the door of another member. */
-function seatSheet() {
-  guest.giveLinks();
-  const [title, text, warning, at] = TEXT.seat.keep;
-  const doors = game.doors.map(([who, address], i) => [
-    h("h3", fill(at, { who })),
-    h("p.line", h("code", { id: `seat-${i}` }, guest.linkTo(address))),
+/** List the guest's rejoin links, one for each member that runs a guest server. */
+function rejoinSheet() {
+  guest.markRejoinLinksSeen();
+  const [title, text, warning, heading] = TEXT.seat.rejoin;
+  const links = game.guestServers.map(([name, address], i) => [
+    h("h3", fill(heading, { name })),
+    h("p.line", h("code", { id: `seat-${i}` }, guest.rejoinLink(address))),
     h(
-      "button.second",
-      { onclick: () => take(`seat-${i}`), "aria-label": `${TEXT.copy[0]}: ${fill(at, { who })}` },
+      "button.secondary",
+      {
+        onclick: () => copyText(`seat-${i}`),
+        "aria-label": `${TEXT.copy[0]}: ${fill(heading, { name })}`,
+      },
       TEXT.copy[0],
     ),
   ]);
-  // Without one computer a table of few stands still, whatever door a guest comes to.
-  const goesOn = doors.length > 1 && game.voters.length > 3;
-  const about = fill(goesOn ? text : TEXT.seat.alone, { host: game.host });
-  return [title, h("p", about), h("p", warning), doors];
+  // With three validators or fewer, losing one stalls the table, so failover would not help.
+  const canFailOver = links.length > 1 && game.validators.length > 3;
+  const intro = fill(canFailOver ? text : TEXT.seat.withoutFailover, { host: game.host });
+  return [title, h("p", intro), h("p", warning), links];
 }
 
-/** Return the bets that moved to a number, with their odds, which are made here. */
-function movedTo(name) {
-  const moved = Object.keys(game.mine).filter((one) => one !== name && cellOf(one) === name);
-  const line = (one) =>
+/** List the viewer's bets that have moved to a box number, with buttons to add odds to them. */
+function movedBetsSection(name) {
+  const moved = Object.keys(game.myBets).filter((bet) => bet !== name && areaOf(bet) === name);
+  const row = (bet) =>
     h(
       "p.row",
-      h("span", `${wordsOf(game, one)[0]}: ${fill(TEXT.yours, { n: game.mine[one] })}`),
-      h("button.second", { onclick: () => takeDown(one) }, TEXT.back),
+      h("span", `${describeBet(game, bet)[0]}. ${fill(TEXT.yourBet, { n: game.myBets[bet] })}`),
+      h("button.secondary", { onclick: () => takeDown(bet) }, TEXT.takeDown),
     );
   return (
-    moved.length > 0 && [h("h3", TEXT.moved), moved.map(line), drawBehind(game, pending, name)]
+    moved.length > 0 && [h("h3", TEXT.movedBets), moved.map(row), oddsButtons(game, pending, name)]
   );
 }
 
-let invite = ""; // made when it is first asked for; it lets one person in
+let invite = ""; // A single-use invite, requested when the sheet first opens.
 
 function inviteSheet() {
   if (!invite && isOwner) {
     invite = "…";
-    ask("POST", "invite").then((answer) => {
-      invite = answer.invite ?? answer.error;
+    request("POST", "invite").then((reply) => {
+      invite = reply.invite ?? reply.error;
       if ($("sheet").open) $("sheet").refresh();
     });
   }
-  const [byPhone, scan, letPhonesIn] = TEXT.guests;
-  const code = game.entrance && [h("p", scan), drawCode(game.entrance)];
-  if (!isOwner) return [byPhone, code];
-  const openDoor = async () => {
-    const answer = await ask("POST", "guests");
-    if (answer.error !== undefined) toast(answer.error || TEXT.why.lost);
+  const [phoneHeading, scanText, enableLabel] = TEXT.byPhone;
+  const qrCode = game.guestAddress && [h("p", scanText), qrFigure(game.guestAddress)];
+  if (!isOwner) return [phoneHeading, qrCode];
+  const startGuestServer = async () => {
+    const reply = await request("POST", "guests");
+    if (reply.error !== undefined) toast(reply.error || TEXT.blocked.disconnected);
   };
-  const [title, text, asking, letIn] = TEXT.inviting;
-  const beside = game.doors.filter(([, at]) => at !== game.entrance).map(([who]) => who);
-  const ifGone = fill(TEXT.ifGone[beside.length ? 0 : 1], { who: listed(beside) });
+  const [title, text, requestsHeading, approveLabel] = TEXT.inviteSheet;
+  const otherHosts = game.guestServers
+    .filter(([, address]) => address !== game.guestAddress)
+    .map(([name]) => name);
+  const failoverText = fill(TEXT.failover[otherHosts.length ? 0 : 1], {
+    name: formatList(otherHosts),
+  });
   return [
     title,
-    h("h3", byPhone),
-    code || h("button.gold", { onclick: openDoor }, h("strong", letPhonesIn)),
-    !code && beside.length > 0 && h("p", fill(TEXT.alsoHere, { who: listed(beside) })),
-    code && h("p", TEXT.sameNetwork),
-    code && game.voters.length > 3 && h("p", ifGone),
+    h("h3", phoneHeading),
+    qrCode || h("button.primary", { onclick: startGuestServer }, h("strong", enableLabel)),
+    !qrCode &&
+      otherHosts.length > 0 &&
+      h("p", fill(TEXT.addFailover, { name: formatList(otherHosts) })),
+    qrCode && h("p", TEXT.sameNetwork),
+    qrCode && game.validators.length > 3 && h("p", failoverText),
     h("h3", TEXT.byComputer),
     h("p", text),
     h("p.line", h("code", { id: "invite" }, invite)),
-    h("button.gold", { onclick: () => take("invite") }, h("strong", TEXT.copy[0])),
-    game.asking.length > 0 && h("h3", asking),
-    game.asking.map((one) =>
+    h("button.primary", { onclick: () => copyText("invite") }, h("strong", TEXT.copy[0])),
+    game.joinRequests.length > 0 && h("h3", requestsHeading),
+    game.joinRequests.map((applicant) =>
       h(
-        "button.second",
-        { onclick: () => act([[ADMIT, one.join]]) },
-        fill(letIn, { who: one.name }),
+        "button.secondary",
+        { onclick: () => submit([[ADMIT, applicant.join]]) },
+        fill(approveLabel, { name: applicant.name }),
       ),
     ),
   ];
 }
 
-/* ---- what I was shown, held against what the table signed ---- */
+/* ---- Verification of the node's data against the table's signatures ---- */
 
-let checks = new Map(); // by the number of a roll: whether it was right, null if nobody shows its proof
-let isChecking = false;
-let marking; // what is checked is seen with the next state of the table, or else in a moment
-const MARK_MS = 150;
+let rollValidity = new Map(); // By roll number: true, false, or null if the proof is unavailable.
+let isVerifying = false;
+let verifiedRedrawTimer; // Draws a new check mark if no state update does so first.
+const VERIFIED_REDRAW_MS = 150;
 
-async function checkRolls() {
-  if (isChecking) return;
-  isChecking = true;
-  const unknown = () => game.last.slice(-ROLLS_DRAWN).findLast((roll) => !checks.has(roll.number));
-  for (let roll = unknown(); roll; roll = unknown()) {
-    const known = checks;
-    const { isRight } = await checkRoll(game.chain, roll, game.height);
-    known.set(roll.number, isRight);
-    if (isRight === false) alarm();
-    clearTimeout(marking);
-    marking = setTimeout(draw, MARK_MS);
+/** Verify the unverified rolls in the history, newest first. */
+async function verifyRecentRolls() {
+  if (isVerifying) return;
+  isVerifying = true;
+  const nextUnverified = () =>
+    game.recentRolls.slice(-HISTORY_ROLLS).findLast((roll) => !rollValidity.has(roll.number));
+  for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
+    const results = rollValidity; // The map may be replaced during the await.
+    const { isValid } = await verifyRoll(game.chain, roll, game.height);
+    results.set(roll.number, isValid);
+    if (isValid === false) reportVerificationFailure();
+    clearTimeout(verifiedRedrawTimer);
+    verifiedRedrawTimer = setTimeout(draw, VERIFIED_REDRAW_MS);
   }
-  isChecking = false;
+  isVerifying = false;
 }
 
-function alarm() {
-  game.isWrong = true;
+function reportVerificationFailure() {
+  game.verificationFailed = true;
   draw();
-  toast(TEXT.book.wrong.join(" "));
+  toast(TEXT.trust.failed.join(" "));
 }
 
-/** Check that the blocks that are said to hold my operations took them. */
-async function checkAnswers(answers) {
-  const taken = new Map();
-  for (const { height, refused } of answers)
-    if (!refused) taken.set(height, (taken.get(height) ?? 0) + 1);
-  for (const [height, count] of taken) {
-    const isTaken = await checkTaken(game.chain, height, game.seat, count);
-    if (isTaken === false) alarm();
-    if (receipt?.height === height) receipt.isSigned = isTaken;
+/** Verify that the blocks named in the node's results really accepted the viewer's operations. */
+async function verifyResults(results) {
+  const countByHeight = new Map();
+  for (const { height, refused } of results)
+    if (!refused) countByHeight.set(height, (countByHeight.get(height) ?? 0) + 1);
+  for (const [height, count] of countByHeight) {
+    const isAccepted = await verifyAccepted(game.chain, height, game.myIndex, count);
+    if (isAccepted === false) reportVerificationFailure();
+    if (receipt?.height === height) receipt.isVerified = isAccepted;
   }
-  refresh();
+  refreshSheet();
 }
 
-/** Look again at what the open sheet shows. */
-const refresh = () => $("sheet").open && $("sheet").refresh();
+/** Redraw the dialog sheet if it is open. */
+const refreshSheet = () => $("sheet").open && $("sheet").refresh();
 
 function trustSheet() {
-  const [kind, values] = trustOf(game);
-  const [title, text] = TEXT.book[kind].map((each) => fill(each, values));
-  const guests = !isOwner && [
-    h("p", fill(TEXT.book.guest, { who: game.host })),
-    moved && h("p.no", moved),
-    h("button.second", { onclick: () => openSheet("seat") }, TEXT.seat.keep[0]),
+  const [level, values] = trustLevel(game);
+  const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
+  const guestSection = !isOwner && [
+    h("p", fill(TEXT.trust.guest, { name: game.host })),
+    failoverNotice && h("p.warning", failoverNotice),
+    h("button.secondary", { onclick: () => openSheet("rejoin") }, TEXT.seat.rejoin[0]),
   ];
   return [
     title,
     h("p", text),
-    guests,
-    game.rolls ? madeOf(game, game.rolls, kind === "one", refresh) : h("p", TEXT.book.none),
+    guestSection,
+    game.rolls
+      ? fairnessSection(game, game.rolls, level === "house", refreshSheet)
+      : h("p", TEXT.fairness.noRolls),
     receipt && [
-      h("h3", TEXT.book.bet),
-      h("p", fill(TEXT.book.receipt, { ...receipt, bet: wordsOf(game, receipt.name)[0] })),
-      receipt.isSigned && h("p", TEXT.book.kept),
+      h("h3", TEXT.trust.receiptTitle),
+      h("p", fill(TEXT.trust.receipt, { ...receipt, bet: describeBet(game, receipt.name)[0] })),
+      receipt.isVerified && h("p", TEXT.trust.receiptVerified),
     ],
   ];
 }
 
-let looked = 0; // the number of the throw at which I look
+let selectedRoll = 0; // The number of the roll that the roll sheet shows.
 
-function openThrow(number) {
-  looked = number;
-  openSheet("throw");
+function openRollSheet(number) {
+  selectedRoll = number;
+  openSheet("roll");
 }
 
-function throwSheet() {
-  const step = (id, by) => {
-    const to = looked + by;
-    const go = () => {
-      looked = to;
-      refresh();
+function rollSheet() {
+  const navButton = (id, delta) => {
+    const target = selectedRoll + delta;
+    const select = () => {
+      selectedRoll = target;
+      refreshSheet();
     };
     return h(
-      "button.second",
-      { id, onclick: go, disabled: to < 1 || to > game.rolls },
-      TEXT.told[id],
+      "button.secondary",
+      { id, onclick: select, disabled: target < 1 || target > game.rolls },
+      TEXT.rollSheet[id],
     );
   };
-  const [title, ...told] = toldOf(game, looked);
+  const [title, ...payouts] = payoutSection(game, selectedRoll);
   return [
     title,
-    told,
-    madeOf(game, looked, game.voters.length === 1, refresh),
-    h("div.row", step("earlier", -1), step("later", 1)),
+    payouts,
+    fairnessSection(game, selectedRoll, game.validators.length === 1, refreshSheet),
+    h("div.row", navButton("earlier", -1), navButton("later", 1)),
   ];
 }
 
-/** Say something in passing; what the eye has seen happen is `quiet`, and only read aloud. */
-function toast(text, quiet = false) {
-  const place = document.querySelector($("sheet").open ? "#sheet .toast" : "body > .toast");
-  place.textContent = text[0].toUpperCase() + text.slice(1);
-  place.classList.toggle("show", !quiet);
+/** Show a brief message. Use `screenReaderOnly` if the change is already visible on the felt. */
+function toast(text, screenReaderOnly = false) {
+  const element = document.querySelector($("sheet").open ? "#sheet .toast" : "body > .toast");
+  element.textContent = text[0].toUpperCase() + text.slice(1);
+  element.classList.toggle("show", !screenReaderOnly);
   clearTimeout(toast.timer);
-  toast.timer = setTimeout(() => place.classList.remove("show"), 3500);
+  toast.timer = setTimeout(() => element.classList.remove("show"), 3500);
 }
 
-/* ---- hands and keys ---- */
+/* ---- Pointer and keyboard input ---- */
 
-const betAt = (event) => event.target.closest?.("[data-bet]")?.dataset.bet;
-let held = false;
-let holding;
+const targetBet = (event) => event.target.closest?.("[data-bet]")?.dataset.bet;
+let isLongPress = false;
+let longPressTimer;
 
 addEventListener("pointerdown", (event) => {
-  const name = betAt(event);
-  held = false;
-  clearTimeout(holding);
+  const name = targetBet(event);
+  isLongPress = false;
+  clearTimeout(longPressTimer);
   if (name) {
-    holding = setTimeout(() => {
-      held = true;
+    longPressTimer = setTimeout(() => {
+      isLongPress = true;
       openSheet("bet", name);
-    }, HOLD_MS);
+    }, LONG_PRESS_MS);
   }
 });
-for (const end of ["pointerup", "pointercancel", "scroll"]) {
-  addEventListener(end, () => {
-    clearTimeout(holding);
-    setTimeout(() => (held = false), 400);
+for (const type of ["pointerup", "pointercancel", "scroll"]) {
+  addEventListener(type, () => {
+    clearTimeout(longPressTimer);
+    setTimeout(() => (isLongPress = false), 400);
   }, true); // prettier-ignore
 }
-addEventListener("contextmenu", (event) => betAt(event) && event.preventDefault());
-// The click that ends a hold lands on whatever the sheet has put under the finger.
-addEventListener("click", (event) => held && event.stopPropagation(), true);
+addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
+// Ignore the click that ends a long press. It would hit the sheet that has just opened.
+addEventListener("click", (event) => isLongPress && event.stopPropagation(), true);
 document.addEventListener("click", (event) => {
-  const name = betAt(event);
-  if (name) tap(name);
+  const name = targetBet(event);
+  if (name) onBetTap(name);
   else if (event.target === $("sheet")) $("sheet").close();
 });
 
-const KEYS = { i: "explain", p: "press", Delete: "down" };
-const WAYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
+const TOOL_KEYS = { i: "explain", p: "press", Delete: "down" };
+const ARROW_KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
 document.addEventListener("keydown", (event) => {
-  if (event.key === "Escape" && mode) setMode(null);
-  const name = betAt(event);
+  if (event.key === "Escape" && tool) selectTool(null);
+  const name = targetBet(event);
   if (!name || event.ctrlKey || event.metaKey || event.altKey) return;
-  if (event.key in WAYS) {
-    nearest(event.target, WAYS[event.key])?.focus();
+  if (event.key in ARROW_KEYS) {
+    nearestBet(event.target, ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
   } else if (event.key >= "1" && event.key <= "5") {
     chip = CHIPS[event.key - 1];
     draw();
-  } else if (event.key === "u") useTool("undo");
-  else if (event.key in KEYS) use(KEYS[event.key], name);
+  } else if (event.key === "u") onToolButton("undo");
+  else if (event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
 });
 
-/** Return the box that lies nearest in a direction. */
-function nearest(from, [x, y]) {
-  const at = from.getBoundingClientRect();
+/** Return the bet button nearest to `current` in the direction [x, y], or null if there is none. */
+function nearestBet(current, [x, y]) {
+  const from = current.getBoundingClientRect();
   const scope = $("sheet").open ? $("sheet") : document;
-  const far = (button) => {
+  const distance = (button) => {
     const to = button.getBoundingClientRect();
-    const ahead = x
+    const forward = x
       ? x > 0
-        ? to.left - at.right
-        : at.left - to.right
+        ? to.left - from.right
+        : from.left - to.right
       : y > 0
-        ? to.top - at.bottom
-        : at.top - to.bottom;
-    const aside = x
-      ? Math.max(0, to.top - at.bottom, at.top - to.bottom)
-      : Math.max(0, to.left - at.right, at.left - to.right);
-    return ahead < -3 ? Infinity : ahead + 3 * aside + Math.abs(to.left - at.left) / 1000;
+        ? to.top - from.bottom
+        : from.top - to.bottom;
+    const sideways = x
+      ? Math.max(0, to.top - from.bottom, from.top - to.bottom)
+      : Math.max(0, to.left - from.right, from.left - to.right);
+    return forward < -3 ? Infinity : forward + 3 * sideways + Math.abs(to.left - from.left) / 1000;
   };
-  const found = [...scope.querySelectorAll(".bet")]
-    .filter((button) => button !== from && button.offsetParent)
-    .map((button) => [far(button), button])
+  const nearest = [...scope.querySelectorAll(".bet")]
+    .filter((button) => button !== current && button.offsetParent)
+    .map((button) => [distance(button), button])
     .sort(([a], [b]) => a - b)[0];
-  return found && found[0] < Infinity ? found[1] : null;
+  return nearest && nearest[0] < Infinity ? nearest[1] : null;
 }
 
-/* ---- the table as it comes ---- */
+/* ---- Startup and state updates ---- */
 
-wide.addEventListener("change", () => game && draw());
-[$("say").textContent, $("hint").textContent] = TEXT.say.loading;
+wideScreen.addEventListener("change", () => game && draw());
+[$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
 $("felt").setAttribute("aria-label", TEXT.felt);
 
-let moved = ""; // what to say while another node shows the table than the one that served this page
-// While the node is gone that served this page, a reload would find nothing.
-addEventListener("beforeunload", (event) => isMoved() && event.preventDefault());
+let failoverNotice = ""; // Shown while the page uses another member's guest server.
+// After a failover the original server is down, so a reload would fail. Ask for confirmation.
+addEventListener("beforeunload", (event) => hasFailedOver() && event.preventDefault());
 
-let isElsewhere = false;
+let isInOtherTab = false;
 if (!isOwner) {
-  guest.takeSeat(() => {
-    isElsewhere = true;
+  guest.claimSeat(() => {
+    isInOtherTab = true;
     if (game) {
-      game.isElsewhere = true;
+      game.isInOtherTab = true;
       draw();
     }
   });
 }
 
-follow(
+subscribe(
   guest.identity,
   (state) => {
-    if (game && game.chain !== state.chain) location.reload(); // another table has this address now
+    // A different table now uses this address.
+    if (game && game.chain !== state.chain) location.reload();
     const before = game;
-    game = { ...read(state), isElsewhere, isWrong: before?.isWrong, taken };
-    game.handed = handedOn(game, before);
-    settle();
+    game = {
+      ...buildGame(state),
+      isInOtherTab,
+      verificationFailed: before?.verificationFailed,
+      takenName,
+    };
+    game.shooterChange = detectShooterChange(game, before);
+    dropConfirmedChanges();
     if (before && before.host !== game.host) {
-      moved = isMoved() ? fill(TEXT.seat.moved, { before: before.host, who: game.host }) : "";
-      if (moved) toast(moved);
+      failoverNotice = hasFailedOver()
+        ? fill(TEXT.seat.failedOver, { previous: before.host, name: game.host })
+        : "";
+      if (failoverNotice) toast(failoverNotice);
     }
-    if (before?.session !== game.session || before.rolls > game.rolls) checks = new Map();
-    game.checks = checks;
+    if (before?.session !== game.session || before.rolls > game.rolls) rollValidity = new Map();
+    game.rollValidity = rollValidity;
     if (before && before.rolls !== game.rolls) {
-      answered = false;
-      undo = [];
+      hasBetSinceRoll = false;
+      undoStack = [];
     }
-    if (answered) game.won = {};
-    if (isBack && game.isMember && !game.lost) {
-      isBack = isJoining = false;
-      if (!game.isSeated) go("sit");
+    if (hasBetSinceRoll) game.winnings = {};
+    if (shouldSit && game.isMember && !game.connectionError) {
+      shouldSit = isJoining = false;
+      if (!game.isSeated) performStep("sit");
     }
     draw();
-    checkRolls();
+    verifyRecentRolls();
   },
-  (why) => {
-    isBack = !isOwner;
-    // What nobody could show before, the next one may.
-    checks = new Map([...checks].filter(([, isRight]) => isRight !== null));
+  (message) => {
+    shouldSit = !isOwner;
+    // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
+    rollValidity = new Map([...rollValidity].filter(([, isValid]) => isValid !== null));
     if (game) {
-      game.lost = why || TEXT.why.lost;
-      game.silentFrom ??= performance.now();
+      game.connectionError = message || TEXT.blocked.disconnected;
+      game.disconnectedAt ??= performance.now();
       draw();
-    } else if (why) $("hint").textContent = why;
+    } else if (message) $("hint").textContent = message;
   },
 );

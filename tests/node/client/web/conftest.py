@@ -1,4 +1,4 @@
-"""A real browser and a real node: who tests the page uses it as a player does."""
+"""Fixtures that test the web UI in a real browser against real node processes."""
 
 import json
 import re
@@ -13,167 +13,187 @@ from urllib.request import Request, urlopen
 import pytest
 from playwright.sync_api import Browser, Page, sync_playwright
 
-from bench.browser import CHROMIUM, QUIET
-from netsim.cluster.genesis import agreed_table
+from bench.browser import CHROMIUM, CHROMIUM_ARGS
+from netsim.cluster.genesis import build_signed_table
 from node.game.params import GameParams, encode_params
-from node.runtime.startup import begin_table
+from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from tests.node.tables import free_ports
 
 ROOT = Path(__file__).parents[4]
-SECONDS_MAX = 40
+TIMEOUT_SECONDS = 40
+BITCRAPS = (sys.executable, "-m", "node")
 
 
-def run(*words: object) -> None:
+def run_cli(*args: object) -> None:
     subprocess.run(
-        [sys.executable, "-m", "node", *map(str, words)],
-        cwd=ROOT, check=True, stdin=subprocess.DEVNULL, capture_output=True, timeout=SECONDS_MAX,
-    )  # fmt: skip
+        [*BITCRAPS, *map(str, args)],
+        cwd=ROOT,
+        check=True,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        timeout=TIMEOUT_SECONDS,
+    )
 
 
 @pytest.fixture(scope="session")
 def browser() -> Iterator[Browser]:
     if CHROMIUM is None:
-        pytest.skip("no browser here: install Chromium, or name one in CHROMIUM")
+        pytest.skip("Chromium not found: install it or set CHROMIUM to its path")
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         yield browser
         browser.close()
 
 
 @contextmanager
-def table_of_anna(folder: Path, *terms: str, comes_back: str = "play") -> Iterator[tuple[str, int]]:
-    """Run the node of the only player of a table; yield her page's address and the process."""
-    run("init", "--data", folder, "--nickname", "Anna")
+def single_node_table(
+    data_dir: Path, *host_options: str, restart_command: str = "play"
+) -> Iterator[tuple[str, int]]:
+    """Run a table whose only player is Anna. Yield her page's URL and the process id."""
+    run_cli("init", "--data", data_dir, "--nickname", "Anna")
+    table_options = ("--name", "Friday", "--seats", "1", "--rule", "betting_min_ms=200")
     host = subprocess.Popen(
-        [sys.executable, "-m", "node", "host", "--data", folder, "--name", "Friday", "--seats", "1",
-         "--rule", "betting_min_ms=200", "--leash", *terms],
-        cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-    )  # fmt: skip
+        [*BITCRAPS, "host", "--data", data_dir, *table_options, "--exit-on-eof", *host_options],
+        cwd=ROOT,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+    )
     assert host.stdout is not None
     assert any("at the table" in line for line in host.stdout)
-    host.communicate(timeout=SECONDS_MAX)  # lets go of the leash
+    host.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
     node = subprocess.Popen(
-        [sys.executable, "-m", "node", comes_back, "--page", "--data", folder],
-        cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
-    )  # fmt: skip
+        [*BITCRAPS, restart_command, "--page", "--data", data_dir],
+        cwd=ROOT,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
     assert node.stderr is not None
-    told = (re.search(r"http://\S+", line) for line in node.stderr)
-    address = next(found[0] for found in told if found)
+    matches = (re.search(r"http://\S+", line) for line in node.stderr)
+    address = next(match[0] for match in matches if match)
     wait_for_table(address)
     yield address, node.pid
     node.terminate()
-    node.communicate(timeout=SECONDS_MAX)
+    node.communicate(timeout=TIMEOUT_SECONDS)
 
 
 def wait_for_table(address: str) -> None:
-    """Return when the node answers behind a page."""
+    """Block until the web server at `address` has received the table from its node."""
     base, _, secret = address.partition("#")
     headers = {"Authorization": f"Bearer {secret}", "Accept": "text/event-stream"}
     with urlopen(Request(f"{base}api/v1/table", headers=headers)) as events:
         assert any(line.startswith(b"data:") for line in events)
 
 
-def rolls_at(address: str) -> int:
-    """Return how many rolls of the game are settled, as the server behind a page has it."""
+def roll_count(address: str) -> int:
+    """Return the number of settled rolls according to the web server at `address`."""
     base, _, secret = address.partition("#")
-    asked = Request(f"{base}api/v1/table", headers={"Authorization": f"Bearer {secret}"})
-    with urlopen(asked) as answer:
-        return int(json.load(answer)["view"]["rolls"])
+    request = Request(f"{base}api/v1/table", headers={"Authorization": f"Bearer {secret}"})
+    with urlopen(request) as response:
+        return int(json.load(response)["view"]["rolls"])
 
 
 @pytest.fixture(scope="module")
 def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Anna's page at a table where nobody has played before the first test of a module."""
-    with table_of_anna(tmp_path_factory.mktemp("page") / "anna") as (address, _):
+    """The URL of Anna's page at a new table that the tests of one module share."""
+    with single_node_table(tmp_path_factory.mktemp("page") / "anna") as (address, _):
         yield address
 
 
 class Party(NamedTuple):
-    """A table with guests: the address of its host's page, and the one that guests type."""
+    """The URLs of a table with guests: the owner's page and the guest server."""
 
     host: str
-    entrance: str
+    guest_url: str
 
 
 @pytest.fixture(scope="session")
 def party(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Party]:
-    """Anna opens the door, which was none before."""
-    folder = tmp_path_factory.mktemp("party") / "anna"
-    with table_of_anna(folder, comes_back="join") as (address, process):
-        before = ports_of(process)
-        entrance = let_phones_in(address)
-        port = int(entrance.strip("/").rpartition(":")[2])
+    """A table with a guest server. Checks that its port opens only on request."""
+    data_dir = tmp_path_factory.mktemp("party") / "anna"
+    with single_node_table(data_dir, restart_command="join") as (address, process):
+        before = listening_ports(process)
+        guest_url = start_guest_server(address)
+        port = int(guest_url.strip("/").rpartition(":")[2])
         assert port not in before
-        assert ports_of(process) == before | {port}
-        yield Party(address, entrance)
+        assert listening_ports(process) == before | {port}
+        yield Party(address, guest_url)
 
 
-def let_phones_in(address: str) -> str:
-    """Open the door on somebody's page; return where guests come in."""
+def start_guest_server(address: str) -> str:
+    """Start the guest server through the owner's API, and return its URL."""
     base, _, secret = address.partition("#")
-    asked = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
-    with urlopen(asked) as answer:
-        port = json.load(answer)["entrance"].rpartition(":")[2]
-    entrance = f"http://127.0.0.1:{port}/"
-    wait_for_table(entrance)
-    return entrance
+    request = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
+    with urlopen(request) as response:
+        port = json.load(response)["guest_address"].rpartition(":")[2]
+    guest_url = f"http://127.0.0.1:{port}/"
+    wait_for_table(guest_url)
+    return guest_url
 
 
-def ports_of(process: int) -> set[int]:
-    """Return the ports at which a process listens to every network (proc(5))."""
-    held = set()
+def listening_ports(process: int) -> set[int]:
+    """Return the TCP ports on which a process listens on all interfaces (proc(5))."""
+    descriptors = set()
     for file in Path(f"/proc/{process}/fd").iterdir():
-        with suppress(FileNotFoundError):  # it was closed just now
-            held.add(str(file.readlink()))
+        with suppress(FileNotFoundError):  # The descriptor may have just been closed.
+            descriptors.add(str(file.readlink()))
     sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
     return {
         int(row[1][-4:], 16)
         for row in sockets
-        if row[1].startswith("00000000:") and row[3] == "0A" and f"socket:[{row[9]}]" in held
+        if row[1].startswith("00000000:") and row[3] == "0A" and f"socket:[{row[9]}]" in descriptors
     }
 
 
-class Friends(NamedTuple):
-    """A table of four computers, of which the first two let guests in, by name."""
+class FourNodeTable(NamedTuple):
+    """A table of four nodes, keyed by player name. The first two run guest servers."""
 
-    folders: Mapping[str, Path]
+    data_dirs: Mapping[str, Path]
     nodes: Mapping[str, subprocess.Popen[str]]
-    doors: Mapping[str, str]
+    guest_urls: Mapping[str, str]
 
 
 @pytest.fixture
-def friends(tmp_path: Path) -> Iterator[Friends]:
-    """Run four nodes whose players let everybody in and do not play."""
+def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
+    """Run four nodes that admit everyone and do not bet."""
     names = ("Anna", "Carl", "Dora", "Emil")
     keys, ports = {}, free_ports(len(names))
     for name in names:
         write_config(DataDir(tmp_path / name), name, "127.0.0.1:0")
         keys[name] = create_keys(DataDir(tmp_path / name).identity)
     ordered = sorted(names, key=lambda name: keys[name].consensus.public_key)
-    table = agreed_table(
+    table = build_signed_table(
         [keys[name] for name in ordered],
         encode_params(GameParams(betting_min_ms=200)),
         name="Friday",
         nicknames=ordered,
         addresses=[(f"127.0.0.1:{port}",) for port in ports],
     )
-    nodes, doors = {}, {}
+    nodes, guest_urls = {}, {}
     for name in names:
-        begin_table(DataDir(tmp_path / name), table)
-        door = ("--guests", "1") if name in names[:2] else ()
+        store_new_table(DataDir(tmp_path / name), table)
+        guest_options = ("--guests", "1") if name in names[:2] else ()
+        options = ("--exit-on-eof", "--admit-all", *guest_options)
         nodes[name] = subprocess.Popen(
-            [sys.executable, "-m", "node", "run", "--data", tmp_path / name, "--leash", "--admit-all", *door],
-            cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
-        )  # fmt: skip
+            [*BITCRAPS, "run", "--data", tmp_path / name, *options],
+            cwd=ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
     for name in names[:2]:
-        told = (re.search(r"phone: (http://\S+)", line) for line in nodes[name].stderr or ())
-        doors[name] = next(f"{found[1]}/" for found in told if found)
-        wait_for_table(doors[name])
-    yield Friends({name: tmp_path / name for name in names}, nodes, doors)
+        matches = (re.search(r"phone: (http://\S+)", line) for line in nodes[name].stderr or ())
+        guest_urls[name] = next(f"{match[1]}/" for match in matches if match)
+        wait_for_table(guest_urls[name])
+    yield FourNodeTable({name: tmp_path / name for name in names}, nodes, guest_urls)
     for node in nodes.values():
-        node.communicate(timeout=SECONDS_MAX)  # lets go of the leash
+        node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.
 
 
 Visit = Callable[[str], Page]
@@ -181,53 +201,58 @@ Visit = Callable[[str], Page]
 
 @pytest.fixture
 def visit(browser: Browser) -> Iterator[Visit]:
-    """Open a page on a phone of its own; whatever the page itself complains of fails the test."""
-    complaints: list[str] = []
+    """Return a function that opens a URL in a new phone-sized browser context.
+
+    Any JavaScript error or console error fails the test.
+    """
+    errors: list[str] = []
     phones = []
 
     def open_page(address: str) -> Page:
         phones.append(browser.new_context(viewport={"width": 390, "height": 760}))
-        phones[-1].set_default_timeout(SECONDS_MAX * 1000)
+        phones[-1].set_default_timeout(TIMEOUT_SECONDS * 1000)
         page = phones[-1].new_page()
-        page.on("pageerror", lambda error: complaints.append(str(error)))
+        page.on("pageerror", lambda error: errors.append(str(error)))
         page.on(
             "console",
-            # That a connection failed is what some tests are about.
-            lambda said: complaints.extend(
-                [f"{said.text} {said.location}"]
-                if said.type == "error" and "net::ERR_" not in said.text
+            # Some tests cause network errors on purpose.
+            lambda message: errors.extend(
+                [f"{message.text} {message.location}"]
+                if message.type == "error" and "net::ERR_" not in message.text
                 else []
             ),
         )
         page.goto(address)
-        page.locator("#gold").wait_for()
+        page.locator("#primary").wait_for()
         return page
 
     yield open_page
     for phone in phones:
-        for opened in phone.pages:  # a handler that is at a request would fail in another test
+        # A route handler that is still running would raise in a later test.
+        for opened in phone.pages:
             opened.unroute_all(behavior="wait")
         phone.close()
-    assert complaints == []
+    assert errors == []
 
 
 ROUNDS_MAX = 600
-"""So often everybody taps before the dice have to have come: for a minute and more."""
+"""Rounds of taps before `play_one_roll` gives up. They take at least a minute."""
 
 
-def throw(address: str, *players: Page) -> None:
-    """Let each do what their golden button says until the dice have come, as the server here says."""
-    before = rolls_at(address)
+def play_one_roll(address: str, *players: Page) -> None:
+    """Tap every player's primary button until the server at `address` reports a new roll."""
+    before = roll_count(address)
     for _ in range(ROUNDS_MAX):
-        for one in players:
-            one.locator("#gold").dispatch_event("click")
+        for player in players:
+            player.locator("#primary").dispatch_event("click")
         players[0].wait_for_timeout(100)
-        if rolls_at(address) != before:
+        if roll_count(address) != before:
             return
-    pytest.fail(f"no dice came: {[one.locator('#gold').inner_text() for one in players]}")
+    labels = [player.locator("#primary").inner_text() for player in players]
+    pytest.fail(f"no roll happened; primary buttons: {labels}")
 
 
 @pytest.fixture
 def page(visit: Visit, address: str) -> Page:
-    """Anna's seat."""
+    """A browser page at Anna's seat."""
     return visit(address)

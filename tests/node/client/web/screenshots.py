@@ -1,6 +1,6 @@
-"""`make shots`: pictures of the page while a table of four is played, to be looked at.
+"""`make screenshots`: capture the web UI during a four-player game, for visual review.
 
-A demo runs behind a pseudo-terminal, as for a person, and a browser plays at its seat.
+The script runs `bitcraps demo` in a pseudo-terminal and plays the user's seat in a browser.
 """
 
 import os
@@ -14,69 +14,72 @@ from pathlib import Path
 
 from playwright.sync_api import Page, sync_playwright
 
-from bench.browser import CHROMIUM, QUIET
+from bench.browser import CHROMIUM, CHROMIUM_ARGS
 
 PHONE, LAPTOP = (390, 760), (1280, 800)
-SECONDS_MAX = 120
+TIMEOUT_SECONDS = 120
 
 
 @contextmanager
 def demo() -> Iterator[str]:
-    """Run `bitcraps demo` as at a terminal; yield the address of its page."""
+    """Run `bitcraps demo` in a pseudo-terminal and yield the URL of its web UI."""
     pid, terminal = pty.fork()
     if pid == 0:
-        os.environ["SSH_CONNECTION"] = "no desktop"  # nobody wants a browser window
+        os.environ["SSH_CONNECTION"] = "no desktop"  # Keeps the demo from opening a browser window.
         os.execv(sys.executable, [sys.executable, "-m", "node", "demo"])
-    said = ""
-    while not (found := re.search(r"http://\S+", said)):
-        said += os.read(terminal, 1 << 16).decode(errors="replace")
+    output = ""
+    while not (match := re.search(r"http://\S+", output)):
+        output += os.read(terminal, 1 << 16).decode(errors="replace")
     try:
-        yield found[0]
+        yield match[0]
     finally:
         os.write(terminal, b"quit\n")
         os.waitpid(pid, 0)
 
 
-def play_until(page: Page, wanted: str) -> None:
-    """Tap the golden button until the page says so."""
-    until = time.monotonic() + SECONDS_MAX
-    while not re.search(wanted, page.locator("#say").inner_text()) and time.monotonic() < until:
-        gold = page.locator("#gold:not(.quiet)")
-        if gold.count():
-            gold.click()
+def play_until(page: Page, pattern: str) -> None:
+    """Tap the primary button until the headline matches `pattern` or the time runs out."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while (
+        not re.search(pattern, page.locator("#headline").inner_text())
+        and time.monotonic() < deadline
+    ):
+        primary = page.locator("#primary:not(.passive)")
+        if primary.count():
+            primary.click()
         page.wait_for_timeout(400)
 
 
-def shoot(folder: Path) -> None:
-    """Write a picture of each main state."""
+def capture_all(directory: Path) -> None:
+    """Write a screenshot of each main screen to `directory`."""
     with demo() as address, sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         page = browser.new_page(color_scheme="dark")
 
-        def shot(name: str, size: tuple[int, int]) -> None:
+        def capture(name: str, size: tuple[int, int]) -> None:
             page.set_viewport_size({"width": size[0], "height": size[1]})
             page.wait_for_timeout(700)
-            page.screenshot(path=folder / f"{name}.png", scale="css")
+            page.screenshot(path=directory / f"{name}.png", scale="css")
 
         page.goto(address)
-        page.locator("#gold").wait_for()
-        shot("come-out", PHONE)
-        play_until(page, "needs? an? ")
+        page.locator("#primary").wait_for()
+        capture("come-out", PHONE)
+        play_until(page, "[Pp]oint is ")
         for bet in ("place-8", "field", "hard-6"):
             page.set_viewport_size({"width": LAPTOP[0], "height": LAPTOP[1]})
             page.locator(f"#bet-{bet}").click()
-        shot("point", LAPTOP)
-        shot("point-phone", PHONE)
+        capture("point", LAPTOP)
+        capture("point-phone", PHONE)
         for name, opener in (("bets", "#more"), ("trust", ".trust"), ("invite", "#bar .table")):
             page.locator(opener).click()
-            shot(name, PHONE)
-            page.locator("#sheet .x").click()
-        play_until(page, "round is over|made the point")
-        shot("result", PHONE)
+            capture(name, PHONE)
+            page.locator("#sheet .close").click()
+        play_until(page, "Seven out|made the point")
+        capture("result", PHONE)
         browser.close()
 
 
 if __name__ == "__main__":
     target = Path(sys.argv[1])
     target.mkdir(parents=True, exist_ok=True)
-    shoot(target)
+    capture_all(target)

@@ -1,4 +1,4 @@
-"""What the page may ask, as `docs/api.md` tells it, and what it may not."""
+"""Tests of the owner's HTTP API: its documentation and its access control."""
 
 import json
 import re
@@ -16,37 +16,43 @@ from node.client.web.openapi import openapi
 DOCS = Path(__file__).parents[4] / "docs"
 
 
-def test_the_document_is_written_from_what_is_served(*, rewrite: bool) -> None:
-    written = json.dumps(openapi(), indent=1) + "\n"
+def test_openapi_document_matches_served_types(*, rewrite: bool) -> None:
+    generated = json.dumps(openapi(), indent=1) + "\n"
     if rewrite:
-        (DOCS / "openapi.json").write_text(written, encoding="utf-8")
-    assert (DOCS / "openapi.json").read_text(encoding="utf-8") == written
+        (DOCS / "openapi.json").write_text(generated, encoding="utf-8")
+    assert (DOCS / "openapi.json").read_text(encoding="utf-8") == generated
 
 
-def test_the_bot_of_the_docs_plays(address: str) -> None:
+@pytest.mark.process
+def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
     text = (DOCS / "api.md").read_text(encoding="utf-8")
-    found = re.search(r"<!-- the bot that plays -->\n```python\n(.*?)```", text, re.DOTALL)
-    assert found is not None
-    played = subprocess.run(
-        [sys.executable, "-c", found[1], address], capture_output=True, text=True, timeout=60, check=False
-    )  # fmt: skip
-    assert re.fullmatch(r"rack \d+\n", played.stdout), played.stderr
+    match = re.search(r"<!-- example bot -->\n```python\n(.*?)```", text, re.DOTALL)
+    assert match is not None
+    bot_run = subprocess.run(
+        [sys.executable, "-c", match[1], address],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
+    )
+    assert re.fullmatch(r"stack \d+\n", bot_run.stdout), bot_run.stderr
 
 
-def status_of(url: str, headers: Mapping[str, str], data: bytes | None = None) -> int:
+def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None) -> int:
     try:
-        with urlopen(Request(url, data, dict(headers))) as answer:
-            return int(answer.status)
+        with urlopen(Request(url, data, dict(headers))) as response:
+            return int(response.status)
     except HTTPError as error:
         with error:
             return error.code
 
 
+@pytest.mark.process
 @pytest.mark.parametrize(
     ("path", "headers", "data", "status"),
     [
         ("", {}, None, 200),
-        ("", {"Host": "bank.example"}, None, 421),  # a name that was bound to this address
+        ("", {"Host": "bank.example"}, None, 421),  # DNS rebinding
         ("", {"Origin": "http://bank.example"}, None, 403),
         ("nowhere.js", {}, None, 404),
         ("../server.py", {}, None, 404),
@@ -61,9 +67,9 @@ def status_of(url: str, headers: Mapping[str, str], data: bytes | None = None) -
         ("api/v1/odds?bet=x", {}, None, 404),
     ],
 )
-def test_nobody_else_gets_in(
+def test_unauthorized_and_invalid_requests_get_error_status(
     address: str, path: str, headers: dict[str, str], data: bytes | None, status: int
 ) -> None:
     base, _, secret = address.partition("#")
-    known = {"Authorization": f"Bearer {secret}", **headers}
-    assert status_of(base + path, known, data) == status
+    all_headers = {"Authorization": f"Bearer {secret}", **headers}
+    assert http_status(base + path, all_headers, data) == status

@@ -1,4 +1,4 @@
-"""What the page believes of a node: only what a quorum signed (PROTOCOL 9.4)."""
+"""The browser's light client must accept only what a quorum signed (PROTOCOL 9.4)."""
 
 import random
 from collections.abc import Iterator
@@ -15,19 +15,19 @@ from consensus.light_client import FinalHeader
 from consensus.protocol.messages import BlockFlag, Certificate, VoteKind
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, finality_of, replay
-from node.replica.epoch_change import Leaf, step_of
-from node.replica.membership import EPOCH_MS_MIN, SetVote, founders_of
+from node.replica.epoch_change import Leaf, build_epoch_change
+from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
 from node.replica.state import receipt_leaves
 
-CHANGES = 60
-"""Bytes that are changed of each proof, one at a time."""
-READ = """async ([terms, steps, blocks, forgedSteps]) => {
+MUTATIONS = 60
+"""Number of single-bit mutations tried on each proof."""
+VERIFY_JS = """async ([descriptor, steps, blocks, forgedSteps]) => {
   const { decode } = await import("/cbor.js");
-  const { foundersOf, nextVoters, readBlock } = await import("/final.js");
+  const { genesisValidators, nextValidators, readBlock } = await import("/finality.js");
   const { fromHex } = await import("/proof.js");
-  const epochs = [foundersOf(fromHex(terms))];
-  for (const step of steps) epochs.push(nextVoters(epochs.at(-1), fromHex(step)));
-  const tried = (work) => {
+  const epochs = [genesisValidators(fromHex(descriptor))];
+  for (const step of steps) epochs.push(nextValidators(epochs.at(-1), fromHex(step)));
+  const orNull = (work) => {
     try {
       return work();
     } catch {
@@ -35,38 +35,40 @@ READ = """async ([terms, steps, blocks, forgedSteps]) => {
     }
   };
   return [
-    blocks.map(([epoch, data]) => tried(() => readBlock(epochs[epoch], decode(fromHex(data))))),
-    forgedSteps.map((data) => tried(() => nextVoters(epochs[0], fromHex(data)))),
+    blocks.map(([epoch, data]) => orNull(() => readBlock(epochs[epoch], decode(fromHex(data))))),
+    forgedSteps.map((data) => orNull(() => nextValidators(epochs[0], fromHex(data)))),
   ];
 }"""
 
 
 @pytest.fixture(scope="module")
-def played() -> CrapsCluster:
-    """A table for four that went on with three voters."""
-    table = CrapsCluster(4, seed=1, signatures="ed25519", described=True)
+def cluster() -> CrapsCluster:
+    """A four-node table after one roll, an epoch change to three validators, and more play."""
+    table = CrapsCluster(4, seed=1, signatures="ed25519", with_descriptor=True)
     table.play(1, limit_ms=300_000)
-    table.ask(2, SetVote(0))
+    table.submit_and_wait(2, SetVote(0))
     table.network.run(table.network.now_ms + EPOCH_MS_MIN + 5_000)
     table.play(2, limit_ms=300_000)
     table.settle()
     return table
 
 
-def shown(chain: StoredChain, block: ReplayedBlock) -> tuple[FinalHeader, list[Leaf]]:
+def block_proof(chain: StoredChain, block: ReplayedBlock) -> tuple[FinalHeader, list[Leaf]]:
     final = finality_of(chain, block.header.height)
     assert final is not None
     leaves = receipt_leaves(block.state.result)
     tree = MerkleTree(leaves)
-    return final, [Leaf(len(leaves), at, one, tree.proof(at)) for at, one in enumerate(leaves)]
+    return final, [
+        Leaf(len(leaves), index, leaf, tree.proof(index)) for index, leaf in enumerate(leaves)
+    ]
 
 
-def facts(block: ReplayedBlock) -> dict[str, object]:
-    """Return what the page should read from a block."""
-    taken: dict[str, int] = {}
+def expected_result(block: ReplayedBlock) -> dict[str, object]:
+    """Return the result that `readBlock` should produce for a block."""
+    accepted: dict[str, int] = {}
     for player, _, receipts in block.state.result.actions:
-        done = sum(not receipt.code for receipt in receipts)
-        taken[str(player)] = taken.get(str(player), 0) + done
+        count = sum(not receipt.code for receipt in receipts)
+        accepted[str(player)] = accepted.get(str(player), 0) + count
     rolls = []
     for roll, proved in zip(block.state.result.rolls, block.state.rolls, strict=True):
         chips: dict[str, int] = {}
@@ -82,20 +84,20 @@ def facts(block: ReplayedBlock) -> dict[str, object]:
                 "seed": recompute_seed(proved.proof).hex(),
             }
         )
-    return {"height": block.header.height, "rolls": rolls, "taken": taken}
+    return {"height": block.header.height, "rolls": rolls, "accepted": accepted}
 
 
-def changed(data: bytes) -> list[str]:
-    chance = random.Random(len(data))
-    places = chance.sample(range(len(data)), min(CHANGES, len(data)))
+def mutations(data: bytes) -> list[str]:
+    rng = random.Random(len(data))
+    offsets = rng.sample(range(len(data)), min(MUTATIONS, len(data)))
     return [
-        (data[:at] + bytes((data[at] ^ 1 << chance.randrange(8),)) + data[at + 1 :]).hex()
-        for at in places
+        (data[:offset] + bytes((data[offset] ^ 1 << rng.randrange(8),)) + data[offset + 1 :]).hex()
+        for offset in offsets
     ]
 
 
-def other_votes(final: FinalHeader) -> Iterator[FinalHeader]:
-    """Yield a header with votes that are too few, of another form, or for something else."""
+def with_bad_certificates(final: FinalHeader) -> Iterator[FinalHeader]:
+    """Yield copies of a header whose certificate is short, malformed or for another vote."""
     votes = decode_as(final.certificate, Certificate)
     signers, signatures = votes.signers[0], votes.signatures
     for change in (
@@ -113,51 +115,54 @@ def other_votes(final: FinalHeader) -> Iterator[FinalHeader]:
         yield msgspec.structs.replace(final, certificate=encode(other))
 
 
-def notarized(blocks: list[ReplayedBlock]) -> FinalHeader:
-    """Return a header with the honest votes that only notarized it."""
+def notarized_header(blocks: list[ReplayedBlock]) -> FinalHeader:
+    """Return a header with a valid notarization in place of a finalization certificate."""
     for block, child in pairwise(blocks):
         certificate = child.body.parent_cert
         if certificate and decode_as(certificate, Certificate).kind == VoteKind.NOTARIZE:
             return FinalHeader(block.final.header, (), certificate)
-    raise AssertionError("every child knew that its parent was final")
+    raise AssertionError("no block carries a notarization of its parent")
 
 
-def test_the_page_reads_what_was_agreed_on_and_refuses_any_other_byte(
-    page: Page, played: CrapsCluster
+def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
+    page: Page, cluster: CrapsCluster
 ) -> None:
-    assert played.table is not None
-    terms = played.table.descriptor
-    chain = chain_of_records(played.network.hosts[0].disk.records)
-    blocks = list(replay(played.terms, founders_of(terms), terms.validators, chain))
+    assert cluster.table is not None
+    descriptor = cluster.table.descriptor
+    chain = chain_of_records(cluster.network.hosts[0].disk.records)
+    blocks = list(
+        replay(cluster.context, genesis_members(descriptor), descriptor.validators, chain)
+    )
     seal = next(block for block in blocks if block.header.flags == BlockFlag.SEAL)
     final = finality_of(chain, seal.header.height)
     assert final is not None
-    step = encode(step_of(seal.state.result, final))
+    step = encode(build_epoch_change(seal.state.result, final))
 
-    thrown = [block for block in blocks if block.state.result.rolls]
-    taken = [block for block in blocks if block.state.result.actions]
-    honest = [thrown[0], thrown[-1], taken[0], seal]
+    with_rolls = [block for block in blocks if block.state.result.rolls]
+    with_actions = [block for block in blocks if block.state.result.actions]
+    honest = [with_rolls[0], with_rolls[-1], with_actions[0], seal]
     assert {block.header.epoch for block in honest} == {0, 1}
     forged = [
         (block.header.epoch, data)
-        for block in (thrown[-1], taken[0])
-        for data in changed(encode([*shown(chain, block)]))
+        for block in (with_rolls[-1], with_actions[0])
+        for data in mutations(encode([*block_proof(chain, block)]))
     ]
-    proof, leaves = shown(chain, thrown[0])
-    forged += [(0, encode([other, leaves]).hex()) for other in other_votes(proof)]
-    forged.append((1, encode([proof, leaves]).hex()))  # its voters are not those of another epoch
-    forged.append((0, encode([notarized(blocks), []]).hex()))
-    beside = msgspec.structs.replace(leaves[0], index=len(leaves))
-    longer = msgspec.structs.replace(leaves[0], path=(*leaves[0].path, bytes(32)))
-    forged += [(0, encode([proof, [leaf]]).hex()) for leaf in (beside, longer)]
+    proof, leaves = block_proof(chain, with_rolls[0])
+    forged += [(0, encode([other, leaves]).hex()) for other in with_bad_certificates(proof)]
+    # Checked against the wrong epoch's validators.
+    forged.append((1, encode([proof, leaves]).hex()))
+    forged.append((0, encode([notarized_header(blocks), []]).hex()))
+    bad_index = msgspec.structs.replace(leaves[0], index=len(leaves))
+    long_path = msgspec.structs.replace(leaves[0], path=(*leaves[0].path, bytes(32)))
+    forged += [(0, encode([proof, [leaf]]).hex()) for leaf in (bad_index, long_path)]
     child = msgspec.structs.replace(proof, header=blocks[0].final.header, path=(proof.header,))
-    assert blocks[1] is not thrown[0], "the first block is not the parent"
+    assert blocks[1] is not with_rolls[0], "the first block must not be the roll's parent"
     forged.append((0, encode([child, []]).hex()))
 
-    cases = [(block.header.epoch, encode([*shown(chain, block)]).hex()) for block in honest]
-    read, steps = page.evaluate(
-        READ, [encode(terms).hex(), [step.hex()], cases + forged, changed(step)]
+    cases = [(block.header.epoch, encode([*block_proof(chain, block)]).hex()) for block in honest]
+    results, steps = page.evaluate(
+        VERIFY_JS, [encode(descriptor).hex(), [step.hex()], cases + forged, mutations(step)]
     )
-    assert read[: len(honest)] == [facts(block) for block in honest]
-    assert read[len(honest) :] == [None] * len(forged)
-    assert steps == [None] * CHANGES
+    assert results[: len(honest)] == [expected_result(block) for block in honest]
+    assert results[len(honest) :] == [None] * len(forged)
+    assert steps == [None] * MUTATIONS

@@ -1,4 +1,4 @@
-"""The web server against strangers: whatever they send, it answers the others and ends nothing."""
+"""Tests of the HTTP server's limits: a bad client must not affect other clients."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -31,8 +31,8 @@ Connect = Callable[[], Awaitable[trio.SocketStream]]
 
 
 @asynccontextmanager
-async def served() -> AsyncGenerator[Connect, None]:
-    """Serve in a moment that does not pass: rates never recover."""
+async def running_server() -> AsyncGenerator[Connect, None]:
+    """Run an echo server. Its clock is frozen, so rate limits never refill."""
     server = HttpServer(echo, now_ms=lambda: 0)
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     port = listener.socket.getsockname()[1]
@@ -49,94 +49,97 @@ async def read_all(stream: trio.SocketStream) -> bytes:
             while more := await stream.receive_some(1 << 16):
                 data += more
         except trio.BrokenResourceError:
-            pass  # what was sent behind an error was not read
+            pass  # The server closed the connection with unread data.
     return data
 
 
-async def said(connect: Connect, sent: bytes) -> bytes:
+async def exchange(connect: Connect, request: bytes) -> bytes:
     stream = await connect()
-    await stream.send_all(sent)
+    await stream.send_all(request)
     return await read_all(stream)
 
 
-async def test_requests_are_answered_one_after_the_other_on_one_connection() -> None:
+async def test_pipelined_requests_are_answered_in_order() -> None:
     post = b"POST /p HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 3\r\n\r\nabc"
-    async with served() as connect:
-        answers = await said(connect, GET + post)
-    assert answers.count(b"HTTP/1.1 200") == 2
-    assert b"GET /x y=1 " in answers
-    assert answers.endswith(b"POST /p  abc")
-    assert answers.count(b"default-src 'none'") == 2
+    async with running_server() as connect:
+        responses = await exchange(connect, GET + post)
+    assert responses.count(b"HTTP/1.1 200") == 2
+    assert b"GET /x y=1 " in responses
+    assert responses.endswith(b"POST /p  abc")
+    assert responses.count(b"default-src 'none'") == 2
 
 
 @pytest.mark.parametrize(
-    ("sent", "status"),
+    ("raw_request", "status"),
     [
-        (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\r\n\r\n", b"400"),  # somebody speaks TLS
-        (b"GET / HTTP/1.1\r\n\r\n", b"400"),  # no host
+        (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\r\n\r\n", b"400"),  # TLS handshake
+        (b"GET / HTTP/1.1\r\n\r\n", b"400"),  # no Host header
         (b"GET / HTTP/1.1\r\nHost: a\r\nX: " + b"x" * http.HEAD_BYTES_MAX, b"431"),
         (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: x\r\n\r\n", b"400"),
         (b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 99999\r\n\r\n" + b"x" * 99999, b"413"),
     ],
 )  # fmt: skip
-async def test_what_is_no_good_request_is_refused_and_others_are_served(
-    sent: bytes, status: bytes
+async def test_malformed_request_is_rejected_and_server_keeps_serving(
+    raw_request: bytes, status: bytes
 ) -> None:
-    async with served() as connect:
-        answer = await said(connect, sent)
-        assert answer.startswith(b"HTTP/1.1 " + status)
-        assert b"200" in await said(connect, GET.replace(b"Host", b"Connection: close\r\nHost"))
+    async with running_server() as connect:
+        response = await exchange(connect, raw_request)
+        assert response.startswith(b"HTTP/1.1 " + status)
+        assert b"200" in await exchange(connect, GET.replace(b"Host", b"Connection: close\r\nHost"))
 
 
-async def test_who_asks_for_a_web_socket_is_answered_without_one(
+async def test_websocket_upgrade_request_gets_plain_http_response(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     upgrade = b"Upgrade: websocket\r\nConnection: upgrade\r\n\r\n\x81"
-    async with served() as connect:
-        assert (await said(connect, b"GET / HTTP/1.1\r\nHost: a\r\n" + upgrade)).count(b"200") == 1
-        assert b"200" in await said(connect, GET.replace(b"Host", b"Connection: close\r\nHost"))
+    async with running_server() as connect:
+        assert (await exchange(connect, b"GET / HTTP/1.1\r\nHost: a\r\n" + upgrade)).count(
+            b"200"
+        ) == 1
+        assert b"200" in await exchange(connect, GET.replace(b"Host", b"Connection: close\r\nHost"))
 
 
-async def test_who_is_slow_or_silent_loses_the_connection(
+async def test_slow_and_idle_connections_time_out(
     autojump_clock: trio.abc.Clock,
 ) -> None:
-    async with served() as connect:
-        silent, slow = await connect(), await connect()
+    async with running_server() as connect:
+        idle, slow = await connect(), await connect()
         started = trio.current_time()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(read_all, silent)
+            nursery.start_soon(read_all, idle)
             for byte in b"GET /":
                 await slow.send_all(bytes([byte]))
                 await trio.sleep(1)
             assert await read_all(slow) == b""
-            assert trio.current_time() - started <= http.REQUEST_SECONDS + 1
-        assert trio.current_time() - started >= http.IDLE_SECONDS
+            assert trio.current_time() - started <= http.REQUEST_TIMEOUT_SECONDS + 1
+        assert trio.current_time() - started >= http.IDLE_TIMEOUT_SECONDS
 
 
-async def test_an_address_has_so_many_connections_and_no_more() -> None:
-    async with served() as connect:
+@pytest.mark.slow
+async def test_connections_per_address_are_limited() -> None:
+    async with running_server() as connect:
         streams = [await connect() for _ in range(http.CONNECTIONS_PER_ADDRESS)]
         for stream in streams:
             await stream.send_all(GET)
             assert await stream.receive_some(1)
-        assert await said(connect, GET) == b""
+        assert await exchange(connect, GET) == b""
         await streams[0].aclose()
-        while not await said(connect, GET.replace(b"Host", b"Connection: close\r\nHost")):  # noqa: ASYNC110
-            await trio.sleep(0.01)  # until the server has seen the end
+        while not await exchange(connect, GET.replace(b"Host", b"Connection: close\r\nHost")):  # noqa: ASYNC110
+            await trio.sleep(0.01)  # Wait for the server to notice the closed connection.
         for stream in streams:
             await stream.aclose()
 
 
-async def test_who_asks_too_often_is_told_when_to_come_back() -> None:
-    async with served() as connect:
-        answers = await said(connect, GET * (http.REQUESTS_BURST * 2) + b"\r\nx\r\n\r\n")
-    assert answers.count(b"HTTP/1.1 200") >= http.REQUESTS_BURST
-    assert b"HTTP/1.1 429" in answers
-    assert b"Retry-After: 1" in answers
+async def test_requests_over_rate_limit_get_429_with_retry_after() -> None:
+    async with running_server() as connect:
+        responses = await exchange(connect, GET * (http.REQUESTS_BURST * 2) + b"\r\nx\r\n\r\n")
+    assert responses.count(b"HTTP/1.1 200") >= http.REQUESTS_BURST
+    assert b"HTTP/1.1 429" in responses
+    assert b"Retry-After: 1" in responses
 
 
-async def test_events_go_out_until_the_browser_goes() -> None:
-    async with served() as connect:
+async def test_event_stream_ends_when_client_disconnects() -> None:
+    async with running_server() as connect:
         stream = await connect()
         await stream.send_all(GET.replace(b"/x?y=1", b"/events"))
         data = b""

@@ -1,4 +1,4 @@
-"""What the page says of a moment at the table, and which step it offers next."""
+"""Tests of the status text and the suggested next step, in a browser without a node."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -11,91 +11,98 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
-from node.client.web.feed import TablePage, change, felt_of
-from node.views.table import PaidView, RollView, TableView
+from node.client.web.feed import PageState, betting_areas_for, encode_update
+from node.views.table import PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
-TOLD = """async ([state, own]) => {
-  const names = ["game", "moment", "node", "texts"];
-  const [{ read, shownBets }, { nextStep, sentences }, { left }, { TEXT, fill }] = await Promise.all(
-    names.map((name) => import(`/${name}.js`)),
-  );
-  for (const at of ["throw_ms", "due_ms"]) if (state.view[at]) state.view[at] -= left(0);
-  const game = { ...read(state), ...own };
-  game.lies = shownBets(game, {});
-  const [key, values] = nextStep(game, { chip: 5, ...own });
-  return [...sentences(game), ...TEXT.go[key].map((text) => fill(text, values))];
+PAGE_TEXTS_JS = """async ([state, overrides]) => {
+  const { msUntil } = await import("/api.js");
+  const { buildGame, withPendingBets } = await import("/game.js");
+  const { nextStep, statusTexts } = await import("/next_step.js");
+  const { TEXT, fill } = await import("/texts.js");
+  for (const field of ["roll_allowed_ms", "due_ms"])
+    if (state.view[field]) state.view[field] -= msUntil(0);
+  const game = { ...buildGame(state), ...overrides };
+  game.displayedBets = withPendingBets(game, {});
+  const [key, values] = nextStep(game, { chip: 5, ...overrides });
+  return [...statusTexts(game), ...TEXT.step[key].map((text) => fill(text, values))];
 }"""
-"""Times are milliseconds from now."""
+"""Returns the fields of `PageTexts`. The view's deadlines are milliseconds from now."""
 
 
-class Told(NamedTuple):
-    """A sentence, a hint and what is counted down; the golden button, and what stands below on it."""
+class PageTexts(NamedTuple):
+    """The three texts of the status area, and the primary button's label and caption."""
 
-    say: str
+    headline: str
     hint: str
-    soon: str
+    countdown: str
     step: str
-    why: str
+    caption: str
 
 
-Tell = Callable[..., Told]
+GetTexts = Callable[..., PageTexts]
 
 
 @pytest.fixture(scope="module")
-def still(browser: Browser) -> Iterator[Page]:
-    """The page on a phone, without a node."""
+def static_page(browser: Browser) -> Iterator[Page]:
+    """A phone-sized page that loads the static files without a node."""
     page = browser.new_page(viewport={"width": 390, "height": 760})
     files = resources.files("node.client.web") / "static"
 
     def serve(route: Route) -> None:
         name = urlsplit(route.request.url).path.strip("/") or "index.html"
-        # Nothing runs but what a test calls.
+        # Blank out the entry point, so that only the code that a test calls runs.
         body = "" if name == "main.js" else (files / name).read_text("utf-8")
         route.fulfill(body=body, content_type=guess_type(name)[0])
 
     page.route("**", serve)
-    page.goto("http://table.example/#secret")  # as the player of a node
+    page.goto("http://table.example/#secret")  # The token makes this the owner's page.
     yield page
     page.close()
 
 
-def state_of(view: TableView) -> Any:
-    """Return what a node sends of a table."""
-    boxes = felt_of(RULES, view.board, tuple(view.own_bets.items()))
-    shown = TablePage(
-        host="anna", chain="", view=view, game="craps", point=view.board[0], boxes=boxes
+def page_state(view: TableView) -> Any:
+    """Return the JSON state that the server would send for `view`."""
+    boxes = betting_areas_for(RULES, view.board, tuple(view.own_bets.items()))
+    state = PageState(
+        host="anna", chain="", view=view, game="craps", point=view.board[0], betting_areas=boxes
     )
-    return json.loads(change(shown, None))
+    return json.loads(encode_update(state, None))
 
 
 @pytest.fixture
-def tell(still: Page) -> Tell:
-    """Return what the page says to who looks at a table, with something of the page's `own`."""
-    return lambda view, **own: Told(*still.evaluate(TOLD, [state_of(view), own]))
+def texts(static_page: Page) -> GetTexts:
+    """Return a function that computes the texts for a view. Keywords set page state."""
+    return lambda view, **overrides: PageTexts(
+        *static_page.evaluate(PAGE_TEXTS_JS, [page_state(view), overrides])
+    )
 
 
-LOST = RollView(
-    serial=0, number=17, dice=(1, 2), paid=(PaidView(player=1, name="pass", chips=-60),)
+LOSING_ROLL = RollView(
+    serial=0, number=17, dice=(1, 2), payouts=(PayoutView(player=1, name="pass", chips=-60),)
 )
 
 
-def test_who_sits_out_reads_first_what_the_throw_took(tell: Tell) -> None:
-    away = replace(TABLE, players=(ANNA, replace(BEN, sits_out=True), CARLA, DMITRI))
-    assert tell(away).hint == "You sit out until you bet."
-    assert tell(replace(away, last=(LOST,))).hint == "You lost 60 chips. You sit out until you bet."
-    assert tell(replace(TABLE, last=(LOST,))).hint == "You lost 60 chips."
+@pytest.mark.slow
+def test_hint_shows_loss_before_sitting_out_notice(texts: GetTexts) -> None:
+    sitting_out = replace(TABLE, players=(ANNA, replace(BEN, sits_out=True), CARLA, DMITRI))
+    assert texts(sitting_out).hint == "You’re sitting out. Bet to rejoin."
+    assert (
+        texts(replace(sitting_out, recent_rolls=(LOSING_ROLL,))).hint
+        == "You lost 60 chips. You’re sitting out. Bet to rejoin."
+    )
+    assert texts(replace(TABLE, recent_rolls=(LOSING_ROLL,))).hint == "You lost 60 chips."
 
 
-def test_while_the_table_is_out_of_sight_nothing_is_counted_down(tell: Tell) -> None:
+def test_disconnected_page_shows_reconnecting_and_no_countdown(texts: GetTexts) -> None:
     soon = replace(TABLE, due_ms=4_500)
-    assert "5 s" in tell(soon).soon
-    lost = tell(soon, lost="gone", silentFrom=10**9)
-    assert (lost.soon, lost.say, lost.why) == (
-        "", "Looking for the table …", "It goes on by itself"
+    assert "5s" in texts(soon).countdown
+    lost = texts(soon, connectionError="down", disconnectedAt=10**9)
+    assert (lost.countdown, lost.headline, lost.caption) == (
+        "", "Reconnecting…", "No need to reload"
     )  # fmt: skip
-    assert tell(soon, lost="gone", silentFrom=-60_000).hint == (
-        "Open the address that the terminal shows now."
+    assert texts(soon, connectionError="down", disconnectedAt=-60_000).hint == (
+        "Open the new link shown in the terminal."
     )
 
 
@@ -104,80 +111,89 @@ SEVEN_OUT = tuple(
 )
 
 
-def test_nobody_is_said_to_have_the_dice_while_a_bet_may_take_them(tell: Tell) -> None:
-    come_out = replace(TABLE, board=(0, *TABLE.board[1:]), last=SEVEN_OUT, thrower=1)
-    offered = replace(come_out, thrower_open=True)
-    assert tell(offered)[:2] == ("7. The round is over.", "Place your bets.")
-    assert tell(come_out)[:2] == ("7. The round is over.", "The dice come to you.")
-    assert tell(replace(offered, last=())).say == "New round. Place your bets."
-    assert tell(replace(offered, board=TABLE.board)).say == "A 6 has to come before a 7."
+def test_tentative_shooter_is_not_named(texts: GetTexts) -> None:
+    come_out = replace(TABLE, board=(0, *TABLE.board[1:]), recent_rolls=SEVEN_OUT, shooter=1)
+    tentative = replace(come_out, shooter_tentative=True)
+    assert texts(tentative)[:2] == ("Seven out!", "Place your bets.")
+    assert texts(come_out)[:2] == ("Seven out!", "You’re the new shooter.")
+    assert texts(replace(tentative, recent_rolls=())).headline == "Come-out roll. Bets up!"
+    assert texts(replace(tentative, board=TABLE.board)).headline == "The point is 6."
 
 
-def test_what_becomes_of_the_dice_is_counted_down(tell: Tell) -> None:
+def test_countdown_distinguishes_automatic_roll_from_passing_the_dice(texts: GetTexts) -> None:
     soon = replace(TABLE, due_ms=4_500)
-    assert tell(soon).soon == "The dice are thrown in 5 s."
-    slow = replace(soon, due_passes=True)
-    assert tell(slow).soon == "In 5 s the next player gets the dice."
-    assert tell(replace(slow, thrower=1)).soon == "Throw within 5 s, or the next player does."
+    assert texts(soon).countdown == "Auto-roll in 5s."
+    slow = replace(soon, due_passes_dice=True)
+    assert texts(slow).countdown == "The dice pass to the next player in 5s."
+    assert texts(replace(slow, shooter=1)).countdown == "Roll within 5s or the dice pass on."
 
 
-def test_a_thrower_reads_for_whom_it_waits_and_how_long(tell: Tell) -> None:
-    mine = replace(TABLE, me=0, throw_ms=1_500)
-    assert tell(mine)[3:] == ("You throw next", "Waiting for ben and carla, 2 s at most")
-    gone = tuple(replace(player, sits_out=True) for player in (BEN, CARLA))
-    assert tell(replace(mine, players=(ANNA, *gone))).why == "In 2 s"
-    assert tell(replace(mine, throw_ms=0)).why == ""
+def test_shooter_sees_which_players_are_still_betting_and_for_how_long(texts: GetTexts) -> None:
+    my_roll = replace(TABLE, me=0, roll_allowed_ms=1_500)
+    assert texts(my_roll)[3:] == ("You roll next", "Waiting up to 2s for ben and carla")
+    sitting_out = tuple(replace(player, sits_out=True) for player in (BEN, CARLA))
+    assert texts(replace(my_roll, players=(ANNA, *sitting_out))).caption == "In 2s"
+    assert texts(replace(my_roll, roll_allowed_ms=0)).caption == ""
 
 
-def test_with_a_point_and_no_bet_anywhere_the_next_step_is_a_bet(tell: Tell) -> None:
+def test_come_bet_is_suggested_when_point_is_on_and_layout_is_empty(texts: GetTexts) -> None:
     idle = tuple(replace(player, bets=(), ready=True) for player in TABLE.players)
     empty = replace(TABLE, players=idle)
-    assert tell(empty)[3:] == ("Bet 5 on Come", "The dice wait for a first bet")
-    assert tell(replace(empty, throw_ms=1_500)).step == "You’re ready"  # somebody has bet
+    assert texts(empty)[3:] == ("Bet 5 on Come", "Place a bet to roll")
+    # Another player has bet.
+    assert texts(replace(empty, roll_allowed_ms=1_500)).step == "You’re ready"
 
 
-STANDINGS = """async (state) => {
-  const [{ read }, { drawStage }] = await Promise.all(["game", "draw"].map((name) => import(`/${name}.js`)));
-  drawStage({ ...read(state), lies: {}, checks: new Map() }, null);
-  return [...document.querySelectorAll("#players small")].map((one) => {
-    const { x, y, width, height } = one.getBoundingClientRect();
-    return document.elementFromPoint(x + width / 2, y + height / 2) === one ? one.textContent : "";
+PLAYER_STATUSES_JS = """async (state) => {
+  const { drawStage } = await import("/draw.js");
+  const { buildGame } = await import("/game.js");
+  drawStage({ ...buildGame(state), displayedBets: {}, rollValidity: new Map() }, null);
+  return [...document.querySelectorAll("#players small")].map((label) => {
+    const { x, y, width, height } = label.getBoundingClientRect();
+    const isVisible = document.elementFromPoint(x + width / 2, y + height / 2) === label;
+    return isVisible ? label.textContent : "";
   });
 }"""
 
 
-def test_a_phone_shows_of_eight_players_what_each_does(still: Page) -> None:
-    gone = replace(CARLA, sits_out=True)
+def test_phone_shows_status_of_all_eight_players(static_page: Page) -> None:
+    sitting_out = replace(CARLA, sits_out=True)
     more = tuple(replace(CARLA, name=f"guest {n}") for n in range(4))
-    view = replace(TABLE, players=(ANNA, BEN, replace(CARLA, ready=True), gone, *more))
-    assert still.evaluate(STANDINGS, state_of(view)) == [
-        "throws", "betting", "ready", "sits out", *["betting"] * 4
+    view = replace(TABLE, players=(ANNA, BEN, replace(CARLA, ready=True), sitting_out, *more))
+    assert static_page.evaluate(PLAYER_STATUSES_JS, page_state(view)) == [
+        "shooter", "betting", "ready", "sits out", *["betting"] * 4
     ]  # fmt: skip
-    # "You"; and whoever is offered the dice meanwhile, nobody changes places.
-    assert still.evaluate(STANDINGS, state_of(replace(view, thrower=1)))[:2] == ["throw", "ready"]
-    offered = replace(view, thrower_open=True)
-    assert still.evaluate(STANDINGS, state_of(offered))[:2] == ["betting", "ready"]
+    # The shooter is listed first, and a tentative shooter does not change the order.
+    assert static_page.evaluate(PLAYER_STATUSES_JS, page_state(replace(view, shooter=1)))[:2] == [
+        "shooter",
+        "ready",
+    ]
+    tentative = replace(view, shooter_tentative=True)
+    assert static_page.evaluate(PLAYER_STATUSES_JS, page_state(tentative))[:2] == [
+        "betting",
+        "ready",
+    ]
 
 
-RESTS = """async (changes) => {
-  const { heeded } = await import("/moment.js");
-  return changes.map(([before, after, isTapped]) => {
-    const first = { ...heeded({}, before, false), from: 0 };
-    return heeded(first, after, isTapped).from > performance.now();
+TAP_GUARD_JS = """async (changes) => {
+  const { updateTapGuard } = await import("/next_step.js");
+  return changes.map(([before, after, causedByTap]) => {
+    const first = { ...updateTapGuard({}, before, false), enabledAt: 0 };
+    return updateTapGuard(first, after, causedByTap).enabledAt > performance.now();
   });
 }"""
 
 
-def test_a_button_that_does_something_else_rests_unless_its_own_tap_made_it_ready(
-    still: Page,
+def test_button_is_briefly_disabled_when_its_action_changes_except_tap_to_ready(
+    static_page: Page,
 ) -> None:
     changes = {
         ("pass", "ready", True): False,
         ("pass", "ready", False): True,
         ("ready", "odds", False): True,
         ("ready", "roll", True): True,
-        ("roll", "again", True): True,
-        ("soon", "throw", False): False,
+        ("roll", "repeat", True): True,
+        ("rollSoon", "rollAnyway", False): False,
     }
-    asked = [[[before], [after], own] for before, after, own in changes]
-    assert still.evaluate(RESTS, asked) == list(changes.values())
+    cases = [[[before], [after], caused_by_tap] for before, after, caused_by_tap in changes]
+    assert static_page.evaluate(TAP_GUARD_JS, cases) == list(changes.values())

@@ -1,1 +1,1 @@
-"""Tests of craps."""
+"""Tests of the craps rules."""

@@ -1,10 +1,12 @@
-"""What casinos pay, typed from their rules and not from the code: the other side of every test.
+"""Reference payouts, transcribed from casino rules independently of the code under test.
 
-A fate is a text: `.` nothing, `L` lost, `R` returned, `>` moves to the number, `7:6` paid that and
-down, `7:6+` paid that and stays up.
+The result of a roll for a bet is written as a short string: `.` no action, `L` lost, `R` returned,
+`>` travels to the number rolled, `7:6` pays those odds and comes down, `7:6+` pays those odds and
+stays up.
 """
 
-# By total 2 3 4 5 6 7 8 9 10 11 12, for each place of the puck (0: off) or number of a come bet.
+# Each row has the results for the totals 2 to 12. Its key is the point (0 if the puck is off), or
+# the number of a come bet.
 LINE = {
     "pass": {
         0: "L L . . . 1:1 . . . 1:1 L",
@@ -41,13 +43,14 @@ LINE = {
         10: ". . . . . 1:2 . . L . .",
     },
 }
-# A bet that has moved to its number is one on the line with the puck there.
+# A come bet that has traveled to a number behaves like a line bet with that point.
 LINE["come"] = LINE["pass"] | {0: "L L > > > 1:1 > > > 1:1 L"}
 LINE["dontcome"] = LINE["dont"] | {0: "1:1 1:1 > > > L > > > L R"}
 LINE["put"] = {number: LINE["come"][number] for number in (5, 6, 8, 9)}
 
-# Decided by the number or a seven: what wins, what it pays, whether it stays up, whether it is off
-# on the come-out, whether a player may call it.
+# Bets decided by their number or a seven. Each entry has the winning roll, the payouts, and flags:
+# "up" stays up after a win, and "off" is off on the come-out. A bet with any flag can be called on
+# or off.
 NUMBER = {
     "place": ("number", {4: "9:5", 5: "7:5", 6: "7:6", 8: "7:6", 9: "7:5", 10: "9:5"}, "up off"),
     "lose": ("seven", {4: "5:11", 5: "5:8", 6: "4:5", 8: "4:5", 9: "5:8", 10: "5:11"}, "call"),
@@ -74,7 +77,7 @@ NUMBER = {
 
 HARD = {4: "7:1", 6: "9:1", 8: "9:1", 10: "7:1"}
 
-# One roll, by total.
+# One-roll bets, with the results for the totals 2 to 12.
 ONE_ROLL = {
     "field": "2:1 1:1 1:1 L L L L 1:1 1:1 1:1 2:1",
     "any7": "L L L L L 4:1 L L L L L",
@@ -99,33 +102,33 @@ ONE_ROLL = {
 MUGGSY = {0: "L L . . . 2:1 . . . L L", 4: "L L L L L 3:1 L L L L L"}
 
 PUCKS = (0, 4, 5, 6, 8, 9, 10)
-THROWS = tuple((a, b) for a in range(1, 7) for b in range(1, 7))
+DICE_PAIRS = tuple((a, b) for a in range(1, 7) for b in range(1, 7))
 
 
-def by_total(row: str, total: int) -> str:
-    """Return the fate in a row of eleven."""
+def result_for_total(row: str, total: int) -> str:
+    """Return the result for `total` from a row of eleven results."""
     return row.split()[total - 2]
 
 
-def fate_of_number_bet(name: str, number: int, puck: int, called: int, total: int) -> str:
-    """Return the fate of a bet of `NUMBER`; `called` is 0 as the rules say, 1 on, 2 off."""
-    wins_on, pays, habits = NUMBER[name]
-    off = called == 2 or (called == 0 and puck == 0 and "off" in habits)
+def number_bet_result(name: str, number: int, puck: int, working: int, total: int) -> str:
+    """Return the result for a bet in `NUMBER`. `working` is 0 (default), 1 (on) or 2 (off)."""
+    wins_on, pays, flags = NUMBER[name]
+    off = working == 2 or (working == 0 and puck == 0 and "off" in flags)
     if off or total not in {7, number}:
         return "."
     if (total == 7) != (wins_on == "seven"):
         return "L"
-    return pays[number] + ("+" if "up" in habits else "")
+    return pays[number] + ("+" if "up" in flags else "")
 
 
-def fate_of_hardway(number: int, called: int, low: int, high: int) -> str:
-    """Return the fate of a hardway: on unless called off, come-out or not."""
-    if called == 2 or low + high not in {7, number}:
+def hardway_result(number: int, working: int, low: int, high: int) -> str:
+    """Return the result for a hardway, which works even on a come-out unless called off."""
+    if working == 2 or low + high not in {7, number}:
         return "."
     return HARD[number] + "+" if low == high else "L"
 
 
-def fate_of_odds(name: str, number: int, off: bool, total: int) -> str:
-    """Return the fate of odds on a number: off, they come back when their flat bet goes."""
-    fate = by_total(LINE[name][number], total)
-    return "R" if off and fate != "." else fate
+def odds_result(name: str, number: int, off: bool, total: int) -> str:
+    """Return the result for odds. Odds that are off are returned when the flat bet ends."""
+    result = result_for_total(LINE[name][number], total)
+    return "R" if off and result != "." else result

@@ -1,4 +1,4 @@
-"""Tools of the craps tests: bets by their names, boards by their puck, one seat's layout."""
+"""Helpers for the craps tests: bet keys by name, boards by point, single-seat settlement."""
 
 from fractions import Fraction
 
@@ -15,20 +15,22 @@ KEYS = {bet_name(key): key for key in ALL_KEYS}
 
 
 def board_at(puck: int) -> Board:
-    """Return a board of an old hand with the puck there and no progress."""
+    """Return a board with this point and all counters at zero, for a hand that has started."""
     return (puck, 1, *OPENING[2:])
 
 
-def fate(rules: CrapsRules, board: Board, key: BetKey, called: int, low: int, high: int) -> str:
-    """Return what a throw does to a lone bet, in the words of `casino`."""
-    stake = 6600  # exact for every pay
-    bet = Bet(stake, 1, called, rules.vig(key, stake))
+def bet_result(
+    rules: CrapsRules, board: Board, key: BetKey, working: int, low: int, high: int
+) -> str:
+    """Return the result of a roll for a single bet, in the notation of the `casino` module."""
+    stake = 6600  # A multiple of every payout unit.
+    bet = Bet(stake, 1, working, rules.vig(key, stake))
     rows = rules.settle(board, {key: bet}, outcome_of(low, high))
     if not rows:
         return "."
     (row,) = rows
     assert row.before == key
-    assert bet.stake + bet.vig + row.profit == conserved(row)
+    assert bet.stake + bet.vig + row.profit == distributed_chips(row)
     if row.lost:
         assert row.lost == stake
         return "L"
@@ -44,23 +46,27 @@ def fate(rules: CrapsRules, board: Board, key: BetKey, called: int, low: int, hi
     return "R"
 
 
-def conserved(row: Settlement) -> int:
-    """Return the right side of the conservation of chips."""
+def distributed_chips(row: Settlement) -> int:
+    """Return the chips that a settlement distributes; they must equal stake + vig + profit."""
     return row.returned + row.lost + row.vig + row.left + row.left_vig
 
 
 def roll(
     rules: CrapsRules, board: Board, bets: Bets, low: int, high: int
 ) -> tuple[Board, dict[BetKey, Bet], tuple[Settlement, ...], bool]:
-    """Settle one roll for one seat: the board and bets after it, what happened, hand ended."""
+    """Settle one roll for one seat.
+
+    Returns:
+        The new board, the remaining bets, the settlements, and True if the hand ended.
+    """
     outcome = outcome_of(low, high)
     rows = rules.settle(board, bets, outcome)
-    after = dict(bets)
+    remaining = dict(bets)
     for row in rows:
-        bet = after.pop(row.before)
-        assert bet.stake + bet.vig + row.profit == conserved(row)
+        bet = remaining.pop(row.before)
+        assert bet.stake + bet.vig + row.profit == distributed_chips(row)
         if row.left:
-            assert row.key not in after
-            after[row.key] = Bet(row.left, bet.id, bet.working, row.left_vig)
+            assert row.key not in remaining
+            remaining[row.key] = Bet(row.left, bet.id, bet.working, row.left_vig)
     board, ended = rules.advance(board, outcome)
-    return board, after, rows, ended
+    return board, remaining, rows, ended

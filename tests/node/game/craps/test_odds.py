@@ -1,4 +1,4 @@
-"""The exact analyser against figures that others have published, and against brute force."""
+"""Checks the exact odds analyzer against published figures and direct calculation."""
 
 from collections.abc import Sequence
 from fractions import Fraction
@@ -8,34 +8,41 @@ import pytest
 
 from consensus.encoding import encode
 from node.game.craps.bets import KIND_NAMES, CrapsBet
-from node.game.craps.board import SIZE, project_board, sight
-from node.game.craps.option_format import SPELLINGS
+from node.game.craps.board import SIZE, board_caps, project_board
+from node.game.craps.option_format import OPTION_FORMATS
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules, load_rules
-from node.game.odds import EDGE_MAX, Row, analyse, analyse_wagers, parse_wagers, problem
+from node.game.odds import (
+    EDGE_MAX,
+    OddsRow,
+    analyze,
+    analyze_wagers,
+    parse_wagers,
+    validate_house_edge,
+)
 from node.game.rules import BetKey, Board
 
 
 @cache
-def rows(params: CrapsParams) -> dict[str, Row]:
-    return {row.bet: row for row in analyse(CrapsRules(params))}
+def odds_by_bet(params: CrapsParams) -> dict[str, OddsRow]:
+    return {row.bet: row for row in analyze(CrapsRules(params))}
 
 
-def together(rules: CrapsRules, texts: Sequence[str], rake_bp: int = 0) -> Row:
-    found = analyse_wagers(rules, texts, rake_bp)
-    assert not isinstance(found, str), found
-    return found[0]
+def combined_odds(rules: CrapsRules, texts: Sequence[str], rake_bp: int = 0) -> OddsRow:
+    analysis = analyze_wagers(rules, texts, rake_bp)
+    assert not isinstance(analysis, str), analysis
+    return analysis[0]
 
 
-def problem_of(params: CrapsParams) -> str | None:
+def validation_error(params: CrapsParams) -> str | None:
     rules = load_rules(encode(params))
-    return rules if isinstance(rules, str) else problem(rules)
+    return rules if isinstance(rules, str) else validate_house_edge(rules)
 
 
-USUAL = CrapsParams()
+DEFAULTS = CrapsParams()
 
-# House edges as printed in the tables of the Wizard of Odds ("Craps: the house edge for all major
-# bets" and the pages of the side bets), whose figures count ties as the end of a bet.
+# House edges published by the Wizard of Odds ("Craps: the house edge for all major bets" and the
+# side bet pages). These figures count a push as a decided bet.
 PUBLISHED = {
     "pass": "7/495", "come": "7/495", "dont": "3/220", "dontcome": "3/220",
     "odds 4": "0", "odds 5": "0", "odds 6": "0", "layodds 4": "0", "layodds 9": "0",
@@ -53,11 +60,11 @@ PUBLISHED = {
     "muggsy": "1/18",
 }  # fmt: skip
 
-# Printed with two decimals of a percent.
+# House edges published as percentages with two decimals.
 PUBLISHED_PERCENT = {"fire": "20.76", "small": "7.76", "tall": "7.76", "all": "7.46"}
 
-# The bets that BitCraps names, with the edges that its pay tables mean: q is the chance to win.
-NAMED = {
+# Expected return per chip of other bets: payout * P(win) - P(lose), from their pay tables.
+EXPECTED_RETURNS = {
     "next 2": Fraction(343, 10) * Fraction(1, 36) - Fraction(35, 36),
     "next 7": Fraction(49, 10) * Fraction(1, 6) - Fraction(5, 6),
     "yes 2": Fraction(588, 100) * Fraction(1, 7) - Fraction(6, 7),
@@ -72,86 +79,103 @@ NAMED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("bet", "edge"), PUBLISHED.items())
-def test_house_edge_is_the_published_one(bet: str, edge: str) -> None:
-    assert rows(USUAL)[bet].house_edge == edge
+def test_house_edge_matches_the_published_fraction(bet: str, edge: str) -> None:
+    assert odds_by_bet(DEFAULTS)[bet].house_edge == edge
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("bet", "percent"), PUBLISHED_PERCENT.items())
-def test_house_edge_of_a_feature_is_the_published_one(bet: str, percent: str) -> None:
-    edge = Fraction(rows(USUAL)[bet].house_edge)
+def test_house_edge_of_a_side_bet_matches_the_published_percentage(bet: str, percent: str) -> None:
+    edge = Fraction(odds_by_bet(DEFAULTS)[bet].house_edge)
     assert round(edge * 10_000) == int(percent.replace(".", ""))
 
 
-@pytest.mark.parametrize(("bet", "value"), NAMED.items())
-def test_house_edge_follows_from_the_chance_to_win(bet: str, value: Fraction) -> None:
-    assert Fraction(rows(USUAL)[bet].house_edge) == -value
+@pytest.mark.slow
+@pytest.mark.parametrize(("bet", "value"), EXPECTED_RETURNS.items())
+def test_house_edge_matches_the_value_computed_from_payout_and_win_probability(
+    bet: str, value: Fraction
+) -> None:
+    assert Fraction(odds_by_bet(DEFAULTS)[bet].house_edge) == -value
 
 
-def test_chances_and_rolls_of_the_line_bets_are_the_published_ones() -> None:
-    line = rows(USUAL)["pass"]
+@pytest.mark.slow
+def test_line_bet_probabilities_and_expected_rolls_match_published_figures() -> None:
+    line = odds_by_bet(DEFAULTS)["pass"]
     assert (line.win, line.lose, line.push) == ("244/495", "251/495", "0")
     assert line.expected_rolls == "557/165"
-    dont = rows(USUAL)["dont"]
+    dont = odds_by_bet(DEFAULTS)["dont"]
     assert (dont.win, dont.lose, dont.push) == ("949/1980", "244/495", "1/36")
     assert line.standard_deviation == "0.999900"
     assert dont.standard_deviation == "0.985918"
 
 
-def test_a_hand_lasts_as_long_as_it_should() -> None:
-    # 1671/196 rolls, by Ethier and Hoppe (2010), "A world record in Atlantic City".
-    assert rows(USUAL)["ride"].expected_rolls == "1671/196"
+@pytest.mark.slow
+def test_expected_number_of_rolls_in_a_hand_matches_the_published_figure() -> None:
+    # The figure is from Ethier and Hoppe (2010), "A world record in Atlantic City".
+    assert odds_by_bet(DEFAULTS)["ride"].expected_rolls == "1671/196"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bet", ["place 6", "hard 8", "yes 6", "odds 6"])
-def test_bets_between_six_and_seven_take_36_elevenths_of_a_roll(bet: str) -> None:
-    assert rows(USUAL)[bet].expected_rolls == "36/11"
+def test_bet_decided_by_a_six_or_a_seven_lasts_36_elevenths_rolls_on_average(bet: str) -> None:
+    assert odds_by_bet(DEFAULTS)[bet].expected_rolls == "36/11"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bet", ["hot", "twice", "ride", "replay", "doubles", "muggsy"])
-def test_side_bets_of_our_own_cost_between_1_and_15_percent(bet: str) -> None:
-    assert Fraction(1, 100) <= Fraction(rows(USUAL)[bet].house_edge) <= Fraction(15, 100)
+def test_custom_side_bets_have_a_house_edge_between_1_and_15_percent(bet: str) -> None:
+    assert Fraction(1, 100) <= Fraction(odds_by_bet(DEFAULTS)[bet].house_edge) <= Fraction(15, 100)
 
 
-def test_every_bet_of_the_usual_table_is_sound() -> None:
-    edges = {bet: Fraction(row.house_edge) for bet, row in rows(USUAL).items()}
+@pytest.mark.slow
+def test_every_default_bet_has_a_house_edge_in_the_allowed_range() -> None:
+    edges = {bet: Fraction(row.house_edge) for bet, row in odds_by_bet(DEFAULTS).items()}
     assert {bet: edge for bet, edge in edges.items() if not 0 <= edge <= EDGE_MAX} == {}
-    assert problem_of(USUAL) is None
+    assert validation_error(DEFAULTS) is None
 
 
-def test_every_chance_adds_up_to_one() -> None:
-    for row in rows(USUAL).values():
+@pytest.mark.slow
+def test_win_lose_and_push_probabilities_of_every_bet_sum_to_one() -> None:
+    for row in odds_by_bet(DEFAULTS).values():
         assert Fraction(row.win) + Fraction(row.lose) + Fraction(row.push) == 1
 
 
-def test_options_have_their_published_edges() -> None:
-    other = rows(CrapsParams(field_12=3, bar=2, vig_on_win=1, small_tall_pay=30, all_pay=150))
-    assert other["field"].house_edge == "1/36"
-    assert other["dont"].house_edge == "3/220"
-    assert other["buy 4"].house_edge == "1/60"
-    assert other["lay 4"].house_edge == "1/60"
-    assert round(Fraction(other["small"].house_edge) * 10_000) == 1_830
-    assert round(Fraction(other["all"].house_edge) * 10_000) == 2_061
+@pytest.mark.slow
+def test_house_edges_under_rule_variations_match_published_figures() -> None:
+    variant = odds_by_bet(
+        CrapsParams(field_12=3, bar=2, vig_on_win=1, small_tall_pay=30, all_pay=150)
+    )
+    assert variant["field"].house_edge == "1/36"
+    assert variant["dont"].house_edge == "3/220"
+    assert variant["buy 4"].house_edge == "1/60"
+    assert variant["lay 4"].house_edge == "1/60"
+    assert round(Fraction(variant["small"].house_edge) * 10_000) == 1_830
+    assert round(Fraction(variant["all"].house_edge) * 10_000) == 2_061
 
 
-def test_crapless_pass_costs_more_and_its_odds_nothing() -> None:
-    crapless = rows(CrapsParams(crapless=1))
+@pytest.mark.slow
+def test_crapless_pass_has_a_higher_house_edge_and_its_odds_have_none() -> None:
+    crapless = odds_by_bet(CrapsParams(crapless=1))
     assert crapless["pass"].house_edge == "373/6930"  # 5.38 %
     assert crapless["odds 2"].house_edge == "0"
     assert crapless["odds 11"].house_edge == "0"
     assert crapless["place 2"].house_edge == "1/14"
     assert crapless["place 3"].house_edge == "1/16"
     assert "dont" not in crapless
-    assert problem_of(CrapsParams(crapless=1)) is None
+    assert validation_error(CrapsParams(crapless=1)) is None
 
 
 @pytest.mark.parametrize(
     ("texts", "percent"), [(["pass:10", "odds:10"], 848), (["pass:10", "odds:20"], 606)]
 )
-def test_odds_dilute_the_line_as_published(texts: list[str], percent: int) -> None:
-    found = analyse_wagers(CrapsRules(USUAL), texts)
-    assert not isinstance(found, str)
-    assert round(Fraction(found[0].house_edge) * 100_000) == percent
+def test_taking_odds_lowers_the_combined_house_edge_to_the_published_figure(
+    texts: list[str], percent: int
+) -> None:
+    analysis = analyze_wagers(CrapsRules(DEFAULTS), texts)
+    assert not isinstance(analysis, str)
+    assert round(Fraction(analysis[0].house_edge) * 100_000) == percent
 
 
 @pytest.mark.parametrize(
@@ -159,114 +183,123 @@ def test_odds_dilute_the_line_as_published(texts: list[str], percent: int) -> No
     [
         (["come:10"], "7/495", "557/165"),
         (["pass:10", "come:10"], "7/495", None),
-        # Made only when the come bet moves to 6: a flat 10 and, in 5 of 36, 20 that cost nothing.
+        # The odds are placed only if the come bet travels to 6 (5 rolls in 36). They add 20 chips
+        # with no house edge to the flat 10.
         (["come:10", "odds 6:20"], str(Fraction(7, 495) * 10 / (10 + 20 * Fraction(5, 36))), None),
     ],
 )
-def test_bets_that_wait_for_a_point_are_made_when_it_comes(
+def test_analyzer_places_bets_that_need_a_point_once_the_point_is_set(
     texts: list[str], edge: str, rolls: str | None
 ) -> None:
-    found = analyse_wagers(CrapsRules(USUAL), texts)
-    assert not isinstance(found, str)
-    assert found[0].house_edge == edge
-    assert rolls is None or found[0].expected_rolls == rolls
+    analysis = analyze_wagers(CrapsRules(DEFAULTS), texts)
+    assert not isinstance(analysis, str)
+    assert analysis[0].house_edge == edge
+    assert rolls is None or analysis[0].expected_rolls == rolls
 
 
-def test_bets_together_are_followed_until_the_last_is_decided() -> None:
-    found = analyse_wagers(CrapsRules(USUAL), ["place 6:6", "hard 6:1"])
-    assert not isinstance(found, str)
-    (both,) = found
-    # On the come-out place bets rest, so the edge per chip is what counts: 6/66 + 1/11 of 7 chips.
-    assert Fraction(both.house_edge) == (6 * Fraction(1, 66) + Fraction(1, 11)) / 7
+def test_analyzer_follows_combined_bets_until_the_last_one_is_decided() -> None:
+    analysis = analyze_wagers(CrapsRules(DEFAULTS), ["place 6:6", "hard 6:1"])
+    assert not isinstance(analysis, str)
+    (combined,) = analysis
+    # Place bets are off on the come-out, so compare the edge per chip: (6/66 + 1/11) / 7.
+    assert Fraction(combined.house_edge) == (6 * Fraction(1, 66) + Fraction(1, 11)) / 7
 
 
 @pytest.mark.parametrize(
     ("texts", "message"),
     [
-        (["pass"], "'pass' is not BET:CHIPS"),
-        (["place 5:12"], "12 chips on place 5 will not pay in whole chips; 10 or 15 in all would"),
-        (["pass:10", "odds:60"], "60 chips on odds: behind this flat bet the most is 30"),
-        (["dance:1"], "'dance' is no bet; `help` lists them"),
-        (["come:70000"], "70000 chips on come: the most is 10000"),
+        (["pass"], "'pass' is not in the form BET:CHIPS"),
+        (
+            ["place 5:12"],
+            "12 chips on place 5 will not pay in whole chips; make the total 10 or 15",
+        ),
+        (["pass:10", "odds:60"], "60 chips on odds: max odds on this flat bet are 30"),
+        (["dance:1"], "'dance' is not a bet; `help` lists the bets"),
+        (["come:70000"], "70000 chips on come: the maximum is 10000"),
         (
             ["pass:10", "odds 6:10"],
-            "odds 6: there is no come bet on 6 to stand behind; `come 10` moves to what the next roll shows",
+            "odds 6: you need a come bet on 6 to take odds; "
+            "`come 10` travels to the next number rolled",
         ),
     ],
 )
-def test_wagers_that_cannot_be_played_are_explained(texts: list[str], message: str) -> None:
-    assert analyse_wagers(CrapsRules(USUAL), texts) == message
+def test_analyzer_returns_an_error_message_for_wagers_that_cannot_be_placed(
+    texts: list[str], message: str
+) -> None:
+    assert analyze_wagers(CrapsRules(DEFAULTS), texts) == message
 
 
 @pytest.mark.parametrize(
     ("odds", "texts", "message"),
     [
         ("3-4-5x", ["pass:10", "odds:40"],
-         "40 chips on odds: behind this flat bet the most is 30 (puck ON 4)"),
+         "40 chips on odds: max odds on this flat bet are 30 (puck ON 4)"),
         ("3-4-5x", ["pass:10", "odds:25"],
-         "25 chips on odds will not pay in whole chips; 24 or 26 in all would (puck ON 5)"),
-        ("3-4-5x", ["come:10", "odds 6:55"], "55 chips on odds 6: behind this flat bet the most is 50"),
-        ("2x", ["pass:10", "odds:21"], "21 chips on odds: behind this flat bet the most is 20"),
+         "25 chips on odds will not pay in whole chips; make the total 24 or 26 (puck ON 5)"),
+        ("3-4-5x", ["come:10", "odds 6:55"],
+         "55 chips on odds 6: max odds on this flat bet are 50"),
+        ("2x", ["pass:10", "odds:21"], "21 chips on odds: max odds on this flat bet are 20"),
     ],
 )  # fmt: skip
-def test_no_part_of_wagers_is_left_out_because_its_amount_is_wrong_at_times(
+def test_analyzer_rejects_an_odds_amount_that_is_invalid_on_any_possible_point(
     odds: str, texts: list[str], message: str
 ) -> None:
-    multiples = SPELLINGS["odds"].read(odds)
+    multiples = OPTION_FORMATS["odds"].read(odds)
     assert not isinstance(multiples, str)
     first, second, third, fourth, fifth = multiples
     rules = CrapsRules(CrapsParams(odds=(first, second, third, fourth, fifth)))
-    assert analyse_wagers(rules, texts) == message
+    assert analyze_wagers(rules, texts) == message
 
 
-def test_odds_find_the_line_bet_that_is_named_behind_them() -> None:
+def test_analyzer_matches_odds_to_their_line_bet_regardless_of_argument_order() -> None:
     for texts in (["odds:24", "dont:10"], ["dont:10", "lay:24"]):
-        assert together(CrapsRules(USUAL), texts).house_edge == "3/572"
+        assert combined_odds(CrapsRules(DEFAULTS), texts).house_edge == "3/572"
 
 
 @pytest.mark.parametrize(
     ("wager", "rake_bp", "edge"),
     [
         ("field:100", 0, Fraction(1, 18)),
-        # Two of 36 throws win 200 and 14 win 100; the rake is 5 % of that.
+        # Of 36 rolls, 2 win 200 and 14 win 100. The rake is 5% of each win.
         ("field:100", 500, Fraction(1, 18) + Fraction(14 * 5 + 2 * 10, 3_600)),
-        ("field:1", 500, Fraction(1, 18)),  # rounded down: nothing
+        ("field:1", 500, Fraction(1, 18)),  # The rake rounds down to 0.
         ("buy 4:25", 0, Fraction(1, 26)),
-        ("buy 4:10", 0, Fraction(1, 11)),  # the least vig is 1 chip
-        # It wins 40 less the vig of 1; a tenth of 39 is 3.
+        ("buy 4:10", 0, Fraction(1, 11)),  # The minimum vig is 1 chip.
+        # The win is 40 minus a vig of 1, and 10% of 39 rounds down to 3.
         ("buy 4:20", 1_000, Fraction(1, 21) + Fraction(1, 3) * Fraction(3, 21)),
     ],
 )
-def test_the_edge_is_that_of_the_stake_with_its_vig_and_rake(
+def test_house_edge_of_a_wager_includes_its_vig_and_rake(
     wager: str, rake_bp: int, edge: Fraction
 ) -> None:
-    row = together(CrapsRules(USUAL), [wager], rake_bp)
+    row = combined_odds(CrapsRules(DEFAULTS), [wager], rake_bp)
     assert Fraction(row.house_edge) == edge
     assert row.chips == int(wager.partition(":")[2])
 
 
-def test_a_rake_makes_bets_dearer_and_may_make_a_table_unsound() -> None:
-    slow = (CrapsBet.ALL, CrapsBet.RIDE_LINE, CrapsBet.REPLAY, CrapsBet.REPEAT)
-    rules = CrapsRules(CrapsParams(closed=tuple(sorted(slow))))
-    with_rake = {row.bet: Fraction(row.house_edge) for row in analyse(rules, 500)}
-    without = {bet: Fraction(rows(USUAL)[bet].house_edge) for bet in with_rake}
-    # 100 chips on `no 2` win 16, of which the rake is nothing.
-    assert {bet for bet in without if with_rake[bet] <= without[bet]} == {"no 2", "no 12"}
-    assert problem(rules, 500) is None
-    assert problem(rules, 1_000) == (
+@pytest.mark.slow
+def test_rake_raises_house_edges_and_can_push_them_above_the_allowed_range() -> None:
+    slow_kinds = (CrapsBet.ALL, CrapsBet.RIDE_LINE, CrapsBet.REPLAY, CrapsBet.REPEAT)
+    rules = CrapsRules(CrapsParams(closed=tuple(sorted(slow_kinds))))
+    with_rake = {row.bet: Fraction(row.house_edge) for row in analyze(rules, 500)}
+    without_rake = {bet: Fraction(odds_by_bet(DEFAULTS)[bet].house_edge) for bet in with_rake}
+    # 100 chips on `no 2` win 16, and the rake on that rounds down to 0.
+    assert {bet for bet in without_rake if with_rake[bet] <= without_rake[bet]} == {"no 2", "no 12"}
+    assert validate_house_edge(rules, 500) is None
+    assert validate_house_edge(rules, 1_000) == (
         "fire at 24:1 for 4, 249:1 for 5, 999:1 for 6 has a house edge of 28.58 %, rake included, "
-        "outside 0 to 25 %; allow_unsound = 1 takes it all the same"
+        "outside 0 to 25 %; set allow_unsound=1 to allow it"
     )
 
 
-def test_a_rake_does_not_hide_a_bet_that_pays_the_player_while_wins_are_small() -> None:
+def test_negative_house_edge_is_reported_even_if_the_rake_offsets_it_on_large_wins() -> None:
     rules = CrapsRules(CrapsParams(field_12=5))
-    assert Fraction(together(rules, ["field:100"], 1_000).house_edge) > 0
-    assert "has a house edge of -2.78 %, outside" in str(problem(rules, 1_000))
+    assert Fraction(combined_odds(rules, ["field:100"], 1_000).house_edge) > 0
+    assert "has a house edge of -2.78 %, outside" in str(validate_house_edge(rules, 1_000))
 
 
-def test_wagers_of_a_word_for_several_bets_are_its_parts() -> None:
-    wagers = parse_wagers(CrapsRules(USUAL), ["horn:4", "yo:3"])
+def test_multi_part_wager_is_split_and_merged_with_wagers_on_the_same_bets() -> None:
+    wagers = parse_wagers(CrapsRules(DEFAULTS), ["horn:4", "yo:3"])
     assert not isinstance(wagers, str)
     assert [chips for _, chips in wagers] == [1, 1, 4, 1]
 
@@ -277,47 +310,52 @@ def test_wagers_of_a_word_for_several_bets_are_its_parts() -> None:
         (
             CrapsParams(put_numbers=(4,)),
             "put 4 at 1:1 has a house edge of 33.33 %, outside 0 to 25 %; "
-            "allow_unsound = 1 takes it all the same",
+            "set allow_unsound=1 to allow it",
         ),
         (
             CrapsParams(small_tall_pay=40),
             "small at 40:1 has a house edge of -8.05 %, outside 0 to 25 %; "
-            "allow_unsound = 1 takes it all the same",
+            "set allow_unsound=1 to allow it",
         ),
         (CrapsParams(bar=3), "bar is 3; don't pass can bar 2 or 12"),
     ],
 )
-def test_unsound_parameters_are_refused_with_the_bet_and_its_edge(
+def test_house_edge_out_of_range_is_rejected_with_the_bet_and_its_edge(
     params: CrapsParams, message: str
 ) -> None:
-    assert problem_of(params) == message
+    assert validation_error(params) == message
 
 
-def test_unsound_pays_are_taken_when_the_table_says_so() -> None:
-    assert problem_of(CrapsParams(put_numbers=(4,), allow_unsound=1)) is None
+def test_allow_unsound_option_accepts_a_house_edge_out_of_range() -> None:
+    assert validation_error(CrapsParams(put_numbers=(4,), allow_unsound=1)) is None
 
 
-def test_closed_bets_have_no_row_and_cannot_be_unsound() -> None:
-    others = (26, 29, *range(31, 36))  # the slow ones
-    params = CrapsParams(small_tall_pay=40, closed=tuple(sorted((*others, 27, 28))))
-    assert problem_of(params) is None
-    assert "small" not in rows(params)
-    assert "muggsy" in rows(params)
+@pytest.mark.slow
+def test_closed_bets_are_left_out_of_the_odds_table_and_the_house_edge_check() -> None:
+    slow_kinds = (26, 29, *range(31, 36))  # These are slow to analyze.
+    params = CrapsParams(small_tall_pay=40, closed=tuple(sorted((*slow_kinds, 27, 28))))
+    assert validation_error(params) is None
+    assert "small" not in odds_by_bet(params)
+    assert "muggsy" in odds_by_bet(params)
 
 
-class Unfolded(CrapsRules):
-    """The same rules, without the short cut that 4 and 10 are alike to some bets."""
+class UnfoldedRules(CrapsRules):
+    """Craps rules that do not merge boards that mirror each other, such as 4 and 10."""
 
-    def seen(  # type: ignore[explicit-override]  # typing.override is 3.12
+    def visible_board(  # type: ignore[explicit-override]  # typing.override is 3.12
         self, board: Board, keys: Sequence[BetKey]
     ) -> Board:
-        return project_board(board, tuple(map(max, (0,) * SIZE, (0,) * SIZE, *map(sight, keys))))
+        return project_board(
+            board, tuple(map(max, (0,) * SIZE, (0,) * SIZE, *map(board_caps, keys)))
+        )
 
 
 @pytest.mark.long
-def test_folding_mirrored_numbers_together_changes_no_figure() -> None:
-    others = tuple(k for k in KIND_NAMES if k not in {CrapsBet.FIRE, CrapsBet.ALL, CrapsBet.REPLAY})
-    params = CrapsParams(closed=others)
-    folded = analyse(CrapsRules(params))
+def test_merging_mirrored_boards_does_not_change_the_computed_odds() -> None:
+    other_kinds = tuple(
+        k for k in KIND_NAMES if k not in {CrapsBet.FIRE, CrapsBet.ALL, CrapsBet.REPLAY}
+    )
+    params = CrapsParams(closed=other_kinds)
+    folded = analyze(CrapsRules(params))
     assert [row.bet for row in folded] == ["fire", "all", "replay"]
-    assert analyse(Unfolded(params)) == folded
+    assert analyze(UnfoldedRules(params)) == folded

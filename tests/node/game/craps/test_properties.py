@@ -1,54 +1,58 @@
-"""What holds for any layout, any hand and any table: chips, exposure, sight."""
+"""Property-based tests of the craps rules: chip conservation, exposure, board projection."""
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import given, settings, strategies as st
 
 from consensus.encoding import decode_as, encode
 from node.game.craps.bets import ALL_KEYS, CrapsBet, bet_key
-from node.game.craps.board import OPENING, ROLLS, SEEN, project_board, sight
+from node.game.craps.board import OPENING, ROLLS, TIMES_ROLLED, board_caps, project_board
 from node.game.craps.dice import PAIRS, SUMS
 from node.game.craps.params import CrapsParams
 from node.game.craps.resolution import prizes
 from node.game.craps.rules import CrapsRules
 from node.game.rules import Bet, BetKey, Board, Settlement
-from tests.node.game.craps.table import conserved
+from tests.node.game.craps.table import distributed_chips
 
-TABLES = tuple(
+RULE_VARIANTS = tuple(
     CrapsRules(params)
     for params in (
         CrapsParams(),
-        CrapsParams(vig_on_win=1, vig_rounding=3, bar=2, field_12=3, put_numbers=(4, 5, 6, 8, 9, 10)),
-        CrapsParams(crapless=1, odds_round_up=1, buy_numbers=(2, 3, 4, 10, 11, 12), lay_numbers=(2,)),
+        CrapsParams(vig_on_win=1, vig_rounding=3, bar=2, field_12=3,
+                    put_numbers=(4, 5, 6, 8, 9, 10)),
+        CrapsParams(crapless=1, odds_round_up=1, buy_numbers=(2, 3, 4, 10, 11, 12),
+                    lay_numbers=(2,)),
         CrapsParams(hard_off_come_out=1, lay_off_come_out=1, big_as_place=1, vig_rounding=2),
     )
 )  # fmt: skip
 KEYS = list(ALL_KEYS)
 OUTCOMES = range(len(PAIRS))
 outcomes = st.sampled_from(OUTCOMES)
-# Puck, old hand, line wins, points made, rolls, doubles, numbers seen: nothing counts further.
-MOST = (12, 1, 10, *[3] * 6, 30, 63, 2, 3, 4, 5, 6, 6, 5, 4, 3, 2)
+# The maximum of each board entry: point, hand started, line wins, points made, rolls, doubles and
+# times rolled.
+BOARD_MAX = (12, 1, 10, *[3] * 6, 30, 63, 2, 3, 4, 5, 6, 6, 5, 4, 3, 2)
 
 
 @st.composite
 def hands(draw: st.DrawFn) -> tuple[CrapsRules, Board, dict[BetKey, Bet]]:
-    """A table, a board that play has reached, and bets that the rules took on the way there."""
-    rules = draw(st.sampled_from(TABLES))
+    """Draw a set of rules, a reachable board, and the bets that are up on that board."""
+    rules = draw(st.sampled_from(RULE_VARIANTS))
     board, bets = rules.opening_board(), dict[BetKey, Bet]()
     for _ in range(draw(st.integers(0, 12))):
-        bets = draw(after_bets(rules, board, bets))
+        bets = draw(with_more_bets(rules, board, bets))
         outcome = draw(outcomes)
         for row in rules.settle(board, bets, outcome):
             apply(bets, row)
         board, _ = rules.advance(board, outcome)
-    return rules, board, draw(after_bets(rules, board, bets))
+    return rules, board, draw(with_more_bets(rules, board, bets))
 
 
 @st.composite
-def after_bets(
+def with_more_bets(
     draw: st.DrawFn, rules: CrapsRules, board: Board, bets: dict[BetKey, Bet]
 ) -> dict[BetKey, Bet]:
-    """The bets after some more were made and some called on or off."""
+    """Draw a copy of `bets` with some bets added and some called on or off."""
     bets = dict(bets)
     for key in draw(st.lists(st.sampled_from(KEYS), max_size=8)):
         amount = draw(st.sampled_from((1, 2, 5, 6, 10, 12, 20, 22, 30, 40, 60, 100)))
@@ -72,45 +76,52 @@ def apply(bets: dict[BetKey, Bet], row: Settlement) -> None:
 
 
 def full_prize(rules: CrapsRules, board: Board, key: BetKey, stake: int) -> int:
-    """Return the most that a bet can still win, from the list of its prizes."""
+    """Return the most that a bet can still win, according to its list of payouts."""
     return max(odds.profit(stake) for _, odds in prizes(rules.params, key, board[0]))
 
 
-def cost(rules: CrapsRules, board: Board, bets: dict[BetKey, Bet], outcome: int) -> int:
-    """Return what an outcome asks of the bank, bet by bet: paid, less won, plus prizes to come."""
-    total, after = 0, rules.advance(board, outcome)[0]
-    rest = dict(bets)
+def bank_cost(rules: CrapsRules, board: Board, bets: dict[BetKey, Bet], outcome: int) -> int:
+    """Return an outcome's cost to the bank: payouts - lost stakes + prizes still possible."""
+    total, next_board = 0, rules.advance(board, outcome)[0]
+    undecided = dict(bets)
     for row in rules.settle(board, bets, outcome):
         total += row.profit - row.lost
-        del rest[row.before]
+        del undecided[row.before]
         if row.left and not row.profit:
-            total += full_prize(rules, after, row.key, row.left)
-    return total + sum(full_prize(rules, after, key, bet.stake) for key, bet in rest.items())
+            total += full_prize(rules, next_board, row.key, row.left)
+    return total + sum(
+        full_prize(rules, next_board, key, bet.stake) for key, bet in undecided.items()
+    )
 
 
-def exposed(rules: CrapsRules, board: Board, bets: dict[BetKey, Bet]) -> list[int]:
-    """Return the exposure of a layout as a session adds it up."""
+def total_exposure(rules: CrapsRules, board: Board, bets: dict[BetKey, Bet]) -> list[int]:
+    """Return the exposure of `bets` for each outcome, summed as a session sums it."""
     total = [0] * len(OUTCOMES)
     for key, bet in bets.items():
         exposure = rules.exposure(board, key, bet.working)
         unit, per_unit = exposure.unit, exposure.per_unit
         assert bet.stake % unit == 0
         total = [
-            have + bet.stake // unit * more for have, more in zip(total, per_unit, strict=True)
+            subtotal + bet.stake // unit * unit_cost
+            for subtotal, unit_cost in zip(total, per_unit, strict=True)
         ]
     return total
 
 
+@pytest.mark.slow
 @given(hands())
-def test_exposure_is_exactly_what_each_outcome_asks_of_the_bank(
+def test_exposure_equals_the_banks_cost_for_each_outcome(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]],
 ) -> None:
     rules, board, bets = hand
-    assert exposed(rules, board, bets) == [cost(rules, board, bets, o) for o in OUTCOMES]
+    assert total_exposure(rules, board, bets) == [
+        bank_cost(rules, board, bets, o) for o in OUTCOMES
+    ]
 
 
+@pytest.mark.slow
 @given(hands())
-def test_no_outcome_asks_more_for_a_bet_than_its_prize(
+def test_exposure_of_a_bet_never_exceeds_its_maximum_prize(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]],
 ) -> None:
     rules, board, bets = hand
@@ -120,16 +131,17 @@ def test_no_outcome_asks_more_for_a_bet_than_its_prize(
         assert max(exposure.per_unit) * units <= rules.prize(key, bet.stake)
 
 
-def test_the_prize_of_a_bet_is_what_its_best_pay_brings() -> None:
+def test_prize_of_a_bet_is_its_highest_possible_payout() -> None:
     rules = CrapsRules(CrapsParams())
     assert rules.prize(bet_key(CrapsBet.PASS), 10) == 10
-    assert rules.prize(bet_key(CrapsBet.PASS_ODDS), 10) == 20  # with the puck on 4 or 10
+    assert rules.prize(bet_key(CrapsBet.PASS_ODDS), 10) == 20  # With a point of 4 or 10.
     assert rules.prize(bet_key(CrapsBet.PLACE, 6), 12) == 14
-    assert rules.prize(bet_key(CrapsBet.DONT_PASS_ODDS), 10) == 9  # 5:6, never less than it may win
+    assert rules.prize(bet_key(CrapsBet.DONT_PASS_ODDS), 10) == 9  # 5:6, rounded up.
     assert rules.prize(bet_key(CrapsBet.FIELD), 5) == 10
     assert rules.prize(bet_key(CrapsBet.FIRE), 1) == 999
 
 
+@pytest.mark.slow
 @given(hands(), outcomes)
 def test_every_settlement_conserves_chips(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]], outcome: int
@@ -139,17 +151,19 @@ def test_every_settlement_conserves_chips(
     assert len({row.before for row in rows}) == len(rows)
     for row in rows:
         bet = bets[row.before]
-        assert bet.stake + bet.vig + row.profit == conserved(row)
+        assert bet.stake + bet.vig + row.profit == distributed_chips(row)
         assert min(row.lost, row.profit, row.vig, row.returned, row.left, row.left_vig) >= 0
         assert row.left in {0, bet.stake}
 
 
+@pytest.mark.slow
 @given(hands(), outcomes)
-def test_bank_that_covered_the_worst_case_covers_it_again_without_the_bets_that_won_and_stay(
+def test_bank_that_covered_the_worst_case_still_covers_undecided_bets_after_a_roll(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]], outcome: int
 ) -> None:
+    """Bets that win and stay up count as new bets, so they are left out."""
     rules, board, bets = hand
-    bank = max(0, *exposed(rules, board, bets))
+    bank = max(0, *total_exposure(rules, board, bets))
     for row in rules.settle(board, bets, outcome):
         bank += row.lost + row.vig - row.profit
         apply(bets, row)
@@ -157,54 +171,59 @@ def test_bank_that_covered_the_worst_case_covers_it_again_without_the_bets_that_
             del bets[row.key]
     assert bank >= 0
     board, _ = rules.advance(board, outcome)
-    assert bank >= max(0, *exposed(rules, board, bets))
+    assert bank >= max(0, *total_exposure(rules, board, bets))
 
 
+@pytest.mark.slow
 @given(hands(), st.sampled_from(KEYS), st.integers(1, 200))
-def test_bet_that_is_taken_can_be_taken_down_before_the_roll_unless_it_was_up_as_a_contract(
+def test_accepted_bet_can_be_taken_down_at_once_unless_it_is_a_contract_bet(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]], key: BetKey, amount: int
 ) -> None:
     rules, board, bets = hand
     if rules.check_bet(board, bets, key, amount) is not None:
         return
     stake = bets[key].stake + amount if key in bets else amount
-    more = {**bets, key: Bet(stake, 1, 0, rules.vig(key, stake))}
-    refusal = rules.check_reduce(board, more, key, stake)
+    with_bet = {**bets, key: Bet(stake, 1, 0, rules.vig(key, stake))}
+    refusal = rules.check_reduce(board, with_bet, key, stake)
     assert (refusal is None) == (not rules.is_contract(board, key))
 
 
+@pytest.mark.slow
 @given(hands(), st.sampled_from(KEYS), st.lists(outcomes, min_size=1, max_size=20))
-def test_what_a_bet_does_not_see_of_the_board_never_matters_to_it(
+def test_bet_settles_the_same_on_the_full_board_and_on_its_projected_board(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]], key: BetKey, rolls: list[int]
 ) -> None:
     rules, board, _ = hand
-    if not rules.params.takes(key) or (key.number == 0 and key.kind in {5, 6} and not board[0]):
+    if not rules.params.allows(key) or (key.number == 0 and key.kind in {5, 6} and not board[0]):
         return
-    caps = sight(key)
-    seen = project_board(board, caps)
-    bets, twin = {key: Bet(6600, 1)}, {key: Bet(6600, 1)}
-    fresh = CrapsRules(rules.params)  # has worked out no row on the other board
+    caps = board_caps(key)
+    projected = project_board(board, caps)
+    bets, projected_bets = {key: Bet(6600, 1)}, {key: Bet(6600, 1)}
+    # A new instance has no settlements cached from the full board.
+    uncached_rules = CrapsRules(rules.params)
     for outcome in rolls:
         rows = rules.settle(board, bets, outcome)
-        assert rows == fresh.settle(seen, twin, outcome)
+        assert rows == uncached_rules.settle(projected, projected_bets, outcome)
         for row in rows:
             apply(bets, row)
-            apply(twin, row)
+            apply(projected_bets, row)
         board = rules.advance(board, outcome)[0]
-        seen = project_board(rules.advance(seen, outcome)[0], caps)
-        assert seen == project_board(board, caps)
+        projected = project_board(rules.advance(projected, outcome)[0], caps)
+        assert projected == project_board(board, caps)
 
 
-def test_board_stops_counting_where_the_last_bet_stops_looking() -> None:
-    for rules in TABLES:
+def test_board_counters_saturate_at_the_highest_value_that_any_bet_uses() -> None:
+    for rules in RULE_VARIANTS:
         board = rules.opening_board()
         for outcome in [o for o in OUTCOMES if SUMS[o] != 7] * 10:
             board, _ = rules.advance(board, outcome)
-            assert all(0 <= value <= most for value, most in zip(board, MOST, strict=True))
+            assert all(
+                0 <= value <= maximum for value, maximum in zip(board, BOARD_MAX, strict=True)
+            )
 
 
-@given(st.sampled_from(TABLES), st.lists(outcomes, max_size=60))
-def test_board_is_small_integers_that_encode_and_only_count_up_in_a_hand(
+@given(st.sampled_from(RULE_VARIANTS), st.lists(outcomes, max_size=60))
+def test_board_is_encodable_and_its_hand_counters_never_decrease_within_a_hand(
     rules: CrapsRules, rolls: list[int]
 ) -> None:
     boards = [rules.opening_board()]
@@ -220,32 +239,38 @@ def test_board_is_small_integers_that_encode_and_only_count_up_in_a_hand(
 
 @given(st.binary(min_size=32, max_size=32))
 @settings(max_examples=200)
-def test_any_seed_gives_an_outcome_and_the_dice_that_make_it(seed: bytes) -> None:
-    rules = TABLES[0]
+def test_any_seed_deterministically_gives_an_outcome_that_matches_its_dice(seed: bytes) -> None:
+    rules = RULE_VARIANTS[0]
     outcome, (first, second) = rules.outcome(seed)
     assert PAIRS[outcome] == tuple(sorted((first, second)))
     assert rules.outcome(seed) == (outcome, (first, second))
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(hands(), outcomes)
-def test_what_rules_remember_of_earlier_rolls_changes_no_settlement(
+def test_settlements_cached_from_earlier_rolls_match_uncached_settlements(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]], outcome: int
 ) -> None:
     rules, board, bets = hand
-    called = [
+    bets_by_call = [
         {key: Bet(bet.stake, bet.id, working, bet.vig) for key, bet in bets.items()}
         for working in range(3)
     ]
-    fresh = [CrapsRules(rules.params).settle(board, each, outcome) for each in called]
+    uncached = [
+        CrapsRules(rules.params).settle(board, variant, outcome) for variant in bets_by_call
+    ]
     for working in (0, 1, 2, 1, 0):
-        assert rules.settle(board, called[working], outcome) == fresh[working]
+        assert rules.settle(board, bets_by_call[working], outcome) == uncached[working]
 
 
-def test_bets_that_look_further_than_at_the_puck_are_settled_by_what_they_see() -> None:
+def test_side_bets_settle_by_the_boards_counters_and_not_only_by_the_point() -> None:
     rules = CrapsRules(CrapsParams())
     long_hand = list(OPENING)
-    long_hand[ROLLS], long_hand[SEEN.start : SEEN.start + 4] = 30, (1, 1, 1, 1)  # 2 3 4 5 fell
+    long_hand[ROLLS], long_hand[TIMES_ROLLED.start : TIMES_ROLLED.start + 4] = (
+        30,
+        (1, 1, 1, 1),
+    )  # 2, 3, 4 and 5 have been rolled.
     small, hot = bet_key(CrapsBet.SMALL), bet_key(CrapsBet.HOT_ROLLER)
     assert rules.settle(OPENING, {small: Bet(10, 1)}, SUMS.index(6)) == ()
     assert rules.settle(tuple(long_hand), {small: Bet(10, 1)}, SUMS.index(6))[0].profit > 0

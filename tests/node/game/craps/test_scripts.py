@@ -1,22 +1,24 @@
-"""Whole hands of craps as scripts that a dealer could read; see `script` for the words."""
+"""Runs the golden scripts of whole craps hands. The `script` module defines their syntax."""
 
 from pathlib import Path
 
 import pytest
 
-from tests.node.game.craps.script import play
+from tests.node.game.craps.script import run_script
 
 SCRIPTS = sorted((Path(__file__).parents[3] / "data" / "craps").glob("*.txt"))
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.stem)
-def test_script_comes_to_what_it_says(path: Path, request: pytest.FixtureRequest) -> None:
+def test_golden_craps_script_produces_its_recorded_results(
+    path: Path, request: pytest.FixtureRequest
+) -> None:
     text = path.read_text(encoding="utf-8")
     if request.config.getoption("--rewrite", default=False):
-        path.write_text(play(text), encoding="utf-8")
+        path.write_text(run_script(text), encoding="utf-8")
         return
-    assert play(text) == text
+    assert run_script(text) == text
 
 
-def test_there_are_scripts() -> None:
+def test_at_least_ten_golden_craps_scripts_are_found() -> None:
     assert len(SCRIPTS) >= 10

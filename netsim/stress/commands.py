@@ -1,0 +1,163 @@
+"""The `netsim stress` subcommands. Each exits with code 1 if its test fails.
+
+The tests that start node processes are imported on demand, so other `netsim` commands start faster.
+"""
+
+import json
+import shutil
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import asdict
+from pathlib import Path
+from typing import Any
+
+import click
+
+from netsim.byzantine import twins
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.stress.catch_up import BLOCKS, CatchUpRun
+
+PROGRESS_FILE = Path("runs/torture.json")
+"""Stores the next crash-recovery round and the totals so far, so that a later run continues."""
+
+
+@click.group()
+def stress() -> None:
+    """Run long crash, flood, catch-up and Byzantine tests."""
+
+
+@stress.command("crash-recovery")
+@click.option("--seconds", type=float, default=600, show_default=True,
+              help="Start no new round after this many seconds.")  # fmt: skip
+@click.option("--seed", type=int, help="Repeat only the round with this number.")
+def crash_recovery(seconds: float, seed: int | None) -> None:
+    """Kill nodes and inject disk, clock and network faults.
+
+    Each round is a table of four nodes. Rounds are numbered, and the next invocation continues with
+    the next round. The first failing round ends the test, and its data directories are kept.
+    """
+    from netsim.stress.crash_recovery import FLIPS, plan_faults, run_round
+
+    progress: dict[str, Any] = {"next": 1, "counts": {}}
+    if PROGRESS_FILE.exists():
+        progress = json.loads(PROGRESS_FILE.read_text(encoding="utf-8"))
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        number = progress["next"] if seed is None else seed
+        root = Path(tempfile.mkdtemp(prefix=f"crash-recovery-{number}-"))
+        try:
+            counts = run_round(number, root, plan_faults(number), FLIPS)
+        except InvariantViolationError as error:
+            click.echo(f"round {number}: {error}\ndata directories: {root}")
+            sys.exit(1)
+        shutil.rmtree(root)
+        click.echo(f"round {number}: {_format_counts(counts)}")
+        if seed is not None:
+            return
+        progress = {"next": number + 1, "counts": counts + Counter(progress["counts"])}
+        PROGRESS_FILE.parent.mkdir(exist_ok=True)
+        PROGRESS_FILE.write_text(json.dumps(progress), encoding="utf-8")
+    click.echo(f"all rounds so far: {_format_counts(progress['counts'])}")
+
+
+@stress.command("crash-points")
+def crash_points() -> None:
+    """Inject a fault at every disk write and sync of a node.
+
+    The node is killed at each write, gets a full disk at each write, and gets an I/O error at each
+    sync. It must recover every time without losing or contradicting anything that it stored.
+    """
+    import trio
+
+    from netsim.stress.crash_points import run_all_sweeps
+
+    def print_sweep(title: str, counts: Mapping[str, int]) -> None:
+        click.echo(f"{title} at {_format_counts(counts)}")
+
+    root, started = Path(tempfile.mkdtemp(prefix="crash-points-")), time.monotonic()
+    runs = trio.run(run_all_sweeps, root, print_sweep)
+    faults = sum(run.fault_counts.total() for run in runs)
+    bets = sum(len(run.bets) for run in runs)
+    click.echo(f"{faults} faults injected, {bets} bets in {time.monotonic() - started:,.0f} s")
+    failures = [str(run.violation or run.missing) for run in runs if run.violation or run.missing]
+    if failures:
+        click.echo("\n".join((*failures, f"data directories: {root}")))
+        sys.exit(1)
+    shutil.rmtree(root)
+
+
+@stress.command()
+@click.option("--seconds", type=float, default=120, show_default=True,
+              help="Duration of the baseline, and also of the flood.")  # fmt: skip
+@click.option("--datagrams", type=int, default=0,
+              help="Instead, send each node this many unauthenticated datagrams.")  # fmt: skip
+def flood(seconds: float, datagrams: int) -> None:
+    """Flood three nodes with a Byzantine member's messages.
+
+    The nodes must finalize blocks at no less than half of their rate without the flood.
+    """
+    from netsim.stress.flood import FLOOD_MIB_MAX, measure_datagram_flood, measure_message_flood
+
+    if datagrams:
+        baseline, flooded, growth_mib = measure_datagram_flood(seconds, datagrams)
+        click.echo(
+            f"{baseline:.2f} blocks/s without a flood, {flooded:.2f} while each node received "
+            f"{datagrams:,} datagrams; memory grew by {growth_mib:.1f} MiB"
+        )
+        sys.exit(int(2 * flooded < baseline or growth_mib > FLOOD_MIB_MAX))
+    baseline, flooded = measure_message_flood(seconds)
+    click.echo(f"{baseline:.2f} blocks/s with a silent member, {flooded:.2f} during its flood")
+    sys.exit(int(2 * flooded < baseline))
+
+
+@stress.command("catch-up")
+@click.option("--blocks", type=int, default=BLOCKS, show_default=True,
+              help="Blocks that the offline validator misses.")  # fmt: skip
+@click.option("--seed", type=int, default=1, show_default=True, help="Seed of the simulation.")
+def catch_up(blocks: int, seed: int) -> None:
+    """Sync two lagging nodes from one honest peer.
+
+    One is a long-offline validator and the other a new member. The test runs once with state sync
+    and once with block sync only, and prints one JSON line for each.
+    """
+    for state_sync in (True, False):
+        try:
+            result = CatchUpRun(seed, state_sync=state_sync).run(blocks)
+        except AssertionError as error:
+            click.echo(f"state sync {'on' if state_sync else 'off'}: {error}")
+            sys.exit(1)
+        click.echo(json.dumps({"state_sync": state_sync, **asdict(result)}))
+
+
+@stress.command("twins")
+@click.option("--validators", type=click.IntRange(4, 7), default=4, show_default=True,
+              help="Number of validators.")  # fmt: skip
+@click.option("--views", type=int, default=twins.VIEWS, show_default=True,
+              help="Number of views in which the network is partitioned.")  # fmt: skip
+@click.option("--sample", type=int, help="Run this many random scenarios instead of all.")
+@click.option("--seed", type=int, default=0, show_default=True, help="Seed of the random sample.")
+def run_twins(validators: int, views: int, sample: int | None, seed: int) -> None:
+    """Run one validator as two nodes, under all partitions."""
+    scenarios = (
+        twins.scenarios(validators, views)
+        if sample is None
+        else twins.sample(validators, sample, seed, views)
+    )
+    started, count = time.perf_counter(), 0
+    for scenario in scenarios:
+        try:
+            twins.run_scenario(scenario)
+        except AssertionError as error:
+            click.echo(f"{scenario}: {error}")
+            sys.exit(1)
+        count += 1
+        if count % 1_000 == 0:
+            click.echo(f"{count} scenarios passed")
+    click.echo(f"{count} scenarios passed in {time.perf_counter() - started:.0f} s")
+
+
+def _format_counts(counts: Mapping[str, int]) -> str:
+    return ", ".join(f"{name} {count:,}" for name, count in sorted(counts.items()))

@@ -1,0 +1,190 @@
+"""Checks and coverage counters that run on the replicas' effects in the core tier."""
+
+from collections.abc import Sequence
+
+from consensus.crypto.signing import Envelope, parse_envelope
+from consensus.encoding import DecodeError, decode_as
+from consensus.protocol.effects import (
+    BlockLogged,
+    CertificateLogged,
+    Committed,
+    Persist,
+    RollLogged,
+    Send,
+)
+from consensus.protocol.messages import (
+    Body,
+    FrameType,
+    Header,
+    Proposal,
+    VoteKind,
+    VotePayload,
+    parse_frame,
+)
+from netsim.checkers.accounting import AccountingChecker, closing_block_of
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.memory_bounds import exceeded_bounds
+from netsim.cluster.craps_cluster import CrapsCluster
+from node.game.receipts import BlockResult
+from node.replica.effects import BlockExecuted
+from node.replica.state import ChainState
+
+BOUNDS_CHECK_MS = 1_000
+"""Interval, in virtual time, at which the memory bounds of honest replicas are checked."""
+IN_FLIGHT_FRAMES_MAX = 200_000
+"""Limit on one table's frames in flight. More means that the protocol caused a message storm."""
+_INSPECTED_FRAMES = frozenset({FrameType.GET_BLOCKS, FrameType.GET_REVEAL, FrameType.REVEAL})
+"""Frame types that are inspected for every sender. Others are inspected only for faulty hosts."""
+
+
+class EffectObserver:
+    """Checks the effects of one table's replicas against the ledger, timing and reveal rules.
+
+    Every check raises `InvariantViolationError` when it fails.
+    """
+
+    def __init__(
+        self, cluster: CrapsCluster, ledger: AccountingChecker, faulty: Sequence[int]
+    ) -> None:
+        """Create the observer of one table.
+
+        Args:
+            cluster: The table's replicas and network.
+            ledger: The independent ledger, to which every finalized block is posted.
+            faulty: Hosts that are Byzantine or have a faulty disk. Their state is not checked.
+        """
+        self._cluster = cluster
+        self._network = cluster.network
+        self._trace = cluster.network.trace
+        self._ledger = ledger
+        self._faulty = faulty
+        self._faulty_votes: dict[tuple[int, int, int, bool], bytes] = {}
+        # Virtual time at which an honest node first stored a block: by block hash until the block
+        # is finalized, and then by the timestamp in its header.
+        self._stored_ms_by_hash: dict[bytes, int] = {}
+        self._stored_ms_by_block_time: dict[int, int] = {}
+
+    def observe(self, host: int, effect: object) -> None:
+        """Check one effect that a host's replica produced, and update the coverage counters."""
+        if isinstance(effect, Send):
+            if effect.frame[0] in _INSPECTED_FRAMES or host in self._faulty:
+                self._inspect_frame(host, effect.frame)
+            return
+        match effect:
+            case Persist(records):
+                for record in records:
+                    if isinstance(record, RollLogged) and host not in self._faulty:
+                        self._ledger.record_proof(host, record.session, record.number, record.proof)
+                    elif isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
+                        self._trace.count("view_changes")
+                    elif isinstance(record, BlockLogged) and host not in self._faulty:
+                        self._stored_ms_by_hash.setdefault(record.hash, self._network.now_ms)
+            case Committed() if effect.height == self._ledger.height + 1:
+                self._next_block = effect
+            case BlockExecuted(height, result) if host not in self._faulty:
+                if height == self._ledger.height + 1:
+                    block = self._next_block
+                    self.post_block(result, block.header, block.body)
+                    self._check_betting_window(self._cluster.replicas[host].final, result)
+                self._check_balances(host, height)
+            case _:
+                pass
+
+    def post_block(self, result: BlockResult, header: Header, body: Body) -> None:
+        """Post the next finalized block to the independent ledger, and record it in the trace."""
+        now_ms = self._network.now_ms
+        parts = (body.parent_cert, body.skips, body.system, body.actions)
+        if header.parent_view == 0 and header.epoch:
+            self._ledger.new_epoch()
+            self._trace.count("epochs")
+        validators = self._cluster.invariants.validator_count(header.epoch)
+        block_hash = self._cluster.invariants.hash_at(header.height)
+        self._ledger.apply_block(
+            block_hash, header.time_ms, parts, result, validator_count=validators
+        )
+        stored_ms = self._stored_ms_by_hash.pop(block_hash, now_ms)
+        self._stored_ms_by_block_time[result.time_ms] = stored_ms
+        if any(item[1] == 3 for item in body.system):
+            self._trace.count("evidence")
+        self._trace.note(now_ms, -1, "final", f"{header.height} view {header.view}")
+
+    def schedule_bounds_check(self) -> None:
+        """Check frames in flight and replica memory every `BOUNDS_CHECK_MS` from now on."""
+        self._network.at(self._network.now_ms + BOUNDS_CHECK_MS, self._check_bounds)
+
+    def _check_bounds(self) -> None:
+        network = self._network
+        in_flight = network.frames_in_flight
+        if in_flight > IN_FLIGHT_FRAMES_MAX:
+            raise InvariantViolationError(
+                f"bounded: {in_flight} frames are in flight; the limit is {IN_FLIGHT_FRAMES_MAX}"
+            )
+        for slot in self._cluster.honest:
+            if network.is_up(slot) and (
+                excess := exceeded_bounds(self._cluster.replicas[slot], len(network.hosts))
+            ):
+                raise InvariantViolationError(f"bounded: at host {slot} {excess}")
+        self.schedule_bounds_check()
+
+    def _inspect_frame(self, host: int, data: bytes) -> None:
+        match data[0]:
+            case FrameType.VOTE | FrameType.PROPOSAL if host in self._faulty:
+                self._count_equivocation(host, data)
+            case FrameType.GET_BLOCKS:
+                self._trace.count("blocks_fetched")
+            case FrameType.GET_REVEAL:
+                self._trace.count("reveals_requested")
+            case FrameType.REVEAL if host not in self._faulty:
+                self._check_reveal(host, data)
+            case _:
+                pass
+
+    def _count_equivocation(self, host: int, data: bytes) -> None:
+        """Count a faulty host's vote if it conflicts with an earlier vote by the same host.
+
+        The vote is counted even if no honest node detects the conflict.
+        """
+        try:
+            _, message = parse_frame(data)
+            envelope = parse_envelope(message.vote) if isinstance(message, Proposal) else message
+            assert isinstance(envelope, Envelope), "the frame is a vote or a proposal with a vote"
+            vote = decode_as(envelope.payload, VotePayload)
+        except DecodeError:
+            return  # Byzantine hosts also send corrupted frames.
+        if self._cluster.invariants.host_of(vote.epoch, envelope.kid) != host:
+            return  # The host forwarded or forged another validator's vote.
+        key = (host, vote.epoch, vote.view, vote.kind == VoteKind.NOTARIZE)
+        if self._faulty_votes.setdefault(key, vote.digest) != vote.digest:
+            self._trace.count("equivocations")
+
+    def _check_betting_window(self, state: ChainState, result: BlockResult) -> None:
+        """Check by the simulator's clock that betting did not close early.
+
+        A close before the minimum time by the block timestamps is skipped here, because the rules
+        allow it when all players are ready.
+        """
+        now_ms, minimum_ms = self._network.now_ms, self._cluster.params.betting_min_ms
+        for slot in result.closed if state.height == result.height else ():
+            session = state.game.sessions[slot]
+            if session is None or result.time_ms < session.since_ms + minimum_ms:
+                continue
+            open_ms = now_ms - self._stored_ms_by_block_time[session.since_ms]
+            # Only half is required, because a node that restarted observed a shorter window.
+            if open_ms < minimum_ms // 2:
+                raise InvariantViolationError(
+                    f"window: betting was open for {open_ms} ms; the minimum is {minimum_ms} ms"
+                )
+
+    def _check_balances(self, host: int, height: int) -> None:
+        state = self._cluster.replicas[host].final
+        if state.height == height == self._ledger.height:
+            chips = [account.chips for account in state.game.accounts]
+            self._ledger.compare(host, chips, state.game.bank)
+
+    def _check_reveal(self, host: int, data: bytes) -> None:
+        invariants = self._cluster.invariants
+        close_height = invariants.height_of(closing_block_of(data))
+        if close_height is None or close_height > invariants.stored_height(host):
+            raise InvariantViolationError(
+                f"reveal: host {host} revealed shares before the close of betting was final"
+            )

@@ -1,0 +1,92 @@
+"""Simulated players and scripted operations in the core tier."""
+
+import random
+from collections.abc import Callable, Sequence
+
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.players import BetsOnlyPlayer, Player, operation_of
+from netsim.scenario import schema as s
+
+FIRST_TURN_MS = 200
+"""Earliest virtual time at which a simulated player acts."""
+_PLAYER_INPUT = 9
+"""Input kind under which the trace records operations that a simulated player submits."""
+
+
+class PlayerDriver:
+    """Submits the operations of a scenario's workload to the replicas of one table."""
+
+    def __init__(
+        self,
+        scenario: s.Scenario,
+        cluster: CrapsCluster,
+        faulty: Sequence[int],
+        make_rng: Callable[[str], random.Random],
+    ) -> None:
+        """Create a driver with no players.
+
+        Args:
+            scenario: The resolved scenario.
+            cluster: The table's replicas and network.
+            faulty: Hosts that are Byzantine or have a faulty disk. They get no player.
+            make_rng: Returns the seeded random generator for a label.
+        """
+        self._scenario = scenario
+        self._cluster = cluster
+        self._network = cluster.network
+        self._faulty = faulty
+        self._make_rng = make_rng
+        self._players: dict[int, Player | BetsOnlyPlayer] = {}
+        self._is_playing = True
+
+    def add_player(self, slot: int) -> None:
+        """Start a player on a host, unless the host is faulty or the workload is idle."""
+        workload = self._scenario.workload
+        if workload.kind == "idle" or slot in self._faulty:
+            return
+        rng = self._make_rng(f"player {slot}")
+        if workload.kind == "play":
+            self._players[slot] = Player(slot, rng, workload)
+            first_ms = FIRST_TURN_MS + int(rng.random() * workload.think.ms)
+            self._network.at(first_ms, lambda: self._take_turn(slot, workload.think.ms, rng))
+        else:
+            self._players[slot] = BetsOnlyPlayer(slot)
+            interval_ms = round(1_000 * self._scenario.table_size / workload.bets_per_s)
+            first_ms = FIRST_TURN_MS + round(slot * 1_000 / workload.bets_per_s)
+            self._network.at(first_ms, lambda: self._take_turn(slot, interval_ms, None))
+
+    def remove_player(self, slot: int) -> None:
+        """Stop the simulated player on a host, if the host has one."""
+        self._players.pop(slot, None)
+
+    def stop(self) -> None:
+        """Stop all simulated players, so that the table can become idle."""
+        self._is_playing = False
+
+    def schedule(self, operation: s.ScriptedOperation) -> None:
+        """Schedule a scripted operation. Its virtual time must be in the future."""
+        self._network.first_at(operation.at.ms, lambda: self._submit_scripted(operation))
+
+    def _take_turn(self, slot: int, interval_ms: int, rng: random.Random | None) -> None:
+        network = self._network
+        delay_ms = int(interval_ms * (0.5 + rng.random())) if rng is not None else interval_ms
+        network.at(network.now_ms + delay_ms, lambda: self._take_turn(slot, interval_ms, rng))
+        player = self._players.get(slot)
+        if not self._is_playing or player is None or not self._is_responsive(slot):
+            return
+        operations = player.next_operations(self._cluster.replicas[slot])
+        if operations:
+            network.trace.input(network.now_ms, slot, _PLAYER_INPUT, len(operations))
+            self._cluster.submit(slot, *operations)
+
+    def _submit_scripted(self, operation: s.ScriptedOperation) -> None:
+        if operation.node in self._faulty or not self._is_responsive(operation.node):
+            return
+        self._network.trace.note(
+            self._network.now_ms, operation.node, "operation", operation.command
+        )
+        self._cluster.submit(operation.node, operation_of(operation))
+
+    def _is_responsive(self, slot: int) -> bool:
+        network = self._network
+        return network.is_up(slot) and network.hosts[slot].frozen_until_ms <= network.now_ms

@@ -1,0 +1,95 @@
+"""Result reporting for the core tier: violations, stall diagnostics and final counters."""
+
+import traceback
+from collections.abc import Sequence
+
+from netsim.checkers.accounting import AccountingChecker
+from netsim.checkers.house_edge import table_sums
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.tiers.outcome import TableResult, Violation, rule_of
+from node.replica.replica import Replica
+
+
+class ResultReporter:
+    """Converts the state of one core-tier table into violations, status text and a result."""
+
+    def __init__(
+        self,
+        table: int,
+        cluster: CrapsCluster,
+        ledger: AccountingChecker,
+        strategies: Sequence[str],
+    ) -> None:
+        """Create the reporter of one table.
+
+        Args:
+            table: The index of the table in its scenario.
+            cluster: The table's replicas and network.
+            ledger: The independent ledger, which holds the dice and bet statistics.
+            strategies: Sorted names of the Byzantine strategies at this table.
+        """
+        self._table = table
+        self._cluster = cluster
+        self._network = cluster.network
+        self._ledger = ledger
+        self._strategies = strategies
+
+    def record_violation(self, error: Exception) -> Violation:
+        """Add an exception that ended the run to the trace, and return it as a violation.
+
+        Any exception other than `InvariantViolationError` violates the rule `raised`.
+        """
+        if isinstance(error, InvariantViolationError):
+            rule, text = rule_of(error), str(error)
+        else:
+            frame = traceback.extract_tb(error.__traceback__)[-1]
+            rule = "raised"
+            text = f"raised {type(error).__name__}: {error} ({frame.name}:{frame.lineno})"
+        self._network.trace.note(self._network.now_ms, -1, "violation", text)
+        return Violation(rule, text, self._table, self._network.now_ms)
+
+    def describe_nodes(self) -> str:
+        """Return one line with each honest node's progress, for a liveness violation."""
+        replicas = self._cluster.replicas
+        return "; ".join(
+            f"{slot}: {_describe_replica(replicas[slot]) if self._network.is_up(slot) else 'down'}"
+            for slot in self._cluster.honest
+        )
+
+    def record_final_counters(self) -> None:
+        """Copy the totals of the ledger and the network into the trace's coverage counters."""
+        tally, trace = self._ledger.tally, self._network.trace
+        trace.count("rolls", tally.rolls)
+        trace.count("points_made", tally.points_made)
+        trace.count("seven_outs", tally.seven_outs)
+        trace.count("refusals", tally.refusals)
+        trace.count("dealings", tally.dealings)
+        trace.count("bets_settled", tally.settled)
+        trace.count("crashes", self._network.counts.crashes)
+        trace.count("mtu_drops", self._network.model.counters.mtu_drops)
+
+    def build_result(self, violation: Violation | None, *, done: bool) -> TableResult:
+        """Return the table's result so far. `done` is False if the run was stopped early."""
+        tally, trace = self._ledger.tally, self._network.trace
+        return TableResult(
+            table=self._table,
+            digest=trace.digest,
+            events=trace.events,
+            now_ms=self._network.now_ms,
+            counters=trace.counters,
+            violation=violation,
+            done=done,
+            dice=table_sums(self._strategies, tally.outcome_counts, tally.bet_sums),
+            traces=trace.retained_events(),
+        )
+
+
+def _describe_replica(replica: Replica) -> str:
+    final = replica.final
+    return (
+        f"height {final.height} epoch {final.membership.epoch} view {replica.engine.view}"
+        f"{' active' if replica.engine.is_active else ''}"
+        f"{f' {len(replica.pending)} pending' if replica.pending else ''}"
+        f"{f' rolls {sorted(final.closed)} unsettled' if final.closed else ''}"
+    )

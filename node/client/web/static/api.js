@@ -1,0 +1,176 @@
+/** @file Client for the node's HTTP API and event stream (docs/api.md), with guest failover. */
+
+const API = "/api/v1/";
+const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
+const FIRST_EVENT_TIMEOUT_MS = 5_000;
+const RETRY_MS = 1_000;
+
+/** Return the bearer token from the URL fragment. It is saved so that a reload of the tab works. */
+function loadSecret() {
+  const fragment = location.hash.startsWith("#seat=") ? "" : location.hash.slice(1);
+  if (fragment) sessionStorage.setItem("secret", fragment);
+  return fragment || sessionStorage.getItem("secret") || "";
+}
+
+const secret = loadSecret();
+/** True if the viewer is the player who runs the node. Every other viewer is a guest. */
+export const isOwner = Boolean(secret);
+// A new fragment holds a different token or seat, and browsers do not reload for it.
+addEventListener("hashchange", () => location.reload());
+
+/* ---- Failover to another member's guest server ---- */
+
+let baseUrl = ""; // The server in use; "" is the one that served this page.
+let fallbackAddresses = []; // The other members' guest servers.
+let failoverFrame = null; // Its CSP allows requests to them: see node/client/web/guests.py.
+
+/** Return true if the page is using a server other than the one that served it. */
+export const hasFailedOver = () => baseUrl !== "";
+
+/** Store the other guest servers' addresses, and reload the failover frame if they changed. */
+function updateFallbacks({ view, guest_address: guestAddress }) {
+  const addresses = view.guest_servers
+    .map(([, address]) => address)
+    .filter((address) => address !== guestAddress);
+  if (isOwner || hasFailedOver() || String(addresses) === String(fallbackAddresses)) return;
+  fallbackAddresses = addresses;
+  const frame = document.createElement("iframe");
+  frame.hidden = true;
+  frame.src = `${API}failover-frame`;
+  frame.onload = () => {
+    failoverFrame?.remove();
+    failoverFrame = frame;
+  };
+  document.body.append(frame);
+}
+
+/** Switch to the next server in turn. Return true if that is the original server again. */
+function tryNextServer() {
+  const urls = ["", ...fallbackAddresses.map((address) => `http://${address}`)];
+  baseUrl = urls[(urls.indexOf(baseUrl) + 1) % urls.length];
+  return baseUrl === "";
+}
+
+const apiFetch = (path, options) =>
+  (hasFailedOver() ? failoverFrame.contentWindow : window).fetch(baseUrl + API + path, options);
+
+/** Guests add no headers, so their cross-origin requests need no CORS preflight. */
+const authHeaders = () => (isOwner ? { Authorization: `Bearer ${secret}` } : {});
+
+let pushedReplies = {}; // Proofs of the latest roll and its block from the event stream, by path.
+
+function storePushedProof(proof) {
+  pushedReplies = { [`blocks/${proof.height}`]: proof };
+  for (const roll of proof.rolls ?? [])
+    pushedReplies[`rolls/${roll.number}?game=${roll.session}`] = roll;
+}
+
+/** Send an API request. Resolves to the JSON reply or to {error}; a network error gives "". */
+export async function request(method, path, body) {
+  if (path in pushedReplies) return pushedReplies[path];
+  try {
+    const options = { method, headers: authHeaders(), body: body && JSON.stringify(body) };
+    return await (await apiFetch(path, options)).json();
+  } catch {
+    return { error: "" };
+  }
+}
+
+/**
+ * POST a signed envelope, and retry after a network error or a 503. Retrying is safe because the
+ * table applies an envelope at most once.
+ *
+ * @returns {Promise<Array>} [reply, whether the first attempt produced it].
+ */
+export async function postSigned(path, body) {
+  for (let isFirstAttempt = true; ; isFirstAttempt = false) {
+    try {
+      const response = await apiFetch(path, { method: "POST", body });
+      if (response.status !== 503) return [await response.json(), isFirstAttempt];
+    } catch {
+      // Retry below, possibly at another server.
+    }
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+  }
+}
+
+let clockOffsetMs = 0; // The table's clock minus `performance.now()`.
+
+/** Return the milliseconds until the table's clock reaches `timeMs`; negative if it has passed. */
+export const msUntil = (timeMs) => timeMs - clockOffsetMs - performance.now();
+
+/**
+ * Subscribe to the table's state, and reconnect indefinitely.
+ *
+ * @param {string} identity The guest's public key in hexadecimal, or "" for the owner.
+ * @param {function(object)} onState Called with the complete state after each update.
+ * @param {function(string)} onDisconnect Called with the node's error message, which may be "".
+ */
+export async function subscribe(identity, onState, onDisconnect) {
+  let wake = () => {};
+  let chain = ""; // A fallback address may belong to a different table by now.
+  // After a phone has slept, its connection can look open although it is dead.
+  document.addEventListener("visibilitychange", () => document.hidden || wake());
+  addEventListener("pageshow", () => wake());
+  addEventListener("online", () => wake());
+  for (;;) {
+    const controller = new AbortController();
+    let idleTimer;
+    let hasState = false;
+    const abortAfter = (ms) => {
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(() => controller.abort(), ms);
+    };
+    wake = () => abortAfter(RETRY_MS);
+    try {
+      abortAfter(FIRST_EVENT_TIMEOUT_MS);
+      const options = {
+        headers: { ...authHeaders(), Accept: "text/event-stream" },
+        signal: controller.signal,
+      };
+      const response = await apiFetch(`table?as=${identity}`, options);
+      if (!response.ok) throw new Error((await response.json()).error);
+      const onData = () => abortAfter(hasState ? IDLE_TIMEOUT_MS : FIRST_EVENT_TIMEOUT_MS);
+      await readEvents(response.body, onData, (state) => {
+        if (hasFailedOver() && state.chain !== chain) throw new Error("");
+        if (state.node_error && fallbackAddresses.length) throw new Error(state.node_error);
+        chain = state.chain;
+        hasState = true;
+        updateFallbacks(state);
+        if (state.proof) storePushedProof(state.proof);
+        onState(state);
+      });
+      onDisconnect("");
+    } catch (error) {
+      onDisconnect(error.name === "Error" ? error.message : "");
+    }
+    clearTimeout(idleTimer);
+    controller.abort();
+    if (!hasState && !tryNextServer()) continue;
+    await new Promise((resolve) => {
+      wake = resolve;
+      setTimeout(resolve, RETRY_MS);
+    });
+  }
+}
+
+/** Read server-sent events until the stream ends. `onData` is also called for heartbeats. */
+async function readEvents(body, onData, onState) {
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+  let buffer = "";
+  let state = {}; // The first event has all fields. Later events have only those that changed.
+  for (;;) {
+    const { done, value } = await reader.read();
+    if (done) return;
+    onData();
+    const events = (buffer + value).split("\n\n");
+    buffer = events.pop();
+    const updates = events.filter((event) => event.startsWith("data: "));
+    for (const event of updates) {
+      const { view, ...rest } = JSON.parse(event.slice(6));
+      if (view?.clock_ms) clockOffsetMs = view.clock_ms - performance.now();
+      state = { ...state, ...rest, view: { ...state.view, ...view } };
+    }
+    if (updates.length) onState(state);
+  }
+}

@@ -1,0 +1,161 @@
+/**
+ * @file Light client: verifies finality proofs without trusting the node that supplied them
+ * (docs/protocol.md 4, 5 and 9.4). Every failed check throws an Error with the reason.
+ */
+
+import { decode, encode } from "./cbor.js";
+import { verify } from "./ed25519.js";
+import { digest, uint64Bytes, toHex } from "./proof.js";
+import { sha256 } from "./sha2.js";
+
+const VOTE = 1;
+const FINALIZE = 3;
+const [SEAL, TAIL] = [1, 2];
+const PROTOCOL = new TextEncoder().encode("bitcraps/1");
+const EMPTY_ROOT = digest("merkle/root", uint64Bytes(0));
+
+const bytesEqual = (a, b) => toHex(a) === toHex(b);
+const keyId = (key) => sha256(key).slice(0, 8);
+
+function ensure(condition, message) {
+  if (!condition) throw new Error(message);
+}
+
+/** Return the Merkle root implied by a leaf proof: [leaf count, leaf index, content, path]. */
+function merkleRoot([count, index, content, path]) {
+  const siblings = [...path];
+  let node = digest("merkle/leaf", content);
+  ensure(index < count, "leaf index is outside the Merkle tree");
+  for (
+    let [position, width] = [index, count];
+    width > 1;
+    position >>= 1, width = Math.ceil(width / 2)
+  ) {
+    if ((position ^ 1) >= width) continue;
+    ensure(siblings.length, "Merkle path is too short");
+    const sibling = siblings.shift();
+    node = digest("merkle/node", position & 1 ? [...sibling, ...node] : [...node, ...sibling]);
+  }
+  ensure(!siblings.length, "Merkle path is too long");
+  return digest("merkle/root", [...uint64Bytes(count), ...node]);
+}
+
+/** Return the validator set of epoch 0. The table id is the hash of the descriptor. */
+export function genesisValidators(descriptor) {
+  const [, , , members, validators] = decode(descriptor);
+  const table = digest("table", descriptor);
+  return { table, epoch: 0, keys: validators.map((slot) => members[slot][1]), seed: table };
+}
+
+/** Verify an `epoch-step`, the proof of an epoch's last block, and return the next validators. */
+export function nextValidators(validators, step) {
+  const [view, height, time, parentView, parent, body, state, keys, count, path, tails, ...votes] =
+    decode(step);
+  const leaderOrder = validators.keys
+    .map((key, index) => [toHex(digest("leader", [...validators.seed, ...keyId(key)])), index])
+    .sort(([a], [b]) => (a < b ? -1 : 1));
+  const blockHash = (blockHeight, parentRef, [blockView, blockTime, blockBody], flag, receipts) =>
+    digest(
+      "block",
+      encode([
+        1,
+        validators.table,
+        validators.epoch,
+        blockView,
+        blockHeight,
+        blockTime,
+        ...parentRef,
+        leaderOrder[blockView % leaderOrder.length][1],
+        flag,
+        blockBody,
+        state,
+        receipts,
+      ]),
+    );
+  const receipts = merkleRoot([count, count - 1, encode(keys), path]);
+  const seal = blockHash(height, [parentView, parent], [view, time, body], SEAL, receipts);
+  let last = [view, seal];
+  tails.forEach((tail, i) => {
+    last = [tail[0], blockHash(height + 1 + i, last, tail, TAIL, EMPTY_ROOT)];
+  });
+  verifyCertificate(validators, [...votes, FINALIZE, validators.epoch, ...last], ...last);
+  return { table: validators.table, epoch: validators.epoch + 1, keys, seed: seal };
+}
+
+/** Verify that a certificate holds a quorum of finalize votes for the given view and block hash. */
+function verifyCertificate(validators, [signers, signatures, ...statement], view, hash) {
+  const n = validators.keys.length;
+  const quorum = n - Math.floor((n - 1) / 3);
+  const vote = encode([FINALIZE, validators.epoch, view, hash]);
+  ensure(bytesEqual(encode(statement), vote), "certificate is for a different statement");
+  const signerIndexes = [...signers].flatMap((byte, i) =>
+    [0, 1, 2, 3, 4, 5, 6, 7].filter((bit) => (byte >> bit) & 1).map((bit) => 8 * i + bit),
+  );
+  const isWellFormed =
+    signers.length === Math.ceil(n / 8) && signerIndexes.length === signatures.length;
+  ensure(isWellFormed, "signer bitmap does not match the validators or the signatures");
+  ensure(
+    signerIndexes.length >= quorum,
+    `certificate has ${signerIndexes.length} votes; quorum is ${quorum} of ${n}`,
+  );
+  const context = Uint8Array.of(...PROTOCOL, VOTE, ...validators.table);
+  signerIndexes.forEach((index, i) => {
+    const key = validators.keys[index]; // An index out of range throws on the next line.
+    const headers = Uint8Array.of(0xa2, 1, 0x27, 4, 0x48, ...keyId(key));
+    const signed = encode(["Signature1", headers, context, vote]);
+    ensure(verify(key, signed, signatures[i]), "invalid vote signature");
+  });
+}
+
+/**
+ * Verify a `final-header` against its epoch's validators, and return {height, receipts root}.
+ *
+ * The other header fields need no validation, because a quorum has signed the header.
+ */
+function verifyFinality(validators, [first, path, certificate]) {
+  let hash = digest("block", first);
+  for (const data of path) {
+    ensure(bytesEqual(decode(data)[7], hash), "header does not extend the previous block");
+    hash = digest("block", data);
+  }
+  const [kind, epoch, view, votedHash, signers, signatures] = decode(certificate);
+  verifyCertificate(
+    validators,
+    [signers, signatures, kind, epoch, view, votedHash],
+    decode(path.at(-1) ?? first)[3],
+    hash,
+  );
+  const header = decode(first);
+  return { height: header[4], receipts: header[12] };
+}
+
+const [RECEIPT_FIELDS, ROLL_FIELDS] = [5, 15];
+
+/**
+ * Verify a final block and return its results.
+ *
+ * @param {object} validators The validator set of the block's epoch.
+ * @param {Array} block [finality proof, leaf proofs under the block's receipts root].
+ * @returns {object} {height, rolls, accepted}. Each roll has its dice, its seed and each player's
+ *   net win in `chips`. `accepted` counts the successful operations of each player.
+ */
+export function readBlock(validators, [proof, leaves]) {
+  const { height, receipts } = verifyFinality(validators, proof);
+  const [rolls, accepted] = [[], {}];
+  for (const leaf of leaves) {
+    ensure(bytesEqual(merkleRoot(leaf), receipts), "leaf is not under the receipts root");
+    const values = decode(leaf[2]);
+    if (typeof values[0] !== "number") continue; // This leaf lists the next validators.
+    if (values.length === RECEIPT_FIELDS) {
+      const count = values[4].filter(([code]) => code === 0).length;
+      accepted[values[0]] = (accepted[values[0]] ?? 0) + count;
+    } else if (values.length === ROLL_FIELDS) {
+      const chips = {};
+      for (const [player, , , lost, profit, vig, rake] of values[10])
+        chips[player] = (chips[player] ?? 0) + profit - rake - lost - vig;
+      const seed = toHex(values[13]);
+      rolls.push({ serial: values[1], number: values[2], dice: values[4], chips, seed });
+    }
+  }
+  return { height, rolls, accepted };
+}

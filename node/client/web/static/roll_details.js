@@ -1,0 +1,123 @@
+/** @file Describes one roll: its payouts, and the secrets from which its dice can be recomputed. */
+
+import { request } from "./api.js";
+import { die, formatSigned, h } from "./draw.js";
+import { total } from "./game.js";
+import { describeBet, formatList } from "./next_step.js";
+import { diceFromProof, fromHex, secretsFromProof, toHex } from "./proof.js";
+import { TEXT, fill } from "./texts.js";
+import { verifyRoll } from "./verify.js";
+
+const proofCache = new Map(); // Keyed by request path.
+
+/** Return the cache entry for a roll's proof. `refresh` is called once a new entry has loaded. */
+function loadProof(serial, number, refresh) {
+  const path = `rolls/${number}?game=${serial}`;
+  if (!proofCache.has(path)) {
+    const entry = { dice: null, secrets: [], message: "" };
+    proofCache.set(path, entry);
+    request("GET", path).then((reply) => {
+      if (reply.error === undefined) {
+        entry.proof = fromHex(reply.proof);
+        entry.dice = reply.dice;
+        entry.secrets = secretsFromProof(entry.proof);
+      } else {
+        entry.message = reply.error || TEXT.blocked.disconnected;
+        proofCache.delete(path); // Retry the next time the roll is displayed.
+      }
+      refresh();
+    });
+  }
+  return proofCache.get(path);
+}
+
+/** Return the elements that list a roll's secrets, with a button that verifies the dice. */
+export function fairnessSection(game, number, hasOneValidator, refresh) {
+  const { serial, game: gameName } = game.recentRolls.at(-1);
+  const entry = loadProof(serial, number, refresh);
+  const dice = game.recentRolls.find((roll) => roll.number === number)?.dice ?? entry.dice;
+  const secretItem = ([dealer, bytes]) =>
+    h(
+      "li",
+      h(
+        "span",
+        game.names[dealer] === game.myName
+          ? TEXT.fairness.mySecret
+          : fill(TEXT.fairness.secret, { name: game.names[dealer] }),
+      ),
+      h("code", bytes.length ? `${toHex(bytes).slice(0, 12)}…` : TEXT.fairness.noSecret),
+    );
+  const verify = async () => {
+    entry.message = TEXT.fairness.verifying;
+    refresh();
+    const roll = game.recentRolls.find((recent) => recent.number === number);
+    const { error, proof, isValid } = roll
+      ? await verifyRoll(game.chain, roll, game.height)
+      : entry;
+    if (error !== undefined) entry.message = error || TEXT.blocked.disconnected;
+    else {
+      const recomputed = diceFromProof(proof, { serial, number, dice, game: gameName });
+      const matches = isValid !== false && String(recomputed) === String(dice);
+      const result = matches ? (isValid ? "valid" : "unsigned") : "invalid";
+      entry.message = fill(TEXT.fairness[result], { dice: formatList(dice) });
+    }
+    refresh();
+  };
+  return [
+    h("h3", TEXT.fairness.title),
+    h(
+      "p",
+      hasOneValidator
+        ? fill(TEXT.fairness.house, { name: game.validators[0] })
+        : TEXT.fairness.shared,
+    ),
+    dice &&
+      h(
+        "div.secrets",
+        h("ul", entry.secrets.map(secretItem)),
+        h(
+          "div.dice",
+          dice.map((n) => die(n)),
+        ),
+      ),
+    entry.proof && h("button.primary", { onclick: verify }, h("strong", TEXT.fairness.verify)),
+    h("p.verify-result", { role: "status" }, entry.message),
+  ];
+}
+
+/** Return [title, ...elements] that list each player's wins and losses on a roll. */
+export function payoutSection(game, number) {
+  const roll = game.recentRolls.find((recent) => recent.number === number);
+  const title = fill(roll ? TEXT.rollSheet.title : TEXT.rollSheet.shortTitle, {
+    n: number,
+    dice: roll && formatList(roll.dice),
+    total: roll && total(roll.dice),
+  });
+  if (!roll) return [title];
+  const byPlayer = new Map();
+  for (const payout of roll.payouts) {
+    if (!byPlayer.has(payout.player)) byPlayer.set(payout.player, []);
+    byPlayer.get(payout.player).push(payout);
+  }
+  const payoutText = ({ name, chips, moved_to: movedTo }) => {
+    const [bet] = describeBet(game, name);
+    if (movedTo) return fill(TEXT.rollSheet.moved, { bet, n: movedTo.split(" ").pop() });
+    return chips ? `${bet} ${formatSigned(chips)}` : fill(TEXT.rollSheet.returned, { bet });
+  };
+  const playerItem = ([player, payouts]) =>
+    h(
+      "li",
+      h("b", player === game.myIndex ? TEXT.you : game.names[player]),
+      ": ",
+      formatList(payouts.map(payoutText)),
+    );
+  return [
+    title,
+    byPlayer.size
+      ? h("ul.payouts", [...byPlayer].map(playerItem))
+      : h("p", TEXT.rollSheet.noDecision),
+    game.rollValidity.get(number) && h("p", `✓ ${TEXT.verified}.`),
+    game.rollValidity.get(number) === null &&
+      h("p.warning", fill(TEXT.notVerified, { name: game.host })),
+  ];
+}

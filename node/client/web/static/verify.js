@@ -1,0 +1,72 @@
+/** @file Verifies rolls and receipts from the node against quorum signatures (see finality.js). */
+
+import { request } from "./api.js";
+import { diceFromProof, digest, fromHex, toHex } from "./proof.js";
+
+const worker = new Worker("/verify_worker.js", { type: "module" });
+const resolvers = new Map(); // By request id.
+let lastRequestId = 0;
+const PROVABLE_BLOCKS = 64; // The server can prove only this many of the latest blocks.
+
+worker.onmessage = ({ data: [id, result] }) => {
+  resolvers.get(id)(result);
+  resolvers.delete(id);
+};
+
+/**
+ * Fetch and verify the proof of a block. Resolves to the result of `readBlock`, to {invalid} if
+ * verification fails, or to {error} if the proof is unavailable.
+ */
+async function verifyBlock(chain, height) {
+  const reply = await request("GET", `blocks/${height}`);
+  if (reply.error !== undefined) return reply;
+  return new Promise((resolve) => {
+    resolvers.set(++lastRequestId, resolve);
+    worker.postMessage([lastRequestId, chain, reply]);
+  });
+}
+
+/**
+ * Resolve to true if the block accepted at least `count` operations of a player, or to null if its
+ * proof is unavailable.
+ */
+export async function verifyAccepted(chain, height, player, count) {
+  const { error, accepted } = await verifyBlock(chain, height);
+  return error === undefined ? accepted?.[player] >= count : null;
+}
+
+/**
+ * Verify that a displayed roll and its payouts match a finalized block.
+ *
+ * @param {string} chain The table id in hexadecimal.
+ * @param {object} roll The roll as the node reported it.
+ * @param {number} tipHeight The height of the latest final block.
+ * @returns {Promise<object>} {proof, isValid}, or {error, isValid} if the roll's proof is
+ *   unavailable. `isValid` is null if the roll's proof or the block's signatures are unavailable.
+ */
+export async function verifyRoll(chain, roll, tipHeight) {
+  const { serial, number } = roll;
+  const { error, proof, height } = await request("GET", `rolls/${number}?game=${serial}`);
+  if (error !== undefined) return { error, isValid: null };
+  const bytes = fromHex(proof);
+  const block =
+    height > tipHeight - PROVABLE_BLOCKS ? await verifyBlock(chain, height) : { error: "" };
+  return {
+    proof: bytes,
+    isValid: block.error === undefined ? matchesBlock(roll, bytes, block) : null,
+  };
+}
+
+/** Return true if a verified block has the same seed, dice and net payouts as the reported roll. */
+function matchesBlock(reported, proof, { rolls }) {
+  const { serial, number, dice, payouts } = reported;
+  const roll = rolls?.find((settled) => settled.serial === serial && settled.number === number);
+  const chips = {};
+  for (const payout of payouts) chips[payout.player] = (chips[payout.player] ?? 0) + payout.chips;
+  return (
+    roll?.seed === toHex(digest("roll", proof)) &&
+    String(roll.dice) === String(dice) &&
+    String(diceFromProof(proof, reported)) === String(dice) &&
+    Object.entries(chips).every(([player, net]) => (roll.chips[player] ?? 0) === net)
+  );
+}

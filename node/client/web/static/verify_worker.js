@@ -1,0 +1,28 @@
+/** @file Worker that verifies final blocks. Signature checks are too slow for the UI thread. */
+
+import { decode } from "./cbor.js";
+import { genesisValidators, nextValidators, readBlock } from "./finality.js";
+import { fromHex, toHex } from "./proof.js";
+
+const epochs = []; // The verified validator set of each epoch.
+
+/** Verify a `BlockReply`. The root of trust is `chain`, the table id: the descriptor's hash. */
+function verifyBlock(chain, { descriptor, epoch_steps: steps, block }) {
+  if (!epochs.length) {
+    const genesis = genesisValidators(fromHex(descriptor));
+    if (toHex(genesis.table) !== chain) throw new Error("the descriptor belongs to another table");
+    epochs.push(genesis);
+  }
+  while (epochs.length <= steps.length)
+    epochs.push(nextValidators(epochs.at(-1), fromHex(steps[epochs.length - 1])));
+  const proof = decode(fromHex(block));
+  return readBlock(epochs[decode(proof[0][0])[2]], proof);
+}
+
+onmessage = ({ data: [id, chain, reply] }) => {
+  try {
+    postMessage([id, verifyBlock(chain, reply)]);
+  } catch (error) {
+    postMessage([id, { invalid: error.message }]);
+  }
+};

@@ -1,0 +1,261 @@
+"""NAT traversal: address discovery, relay selection and hole punching (PROTOCOL 14.2, 14.3).
+
+When a peer cannot be dialed, or its direct link stops responding, the node connects to it through
+another member that acts as a relay. The two peers then exchange their observed addresses over the
+relayed link and try to open a direct UDP link by hole punching. `Mesh` runs the resulting links and
+decides which one to keep.
+"""
+
+import operator
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Protocol
+
+import trio
+
+from node.network import backoff
+from node.network.channel import PROBE_TIMEOUT_SECONDS, Channel, PathRank
+from node.network.hole_punching import OBSERVED_ADDRESSES_MAX, ObservedAddresses, public_first
+from node.network.peer import PeerState
+from node.network.relay import RelayedCarrier, Relays
+from transport.base import Address, Counters, parse_address
+from transport.endpoint import LinkListener
+from transport.link import Credentials, Link, open_link
+
+RELAY_DELAY_SECONDS = 0.3
+"""How long to wait for a direct link to a disconnected peer before trying relays."""
+RELAY_BACKOFF_SECONDS_MAX = 30.0
+"""Maximum interval between relay attempts. An offline peer dials by itself when it returns."""
+UNREACHABLE_SECONDS = 2.0
+"""A peer counts as unreachable after direct dials have failed for this long.
+
+Relays are then used for it until a direct link is established.
+"""
+BLUETOOTH_GRACE_SECONDS = 3.0
+"""Extra delay before relaying to a never-linked peer, because Bluetooth connects slowly."""
+PUNCH_BACKOFF_SECONDS_MAX = 600.0
+"""Maximum interval between hole-punching attempts after repeated failures."""
+RESPONSE_TIMEOUT_SECONDS = 3.0
+"""How long to wait for a peer to respond with its observed addresses."""
+DISCOVERY_PEERS_MAX = 4
+"""Maximum number of peers that are queried for this node's observed address."""
+PROBE_INTERVAL_SECONDS = 5.0
+"""Minimum interval between rounds of hole-punching probes that one peer can trigger."""
+FAILOVER_POLL_SECONDS = 0.25
+"""Interval between checks whether an unresponsive link has recovered or a relay is usable."""
+RELAY_ACTIVITY_MARGIN_SECONDS = 0.3
+"""A relay's link must have been active this much more recently than the unresponsive link."""
+FAILOVER_HEAD_START_SECONDS = 0.2
+"""Head start of the smaller identity key, in case both ends begin to fail over at once."""
+
+
+class LinkOwner(Protocol):
+    """The part of `Mesh` that NAT traversal uses."""
+
+    counters: Counters
+    other_peers: list[PeerState]
+    peers_by_identity: dict[bytes, PeerState]
+
+    @property
+    def local_links(self) -> object | None:
+        """The provider of Bluetooth links, or None if Bluetooth is off."""
+        ...
+
+    def send_now(self, identity: bytes, frame: bytes) -> bool:
+        """Send a frame to a member at once. Return False if it could not be queued."""
+        ...
+
+    def spawn(self, task: Callable[[], Awaitable[object]]) -> None:
+        """Run `task` in the background, independently of any link."""
+        ...
+
+    async def run_link_attempt(
+        self, peer: PeerState, opening: Awaitable[Link], *, dialed: bool
+    ) -> float:
+        """Open a link and run it until it closes. Return its lifetime in seconds, 0 on failure."""
+        ...
+
+
+class NatTraversal:
+    """Discovers this node's observed addresses, selects relays and punches holes for a mesh."""
+
+    def __init__(
+        self, mesh: LinkOwner, listener: LinkListener, credentials: Credentials, chain_id: bytes
+    ) -> None:
+        """Hand new links to `mesh`. All UDP probes leave through the socket of `listener`."""
+        self.relays = Relays(mesh.send_now, mesh.peers_by_identity.__contains__)
+        self.observed_addresses: tuple[Address, ...] = ()
+        """The addresses at which peers last saw this node's UDP port, public ones first."""
+        self._mesh = mesh
+        self._listener = listener
+        self._credentials = credentials
+        self._chain_id = chain_id
+
+    def accept_relayed_links(self, nursery: trio.Nursery) -> None:
+        """Start a handshake task for each incoming relayed link that is waiting."""
+        while self.relays.incoming:
+            nursery.start_soon(self._accept_relayed, *self.relays.incoming.popleft())
+
+    def on_direct_link(self, peer: PeerState, channel: Channel, *, dialed: bool) -> None:
+        """Mark whether a new direct link was hole-punched, and use it for address discovery.
+
+        Discovery is repeated on new links until this node has a public observed address.
+        """
+        channel.is_punched = channel.link.remote in map(str, peer.observed_addresses)
+        channel.is_listen_address = dialed or channel.is_punched
+        has_public_address = any(address.is_routable for address in self.observed_addresses)
+        if channel.is_listen_address and not has_public_address:
+            self._mesh.spawn(self.discover_addresses)
+
+    async def keep_relayed(self, peer: PeerState) -> None:
+        """Connect to a peer through another member whenever it has no link and cannot be dialed.
+
+        Candidate relays are tried in order of path rank, best first, with exponential backoff
+        between rounds.
+        """
+        dials_first = self._credentials.identity < peer.identity
+        delay = backoff.SECONDS_MIN
+        while not peer.is_removed:
+            if peer.channel is not None:
+                await peer.wait_unlinked()
+                delay = backoff.SECONDS_MIN
+            await trio.sleep(
+                RELAY_DELAY_SECONDS + (0 if dials_first else backoff.SECOND_DIAL_SECONDS)
+            )
+            if self._mesh.local_links is not None and not peer.counters.links:
+                await trio.sleep(BLUETOOTH_GRACE_SECONDS)
+            if trio.current_time() < peer.unreachable_since + UNREACHABLE_SECONDS:
+                continue
+            await trio.sleep(max(0.0, peer.banned_until - trio.current_time()))
+            for relay in sorted(self._mesh.other_peers, key=lambda candidate: -candidate.rank):
+                if peer.channel is None and relay.channel is not None and not peer.left:
+                    carrier = self.relays.open(relay.channel.link, relay.name, peer.identity)
+                    if await self._link_via_relay(peer, carrier, initiator=True):
+                        delay = backoff.SECONDS_MIN
+            await trio.sleep(backoff.jittered(delay))
+            delay = min(2 * delay, RELAY_BACKOFF_SECONDS_MAX)
+
+    async def _link_via_relay(
+        self, peer: PeerState, carrier: RelayedCarrier, *, initiator: bool
+    ) -> float:
+        """Run the handshake and the link over a relayed carrier. Return its lifetime in seconds."""
+        opening = open_link(
+            carrier, self._credentials, self._chain_id, partial(operator.eq, peer.identity),
+            self._mesh.counters, initiator=initiator,
+        )  # fmt: skip
+        return await self._mesh.run_link_attempt(peer, opening, dialed=initiator)
+
+    async def _accept_relayed(self, identity: bytes, carrier: RelayedCarrier) -> None:
+        """Accept an incoming link that a relay has forwarded from the member `identity`."""
+        if (peer := self._mesh.peers_by_identity.get(identity)) is not None:
+            await self._link_via_relay(peer, carrier, initiator=False)
+        else:  # The member was removed in the meantime.
+            await carrier.aclose()
+
+    async def watch_link(self, peer: PeerState, channel: Channel) -> None:
+        """Start a failover to a relay each time that a peer's link becomes unresponsive."""
+        while True:
+            await channel.link.wait_unresponsive()
+            finished = trio.Event()
+            self._mesh.spawn(partial(self._fail_over_to_relay, peer, channel, finished))
+            await finished.wait()
+
+    async def _fail_over_to_relay(
+        self, peer: PeerState, idle_channel: Channel, finished: trio.Event
+    ) -> None:
+        """Try to reach a peer through a relay until its idle link recovers or is replaced.
+
+        A relay whose own link is just as idle is skipped, because that suggests that this node
+        itself is cut off. Sets `finished` at the end.
+        """
+        if self._credentials.identity > peer.identity:
+            await trio.sleep(FAILOVER_HEAD_START_SECONDS)
+        pause = PROBE_TIMEOUT_SECONDS
+        while peer.channel is idle_channel and idle_channel.is_idle:
+            for relay in self._mesh.other_peers:
+                channel = relay.channel
+                if peer.channel is not idle_channel or channel in {None, idle_channel}:
+                    continue
+                assert channel is not None, "None is skipped above"
+                if (
+                    channel.link.idle_seconds + RELAY_ACTIVITY_MARGIN_SECONDS
+                    < idle_channel.link.idle_seconds
+                ):
+                    carrier = self.relays.open(channel.link, relay.name, peer.identity)
+                    await self._link_via_relay(peer, carrier, initiator=True)
+                elif pause < FAILOVER_POLL_SECONDS:
+                    # At an idle table every link is idle, so test this one.
+                    channel.link.send_probe()
+            await trio.sleep(pause)
+            pause = FAILOVER_POLL_SECONDS
+        finished.set()
+
+    async def keep_punching(self, peer: PeerState) -> None:
+        """Attempt NAT hole punching, with exponential backoff, while a peer's link is relayed."""
+        dials_first = self._credentials.identity < peer.identity
+        delay = backoff.DIRECT_RETRY_SECONDS
+        while not peer.is_removed:
+            if peer.rank is not PathRank.RELAYED:
+                peer.relayed = trio.Event()
+                await peer.relayed.wait()
+                await trio.sleep(0 if dials_first else backoff.SECOND_DIAL_SECONDS)
+                continue
+            peer.addresses_received = trio.Event()
+            self._mesh.send_now(
+                peer.identity,
+                ObservedAddresses(await self.discover_addresses(), is_request=True).to_frame(),
+            )
+            with trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
+                await peer.addresses_received.wait()
+            attempt = self._listener.dial_through_nat(
+                peer.observed_addresses, partial(operator.eq, peer.identity)
+            )
+            if await self._mesh.run_link_attempt(peer, attempt, dialed=True) >= backoff.SECONDS_MAX:
+                delay = backoff.DIRECT_RETRY_SECONDS
+            else:
+                await trio.sleep(backoff.jittered(delay))
+                delay = min(2 * delay, PUNCH_BACKOFF_SECONDS_MAX)
+
+    async def _answer_punch(self, peer: PeerState) -> None:
+        """Answer a peer's hole-punching request: send the local addresses and probe its own.
+
+        The outgoing probes open the local NAT, if there is one, for the peer's datagrams.
+        """
+        self._mesh.send_now(
+            peer.identity,
+            ObservedAddresses(await self.discover_addresses(), is_request=False).to_frame(),
+        )
+        await self._listener.discover_address(peer.observed_addresses)
+
+    async def discover_addresses(self) -> tuple[Address, ...]:
+        """Query peers for the addresses at which they see this node's UDP port, and return them.
+
+        Returns the previous result if no peer responds. Peers linked over TCP are queried too, but
+        last, because UDP may work for them and merely have lost the race when dialing.
+        """
+        channels = (peer.channel for peer in self._mesh.other_peers)
+        links = [
+            channel.link
+            for channel in channels
+            if channel is not None and channel.is_listen_address
+        ]
+        links.sort(key=lambda link: link.path.name != "udp")
+        targets = [parse_address(link.remote) for link in links]
+        if responses := await self._listener.discover_address(
+            public_first(targets)[:DISCOVERY_PEERS_MAX]
+        ):
+            self.observed_addresses = tuple(public_first(responses)[:OBSERVED_ADDRESSES_MAX])
+        return self.observed_addresses
+
+    def receive_addresses(self, peer: PeerState, message: ObservedAddresses) -> None:
+        """Store a peer's observed addresses, and answer a hole-punching request if allowed."""
+        peer.observed_addresses = message.addresses
+        peer.addresses_received.set()
+        now = trio.current_time()
+        if (
+            message.is_request
+            and not peer.is_direct
+            and now >= peer.probed_at + PROBE_INTERVAL_SECONDS
+        ):
+            peer.probed_at = now
+            self._mesh.spawn(partial(self._answer_punch, peer))

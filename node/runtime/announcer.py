@@ -1,0 +1,70 @@
+"""Announce changes of this node's addresses to its peers (PROTOCOL 14)."""
+
+import logging
+from collections.abc import Sequence
+
+import trio
+
+from consensus.crypto.signing import Signer
+from node.network.address_book import AddressBook
+from node.network.mesh import Mesh
+from node.runtime.clock import wall_clock_ms
+from node.storage.config import current_addresses, outbound_host
+from transport.base import Address
+
+log = logging.getLogger(__name__)
+
+ADDRESS_POLL_SECONDS = 1
+"""Interval between checks of the local address, which changes when a laptop switches networks."""
+
+
+class AddressAnnouncer:
+    """Watches this node's addresses and sends a signed announcement to all peers on a change."""
+
+    def __init__(self, book: AddressBook, mesh: Mesh) -> None:
+        """Store announcements in `book` and broadcast them over `mesh`."""
+        self._book = book
+        self._mesh = mesh
+        self._external_address: Address | None = None
+        self._changed = trio.Event()
+
+    def set_guest_address(self, address: str) -> None:
+        """Announce this node's guest server, so that other members' guests can fail over to it."""
+        self._book.guest_address = address
+        self._changed.set()
+
+    def set_external_address(self, address: Address | None) -> None:
+        """Announce the external address of the UPnP port mapping; None if there is no mapping."""
+        if address != self._external_address:
+            self._external_address = address
+            self._changed.set()
+
+    async def run(self, signer: Signer, listen: Address, public: Sequence[str]) -> None:
+        """Broadcast an announcement whenever this node's addresses change, until cancelled.
+
+        TCP links are redialed when the local IP address changes.
+
+        Args:
+            signer: This node's identity key.
+            listen: The address on which this node listens.
+            public: The configured public hosts.
+        """
+        previous_host = outbound_host(listen.host)
+        while True:
+            current_host = outbound_host(listen.host) or previous_host
+            if current_host != previous_host:
+                previous_host = current_host
+                self._mesh.redial_all()
+            external = (self._external_address,) if self._external_address is not None else ()
+            addresses = tuple(map(str, (*current_addresses(listen, public), *external)))
+            if frame := self._book.update_own_addresses(signer, addresses, wall_clock_ms()):
+                log.info(
+                    "addresses changed addresses=%s guest_address=%s",
+                    ",".join(addresses),
+                    self._book.guest_address,
+                )
+                self._mesh.send(None, frame)
+                self._mesh.flush()
+            self._changed = trio.Event()
+            with trio.move_on_after(ADDRESS_POLL_SECONDS):
+                await self._changed.wait()

@@ -1,0 +1,40 @@
+"""Detection of local problems that a player should see: not voting, or a wrong clock."""
+
+from node.replica.replica import Replica
+from node.runtime.events import ClockChanged, EventDispatcher, VotingChanged
+from node.views.diagnosis import clock_text, vote_text
+
+
+class HealthMonitor:
+    """Tracks whether this node can vote and whether its wall clock agrees with its peers."""
+
+    def __init__(self, events: EventDispatcher) -> None:
+        """Publish changes to `events`."""
+        self.no_vote_text = ""
+        """The reason why this node does not vote, worded for the player; empty if there is none."""
+        self.clock_text = ""
+        """A warning for the player that the local clock is wrong; empty if it is not."""
+        self._events = events
+        self._last_inputs: tuple[object, ...] = ()
+
+    def check(self, replica: Replica, halted: str | None) -> None:
+        """Publish an event if the voting status or the clock warning has changed.
+
+        These changes do not come with a block, so clients would not otherwise refresh their view.
+        The event loop calls this after every step; it returns early if nothing has changed.
+        """
+        engine = replica.engine
+        sign_guard, lead_ms = engine.sign_guard, engine.timing.clock_lead_ms
+        inputs = (engine, sign_guard.disabled_reason, sign_guard.floor, lead_ms, halted)
+        if inputs == self._last_inputs:
+            return
+        self._last_inputs = inputs
+        no_vote = vote_text(sign_guard.disabled_reason, sign_guard.floor, replica.validators.n)
+        if halted:
+            no_vote = f"this node has halted: {halted}"
+        if no_vote != self.no_vote_text:
+            self.no_vote_text = no_vote
+            self._events.publish(VotingChanged(no_vote))
+        if lead_ms is not None and (problem := clock_text(lead_ms)) != self.clock_text:
+            self.clock_text = problem
+            self._events.publish(ClockChanged(problem))

@@ -1,0 +1,199 @@
+"""Read-only reports on a running node: table view, status, statistics and diagnosis.
+
+Reports are computed on request from the public attributes of `ProtocolRuntime`. They never await,
+so they run between two steps of the event loop and see a consistent state.
+"""
+
+from collections.abc import Iterator
+from dataclasses import asdict
+
+from consensus.crypto.signing import key_id
+from node.replica.effects import PeerId
+from node.replica.membership import member_to_dict
+from node.runtime.peer_limits import GOSSIP_PER_SECOND
+from node.runtime.runtime import ProtocolRuntime
+from node.runtime.statistics import RuntimeStatistics
+from node.views.diagnosis import Diagnosis, explain
+from node.views.fairness import fairness_to_dict
+from node.views.players import PlayerLink, PlayerSession, replicated_player
+from node.views.table import TableView, build_view, games_of
+
+
+def table_view(
+    runtime: ProtocolRuntime,
+    session: int | None = None,
+    since: int | None = None,
+    member: bytes = b"",
+) -> TableView:
+    """Return the table after the last finalized block, as the local player sees it.
+
+    Args:
+        runtime: The running node.
+        session: The game to show, if it is open.
+        since: Also include that game's rolls after this roll number.
+        member: The identity key of a different viewer, who need not be admitted yet. Such a viewer
+            sees only their own join request.
+    """
+    final, me = runtime.replica.final, runtime.replica.player
+    waits_for, away = _absent_validators(runtime)
+    join_requests = runtime.admission.pending_requests(me)
+    if member:
+        me = final.membership.slot_of(key_id(member))
+        join_requests = tuple(request for request in join_requests if request.join == member)
+    return build_view(
+        final.game,
+        runtime.rolls,
+        table=runtime.table.descriptor.name,
+        names=[member.nickname for member in final.membership.members],
+        me=-1 if me is None else me,
+        state_root=final.root,
+        membership=final.membership,
+        join_requests=join_requests,
+        shown=session,
+        since=since,
+        quorum_shortfall=waits_for,
+        offline=away,
+        no_vote_text=runtime.health.no_vote_text,
+        clock_text=runtime.health.clock_text,
+        pending=() if member else runtime.replica.pending,
+        guest_servers=tuple(_guest_servers(runtime)),
+        clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
+    )
+
+
+def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
+    """Yield the nickname and guest server address of each active member that runs one.
+
+    Addresses announced by guests are ignored: a guest has no server and could only mislead others.
+    """
+    for member in runtime.replica.final.membership.members:
+        if not (member.guest or member.retired) and (
+            address := runtime.book.guest_address_of(member.identity)
+        ):
+            yield member.nickname, address
+
+
+def _absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
+    """Return how many more validators a quorum needs, and the names of the disconnected ones."""
+    members = runtime.mesh.statistics()
+    validators = [members[slot] for slot in runtime.replica.final.membership.validator_slots]
+    offline = tuple(sorted(validator.name for validator in validators if not validator.up))
+    missing = runtime.replica.validators.q - (len(validators) - len(offline))
+    return max(0, missing), offline
+
+
+def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
+    """Return the node's full status as a JSON-serializable dict, as shown by `status --json`."""
+    status: dict[str, object] = asdict(collect_statistics(runtime))
+    status["state_root"] = runtime.replica.final.root.hex()
+    status["view"] = runtime.replica.engine.view
+    status["quorum_shortfall"], status["offline"] = _absent_validators(runtime)
+    status["games"] = [asdict(game) for game in games_of(runtime.replica.final.game)]
+    status["players"] = [asdict(player) for player in _player_sessions(runtime)]
+    status["halted"] = runtime.halted or ""
+    status["clock"] = runtime.health.clock_text
+    status["listening"] = [str(address) for address in runtime.bound_addresses]
+    status["observed_addresses"] = [
+        str(address) for address in runtime.mesh.nat.observed_addresses if address.is_routable
+    ]
+    if (meter := runtime.counters.fairness) is not None:
+        status["fairness"] = fairness_to_dict(meter.report())
+    status["members"] = _member_dicts(runtime)
+    status["peers"] = [asdict(peer) for peer in runtime.mesh.statistics()]
+    return status
+
+
+def _member_dicts(runtime: ProtocolRuntime) -> list[dict[str, object]]:
+    membership = runtime.replica.final.membership
+    return [member_to_dict(membership, slot) for slot in range(len(membership.members))]
+
+
+def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
+    """Return an explanation of what the table is waiting for."""
+    up = [peer.up for peer in runtime.mesh.statistics()]
+    return explain(runtime.replica.status(lambda slot: slot < len(up) and up[slot]))
+
+
+def collect_statistics(runtime: ProtocolRuntime) -> RuntimeStatistics:
+    """Return a snapshot of the node's counters, with rates and latency percentiles."""
+    counters, processor, links = runtime.counters, runtime.replica.processor, runtime.mesh.counters
+    final, counts, baseline = (
+        runtime.replica.final,
+        runtime.counters.counts,
+        runtime.counters.baseline,
+    )
+    counters.scan_games(final.game.sessions, final.time_ms)
+    peers = [peer.counters for peer in runtime.mesh.statistics()]
+    uptime_ms = max(1, runtime.now().mono_ms - counters.started_ms)
+
+    def per_s(count: int) -> float:
+        return round(count * 1000 / uptime_ms, 3)
+
+    return RuntimeStatistics(
+        uptime_ms=uptime_ms,
+        total_uptime_ms=baseline.ran_ms + uptime_ms,
+        height=final.height,
+        blocks=counts.blocks,
+        blocks_per_s=per_s(counts.blocks - baseline.blocks),
+        actions=counts.actions,
+        operations=counts.operations,
+        operations_per_s=per_s(counts.operations - baseline.operations),
+        games_total=counts.games_total,
+        games_active=counts.games_total - counts.games_ended,
+        games_ended_per_s=per_s(counts.games_ended - baseline.games_ended),
+        game_mean_ms=counts.games_ended_ms // max(1, counts.games_ended),
+        rolls=counts.rolls,
+        rolls_per_s=per_s(counts.rolls - baseline.rolls),
+        outcomes=dict(sorted(counts.outcomes.items())),
+        volume=counts.volume,
+        house_profit=counts.house_profit,
+        submitted=counts.submitted,
+        operations_pending=len(runtime.submissions),
+        refused_locally=counts.refused_here,
+        latency_p50_us=counters.latencies.quantile_us(500),
+        latency_p90_us=counters.latencies.quantile_us(900),
+        latency_p99_us=counters.latencies.quantile_us(990),
+        latency_p999_us=counters.latencies.quantile_us(999),
+        steps=counters.steps,
+        commits=counters.commits,
+        records=counters.records,
+        frames_received=links.frames_received,
+        frames_received_per_s=per_s(links.frames_received),
+        frames_sent=links.frames_sent,
+        frames_sent_per_s=per_s(links.frames_sent),
+        bytes_received=links.bytes_received,
+        bytes_sent=links.bytes_sent,
+        writes=links.writes,
+        frames_dropped=sum(peer.dropped_queue_full for peer in peers),
+        frames_dropped_no_link=sum(peer.dropped_no_link for peer in peers),
+        frames_by_type={
+            **{frame_type.name: count for frame_type, count in processor.received.items() if count},
+            "malformed": processor.malformed,
+        },
+        link_faults={fault.name: count for fault, count in links.faults.items()},
+        peer_faults=dict(counts.faults),
+        subscribers=len(runtime.events),
+        events_lost=runtime.events.lost,
+    )
+
+
+def _player_sessions(runtime: ProtocolRuntime) -> tuple[PlayerSession, ...]:
+    """Return each member's replicated state together with this node's link statistics for it."""
+    final, links = runtime.replica.final, runtime.mesh.statistics()
+    own_slot = runtime.replica.player
+    return tuple(
+        PlayerSession(
+            agreed=replicated_player(final.game, final.membership, slot),
+            local=PlayerLink(
+                is_local=slot == own_slot,
+                connected=links[slot].up,
+                remote=links[slot].remote,
+                frames_received=links[slot].counters.frames_received,
+                frames_sent=links[slot].counters.frames_sent,
+                bans=links[slot].counters.bans,
+                actions_per_second_max=GOSSIP_PER_SECOND,
+                actions_left=runtime.peer_limits.actions_left(PeerId(slot)),
+            ),
+        )
+        for slot in range(min(len(final.membership.members), len(links)))
+    )

@@ -1,0 +1,67 @@
+"""Tests for `bitcraps rules`, which lists the table rules that `--rule` can change."""
+
+import re
+
+import pytest
+
+from consensus.encoding import Record
+from node.cli.main import run_command
+from node.cli.rules import rule_rows
+from node.cli.table_options import parse_params
+from node.game.options import rule_help
+from node.game.params import GameParams
+from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS
+
+
+def output_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
+    assert run_command(argv) == 0
+    return capsys.readouterr().out
+
+
+@pytest.mark.parametrize("game", NUMBERS)
+def test_every_house_rule_has_a_unit_and_a_meaning(game: str) -> None:
+    kind = OPTIONS[NUMBERS[game]]
+    assert tuple(rule_help(kind)) == kind.__struct_fields__
+    assert all(unit and meaning.endswith(".") for unit, meaning in rule_help(kind).values())
+
+
+def test_only_table_parameters_that_rule_option_cannot_set_lack_help() -> None:
+    without_help = set(GameParams.__struct_fields__) - set(rule_help(GameParams))
+    assert without_help == {"version", "buy_in", "bank", "bank_mode", "banker", "rules"}
+
+
+def test_rules_prints_one_line_per_rule_with_default_unit_and_meaning(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    output = output_of(capsys, "rules")
+    assert re.search(r"^  shooter_ms +20000 +ms +Time the shooter has", output, re.MULTILINE)
+    assert re.search(r"^  odds +3-4-5x +times flat +Maximum odds", output, re.MULTILINE)
+    names = re.findall(r"^  (?!rule )(\w+)", output, re.MULTILINE)
+    kinds: list[type[Record]] = [GameParams, *OPTIONS.values()]
+    assert names == [name for kind in kinds for name in rule_help(kind)]
+
+
+def test_game_option_leaves_out_the_rules_of_other_games(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    output = output_of(capsys, "rules", "--game", "sicbo")
+    assert "triple_pay" in output
+    assert "shooter_ms" in output
+    assert "crapless" not in output
+
+
+@pytest.mark.parametrize("game", NUMBERS)
+def test_listed_defaults_passed_as_rule_options_give_the_default_table(game: str) -> None:
+    number = NUMBERS[game]
+    rows = [*rule_rows(GameParams, {}), *rule_rows(OPTIONS[number], OPTION_FORMATS[number])]
+    params, _ = parse_params(game, [f"{row.name}={row.default}" for row in rows])
+    assert params == parse_params(game, [])[0]
+
+
+@pytest.mark.parametrize("command", ["host", "odds", "simulate"])
+def test_command_help_points_to_rules_command_instead_of_listing_rules(
+    capsys: pytest.CaptureFixture[str], command: str
+) -> None:
+    output = " ".join(output_of(capsys, command, "--help").split())
+    assert "`bitcraps rules` lists the rules" in output
+    assert "shooter_ms" not in output
