@@ -57,7 +57,7 @@ def instrumented(monkeypatch: pytest.MonkeyPatch) -> dict[str, Callable[..., Any
         (6, "guard", (0,), "1", None),
     ],
 )
-def test_probe_records_a_check_that_fires_and_disabling_it_accepts_the_input(
+def test_mutation_probe_records_a_check_that_fires_and_disabling_it_accepts_the_input(
     instrumented: dict[str, Callable[..., Any]],
     check: int,
     function: str,

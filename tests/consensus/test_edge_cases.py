@@ -151,7 +151,7 @@ def test_evidence_with_wrong_item_kind_or_malformed_vote_digest_is_rejected() ->
 
 
 @pytest.mark.parametrize("reveal", [b"", b"\x80", bytes(40)])
-def test_share_proofs_with_a_malformed_reveal_are_a_peer_fault(reveal: bytes) -> None:
+def test_share_proofs_with_a_malformed_share_reveal_are_a_peer_fault(reveal: bytes) -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     table.add_block(close=True)
@@ -160,7 +160,9 @@ def test_share_proofs_with_a_malformed_reveal_are_a_peer_fault(reveal: bytes) ->
     assert table.peer_faults(0)[0][1].startswith("a reveal with paths is malformed")
 
 
-def test_deal_certificate_of_another_epoch_is_ignored_but_a_malformed_one_is_reported() -> None:
+def test_secret_sharing_certificate_of_another_epoch_is_ignored_and_malformed_one_reported() -> (
+    None
+):
     table = BeaconTable(4, needs_secrets=False)
     other = make_dealing(4, 1, epoch=1)
     other_epoch = encode(certify(other, 4, (0, 1, 2, 3)))
@@ -173,7 +175,7 @@ def test_deal_certificate_of_another_epoch_is_ignored_but_a_malformed_one_is_rep
     assert len(table.peer_faults(0)) == 1
 
 
-def test_dealing_with_out_of_range_dealer_index_is_not_stored() -> None:
+def test_secret_sharing_with_out_of_range_dealer_index_is_not_stored() -> None:
     table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
     dealing.header = msgspec.structs.replace(dealing.header, dealer=100)
@@ -182,7 +184,7 @@ def test_dealing_with_out_of_range_dealer_index_is_not_stored() -> None:
     assert (table.nodes[0].disk, table.sent) == ([], [])
 
 
-def test_same_dealing_with_a_different_signature_is_acked_and_is_not_evidence() -> None:
+def test_same_secret_sharing_with_another_signature_is_acked_and_is_not_evidence() -> None:
     table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
     table.deliver_dealing(dealing, 0)

@@ -257,7 +257,7 @@ def test_value_at_the_item_limit_is_accepted_and_one_more_item_is_rejected() -> 
         decode(encode([*largest, 255]))
 
 
-def test_long_string_counts_as_one_item() -> None:
+def test_long_string_counts_as_one_item_toward_the_decoding_limit() -> None:
     text = "\u6c34" * ITEMS_MAX
     assert decode(encode([text, bytes(2 * ITEMS_MAX)])) == [text, bytes(2 * ITEMS_MAX)]
 
@@ -291,7 +291,7 @@ def test_record_with_a_missing_or_extra_field_is_rejected(kind: type[Record]) ->
             decode_as(encode_record(fields), kind)
 
 
-def test_digest_depends_on_its_tag() -> None:
+def test_digest_depends_on_its_domain_separation_tag() -> None:
     assert digest("a", b"x") != digest("b", b"x")
     assert digest("a", b"bx") != digest("ab", b"x")
     assert digest("block", b"") == hashlib.sha256(b"\x05block").digest()

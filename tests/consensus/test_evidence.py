@@ -98,7 +98,7 @@ PROOFS = [
 ]
 
 
-def test_double_dealing_and_false_share_are_offences_of_their_signers() -> None:
+def test_conflicting_secret_sharings_and_false_shares_are_offences_of_their_signers() -> None:
     assert list(map(check_evidence, PROOFS)) == [
         Offence(offender=ValidatorIndex(2), kind=OffenceKind.TWO_DEALINGS, epoch=1, number=5),
         Offence(offender=ValidatorIndex(1), kind=OffenceKind.FALSE_SHARE, epoch=1, number=7),
@@ -221,11 +221,11 @@ INVALID_EVIDENCE: dict[str, Callable[[], bytes]] = {
 
 
 @pytest.mark.parametrize("case", INVALID_EVIDENCE)
-def test_honest_forged_or_mismatched_messages_are_not_valid_evidence(case: str) -> None:
+def test_messages_that_are_honest_or_forged_or_unrelated_do_not_prove_cheating(case: str) -> None:
     assert isinstance(check_evidence(INVALID_EVIDENCE[case]()), str)
 
 
-def test_epoch_of_returns_an_error_for_evidence_in_an_unsupported_domain() -> None:
+def test_reading_the_epoch_of_evidence_fails_for_an_unsupported_signature_domain() -> None:
     assert isinstance(epoch_of(INVALID_EVIDENCE["actions"]()), str)
 
 
@@ -275,7 +275,7 @@ def sent_envelopes(table: BeaconTable) -> dict[Domain, list[bytes]]:
 
 
 @pytest.mark.slow
-def test_no_pair_of_honest_messages_is_evidence_even_across_restarts() -> None:
+def test_no_pair_of_honest_messages_proves_cheating_even_across_restarts() -> None:
     table = BeaconTable(N, seed=3, jitter_ms=200)
     frame_counter = iter(range(10**9))
     table.frame_filter = lambda _recipient, _sender, data: (
@@ -309,7 +309,7 @@ def check_pair(domain: Domain, envelope_a: bytes, envelope_b: bytes) -> Offence 
     return verify_evidence(proof, VALIDATORS, CHAIN, 0, verify)
 
 
-def test_honest_reveal_cannot_be_proven_false_with_any_dealt_commitment() -> None:
+def test_honestly_revealed_share_cannot_be_proven_false_with_any_share_commitment() -> None:
     table = BeaconTable(N)
     table.deal_secrets()
     for _ in range(3):
@@ -346,7 +346,7 @@ def deal_to(table: BeaconTable, recipient: int, dealer: int, **fields: Any) -> N
     table.deliver_dealing(dealing, recipient)
 
 
-def test_double_dealing_is_detected_even_if_neither_dealing_has_valid_shares() -> None:
+def test_conflicting_secret_sharings_are_detected_even_if_neither_has_valid_shares() -> None:
     table = BeaconTable(N)
     table.crash(2)
     for root in (bytes(32), bytes([1]) * 32):
@@ -354,7 +354,7 @@ def test_double_dealing_is_detected_even_if_neither_dealing_has_valid_shares() -
     assert proven_offences(table, 0) == [(2, OffenceKind.TWO_DEALINGS)]
 
 
-def test_double_dealing_is_detected_in_a_deal_certificate_and_in_a_block() -> None:
+def test_conflicting_secret_sharing_is_detected_in_a_deal_certificate_and_in_a_block() -> None:
     table = BeaconTable(N)
     for node in (2, 3):
         table.crash(node)
@@ -374,7 +374,7 @@ def test_double_dealing_is_detected_in_a_deal_certificate_and_in_a_block() -> No
     assert proven_offences(table, 1) == [(2, OffenceKind.TWO_DEALINGS)]
 
 
-def test_double_dealing_is_detected_after_the_first_dealing_is_on_the_chain() -> None:
+def test_conflicting_secret_sharing_is_detected_after_the_first_one_is_on_the_chain() -> None:
     table = BeaconTable(N)
     table.deal_secrets()
     deal_to(table, 0, 2, root=bytes(32))
@@ -396,7 +396,7 @@ def test_false_or_malformed_share_becomes_evidence_even_after_reconstruction(
     assert proven_offences(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
 
 
-def test_early_false_share_becomes_evidence_once_the_closing_block_is_final() -> None:
+def test_early_false_share_becomes_evidence_once_the_block_that_closes_betting_is_final() -> None:
     table = BeaconTable(N)
     table.deal_secrets()
     table.add_block(close=True)
@@ -429,7 +429,7 @@ def test_false_share_becomes_evidence_when_a_block_settles_the_roll_first() -> N
     assert proven_offences(table, 0) == [(3, OffenceKind.FALSE_SHARE)]
 
 
-def test_holder_reveals_no_share_of_a_dealing_that_differs_from_the_certified_one() -> None:
+def test_validator_reveals_no_share_of_a_secret_sharing_other_than_the_certified_one() -> None:
     table = BeaconTable(N)
     table.crash(2)
     deal_to(table, 0, 2)
@@ -452,7 +452,7 @@ def test_holder_reveals_no_share_of_a_dealing_that_differs_from_the_certified_on
         assert {report.peer for report in table.nodes[node].fault_reports} <= {2}
 
 
-def test_ack_of_another_epoch_with_an_unknown_key_is_not_a_peer_fault() -> None:
+def test_share_ack_of_another_epoch_with_an_unknown_key_is_not_a_peer_fault() -> None:
     table = BeaconTable(N)
     table.run(10)
     current = table.nodes[0].beacon._dealer.current
@@ -464,7 +464,7 @@ def test_ack_of_another_epoch_with_an_unknown_key_is_not_a_peer_fault() -> None:
     assert_no_peer_faults(table)
 
 
-def test_rolled_back_holder_is_not_blamed_for_acking_two_conflicting_dealings() -> None:
+def test_rolled_back_validator_is_not_blamed_for_acking_two_conflicting_secret_sharings() -> None:
     """The rolled-back holder cannot detect the first dealing. Only the dealer equivocated."""
     table = BeaconTable(N, needs_secrets=False)
     table.crash(2)
@@ -498,7 +498,7 @@ def restart_with_incomplete_journal(table: BeaconTable, node: int, *, keeps_reco
 
 @pytest.mark.slow
 @pytest.mark.parametrize("keeps_records", [True, False])
-def test_node_with_incomplete_journal_starts_no_dealing(keeps_records: bool) -> None:
+def test_node_with_incomplete_journal_deals_no_new_dice_secrets(keeps_records: bool) -> None:
     table = BeaconTable(N)
     table.deal_secrets()
     restart_with_incomplete_journal(table, 1, keeps_records=keeps_records)
@@ -509,7 +509,7 @@ def test_node_with_incomplete_journal_starts_no_dealing(keeps_records: bool) -> 
     assert not frame_counts["DEAL"]
 
 
-def test_node_restarted_with_incomplete_journal_does_not_resume_its_dealing() -> None:
+def test_node_restarted_with_incomplete_journal_does_not_resume_dealing_dice_secrets() -> None:
     table = BeaconTable(N, frame_filter=lambda _recipient, _sender, _data: ())
     table.run(10)
     restart_with_incomplete_journal(table, 1, keeps_records=True)
@@ -519,7 +519,7 @@ def test_node_restarted_with_incomplete_journal_does_not_resume_its_dealing() ->
     assert not frame_counts["DEAL"]
 
 
-def test_dealer_pauses_its_dealing_while_its_journal_is_marked_incomplete() -> None:
+def test_node_stops_dealing_dice_secrets_while_its_journal_is_marked_incomplete() -> None:
     table = BeaconTable(N, frame_filter=lambda _recipient, _sender, _data: ())
     table.run(10)
     beacon = table.nodes[1].beacon

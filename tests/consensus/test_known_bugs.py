@@ -37,7 +37,7 @@ def test_leaders_own_proposal_passes_validation_at_another_node() -> None:
     assert other_node.engine._check_proposal(header, body) == ""
 
 
-def test_dealers_faulty_flag_is_part_of_the_state_root() -> None:
+def test_flag_that_marks_a_secret_dealer_as_faulty_is_part_of_the_state_root() -> None:
     # Sui #26856, iota #12867: a beacon result was kept only in memory.
     harness = EngineHarness()
     context = BeaconContext(CHAIN_ID, 0, harness.validators, verify)

@@ -140,7 +140,7 @@ def test_invalid_finality_proof_is_rejected_with_a_specific_error(case: str) -> 
     assert error in result
 
 
-def test_seal_is_proven_final_by_its_tail_and_starts_the_next_epoch() -> None:
+def test_last_block_of_epoch_is_proven_final_by_its_descendants_and_starts_next_epoch() -> None:
     assert check_final(make_trusted_epoch(), make_proof(SEAL, TAIL), verify) == SEAL.header
     next_epoch = trust_next(make_trusted_epoch(), SEAL.header_bytes, KEYS[:3])
     assert isinstance(next_epoch, TrustedEpoch)
@@ -178,14 +178,14 @@ def ancestry_error(header: Header, body: Body, parent: BuiltBlock | None = FIRST
     return check_ancestry(base, parent_ref, header, body, verify)
 
 
-def test_ancestry_is_valid_with_parent_certificate_and_all_nullifications() -> None:
+def test_block_ancestry_is_valid_with_parent_certificate_and_all_nullifications() -> None:
     assert ancestry_error(FIRST.header, FIRST.body, parent=None) == ""
     assert ancestry_error(SECOND.header, SECOND.body) == ""
     later = HARNESS.make_block(4, FIRST, actions=(b"b",))
     assert ancestry_error(later.header, later.body) == ""
 
 
-def test_ancestry_with_wrong_header_field_or_justification_is_rejected() -> None:
+def test_block_ancestry_with_wrong_header_field_or_justification_is_rejected() -> None:
     later = HARNESS.make_block(4, FIRST, actions=(b"b",))
     header, body = later.header, later.body
 

@@ -95,7 +95,7 @@ def test_verdict_is_printed_even_if_results_cannot_be_saved(tmp_path: Path) -> N
     assert err.startswith("Could not save all results: ")
 
 
-def test_run_that_misses_an_expected_counter_is_inconclusive(tmp_path: Path) -> None:
+def test_run_in_which_an_expected_event_is_never_counted_is_inconclusive(tmp_path: Path) -> None:
     file = tmp_path / "void.toml"
     file.write_text(INCONCLUSIVE_SCENARIO)
     code, out, _ = run_netsim("run", str(file), "--seed", "1", "--json", "--no-save")

@@ -7,7 +7,9 @@ from tests.simulated.scenarios import schedule_increments
 
 
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 7])
-def test_each_increment_is_finalized_in_one_block_and_cluster_then_goes_idle(n: int) -> None:
+def test_each_counter_increment_is_finalized_in_one_block_and_cluster_then_goes_idle(
+    n: int,
+) -> None:
     table = CounterCluster(n, seed=1)
     schedule_increments(table, 10, every_ms=200)
     table.network.run(5_000)
@@ -21,7 +23,7 @@ def test_each_increment_is_finalized_in_one_block_and_cluster_then_goes_idle(n: 
 
 
 @pytest.mark.parametrize("n", [10, 31])
-def test_large_cluster_finalizes_increments_and_goes_idle(n: int) -> None:
+def test_large_cluster_finalizes_counter_increments_and_goes_idle(n: int) -> None:
     table = CounterCluster(n, seed=1)
     schedule_increments(table, 3, every_ms=300)
     table.network.run(3_000)

@@ -72,7 +72,9 @@ def conflicting_views(
 
 
 @pytest.mark.slow
-def test_node_that_lost_its_store_votes_only_above_its_watermark(table: CrapsCluster) -> None:
+def test_node_that_lost_its_store_votes_only_above_the_view_in_its_watermark_file(
+    table: CrapsCluster,
+) -> None:
     before = stored_votes(table, 1)
     watermark = max(view for view, *_ in before) + 32
     table.floors[1] = SigningFloor(0, watermark)
@@ -86,7 +88,7 @@ def test_node_that_lost_its_store_votes_only_above_its_watermark(table: CrapsClu
     assert not table.replicas[1].engine.sign_guard.disabled_reason
 
 
-def test_stall_diagnosis_reports_that_node_cannot_vote_below_its_signing_floor(
+def test_stall_diagnosis_reports_that_node_cannot_vote_in_views_it_may_have_voted_in(
     table: CrapsCluster,
 ) -> None:
     watermark = max(view for view, *_ in stored_votes(table, 1)) + 32
@@ -106,7 +108,7 @@ def test_stall_diagnosis_reports_that_node_cannot_vote_below_its_signing_floor(
 
 
 @pytest.mark.slow
-def test_node_that_lost_store_and_watermark_gets_safe_signing_floor_from_peers(
+def test_node_that_lost_store_and_watermark_file_learns_its_first_safe_view_from_peers(
     table: CrapsCluster,
 ) -> None:
     before = stored_votes(table, 1)
@@ -151,7 +153,9 @@ def test_wiped_node_at_three_player_table_cannot_vote_and_reports_why() -> None:
 
 
 @pytest.mark.slow
-def test_node_with_signing_floor_does_not_deal_conflicting_secrets(table: CrapsCluster) -> None:
+def test_node_that_may_have_lost_records_does_not_deal_conflicting_dice_secrets(
+    table: CrapsCluster,
+) -> None:
     table.floors[1] = SigningFloor(0, 10_000)
     restart_with_disk(table, 1, Disk())
     table.play(6, limit_ms=900_000)
@@ -275,7 +279,7 @@ def test_restored_node_stops_voting_when_another_device_votes_with_its_key() -> 
 
 
 @pytest.mark.slow
-def test_node_restarted_with_intact_store_has_no_signing_floor(table: CrapsCluster) -> None:
+def test_node_restarted_with_intact_store_has_no_restriction_on_voting(table: CrapsCluster) -> None:
     for index in range(4):
         table.network.crash(index)
         table.network.run(table.network.now_ms + 700)
@@ -428,7 +432,7 @@ def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("lost_records", "downtime_ms"), [(15, 500), (2, 0), (15, 0)])
-def test_disk_rollback_between_any_two_effects_causes_no_conviction(
+def test_disk_rollback_at_any_step_causes_no_conviction(
     lost_records: int, downtime_ms: int
 ) -> None:
     """The watermark looks valid, so the node recovers its votes from its peers.

@@ -76,7 +76,7 @@ def test_bet_larger_than_stack_is_refused_with_receipt() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("torn", [False, True])
-def test_lying_disk_prevents_restart_only_of_its_own_node_and_only_if_write_is_torn(
+def test_disk_that_ignores_fsync_blocks_only_its_own_restart_and_only_after_a_torn_write(
     torn: bool,
 ) -> None:
     text = (

@@ -38,7 +38,7 @@ def test_keys_carried_over_to_later_epoch_survive_restart() -> None:
 
 
 @pytest.mark.slow
-def test_member_toggling_its_vote_repeatedly_cannot_prevent_rolls() -> None:
+def test_member_toggling_its_validator_status_repeatedly_cannot_prevent_rolls() -> None:
     table = CrapsCluster(5, seed=2)
     table.play(1, limit_ms=300_000)
     network, toggler = table.network, 4
@@ -121,7 +121,7 @@ def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_seal_is_finalized_even_if_its_leader_crashes() -> None:
+def test_last_block_of_epoch_is_finalized_even_if_its_leader_crashes() -> None:
     for seed in range(4):
         table = CrapsCluster(4, seed)
         table.play(1, limit_ms=300_000)

@@ -15,7 +15,7 @@ def epochs(table: CrapsCluster) -> list[int]:
 
 
 @pytest.mark.slow
-def test_validator_that_votes_off_keeps_playing_as_follower_and_can_vote_on_again() -> None:
+def test_validator_that_steps_down_keeps_playing_and_can_become_a_validator_again() -> None:
     table = CrapsCluster(5, seed=1)
     table.play(2, limit_ms=300_000)
     table.change_vote(2, 0)

@@ -85,7 +85,7 @@ def test_evidence_is_persisted_before_it_is_sent(table: CrapsCluster) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("effects_before_crash", [1, 2, 3])
-def test_evidence_is_committed_even_if_witness_crashes_after_any_effect(
+def test_evidence_is_committed_even_if_the_node_that_found_it_crashes_at_any_step(
     table: CrapsCluster, effects_before_crash: int
 ) -> None:
     network = table.network
@@ -104,7 +104,7 @@ def test_evidence_is_committed_even_if_witness_crashes_after_any_effect(
 
 
 @pytest.mark.slow
-def test_evidence_seen_by_follower_convicts_offender_once_follower_is_validator(
+def test_evidence_seen_by_non_voting_node_convicts_offender_once_that_node_is_validator(
     table: CrapsCluster,
 ) -> None:
     table.change_vote(4, 0)

@@ -46,7 +46,7 @@ def test_second_joiner_with_same_consensus_key_is_refused_as_duplicate() -> None
     table.settle()
 
 
-def test_validator_with_unusable_dealing_key_blocks_no_roll_and_causes_no_conviction() -> None:
+def test_validator_with_unusable_share_encryption_key_blocks_no_roll_and_convicts_nobody() -> None:
     """Shares cannot be encrypted to a small-order point, so dealers publish them instead."""
     table = CrapsCluster(4, seed=3, newcomers=1, damaged=[JOINER])
     play_more_rolls(table)

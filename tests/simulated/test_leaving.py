@@ -26,7 +26,7 @@ def test_retired_node_may_stop_only_after_peers_enter_next_epoch(seed: int) -> N
     table.play(3, limit_ms=900_000)
 
 
-def test_retired_node_keeps_running_while_only_it_has_finalized_the_seal() -> None:
+def test_retired_node_keeps_running_while_only_it_has_finalized_the_epoch_end() -> None:
     table = CrapsCluster(4, seed=4)
     network, leaver = table.network, table.replicas[3]
     network.should_drop = lambda _from, to, data: (
@@ -58,7 +58,7 @@ def test_retired_node_keeps_running_while_it_is_still_a_validator() -> None:
     assert not leaver.is_done
 
 
-def test_node_keeps_running_as_follower_after_voting_off() -> None:
+def test_node_keeps_running_without_voting_after_stepping_down_as_validator() -> None:
     table = CrapsCluster(5, seed=1)
     assert table.submit_and_wait(4, SetVote(0)) == DONE
     table.play(2, limit_ms=300_000)
@@ -67,7 +67,7 @@ def test_node_keeps_running_as_follower_after_voting_off() -> None:
     table.settle()
 
 
-def test_follower_node_may_stop_as_soon_as_its_member_retires() -> None:
+def test_non_voting_node_may_stop_as_soon_as_its_member_retires() -> None:
     table = CrapsCluster(4, seed=1, newcomers=1)
     table.join(4)
     assert not table.replicas[4].is_done

@@ -57,7 +57,7 @@ def test_low_load_produces_about_one_block_per_action(n: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("crashed", range(4))
-def test_cluster_recovers_from_node_crash_between_any_two_effects(crashed: int) -> None:
+def test_cluster_recovers_from_node_crash_at_any_step(crashed: int) -> None:
     for effects in range(0, 60, 2):
         table = CounterCluster(4, seed=effects)
         table.network.run(150)

@@ -93,7 +93,7 @@ def test_power_cut_that_loses_cached_writes_does_not_mask_misdirected_write() ->
         disk.check()
 
 
-def test_quarantined_disk_keeps_signing_watermark() -> None:
+def test_quarantined_disk_keeps_record_of_highest_view_voted_in() -> None:
     disk = Disk()
     disk.append([vote_record(1), ActionLogged(seq=1, envelope=b"a")])
     assert disk.signing_floor == NO_SIGNING_FLOOR

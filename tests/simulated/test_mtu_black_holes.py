@@ -83,7 +83,7 @@ def test_table_resumes_after_mtu_black_hole_heals(stream: str) -> None:
 
 
 @pytest.mark.slow
-def test_node_tier_closes_stalled_links_and_resumes_after_mtu_black_hole_heals() -> None:
+def test_full_node_simulation_closes_stalled_links_and_resumes_after_mtu_black_hole_heals() -> None:
     text = black_hole_scenario('"all"', tier="node", duration="52s", length="50s", think="4s")
     outcome, _ = simulate(parse_scenario(text), 1)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
@@ -162,7 +162,7 @@ def test_link_stalled_for_45_seconds_is_closed_and_reconnects() -> None:
     assert nodes[2].received == [(0, b"next")]
 
 
-def test_swarm_scenarios_include_black_hole_faults() -> None:
+def test_randomly_generated_scenarios_include_mtu_black_hole_faults() -> None:
     for name in ("swarm-short", "swarm"):
         schedules = [resolve(load_scenario(name), seed).fault for seed in range(20)]
         assert any(type(fault).__name__ == "BlackHole" for faults in schedules for fault in faults)

@@ -54,7 +54,7 @@ def is_beacon_context_shared(table: CrapsCluster) -> bool:
     )
 
 
-def test_beacon_and_chain_state_share_one_context_in_every_epoch() -> None:
+def test_dice_beacon_and_chain_state_use_the_same_context_object_in_every_epoch() -> None:
     table = table_with_adversary("equivocator", seed=1)
     while table.replicas[0].final.membership.epoch == 0:
         assert is_beacon_context_shared(table)

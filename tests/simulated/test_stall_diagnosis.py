@@ -200,7 +200,7 @@ def test_idle_table_reports_offline_validators_needed_for_quorum(table: CrapsClu
     )
 
 
-def test_roll_without_enough_shares_reports_validators_that_did_not_reveal(
+def test_roll_without_enough_shares_reports_validators_that_did_not_reveal_theirs(
     table: CrapsCluster,
 ) -> None:
     """Votes are delivered, but shares from and to two of the nodes are dropped."""
@@ -224,7 +224,7 @@ def test_roll_without_enough_shares_reports_validators_that_did_not_reveal(
     assert diagnose(table).cause is Cause.PLAYERS
 
 
-def test_table_without_dealt_secrets_reports_validators_that_must_deal() -> None:
+def test_table_without_dice_secrets_reports_the_validators_that_must_deal_them() -> None:
     table = CrapsCluster(4, seed=6)
     dealing_frames = (FrameType.DEAL, FrameType.ACK)
     table.network.should_drop = lambda sender, _to, frame: (

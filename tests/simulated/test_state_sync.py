@@ -182,7 +182,9 @@ def test_corrupted_chunk_is_rejected_and_next_peer_is_tried_immediately(
     assert corrupted_count
 
 
-def test_anchor_with_corrupted_epoch_change_proof_is_rejected(source: SyncSource) -> None:
+def test_state_sync_target_with_corrupted_epoch_change_proof_is_rejected(
+    source: SyncSource,
+) -> None:
     anchor = source.server.anchor(GetAnchor(0), source.epoch)
     assert anchor is not None
     assert anchor.steps
@@ -198,7 +200,7 @@ def test_anchor_with_corrupted_epoch_change_proof_is_rejected(source: SyncSource
 
 
 @pytest.mark.parametrize("field", ["hash", "final"])
-def test_anchor_with_corrupted_block_hash_or_finality_proof_is_rejected(
+def test_state_sync_target_with_corrupted_block_hash_or_finality_proof_is_rejected(
     source: SyncSource, field: str
 ) -> None:
     sync = source.new_sync()
@@ -238,7 +240,7 @@ def test_state_sync_rejects_wrong_block_and_does_not_resume_from_corrupted_chunk
     assert not source.new_sync().resume([*stored[:-1], last])
 
 
-def test_only_one_state_sync_runs_and_block_sync_continues_until_anchor_is_verified(
+def test_only_one_state_sync_runs_and_block_sync_continues_until_its_target_is_verified(
     source: SyncSource,
 ) -> None:
     transfer, now = StateTransfer(source.table.context, Recovered()), Now(1, 1)
@@ -248,7 +250,9 @@ def test_only_one_state_sync_runs_and_block_sync_continues_until_anchor_is_verif
     assert not transfer.is_syncing
 
 
-def test_restarted_server_serves_same_anchor_and_none_for_future_epoch(source: SyncSource) -> None:
+def test_restarted_node_offers_same_state_sync_target_and_none_for_a_future_epoch(
+    source: SyncSource,
+) -> None:
     anchor = source.server.anchor(GetAnchor(0), source.epoch)
     assert anchor is not None
     assert anchor.final, "the newest state should be a snapshot after the last seal"
@@ -292,7 +296,7 @@ def test_state_sync_alternates_peers_and_times_out_if_none_responds(source: Sync
     assert now_ms >= state_sync.SYNC_TIMEOUT_MS
 
 
-def test_leaf_larger_than_chunk_limit_is_sent_in_its_own_chunk(
+def test_state_leaf_larger_than_chunk_limit_is_sent_in_its_own_chunk(
     source: SyncSource, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(state_sync, "CHUNK_BYTES", 150)
@@ -451,7 +455,7 @@ def test_state_sync_switches_to_newer_snapshot_when_old_one_is_no_longer_served(
 
 
 @pytest.mark.slow
-def test_blocks_received_in_same_batch_as_state_sync_anchor_are_not_applied(
+def test_blocks_received_in_same_batch_as_state_sync_target_are_not_applied(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     lagging = LaggingHost(20, monkeypatch)

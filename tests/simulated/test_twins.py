@@ -19,7 +19,7 @@ def run_sample(count: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 7])
-def test_sampled_twins_scenarios_violate_no_invariant(n: int) -> None:
+def test_sampled_scenarios_with_two_nodes_sharing_one_key_violate_no_invariant(n: int) -> None:
     runs_with_evidence = 0
     for scenario in sample(n, {4: 60, 5: 30, 7: 15}[n], seed=1):
         table = run_scenario(scenario)
@@ -27,7 +27,7 @@ def test_sampled_twins_scenarios_violate_no_invariant(n: int) -> None:
     assert runs_with_evidence  # the twins equivocated in at least one scenario
 
 
-def test_twins_scenarios_cover_every_partition_up_to_swapping_the_twins() -> None:
+def test_twins_scenarios_cover_every_partition_up_to_swapping_the_nodes_that_share_a_key() -> None:
     generated = list(scenarios(4, views=1))
     assert len(set(generated)) == len(generated)
     all_partitions = {(twins, side) for twins in range(4) for side in range(0, 32, 2)}
@@ -42,7 +42,7 @@ def test_twins_scenarios_cover_every_partition_up_to_swapping_the_twins() -> Non
     assert covered | {(twins, swap_twins(twins, side)) for twins, side in covered} == all_partitions
 
 
-def test_twins_scenarios_detect_quorum_of_only_half_the_validators(
+def test_duplicated_key_scenarios_detect_quorum_of_only_half_the_validators(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(consensus.protocol.validators, "quorum", lambda n: n // 2)
@@ -51,7 +51,7 @@ def test_twins_scenarios_detect_quorum_of_only_half_the_validators(
         run_sample(20)
 
 
-def test_twins_scenarios_detect_finalize_vote_in_nullified_view(
+def test_duplicated_key_scenarios_detect_finalize_vote_in_nullified_view(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     try_finalize = Engine._try_finalize

@@ -49,7 +49,7 @@ def skew_scenario(nodes: str = "[3]", **changes: str) -> str:
 
 
 @pytest.mark.slow
-def test_votes_of_newer_peer_count_although_it_also_sends_unknown_frames() -> None:
+def test_votes_of_newer_version_peer_count_although_it_also_sends_unknown_frames() -> None:
     text = skew_scenario(changes="0.0", adds="1.0") + CRASH_NODE_0
     run = CoreTierRun(resolve(parse_scenario(text), 1), 1)
     heights = []
@@ -66,7 +66,7 @@ def test_votes_of_newer_peer_count_although_it_also_sends_unknown_frames() -> No
 
 
 @pytest.mark.slow
-def test_node_tier_finalizes_blocks_when_quorum_needs_newer_peer() -> None:
+def test_full_node_simulation_finalizes_blocks_when_quorum_needs_a_newer_version_peer() -> None:
     text = (
         skew_scenario(tier="node", duration="6s", length="5s", changes="0.0", adds="0.1")
         + CRASH_NODE_0
@@ -163,6 +163,6 @@ def test_version_skew_adds_unknown_frame_and_keeps_original() -> None:
             parse_frame(unknown)
 
 
-def test_version_fault_is_rejected_in_process_tier() -> None:
+def test_version_fault_is_rejected_in_multi_process_simulation() -> None:
     with pytest.raises(ScenarioError, match="of kind version needs tier core or node"):
         parse_scenario(skew_scenario(tier="process"))

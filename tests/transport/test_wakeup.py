@@ -60,7 +60,7 @@ async def test_wakeup_fires_on_time_after_its_deadline_is_moved_earlier_or_later
 
 
 @needs_direct_reads
-async def test_wakeup_reads_a_socket_directly_until_the_callback_returns_false() -> None:
+async def test_event_loop_reads_a_socket_directly_until_the_callback_returns_false() -> None:
     wakeup, received, outcomes = Wakeup(), list[bytes](), list[object]()
 
     def on_frames(frames: list[bytes]) -> bool:

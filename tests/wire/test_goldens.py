@@ -427,7 +427,7 @@ def test_frame_with_a_flipped_bit_is_rejected_or_re_encodes_to_the_same_bytes() 
                 assert frame(frame_type, message) == data
 
 
-def test_each_acceptance_in_a_table_message_verifies_only_for_its_own_member() -> None:
+def test_each_signature_accepting_a_table_verifies_only_for_its_own_member() -> None:
     example = example_table()
     message = decode_as(GOLDENS["table"].body, TableMessage)
     for index, (member, accept) in enumerate(zip(example.members, message.accepts, strict=True)):
@@ -436,7 +436,7 @@ def test_each_acceptance_in_a_table_message_verifies_only_for_its_own_member() -
     assert message.chain_id == chain_id_of(example.descriptor)
 
 
-def test_reveal_paths_message_contains_the_signed_reveal() -> None:
+def test_share_proofs_message_contains_the_signed_share_reveal() -> None:
     carried = decode_as(GOLDENS["reveal-paths"].body, RevealPaths).reveal
     assert carried == GOLDENS["reveal"].body
     assert is_signed(example_table(), Domain.REVEAL, carried)

@@ -201,7 +201,7 @@ def make_table_with_void_secret(bad_holder: int, published: Sequence[int] = ()) 
 
 
 @pytest.mark.parametrize("bad_holder", [0, 1, 2, 3])
-def test_a1_every_honest_node_finds_an_inconsistent_secret_void(bad_holder: int) -> None:
+def test_a1_every_honest_node_voids_a_dice_secret_with_inconsistent_shares(bad_holder: int) -> None:
     table = make_table_with_void_secret(bad_holder)
     table.run(10_000)
     next_state = table.next_state()
@@ -224,7 +224,7 @@ def test_a1_every_honest_node_finds_an_inconsistent_secret_void(bad_holder: int)
 
 
 @pytest.mark.parametrize("bad_holder", [0, 1, 2, 3])
-def test_a1_published_share_helps_prove_a_secret_void_while_the_dealer_is_offline(
+def test_a1_published_share_helps_prove_a_dice_secret_void_while_the_dealer_is_offline(
     bad_holder: int,
 ) -> None:
     table = make_table_with_void_secret(bad_holder, published=(0,))
@@ -243,7 +243,7 @@ def sent_frame_types(table: BeaconTable) -> set[FrameType]:
     return {FrameType(data[0]) for _, _, data in table.sent}
 
 
-def test_a2_secrets_of_a_roll_are_fixed_before_any_share_is_revealed() -> None:
+def test_a2_dice_secrets_of_a_roll_are_fixed_before_any_share_is_revealed() -> None:
     table = make_closed_table()
     [pending] = table.state.pending
     positions = pending.positions
@@ -266,7 +266,7 @@ def test_a2_secrets_of_a_roll_are_fixed_before_any_share_is_revealed() -> None:
     assert len(decode_as(result.proof, RollProof).secrets) == 4
 
 
-def test_a3_no_share_is_revealed_before_the_closing_block_is_final() -> None:
+def test_a3_no_share_is_revealed_before_the_block_that_closes_betting_is_final() -> None:
     revealed: list[int] = []
 
     def on_effect(node: int, effect: Effect) -> None:
@@ -318,7 +318,9 @@ def test_a4_roll_seed_does_not_depend_on_the_block_that_settles_the_roll() -> No
     assert len(seeds) == 1
 
 
-def test_a5_every_roll_has_an_honest_secret_whichever_certificates_a_leader_includes() -> None:
+def test_a5_every_roll_uses_an_honest_secret_whichever_deal_certificates_a_leader_includes() -> (
+    None
+):
     items = [encode(certify(make_dealing(4, dealer), 4, range(4))) for dealer in range(4)]
     for count in range(5):
         for chosen in combinations(items, count):
@@ -336,7 +338,7 @@ def test_a5_every_roll_has_an_honest_secret_whichever_certificates_a_leader_incl
         assert quorum(n) - (n - 1) // 3 >= 1
 
 
-def test_a6_copied_dealing_gets_no_acks_and_equal_secrets_do_not_cancel_out() -> None:
+def test_a6_copied_secret_sharing_gets_no_acks_and_equal_secrets_do_not_cancel_out() -> None:
     table = BeaconTable(4, needs_secrets=False)
     original = make_dealing(4, 0)
     copy = make_dealing(4, 3)
@@ -380,7 +382,9 @@ def test_a7_node_that_computes_the_roll_seed_early_cannot_change_it() -> None:
 
 
 @pytest.mark.parametrize("n", [4, 7, 16])
-def test_a8_published_shares_and_those_of_f_holders_reveal_nothing_about_a_secret(n: int) -> None:
+def test_a8_published_shares_plus_shares_of_f_validators_reveal_nothing_about_a_secret(
+    n: int,
+) -> None:
     context = make_context(n)
     t, byzantine = context.t, byzantine_indexes(n)
     published = tuple(range(len(byzantine)))
@@ -404,7 +408,7 @@ def test_a8_published_shares_and_those_of_f_holders_reveal_nothing_about_a_secre
     assert steps != {0}
 
 
-def test_a8_f_plus_1_holders_that_pool_their_shares_cannot_reconstruct_a_secret() -> None:
+def test_a8_f_plus_1_validators_that_pool_their_shares_cannot_reconstruct_a_secret() -> None:
     table = make_closed_table()
     state = table.next_state()
     table.run()
@@ -437,7 +441,7 @@ def test_a9_roll_with_withheld_shares_stays_pending_and_settles_to_the_same_seed
     assert settle_first_roll(table, 120_000) == expected
 
 
-def test_a10_pending_roll_ends_only_with_its_settlement() -> None:
+def test_a10_roll_with_closed_betting_can_end_only_by_being_settled() -> None:
     expected = settle_first_roll(make_closed_table())
     table = make_closed_table(withholding=(2, 3))
     table.needs_secrets = False
@@ -461,7 +465,7 @@ def test_a10_pending_roll_ends_only_with_its_settlement() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 7, 16])
-def test_a11_roll_settles_although_f_holders_crash_after_acking_their_shares(n: int) -> None:
+def test_a11_roll_settles_although_f_validators_crash_after_acking_their_shares(n: int) -> None:
     table = BeaconTable(n)
     table.deal_secrets()
     for i in byzantine_indexes(n):
@@ -469,7 +473,7 @@ def test_a11_roll_settles_although_f_holders_crash_after_acking_their_shares(n: 
     assert table.roll() is not None
 
 
-def test_a12_dealer_cannot_omit_a_holder_without_publishing_that_holders_shares() -> None:
+def test_a12_secret_dealer_cannot_skip_a_validator_without_publishing_its_shares() -> None:
     dealing = make_dealing(4, 3)
     table = BeaconTable(4)
     for holder in (1, 2):
@@ -490,7 +494,7 @@ def test_a12_dealer_cannot_omit_a_holder_without_publishing_that_holders_shares(
 
 
 @pytest.mark.slow
-def test_a13_dropping_deal_messages_cannot_force_too_many_shares_to_be_published() -> None:
+def test_a13_dropping_share_messages_cannot_force_too_many_shares_to_be_published() -> None:
     """Published shares plus the shares of f Byzantine holders always stay below the threshold t."""
     for cut_off in range(8):
 
@@ -516,7 +520,9 @@ def test_a13_dropping_deal_messages_cannot_force_too_many_shares_to_be_published
         assert bool(published) == (cut_off <= 3)
 
 
-def test_a14_shares_acks_and_deal_certificates_are_invalid_in_the_next_epoch() -> None:
+def test_a14_secret_shares_their_acks_and_their_certificates_are_invalid_in_the_next_epoch() -> (
+    None
+):
     dealing = make_dealing(4, 0)
     item = encode(certify(dealing, 4, range(4)))
     assert BeaconState.genesis(make_context(4)).add_certificate(item) is None
@@ -538,7 +544,7 @@ def test_a14_shares_acks_and_deal_certificates_are_invalid_in_the_next_epoch() -
     assert beacon.advance(table.now) == []
 
 
-def test_a15_each_dealing_has_its_own_ephemeral_key_and_at_most_256_secrets() -> None:
+def test_a15_each_secret_sharing_has_its_own_ephemeral_key_and_at_most_256_secrets() -> None:
     assert BATCH <= 256
     dealings = [make_dealing(4, d, b) for d in range(4) for b in range(3)]
     table = BeaconTable(4, needs_secrets=False)
@@ -553,7 +559,7 @@ def test_a15_each_dealing_has_its_own_ephemeral_key_and_at_most_256_secrets() ->
 
 
 @pytest.mark.slow
-def test_a16_no_secret_is_used_by_two_rolls_even_if_one_stays_pending() -> None:
+def test_a16_no_dice_secret_is_used_by_two_rolls_even_if_one_stays_unsettled() -> None:
     table = make_closed_table(withholding=(1, 2, 3))
     positions: list[SecretPosition] = list(table.state.pending[0].positions)
     table.frame_filter = lambda _recipient, sender, data: (
@@ -635,7 +641,7 @@ def test_a17_roll_is_reconstructed_despite_message_loss_and_false_share_proofs()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("index", [0, 1])
-def test_a18_secret_with_one_inconsistent_share_is_void_for_every_set_of_holders(
+def test_a18_secret_with_one_inconsistent_share_is_void_for_every_set_of_share_holders(
     index: int,
 ) -> None:
     """Only the Byzantine dealer's own share is wrong, yet any t holders find the secret void."""
@@ -685,7 +691,7 @@ def test_a19_network_partition_delays_a_roll_but_does_not_change_it() -> None:
     assert settle_first_roll(table, 120_000) == expected
 
 
-def test_a20_reveals_for_conflicting_closing_blocks_are_not_combined() -> None:
+def test_a20_shares_revealed_for_conflicting_blocks_that_close_betting_are_not_combined() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     state = table.next_state()
@@ -703,7 +709,7 @@ def test_a20_reveals_for_conflicting_closing_blocks_are_not_combined() -> None:
 
 
 @pytest.mark.parametrize("n", [2, 3])
-def test_a21_roll_waits_for_all_holders_with_two_or_three_validators(n: int) -> None:
+def test_a21_roll_needs_every_validators_share_if_there_are_only_two_or_three(n: int) -> None:
     assert make_context(n).t == n
     expected = settle_first_roll(make_closed_table(n))
     table = make_closed_table(n, withholding=(n - 1,))

@@ -37,7 +37,7 @@ from tests.consensus.beacon.harness import (
 )
 
 
-def test_second_dealing_for_a_batch_becomes_evidence_and_is_not_acked() -> None:
+def test_second_secret_sharing_for_one_batch_is_evidence_of_cheating_and_is_not_acked() -> None:
     table = BeaconTable(4)
     table.run(100)
     table.sent.clear()
@@ -53,7 +53,7 @@ def test_second_dealing_for_a_batch_becomes_evidence_and_is_not_acked() -> None:
     assert proven_offences(table, 2) == [(1, OffenceKind.TWO_DEALINGS)]
 
 
-def test_retransmitted_dealing_is_acked_again_with_the_same_bytes() -> None:
+def test_retransmitted_secret_sharing_is_acked_again_with_the_same_bytes() -> None:
     table = BeaconTable(4, needs_secrets=False)
     for _ in range(3):
         table.deliver_dealing(make_dealing(4, 1), 0)
@@ -64,7 +64,7 @@ def test_retransmitted_dealing_is_acked_again_with_the_same_bytes() -> None:
     assert len(table.nodes[0].disk) == 1
 
 
-def test_dealings_beyond_the_dealers_next_two_batches_are_not_stored() -> None:
+def test_secret_sharings_beyond_a_dealers_next_two_batches_are_not_stored() -> None:
     table = BeaconTable(4, needs_secrets=False)
     for batch in (0, 1, 2, 3, 1_000):
         table.deliver_dealing(make_dealing(4, 1, batch), 0)
@@ -72,7 +72,7 @@ def test_dealings_beyond_the_dealers_next_two_batches_are_not_stored() -> None:
     assert len(table.sent) == 2
 
 
-def test_dealing_with_invalid_signature_is_reported_and_one_of_another_epoch_ignored() -> None:
+def test_badly_signed_secret_sharing_is_reported_and_one_of_another_epoch_is_ignored() -> None:
     table = BeaconTable(4, needs_secrets=False)
     dealing = make_dealing(4, 1)
     forged = sign_envelope(table.signers[2], Domain.DEAL, CHAIN, encode(dealing.header))
@@ -107,7 +107,7 @@ def test_undecryptable_or_wrong_shares_are_reported_and_not_acked() -> None:
     assert len(table.sent) == 1
 
 
-def test_ack_counts_only_with_a_valid_signature_for_the_current_dealing() -> None:
+def test_share_ack_counts_only_if_validly_signed_for_the_current_secret_sharing() -> None:
     table = BeaconTable(4, frame_filter=lambda _recipient, _sender, _data: ())
     dealer = table.nodes[0].beacon._dealer
     current = dealer.current
@@ -157,7 +157,9 @@ def make_rolling_table(n: int = 4, *, isolated: int = 0) -> BeaconTable:
         ({"shares": (bytes(31),) * 4}, "a revealed share is not a field element"),
     ],
 )
-def test_invalid_reveal_is_reported_and_not_counted(fields: dict[str, Any], fault: str) -> None:
+def test_invalid_share_reveal_is_reported_and_not_counted(
+    fields: dict[str, Any], fault: str
+) -> None:
     table = make_rolling_table()
     for holder in (1, 2, 3):
         table.deliver(0, holder, frame(FrameType.REVEAL, table.make_reveal(holder, **fields)))
@@ -168,7 +170,7 @@ def test_invalid_reveal_is_reported_and_not_counted(fields: dict[str, Any], faul
     assert len(table.nodes[0].beacon.items(table.state)) == 1
 
 
-def test_forged_relayed_reveal_is_reported_and_does_not_block_the_real_reveal() -> None:
+def test_forged_relayed_share_reveal_is_reported_and_does_not_block_the_real_one() -> None:
     table = make_rolling_table()
     forged = table.make_reveal(1, signer=3, shares=(bytes(32),) * 4)
     table.deliver(0, 3, frame(FrameType.REVEAL, forged))
@@ -180,7 +182,7 @@ def test_forged_relayed_reveal_is_reported_and_does_not_block_the_real_reveal() 
     assert count_frame_types(table.sent)["GET_REVEAL"] == 0
 
 
-def test_reveal_signed_by_a_non_validator_is_reported() -> None:
+def test_share_reveal_signed_by_a_non_validator_is_reported() -> None:
     table = make_rolling_table()
     payload = parse_envelope(table.make_reveal(1)).payload
     unknown_signer = build_envelope(KeyId(b"stranger"), payload, bytes(64))
@@ -188,7 +190,7 @@ def test_reveal_signed_by_a_non_validator_is_reported() -> None:
     assert table.peer_faults(0) == [(1, "reveal signer is not a validator")]
 
 
-def test_forged_relayed_reveal_for_a_future_roll_is_reported_and_not_buffered() -> None:
+def test_forged_relayed_share_reveal_for_a_future_roll_is_reported_and_not_buffered() -> None:
     table = make_rolling_table()
     forged = table.make_reveal(1, signer=3, roll=1)
     table.deliver(0, 3, frame(FrameType.REVEAL, forged))
@@ -196,7 +198,7 @@ def test_forged_relayed_reveal_for_a_future_roll_is_reported_and_not_buffered() 
     assert table.nodes[0].beacon._early_reveals == {}
 
 
-def test_reveals_of_another_epoch_or_a_settled_roll_are_ignored() -> None:
+def test_share_reveals_of_another_epoch_or_a_settled_roll_are_ignored() -> None:
     table = make_rolling_table()
     for holder in (1, 2, 3):
         table.deliver(0, holder, frame(FrameType.REVEAL, table.make_reveal(holder, epoch=1)))
@@ -207,7 +209,7 @@ def test_reveals_of_another_epoch_or_a_settled_roll_are_ignored() -> None:
     assert_no_peer_faults(table)
 
 
-def test_share_proofs_are_ignored_while_they_are_not_needed() -> None:
+def test_merkle_proofs_of_shares_are_ignored_while_they_are_not_needed() -> None:
     table = make_rolling_table()
     table.sent.clear()
     table.deliver(1, 0, frame(FrameType.GET_REVEAL, GetReveal(0, 0, 1)))
@@ -253,7 +255,7 @@ INVALID_PROOFS: dict[str, Callable[[BeaconTable, RevealPaths], tuple[tuple[bytes
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", INVALID_PROOFS)
-def test_false_share_is_rejected_with_any_share_proof(case: str) -> None:
+def test_false_secret_share_is_rejected_whatever_merkle_proof_comes_with_it(case: str) -> None:
     table = make_rolling_table()
     beacon = table.nodes[0].beacon
     false_reveal = make_false_reveal(table, 3)
@@ -312,7 +314,7 @@ def test_share_proofs_of_another_epoch_are_not_a_peer_fault() -> None:
         (lambda paths: (), "0 paths for 4 shares"),
     ],
 )
-def test_reveal_with_wrong_number_of_share_proofs_is_reported(
+def test_share_reveal_with_wrong_number_of_merkle_proofs_is_reported(
     paths: Callable[[tuple[tuple[bytes, ...], ...]], tuple[tuple[bytes, ...], ...]], fault: str
 ) -> None:
     table = make_rolling_table()
@@ -333,7 +335,7 @@ def test_reveal_with_wrong_number_of_share_proofs_is_reported(
     assert 2 in table.nodes[0].beacon._rolls[0].roll.revealed_with_paths
 
 
-def test_honest_holders_are_not_blamed_for_another_holders_false_shares() -> None:
+def test_honest_validators_are_not_blamed_for_another_validators_false_shares() -> None:
     table = make_rolling_table(7)
     beacon = table.nodes[0].beacon
     for holder in (1, 2, 3):
@@ -347,7 +349,7 @@ def test_honest_holders_are_not_blamed_for_another_holders_false_shares() -> Non
     assert_no_peer_faults(table)
 
 
-def test_reveal_by_a_holder_whose_shares_were_published_is_ignored() -> None:
+def test_share_reveal_is_ignored_if_the_dealer_already_published_those_shares() -> None:
     table = BeaconTable(4)
     table.crash(3)
     table.deal_secrets()
@@ -365,7 +367,7 @@ def test_reveal_by_a_holder_whose_shares_were_published_is_ignored() -> None:
     assert SETTLE_KIND in [item[1] for item in table.nodes[0].beacon.items(table.state)]
 
 
-def test_false_reveal_with_an_invalid_signature_does_not_become_evidence() -> None:
+def test_false_share_reveal_with_an_invalid_signature_is_not_evidence_of_cheating() -> None:
     table = make_rolling_table()
     beacon = table.nodes[0].beacon
     # Node 3 sends a reveal with an invalid signature. The fast path uses a reveal that comes
@@ -379,7 +381,7 @@ def test_false_reveal_with_an_invalid_signature_does_not_become_evidence() -> No
     assert beacon.evidence == ()
 
 
-def test_invalid_system_items_are_reported() -> None:
+def test_invalid_deal_certificates_and_settlements_from_peers_are_reported() -> None:
     table = BeaconTable(4, needs_secrets=False)
     good = encode(certify(make_dealing(4, 1), 4, (0, 1, 2, 3)))
     for item in (b"", b"\x00", good[:-1], encode((2, 0, ())), encode((9,))):
@@ -446,7 +448,7 @@ def test_corrupted_frame_never_raises(data: bytes, draw: st.DataObject) -> None:
     st.lists(st.lists(st.binary(min_size=32, max_size=32), max_size=10), max_size=6),
     st.integers(0, 3),
 )
-def test_signed_reveal_with_arbitrary_fields_never_raises(
+def test_signed_share_reveal_with_arbitrary_fields_never_raises(
     head: tuple[int, int, bytes], shares: list[bytes], paths: list[list[bytes]], sender: int
 ) -> None:
     close_hash = (
@@ -461,7 +463,7 @@ def test_signed_reveal_with_arbitrary_fields_never_raises(
     ROLLING_TABLE.deliver(0, sender, frame(FrameType.REVEAL_PATHS, record))
 
 
-def test_beacon_ignores_all_messages_before_its_first_final_state() -> None:
+def test_dice_beacon_ignores_all_messages_until_it_is_given_a_finalized_state() -> None:
     table = BeaconTable(4)
     beacon = table.nodes[0].beacon
     fresh = table.make_beacon(0)

@@ -72,7 +72,7 @@ def sent_deal_headers(table: BeaconTable) -> dict[tuple[int, int], set[bytes]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7, 16])
-def test_all_validators_deal_and_each_roll_takes_one_reveal_per_validator(n: int) -> None:
+def test_all_validators_deal_secrets_and_each_reveals_its_shares_once_per_roll(n: int) -> None:
     table = BeaconTable(n)
     table.deal_secrets()
     assert [table.state.inventory(i) for i in range(n)] == [ONE_FULL_BATCH] * n
@@ -98,7 +98,7 @@ def test_rolls_settle_with_more_than_31_validators(n: int) -> None:
     assert_no_peer_faults(table)
 
 
-def test_nodes_do_not_deal_while_no_secrets_are_needed() -> None:
+def test_nodes_deal_no_dice_secrets_while_none_are_needed() -> None:
     table = BeaconTable(4, needs_secrets=False)
     assert [table.nodes[i].beacon.deadline_ms for i in range(4)] == [None] * 4
     before = len(table.sent)
@@ -106,7 +106,7 @@ def test_nodes_do_not_deal_while_no_secrets_are_needed() -> None:
     assert len(table.sent) == before
 
 
-def test_nodes_send_nothing_once_enough_secrets_are_dealt() -> None:
+def test_nodes_send_nothing_once_enough_dice_secrets_are_dealt() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     table.sent.clear()
@@ -116,7 +116,7 @@ def test_nodes_send_nothing_once_enough_secrets_are_dealt() -> None:
 
 
 @pytest.mark.slow
-def test_next_batch_is_dealt_when_half_a_batch_of_secrets_remains() -> None:
+def test_next_batch_of_dice_secrets_is_dealt_when_half_a_batch_remains() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     dealing_rolls: list[int] = []
@@ -147,7 +147,7 @@ def test_used_shares_and_settled_rolls_are_removed_from_memory() -> None:
         assert len(table.nodes[i].beacon._held) + len(table.nodes[i].beacon._stored) <= 2 * 4
 
 
-def test_each_holder_receives_one_deal_message_per_dealer_and_acks_it_once() -> None:
+def test_each_validator_receives_one_share_message_per_dealer_and_acks_it_once() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     pairs = [
@@ -163,7 +163,7 @@ def test_each_holder_receives_one_deal_message_per_dealer_and_acks_it_once() -> 
 # Durability, message loss and offline validators.
 
 
-def test_holder_stores_shares_durably_before_sending_the_ack() -> None:
+def test_validator_stores_secret_shares_durably_before_acknowledging_them() -> None:
     durable: list[set[tuple[int, int]]] = [set() for _ in range(4)]
     counts = Counter[str]()
 
@@ -208,7 +208,7 @@ def test_rolls_settle_despite_lost_duplicated_and_reordered_messages(seed: int) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 7])
-def test_table_deals_and_rolls_with_f_validators_offline(n: int) -> None:
+def test_table_deals_secrets_and_rolls_with_f_validators_offline(n: int) -> None:
     f = (n - 1) // 3
     table = BeaconTable(n)
     for i in range(n - f, n):
@@ -222,7 +222,7 @@ def test_table_deals_and_rolls_with_f_validators_offline(n: int) -> None:
     assert_no_peer_faults(table)
 
 
-def test_validator_that_missed_the_dealings_reconstructs_with_its_published_shares() -> None:
+def test_validator_that_missed_its_shares_reconstructs_the_dice_from_the_published_ones() -> None:
     table = BeaconTable(4)
     table.crash(3)
     table.deal_secrets()
@@ -240,7 +240,7 @@ def test_validator_that_missed_the_dealings_reconstructs_with_its_published_shar
     assert_no_peer_faults(table)
 
 
-def test_rolls_prefer_dealings_without_published_shares_once_all_nodes_are_online() -> None:
+def test_rolls_prefer_secrets_without_published_shares_once_all_nodes_are_online() -> None:
     table = BeaconTable(4)
     table.crash(3)
     table.run(600)
@@ -253,7 +253,7 @@ def test_rolls_prefer_dealings_without_published_shares_once_all_nodes_are_onlin
     assert used_batches == {(0, 1), (1, 1), (2, 1), (3, 0)}
 
 
-def test_dealer_publishes_shares_only_after_the_ack_timeout() -> None:
+def test_dealer_publishes_unacknowledged_secret_shares_only_after_a_timeout() -> None:
     table = BeaconTable(4)
     table.crash(3)
     timeout_ms = ACK_TIMEOUT_DELTAS * table.nodes[0].beacon.delta_ms
@@ -264,7 +264,7 @@ def test_dealer_publishes_shares_only_after_the_ack_timeout() -> None:
     assert count_frame_types(table.sent)["SYSTEM_ITEMS"] == 3 * 3
 
 
-def test_no_share_is_published_on_a_slow_network_if_all_holders_are_online(
+def test_no_secret_share_is_published_on_a_slow_network_if_all_validators_are_online(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(beacon_network, "DELAY_MS", 600)
@@ -274,7 +274,7 @@ def test_no_share_is_published_on_a_slow_network_if_all_holders_are_online(
     assert [table.state.inventory(i) for i in range(4)] == [ONE_FULL_BATCH] * 4
 
 
-def test_no_share_is_published_before_a_quorum_has_acked() -> None:
+def test_no_secret_share_is_published_before_a_quorum_has_acknowledged_its_shares() -> None:
     table = BeaconTable(4)
     for i in (2, 3):
         table.crash(i)
@@ -285,7 +285,7 @@ def test_no_share_is_published_before_a_quorum_has_acked() -> None:
     assert len(sent_certificates(table)) == 3
 
 
-def test_deal_retransmission_backs_off_to_maximum_interval_while_holders_are_offline() -> None:
+def test_share_retransmission_backs_off_to_maximum_interval_while_recipients_are_offline() -> None:
     table = BeaconTable(4)
     for i in (1, 2, 3):
         table.crash(i)
@@ -296,7 +296,7 @@ def test_deal_retransmission_backs_off_to_maximum_interval_while_holders_are_off
     assert 3 * (retry_count - 2) <= len(table.sent) <= 3 * (retry_count + 2)
 
 
-def test_deal_message_is_retransmitted_only_to_holders_that_have_not_acked() -> None:
+def test_secret_shares_are_retransmitted_only_to_validators_that_have_not_acked() -> None:
     table = BeaconTable(4)
     for i in (2, 3):
         table.crash(i)
@@ -310,7 +310,7 @@ def test_deal_message_is_retransmitted_only_to_holders_that_have_not_acked() -> 
     assert deal_counts[2] == deal_counts[3] > 3
 
 
-def test_reconnected_holder_is_sent_its_deal_message_immediately() -> None:
+def test_reconnected_validator_is_sent_its_secret_shares_immediately() -> None:
     table = BeaconTable(4)
     table.crash(3)
     for i in (1, 2):
@@ -380,7 +380,7 @@ def run_each_crash_point(lost: int = 0) -> Iterator[tuple[int, BeaconTable]]:
 
 
 @pytest.mark.slow
-def test_crash_between_any_two_effects_causes_no_conflicting_deal_certificates() -> None:
+def test_crash_at_any_step_causes_no_conflicting_secret_sharing_certificates() -> None:
     for crash_at, table in run_each_crash_point():
         for key, items in sent_certificates(table).items():
             published = set[int]()
@@ -394,13 +394,13 @@ def test_crash_between_any_two_effects_causes_no_conflicting_deal_certificates()
 
 @pytest.mark.slow
 @pytest.mark.parametrize("lost", [1, 2, 3, 99])
-def test_disk_rollback_between_any_two_effects_creates_no_evidence(lost: int) -> None:
+def test_disk_rollback_at_any_step_creates_no_evidence_of_cheating(lost: int) -> None:
     """The node cannot detect the rollback, because there are no votes for its peers to return."""
     for crash_at, table in run_each_crash_point(lost):
         assert [proven_offences(table, node) for node in range(4)] == [[]] * 4, crash_at
 
 
-def test_dealer_that_lost_its_journal_and_chain_recreates_identical_dealings() -> None:
+def test_dealer_that_lost_its_journal_and_chain_recreates_identical_secrets_and_shares() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     for _ in range(BATCH // 2):
@@ -443,7 +443,7 @@ def test_restarted_dealer_resends_its_stored_certificate_and_publishes_no_other_
     assert table.state.dealings(0)[0].published.holders == (3,)
 
 
-def test_holder_restarted_during_a_roll_sends_the_same_reveal_again() -> None:
+def test_validator_restarted_during_a_roll_reveals_the_same_shares_again() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     table.sent.clear()
@@ -478,7 +478,7 @@ def test_roll_settles_after_all_validators_restart_during_it() -> None:
 # Early, late and requested reveals.
 
 
-def test_reveal_is_buffered_until_its_closing_block_is_final_locally() -> None:
+def test_share_reveal_is_buffered_until_the_block_that_closes_betting_is_final_locally() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     state = table.next_state()
@@ -493,7 +493,7 @@ def test_reveal_is_buffered_until_its_closing_block_is_final_locally() -> None:
     assert count_frame_types(table.sent)["GET_REVEAL"] == 0
 
 
-def test_buffered_reveals_are_dropped_if_their_roll_is_already_settled() -> None:
+def test_buffered_share_reveals_are_dropped_if_their_roll_is_already_settled() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     for close in (True, False):
@@ -511,7 +511,7 @@ def test_buffered_reveals_are_dropped_if_their_roll_is_already_settled() -> None
     assert table.nodes[3].beacon._early_reveals == {}
 
 
-def test_early_reveals_are_buffered_only_for_the_next_eight_rolls() -> None:
+def test_early_share_reveals_are_buffered_only_for_the_next_eight_rolls() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     beacon = table.nodes[0].beacon
@@ -526,7 +526,7 @@ def test_early_reveals_are_buffered_only_for_the_next_eight_rolls() -> None:
     assert {report.peer for report in table.nodes[0].fault_reports} == {1, 2, 3}
 
 
-def test_node_requests_and_receives_missing_reveals() -> None:
+def test_node_requests_and_receives_missing_share_reveals() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     # At first, node 0 receives only the reveal of node 1. The other nodes receive all reveals.
@@ -547,7 +547,7 @@ def test_node_requests_and_receives_missing_reveals() -> None:
     assert requests == [(2, 0), (3, 0)]
 
 
-def test_requests_for_missing_reveals_back_off_to_the_maximum_interval() -> None:
+def test_requests_for_missing_share_reveals_back_off_to_the_maximum_interval() -> None:
     """Two of the four validators are offline, so no request gets a response."""
     table = BeaconTable(4)
     table.deal_secrets()
@@ -573,7 +573,7 @@ def test_requests_for_missing_reveals_back_off_to_the_maximum_interval() -> None
     )
 
 
-def test_responses_to_reveal_requests_are_rate_limited_per_peer() -> None:
+def test_responses_to_share_reveal_requests_are_rate_limited_per_peer() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     table.add_block(close=True)
@@ -591,7 +591,7 @@ def test_responses_to_reveal_requests_are_rate_limited_per_peer() -> None:
 @pytest.mark.parametrize(
     "reveal_request", [GetReveal(0, 1, 0), GetReveal(1, 0, 0), GetReveal(0, 99, 1)]
 )
-def test_reveal_request_for_a_roll_that_is_not_closed_gets_no_response(
+def test_request_to_reveal_shares_gets_no_response_while_betting_on_the_roll_is_open(
     reveal_request: GetReveal,
 ) -> None:
     table = BeaconTable(4)
@@ -603,7 +603,7 @@ def test_reveal_request_for_a_roll_that_is_not_closed_gets_no_response(
     assert table.sent == []
 
 
-def test_response_with_paths_contains_one_share_proof_per_share() -> None:
+def test_share_reveal_requested_with_proofs_contains_one_merkle_path_per_share() -> None:
     table = BeaconTable(4)
     table.deal_secrets()
     table.add_block(close=True)
@@ -617,7 +617,7 @@ def test_response_with_paths_contains_one_share_proof_per_share() -> None:
     assert len(data) < 2_000
 
 
-def test_beacon_offers_only_system_items_that_are_valid_in_the_given_state() -> None:
+def test_dice_beacon_offers_only_block_entries_that_are_valid_in_the_given_state() -> None:
     table = BeaconTable(4)
     table.run(600)
     beacon = table.nodes[0].beacon
@@ -649,7 +649,7 @@ def test_beacon_offers_only_system_items_that_are_valid_in_the_given_state() -> 
     assert beacon.items(next_state) == ()
 
 
-def test_system_items_stay_within_the_size_limit_but_include_at_least_one(
+def test_dice_beacon_block_entries_stay_within_the_size_limit_but_include_at_least_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     table = BeaconTable(4)
@@ -664,7 +664,7 @@ def test_system_items_stay_within_the_size_limit_but_include_at_least_one(
     assert beacon.items(table.state) == items[:1]
 
 
-def test_settlements_take_priority_over_deal_certificates_for_block_space(
+def test_roll_settlements_take_priority_over_secret_sharing_certificates_for_block_space(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     table = BeaconTable(4)

@@ -119,7 +119,7 @@ def settle_or_fail(chain: DealtChain, roll: int) -> SettledRoll:
         (3, (0, 1), (2,), "2 acks; 3 are needed"),
     ],
 )
-def test_deal_certificate_needs_enough_acks_and_published_shares(
+def test_secret_sharing_certificate_needs_enough_acks_and_published_shares(
     n: int, ackers: tuple[int, ...], published: tuple[int, ...], error: str | None
 ) -> None:
     state = BeaconState.genesis(make_context(n))
@@ -127,14 +127,14 @@ def test_deal_certificate_needs_enough_acks_and_published_shares(
     assert state.add_certificate(item) == error
 
 
-def test_limit_on_published_shares_is_checked_independently() -> None:
+def test_deal_certificate_with_too_many_published_shares_is_rejected_for_that_reason() -> None:
     # With t = q, the other conditions imply this one. It is checked because secrecy depends on it.
     error = check_counts(make_context(4), (0, 1, 2), (3, 4))
     assert error == "shares of 2 holders are published; at most 1"
 
 
 @pytest.mark.parametrize("n", range(1, 129))
-def test_f_byzantine_holders_can_neither_reconstruct_nor_withhold_a_certified_secret(
+def test_f_byzantine_validators_can_neither_reconstruct_nor_withhold_a_certified_secret(
     n: int,
 ) -> None:
     context = make_context(n)
@@ -194,7 +194,7 @@ def make_invalid_certificates() -> dict[str, DealCertificate]:
 
 
 @pytest.mark.parametrize("defect", make_invalid_certificates())
-def test_deal_certificate_with_any_defect_is_rejected(defect: str) -> None:
+def test_secret_sharing_certificate_with_any_defect_is_rejected(defect: str) -> None:
     state = BeaconState.genesis(make_context(4))
     root = state.root()
     assert state.add_certificate(encode(make_invalid_certificates()[defect])) is not None
@@ -204,7 +204,7 @@ def test_deal_certificate_with_any_defect_is_rejected(defect: str) -> None:
 @pytest.mark.slow
 @settings(deadline=None, max_examples=150)
 @given(st.data())
-def test_deal_certificate_with_any_flipped_bit_is_rejected(data: st.DataObject) -> None:
+def test_secret_sharing_certificate_with_any_flipped_bit_is_rejected(data: st.DataObject) -> None:
     item = bytearray(encode(certify(make_dealing(4, 0), 4, (0, 1, 2), (3,))))
     bit = data.draw(st.integers(0, 8 * len(item) - 1))
     item[bit // 8] ^= 1 << bit % 8
@@ -221,7 +221,7 @@ def test_arbitrary_bytes_are_rejected_as_deal_certificate_and_as_settlement(item
     assert isinstance(chain.state.settle(item), str)
 
 
-def test_dealers_batches_must_be_consecutive_with_at_most_two_unused() -> None:
+def test_dealers_batches_of_secrets_must_be_consecutive_with_at_most_two_unused() -> None:
     assert UNUSED_BATCHES_MAX == 2
     chain = DealtChain(4)
     assert chain.add(make_dealing(4, 0, batch=2)) == "dealer 0 sent batch 2, expected batch 1"
@@ -240,7 +240,7 @@ def test_dealers_batches_must_be_consecutive_with_at_most_two_unused() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 7, 16, 31])
-def test_roll_uses_every_usable_dealer_and_requires_at_least_t(n: int) -> None:
+def test_roll_uses_a_secret_of_every_usable_dealer_and_needs_a_threshold_of_dealers(n: int) -> None:
     t = quorum(n)
     for dealers in sorted({t - 1, t, n}):
         chain = DealtChain(n, dealers=dealers)
@@ -251,14 +251,14 @@ def test_roll_uses_every_usable_dealer_and_requires_at_least_t(n: int) -> None:
             assert positions == tuple(SecretPosition(dealer, 0, 0) for dealer in range(dealers))
 
 
-def test_closing_a_roll_with_fewer_than_t_dealers_fails_an_assertion() -> None:
+def test_closing_a_roll_with_too_few_secret_dealers_fails_an_assertion() -> None:
     with pytest.raises(AssertionError, match="t usable dealers"):
         DealtChain(4, dealers=2).state.close(1)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("usable", [32, 29])
-def test_rolls_rotate_through_usable_dealers_with_more_than_31_validators(
+def test_rolls_rotate_through_usable_secret_dealers_with_more_than_31_validators(
     usable: int,
 ) -> None:
     n, t = 32, quorum(32)
@@ -288,7 +288,7 @@ def test_each_secret_is_used_by_exactly_one_roll_in_any_settlement_order() -> No
     assert not chain.state.can_close()
 
 
-def test_roll_selects_dealing_with_fewest_published_shares_then_the_oldest() -> None:
+def test_roll_uses_the_batch_of_secrets_with_fewest_published_shares_then_the_oldest() -> None:
     chain = DealtChain(4, dealers=0)
     for dealer in range(4):
         assert chain.add(make_dealing(4, dealer, batch=0), () if dealer else (3,)) is None
@@ -301,7 +301,7 @@ def test_roll_selects_dealing_with_fewest_published_shares_then_the_oldest() -> 
     assert batches == [(1, 0, 0, 0)] * BATCH + [(0, 1, 1, 1)] * BATCH
 
 
-def test_closing_stops_at_the_pending_roll_limit_and_resumes_after_a_settlement() -> None:
+def test_no_roll_closes_at_the_limit_of_unsettled_rolls_until_one_is_settled() -> None:
     chain = DealtChain(4)
     for dealer in range(4):
         assert chain.add(make_dealing(4, dealer, batch=1)) is None
@@ -320,7 +320,7 @@ def test_closing_two_rolls_in_one_block_fails_an_assertion() -> None:
         chain.state.close(5)
 
 
-def test_closing_block_hash_is_recorded_only_once() -> None:
+def test_hash_of_the_block_that_closes_betting_is_recorded_only_once() -> None:
     chain = DealtChain(4)
     assert chain.state.close(7) == 0
     assert (chain.state.pending[0].height, chain.state.pending[0].close_hash) == (7, b"")
@@ -333,7 +333,7 @@ def test_closing_block_hash_is_recorded_only_once() -> None:
 
 
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 7, 16])
-def test_settlement_derives_the_seed_from_all_secrets_as_specified(n: int) -> None:
+def test_roll_settlement_derives_the_dice_seed_from_all_secrets_as_specified(n: int) -> None:
     chain = DealtChain(n)
     result = settle_or_fail(chain, chain.close(3))
     assert (result.roll, result.height) == (0, 3)
@@ -366,7 +366,7 @@ def test_roll_seeds_do_not_depend_on_settlement_order() -> None:
     assert len(set(seeds.values())) == 3
 
 
-def test_settlement_is_rejected_twice_or_before_the_closing_block_hash_is_recorded() -> None:
+def test_roll_cannot_be_settled_twice_or_before_its_closing_block_hash_is_recorded() -> None:
     chain = DealtChain(4)
     chain.state.close(1)
     item = encode(chain.settle_item(0))
@@ -376,7 +376,7 @@ def test_settlement_is_rejected_twice_or_before_the_closing_block_hash_is_record
     assert chain.state.settle(item) == "roll 0 is not awaiting a settle"
 
 
-def test_rolls_leaf_of_a_closing_block_verifies_only_that_blocks_roll() -> None:
+def test_merkle_leaf_of_pending_rolls_verifies_only_the_roll_closed_in_that_block() -> None:
     """A verifier that has only the rolls leaf gets the same result as one with the whole state."""
     chain = make_chain_with_void_secret(published=(3,))
     chain.close(1)
@@ -452,7 +452,7 @@ def with_first_opening(settle: Settle, opening: Opening) -> Settle:
 
 
 @pytest.mark.parametrize("is_cached", [False, True], ids=["uncached", "cached"])
-def test_settlement_with_any_defect_is_rejected_and_leaves_the_state_unchanged(
+def test_roll_settlement_with_any_defect_is_rejected_and_leaves_the_state_unchanged(
     is_cached: bool,
 ) -> None:
     chain = DealtChain(4)
@@ -469,7 +469,7 @@ def test_settlement_with_any_defect_is_rejected_and_leaves_the_state_unchanged(
 @pytest.mark.slow
 @settings(deadline=None, max_examples=150)
 @given(st.data())
-def test_settlement_with_any_flipped_bit_is_rejected(data: st.DataObject) -> None:
+def test_roll_settlement_with_any_flipped_bit_is_rejected(data: st.DataObject) -> None:
     chain = DealtChain(4)
     chain.close()
     item = bytearray(encode(chain.settle_item(0)))
@@ -481,7 +481,9 @@ def test_settlement_with_any_flipped_bit_is_rejected(data: st.DataObject) -> Non
 
 
 @pytest.mark.parametrize("n", [4, 5, 7])
-def test_every_set_of_t_holders_gives_the_same_seed_with_or_without_cached_secrets(n: int) -> None:
+def test_any_threshold_of_share_holders_gives_the_same_seed_with_or_without_the_cache(
+    n: int,
+) -> None:
     chain = DealtChain(n)
     chain.close()
     cached = chain.fork(fresh=True)
@@ -510,7 +512,7 @@ def make_chain_with_void_secret(*, published: tuple[int, ...] = ()) -> DealtChai
 
 
 @pytest.mark.parametrize("published", [(), (3,)])
-def test_claim_of_a_void_secret_is_rejected_if_any_share_lacks_its_path(
+def test_claim_that_a_secret_is_invalid_is_rejected_if_a_share_lacks_its_merkle_path(
     published: tuple[int, ...],
 ) -> None:
     """Published shares need a path too. Otherwise a verifier would need all published shares."""
@@ -540,7 +542,7 @@ def test_secret_with_an_out_of_field_share_is_proven_void_only_by_the_other_shar
         assert isinstance(result, SettledRoll) == (3 not in holders)
 
 
-def test_faulty_dealer_is_excluded_from_new_rolls_but_its_pending_rolls_settle() -> None:
+def test_faulty_secret_dealer_is_excluded_from_new_rolls_but_its_pending_rolls_settle() -> None:
     chain = make_chain_with_void_secret()
     assert [chain.close(height) for height in (1, 2)] == [0, 1]
     void_claim = open_void_secret(chain.dealings[0, 0], 0, (0, 1, 2))
@@ -558,7 +560,7 @@ def test_faulty_dealer_is_excluded_from_new_rolls_but_its_pending_rolls_settle()
 # Forks, leaves and the state root.
 
 
-def test_forked_state_is_independent_of_the_original() -> None:
+def test_copy_of_the_beacon_state_is_independent_of_the_original() -> None:
     chain = DealtChain(4)
     chain.close()
     before, root = chain.state.leaves(), chain.state.root()
@@ -575,7 +577,7 @@ def test_forked_state_is_independent_of_the_original() -> None:
         assert branch.state.root() == rebuilt.root()
 
 
-def test_state_rebuilt_from_its_leaves_is_equal_and_can_settle_its_rolls() -> None:
+def test_beacon_state_rebuilt_from_its_merkle_leaves_is_equal_and_can_settle_its_rolls() -> None:
     chain = make_chain_with_void_secret(published=(3,))
     chain.close(1)
     chain.state.close(2)
@@ -590,7 +592,7 @@ def test_state_rebuilt_from_its_leaves_is_equal_and_can_settle_its_rolls() -> No
     assert isinstance(chain.state.settle(item), SettledRoll)
 
 
-def test_rebuilding_a_state_from_inconsistent_leaves_raises_decode_error() -> None:
+def test_rebuilding_a_state_from_inconsistent_merkle_leaves_raises_decode_error() -> None:
     leaves = DealtChain(4).state.leaves()
     empty = DealtChain(4, dealers=0).state.leaves()
     for wrong in (

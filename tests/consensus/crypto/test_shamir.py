@@ -52,7 +52,9 @@ def test_any_t_shares_recover_the_secret_and_all_other_shares(
 
 
 @pytest.mark.parametrize(("n", "t"), [(16, 11), (31, 21), (64, 43), (128, 86)])
-def test_large_sharing_is_recovered_from_the_first_or_the_last_t_holders(n: int, t: int) -> None:
+def test_secret_with_many_shares_is_recovered_from_the_first_or_the_last_t_shares(
+    n: int, t: int
+) -> None:
     coefficients = [pow(3, i, PRIME) for i in range(1, t + 1)]
     shares = [evaluate(coefficients, j + 1) for j in range(n)]
     for holders in (tuple(range(t)), tuple(range(n - t, n))):

@@ -51,7 +51,7 @@ def test_rfc_8032_vectors_sign_and_verify(
     ("message", "key", "signature", "verifies", "is_acceptable", "description"),
     SPECCHECK["vectors"],
 )
-def test_edge_cases_from_taming_the_many_eddsas_give_the_expected_results(
+def test_edge_cases_from_the_paper_taming_the_many_eddsas_give_the_expected_results(
     message: str, key: str, signature: str, verifies: bool, is_acceptable: bool, description: str
 ) -> None:
     public = PublicKey(bytes.fromhex(key))
@@ -63,7 +63,7 @@ def test_edge_cases_from_taming_the_many_eddsas_give_the_expected_results(
 
 
 @pytest.mark.parametrize(("key", "signature", "message", "verifies", "edges"), CCTV["vectors"])
-def test_cctv_vectors_with_low_order_components_give_the_expected_results(
+def test_cctv_ed25519_vectors_with_low_order_components_give_the_expected_results(
     key: str, signature: str, message: str, verifies: bool, edges: str
 ) -> None:
     public = PublicKey(bytes.fromhex(key))

@@ -77,7 +77,7 @@ def test_delay_estimate_tracks_new_samples_within_its_bounds() -> None:
 
 
 @pytest.mark.parametrize("n", [4, 5, 6, 7, 10])
-def test_f_byzantine_clocks_cannot_move_table_clock_outside_the_honest_range(n: int) -> None:
+def test_f_byzantine_clocks_cannot_move_the_shared_clock_outside_the_honest_range(n: int) -> None:
     f = (n - 1) // 3
     honest = {peer: 40 + peer for peer in range(1, n - f)}
     for false_offset_ms in (-(10**9), 10**9):
@@ -98,7 +98,7 @@ def test_wrong_local_clock_is_corrected_even_if_f_peers_do_not_respond(
     assert node.timing.table_clock(node.now) == node.now.wall_ms + hour_ms
 
 
-def test_single_peer_cannot_move_table_clock_before_a_quorum_has_responded() -> None:
+def test_single_peer_cannot_move_the_shared_clock_before_a_quorum_has_responded() -> None:
     node = TimingHarness(4)
     for offset_ms in (-3_600_000, 3_600_000):
         node.measure({1: 100}, {1: offset_ms})
@@ -121,7 +121,7 @@ def test_duplicate_and_unsolicited_responses_do_not_change_the_delay_estimate() 
     assert node.timing.delta_ms == 50
 
 
-def test_response_to_a_request_beyond_the_tracking_limit_is_ignored() -> None:
+def test_timing_response_is_ignored_if_its_request_is_too_old_to_be_tracked() -> None:
     node = TimingHarness(4)
     first = node.now
     node.timing.on_request_sent(first)
@@ -140,7 +140,7 @@ def test_backoff_grows_by_half_per_step_up_to_one_minute() -> None:
     assert backed_off(10**6, 0) == TIMER_MS_MAX
 
 
-def test_response_is_not_sampled_after_a_suspend_or_a_wall_clock_change() -> None:
+def test_round_trip_time_is_not_sampled_after_a_suspend_or_a_wall_clock_change() -> None:
     node = TimingHarness(4)
     node.measure({1: 20, 2: 20, 3: 20})
     before = node.timing.delta_ms, node.timing.table_clock(node.now)
@@ -165,7 +165,7 @@ def test_response_is_not_sampled_after_a_suspend_or_a_wall_clock_change() -> Non
         ({1: 0, 2: -8}, 0),
     ],
 )
-def test_local_clock_lead_is_measured_against_the_median_peer(
+def test_how_far_the_local_clock_is_ahead_is_measured_against_the_median_peer(
     offsets: dict[int, int], lead_ms: int | None
 ) -> None:
     node = TimingHarness(4)

@@ -30,7 +30,7 @@ def test_each_validator_leads_once_in_n_views() -> None:
         assert sorted(validator_set.leader(view) for view in range(5, 5 + n)) == list(range(n))
 
 
-def test_bitmap_round_trips_and_rejects_out_of_range_bits_or_wrong_length() -> None:
+def test_signer_bitmap_round_trips_and_rejects_out_of_range_bits_or_wrong_length() -> None:
     assert parse_bitmap(bitmap((0, 3, 9), 10), 10) == (0, 3, 9)
     assert parse_bitmap(b"\x00\x04", 10) is None
     assert parse_bitmap(b"\x01", 10) is None

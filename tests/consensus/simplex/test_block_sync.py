@@ -210,7 +210,7 @@ def test_fetch_accepts_late_response_and_ignores_stale_response() -> None:
     assert sync.consume_blocks() == list(range(1, 17))
 
 
-def test_newer_final_target_does_not_restart_running_fetch() -> None:
+def test_newer_finalized_block_does_not_restart_a_running_block_fetch() -> None:
     blocks = make_blocks(200)
     sync = FetchHarness(blocks[:100])
     sync.source = make_final_chain(blocks)
@@ -225,7 +225,7 @@ def test_newer_final_target_does_not_restart_running_fetch() -> None:
     assert step < 20
 
 
-def test_fetch_restarts_if_final_block_advances_before_headers_connect() -> None:
+def test_block_fetch_restarts_if_a_block_is_finalized_before_its_headers_reach_the_chain() -> None:
     blocks = make_blocks(150)
     sync = FetchHarness(blocks)
     for _ in range(2):

@@ -48,7 +48,7 @@ def test_restarted_validator_casts_no_new_vote_until_enough_peers_respond() -> N
     assert (NULLIFY, 1) in harness.sent_votes()
 
 
-def test_validator_with_empty_journal_also_runs_startup_check() -> None:
+def test_validator_with_empty_journal_also_checks_with_peers_before_voting() -> None:
     """An empty journal may be a disk image from before the validator's first vote."""
     harness = EngineHarness(n=4)
     harness.start_engine(records=(), skip_startup_check=False)
@@ -61,7 +61,7 @@ def test_validator_with_empty_journal_also_runs_startup_check() -> None:
     assert harness.sent_votes()
 
 
-def test_unknown_own_vote_during_startup_check_triggers_recovery_check() -> None:
+def test_own_vote_missing_from_journal_at_startup_triggers_recovery_of_lost_votes() -> None:
     harness = EngineHarness(n=4)
     harness.receive_proposal(harness.make_block(1))
     harness.advance()
@@ -144,7 +144,7 @@ def test_own_vote_relayed_back_by_a_peer_does_not_disable_voting() -> None:
     assert harness.sent_votes() == [(FINALIZE, 1)]
 
 
-def test_recovery_check_sets_signing_floor_after_2f_plus_1_status_responses() -> None:
+def test_recovering_validator_learns_its_first_safe_view_from_2f_plus_1_peers() -> None:
     harness = EngineHarness(n=4)
     restart_with_lost_journal(harness)
     for view in range(1, 7):
@@ -169,7 +169,7 @@ def test_recovery_check_sets_signing_floor_after_2f_plus_1_status_responses() ->
     assert {view for _, view in harness.sent_votes()} == {9 + ABSTAIN_VIEWS}
 
 
-def test_recovery_check_sets_signing_floor_above_a_lost_own_vote() -> None:
+def test_recovering_validator_resumes_voting_only_above_the_view_of_its_lost_vote() -> None:
     harness = EngineHarness(n=4)
     restart_with_lost_journal(harness)
     harness.receive_vote(harness.me, NULLIFY, 2, sender=harness.others[0])
@@ -202,7 +202,7 @@ def test_own_vote_above_views_reported_by_2f_plus_1_peers_disables_voting(
 
 
 @pytest.mark.parametrize("n", [1, 2, 3])
-def test_validator_with_unknown_signing_floor_never_votes_if_f_is_zero(n: int) -> None:
+def test_validator_that_may_have_lost_votes_never_votes_if_no_fault_is_tolerated(n: int) -> None:
     harness = EngineHarness(n=n)
     restart_with_lost_journal(harness)
     for other in harness.others:
@@ -213,7 +213,7 @@ def test_validator_with_unknown_signing_floor_never_votes_if_f_is_zero(n: int) -
     assert harness.sent_votes() == []
 
 
-def test_signing_floor_in_journal_is_enforced_after_restart() -> None:
+def test_stored_ban_on_voting_in_old_views_is_enforced_after_restart() -> None:
     harness = EngineHarness(n=4)
     harness.start_engine(records=(FloorLogged(epoch=0, view=5), FloorLogged(epoch=1, view=99)))
     assert harness.engine.sign_guard.floor == 5

@@ -52,14 +52,14 @@ def test_active_leader_proposes_once_and_stores_block_and_vote_before_sending() 
     assert harness.sent_proposals() == []
 
 
-def test_leader_without_work_stays_idle() -> None:
+def test_leader_with_nothing_to_propose_stays_idle() -> None:
     harness = EngineHarness(leads_view=1)
     harness.advance(50_000)
     assert harness.sent_votes() == []
     assert not harness.engine.is_active
 
 
-def test_leader_proposes_empty_block_on_non_final_tip_after_eight_deltas() -> None:
+def test_leader_proposes_empty_block_if_last_block_is_not_final_after_8_message_delays() -> None:
     harness = EngineHarness(leads_view=2)
     first = harness.make_block(1)
     harness.receive_proposal(first)
@@ -126,7 +126,7 @@ def test_idle_validator_stores_valid_proposal_before_voting_to_notarize() -> Non
     assert harness.sent_votes() == [(NOTARIZE, 1)]
 
 
-def test_only_first_draft_from_leader_is_accepted_and_it_is_not_a_vote() -> None:
+def test_only_the_leaders_first_unsigned_early_proposal_is_accepted_and_it_is_not_a_vote() -> None:
     """A draft from another peer is a fault, and the leader's second draft is ignored."""
     harness = EngineHarness()
     leader, block, rival = (
@@ -152,7 +152,7 @@ def test_only_first_draft_from_leader_is_accepted_and_it_is_not_a_vote() -> None
     assert harness.sent_votes() == [(FINALIZE, 1)]
 
 
-def test_votes_that_follow_a_draft_of_a_later_view_are_counted() -> None:
+def test_votes_received_after_an_unsigned_early_proposal_for_a_later_view_are_counted() -> None:
     """The draft's nullifications move the node to view 3, so it counts the votes that follow."""
     harness = EngineHarness()
     leader, block = harness.validators.leader(3), harness.make_block(3)
@@ -316,7 +316,9 @@ def test_proposal_that_forks_from_final_block_is_invalid_despite_valid_certifica
 
 
 @pytest.mark.parametrize("used_as", ["parent", "skip"])
-def test_finalization_of_final_block_does_not_justify_a_later_view(used_as: str) -> None:
+def test_finalization_of_an_old_block_does_not_justify_a_proposal_in_a_later_view(
+    used_as: str,
+) -> None:
     harness = EngineHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
@@ -337,7 +339,7 @@ def test_finalization_of_final_block_does_not_justify_a_later_view(used_as: str)
     assert error in harness.peer_faults()[0][1]
 
 
-def test_proposal_for_later_view_without_valid_entry_certificate_is_not_stored() -> None:
+def test_proposal_for_later_view_is_not_stored_without_a_certificate_for_entering_it() -> None:
     harness = EngineHarness()
     good = harness.make_block(3)
     first, skip = good.body.skips
@@ -368,7 +370,7 @@ def test_forged_finalization_of_the_final_block_is_a_peer_fault() -> None:
     assert harness.peer_faults() == [(harness.others[0], "invalid certificate")]
 
 
-def test_second_notarize_vote_with_own_key_is_recorded_as_unknown() -> None:
+def test_second_notarize_vote_with_own_key_is_flagged_as_not_cast_by_this_node() -> None:
     harness = EngineHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
@@ -422,7 +424,9 @@ def test_certificates_in_a_proposal_advance_a_lagging_node_to_its_view() -> None
 
 
 @pytest.mark.parametrize("cause", ["block time", "application"])
-def test_vote_on_early_proposal_is_postponed_without_a_peer_fault(cause: str) -> None:
+def test_vote_on_proposal_that_is_not_valid_yet_is_postponed_without_a_peer_fault(
+    cause: str,
+) -> None:
     harness = EngineHarness()
     valid_at_ms = harness.now_ms + 100
     if cause == "block time":
@@ -714,7 +718,7 @@ def test_notarized_block_that_skips_a_finalized_block_halts_the_node() -> None:
     assert harness.engine.halted == "two chains are certified at height 2"
 
 
-def test_seal_finalized_through_tail_blocks_is_stored_with_those_blocks() -> None:
+def test_last_block_of_epoch_is_stored_with_the_empty_blocks_that_finalized_it() -> None:
     harness = EngineHarness()
     seal = harness.make_block(1, flags=BlockFlag.SEAL)
     chain = [seal]

@@ -36,7 +36,7 @@ from tests.consensus.simplex.harness import (
 # R6 and view timeouts.
 
 
-def test_view_times_out_after_three_deltas_without_proposal_or_five_without_quorum() -> None:
+def test_view_times_out_after_3_message_delays_without_proposal_or_5_without_quorum() -> None:
     harness = EngineHarness()
     harness.add_action()
     harness.advance(3 * DELTA_MS - 1)
@@ -157,7 +157,7 @@ def test_votes_are_retransmitted_unchanged_at_growing_intervals() -> None:
 
 
 @pytest.mark.parametrize("is_idle", [True, False])
-def test_lagging_peer_is_sent_certificates_at_most_once_per_delta(is_idle: bool) -> None:
+def test_lagging_peer_is_sent_certificates_at_most_once_per_message_delay(is_idle: bool) -> None:
     harness = EngineHarness()
     first = harness.make_block(1)
     harness.finalize_block(first, ms=1_000)
@@ -354,7 +354,7 @@ def receive_clock_samples(
     harness.advance()
 
 
-def test_node_with_wrong_clock_proposes_and_validates_by_the_table_clock() -> None:
+def test_node_with_wrong_clock_proposes_and_validates_by_the_peer_corrected_clock() -> None:
     harness = EngineHarness(leads_view=1)
     receive_clock_samples(harness, -3_600_000, senders=harness.others)
     assert harness.engine.timing.table_clock(harness.now) == WALL_MS + harness.now_ms - 3_600_000
@@ -494,7 +494,7 @@ def test_journal_records_of_another_epoch_are_ignored_at_startup() -> None:
 
 
 @pytest.mark.parametrize(("kind", "block_digest"), [(NULLIFY, NO_DIGEST), (NOTARIZE, b"x" * 32)])
-def test_single_vote_from_a_non_leader_does_not_activate_an_idle_node(
+def test_single_vote_from_a_non_leader_does_not_start_an_idle_nodes_view_timers(
     kind: VoteKind, block_digest: bytes
 ) -> None:
     harness = EngineHarness()
@@ -508,7 +508,7 @@ def test_single_vote_from_a_non_leader_does_not_activate_an_idle_node(
 
 
 @pytest.mark.parametrize("leads_view", [2, 3])
-def test_only_next_leader_stops_waiting_when_tip_can_no_longer_be_finalized(
+def test_only_next_leader_stops_waiting_when_latest_block_can_no_longer_be_finalized(
     leads_view: int,
 ) -> None:
     """With more than n - q nullify votes, the tip's view can no longer be finalized.
@@ -532,7 +532,7 @@ def test_only_next_leader_stops_waiting_when_tip_can_no_longer_be_finalized(
     assert leads_view == 2 or (NULLIFY, 2) not in harness.sent_votes()
 
 
-def test_leader_that_lacks_the_tip_block_does_not_nullify_its_view_early() -> None:
+def test_leader_that_lacks_the_latest_notarized_block_does_not_nullify_its_view_early() -> None:
     harness = EngineHarness(leads_view=2)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, harness.make_block(1).hash))
     for other in harness.others[:2]:

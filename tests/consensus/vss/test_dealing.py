@@ -59,7 +59,7 @@ def encrypt_shares(holder: int) -> DealMessage:
     return message
 
 
-def test_dealing_matches_its_pinned_root_and_share() -> None:
+def test_secret_sharing_matches_its_known_merkle_root_and_share() -> None:
     # A change here would alter the dealings that nodes have stored, so it needs a new protocol
     # version.
     assert (
@@ -83,7 +83,7 @@ ENTROPY_INPUTS: dict[str, Any] = {
 }
 
 
-def test_dealing_entropy_is_hkdf_of_the_dealing_key_and_all_dealing_parameters() -> None:
+def test_secret_sharing_entropy_is_hkdf_of_the_dealers_key_and_all_parameters() -> None:
     context = CHAIN + bytes(8) + b"\1" + (5).to_bytes(8, "big")
     info = b"bitcraps/1/deal/entropy\0" + context + bytes((T,)) + b"".join(PUBLIC_KEYS)
     extracted = hmac.digest(bytes(32), PRIVATE_KEYS[1], hashlib.sha256)  # HKDF-Extract of RFC 5869
@@ -104,13 +104,13 @@ def test_dealing_entropy_is_hkdf_of_the_dealing_key_and_all_dealing_parameters()
     ],
     ids=str,
 )
-def test_dealing_entropy_changes_with_every_parameter(
+def test_secret_sharing_entropy_changes_with_every_parameter(
     change: dict[str, Any],
 ) -> None:
     assert derive_entropy(**ENTROPY_INPUTS) != derive_entropy(**ENTROPY_INPUTS | change)
 
 
-def test_same_entropy_gives_the_same_dealing_and_the_same_ciphertexts() -> None:
+def test_same_entropy_gives_the_same_secret_sharing_and_the_same_ciphertexts() -> None:
     second = make_dealing()
     assert second.header == DEALING.header
     for holder in range(N):
@@ -130,7 +130,7 @@ def test_same_entropy_gives_the_same_dealing_and_the_same_ciphertexts() -> None:
     ],
     ids=lambda change: next(iter(change)),
 )
-def test_changing_context_or_entropy_of_a_dealing_changes_every_share(
+def test_changing_context_or_entropy_of_a_secret_sharing_changes_every_share(
     change: dict[str, Any],
 ) -> None:
     other = make_dealing(**change)
@@ -158,7 +158,7 @@ def test_each_secret_is_distinct_and_needs_exactly_t_shares(n: int, t: int) -> N
 
 
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 6, 7, 16, 31])
-def test_every_holder_can_verify_its_own_shares(n: int) -> None:
+def test_every_validator_can_verify_its_own_secret_shares(n: int) -> None:
     dealing = make_dealing(n, max(1, n - (n - 1) // 3))
     for holder in range(n):
         plaintext = dealing.shares_for(holder).plaintext()
@@ -168,14 +168,14 @@ def test_every_holder_can_verify_its_own_shares(n: int) -> None:
         assert verified.plaintext() == plaintext
 
 
-def test_only_the_intended_holder_can_decrypt_its_shares() -> None:
+def test_only_the_intended_validator_can_decrypt_its_secret_shares() -> None:
     for recipient, holder in product(range(N), range(N)):
         plaintext = decrypt_box(encrypt_shares(recipient), DEAL_HASH, PRIVATE_KEYS[holder])
         assert (plaintext == DEALING.shares_for(recipient).plaintext()) == (recipient == holder)
         assert (plaintext is None) == (recipient != holder)
 
 
-def test_shares_do_not_decrypt_with_the_hash_of_another_dealing() -> None:
+def test_shares_do_not_decrypt_with_the_hash_of_another_secret_sharing() -> None:
     other = header_hash(encode(make_dealing(batch=6).header))
     assert decrypt_box(encrypt_shares(0), other, PRIVATE_KEYS[0]) is None
 
@@ -209,19 +209,19 @@ def test_share_plaintext_with_any_changed_byte_is_rejected(offset: int, change: 
     assert isinstance(verify_plaintext(CHAIN, DEALING.header, 2, N, bytes(plaintext)), str)
 
 
-def test_shares_of_another_holder_are_rejected() -> None:
+def test_secret_shares_meant_for_another_validator_are_rejected() -> None:
     assert isinstance(
         verify_plaintext(CHAIN, DEALING.header, 1, N, DEALING.shares_for(2).plaintext()), str
     )
 
 
-def test_shares_of_another_dealing_for_the_same_batch_are_rejected() -> None:
+def test_shares_of_another_secret_sharing_for_the_same_batch_are_rejected() -> None:
     other = make_dealing(entropy=bytes(32))
     error = verify_plaintext(CHAIN, DEALING.header, 0, N, other.shares_for(0).plaintext())
     assert error == "dealt secret roots do not match the header"
 
 
-def test_shares_are_rejected_for_another_chain_epoch_dealer_or_batch() -> None:
+def test_secret_shares_are_rejected_for_another_chain_epoch_dealer_or_batch() -> None:
     header = DEALING.header
     plaintext = DEALING.shares_for(0).plaintext()
     assert isinstance(verify_plaintext(CHAIN, header, 0, N, plaintext), HeldShares)
@@ -263,7 +263,9 @@ def test_path_length_matches_the_length_of_the_merkle_proof(n: int) -> None:
 
 
 @pytest.mark.parametrize("published", [(0,), (3,), (1, 2), (0, 1, 2, 3)])
-def test_grid_proves_the_published_shares_and_exposes_no_others(published: tuple[int, ...]) -> None:
+def test_published_share_data_proves_those_shares_and_exposes_no_others(
+    published: tuple[int, ...],
+) -> None:
     grid = DEALING.grid(published)
     roots = read_grid(CHAIN, DEALING.header, N, published, grid)
     assert isinstance(roots, bytes)
@@ -283,13 +285,13 @@ def test_grid_proves_the_published_shares_and_exposes_no_others(published: tuple
 @pytest.mark.slow
 @settings(deadline=None)
 @given(st.integers(0, N * BATCH * 32 - 1), st.integers(1, 255))
-def test_grid_with_any_changed_byte_is_rejected(offset: int, change: int) -> None:
+def test_published_share_data_with_any_changed_byte_is_rejected(offset: int, change: int) -> None:
     grid = bytearray(DEALING.grid((1,)))
     grid[offset] ^= change
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (1,), bytes(grid)), str)
 
 
-def test_grid_with_wrong_holders_or_wrong_size_is_rejected() -> None:
+def test_published_share_data_with_wrong_holders_or_wrong_size_is_rejected() -> None:
     grid = DEALING.grid((1,))
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (2,), grid), str)
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (1, 2), grid), str)
@@ -297,7 +299,7 @@ def test_grid_with_wrong_holders_or_wrong_size_is_rejected() -> None:
     assert isinstance(read_grid(CHAIN, DEALING.header, N, (1,), grid + bytes(32)), str)
 
 
-def test_ack_payload_identifies_its_deal_header() -> None:
+def test_share_acknowledgment_identifies_the_header_of_its_secret_sharing() -> None:
     payload = decode_as(ack_payload(DEALING.header), AckPayload)
     assert payload == AckPayload(0, 1, 5, DEAL_HASH)
     assert ack_payload(make_dealing(entropy=bytes(32)).header) != ack_payload(DEALING.header)

@@ -52,7 +52,7 @@ def test_provable_offender_must_be_convicted_within_three_leader_rotations(
     assert run_check(checker, since=20, height=31) == {}
 
 
-def test_witness_must_keep_evidence_on_disk_until_conviction(
+def test_node_that_saw_an_offence_must_keep_the_evidence_on_disk_until_conviction(
     checker: AccountabilityChecker,
 ) -> None:
     checker.require(CONVICTION)

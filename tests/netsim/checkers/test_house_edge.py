@@ -46,7 +46,7 @@ def test_expected_edges_and_gains_match_theoretical_odds() -> None:
     assert gains(FIELD, 6)[craps] == 2 * UNIT + 55
 
 
-def test_roll_increments_contain_roll_count_stake_gain_and_variance() -> None:
+def test_statistics_added_per_roll_contain_roll_count_stake_gain_and_variance() -> None:
     assert roll_increments("pass line", 0, (1, 1), 10) == [
         1, 10, 10 * (-UNIT + 14), 100 * sum(gain**2 for gain in gains(PASS, 0)),
     ]  # fmt: skip
@@ -132,6 +132,6 @@ def test_sweep_sums_bet_results_by_strategy_and_reports_biased_dice_as_violation
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_run_without_byzantine_nodes_is_grouped_under_honest() -> None:
+def test_results_of_run_without_byzantine_nodes_are_grouped_under_the_label_honest() -> None:
     outcome, _ = simulate(parse_scenario(QUICK_SCENARIO), 1)
     assert set(outcome.dice) == {"all", "honest"}

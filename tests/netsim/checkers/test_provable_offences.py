@@ -150,7 +150,7 @@ def test_two_votes_prove_offence_if_and_only_if_they_conflict(
         (replace(WINDOW, view=5), OFFENDER, vote(NOTARIZE, B)),  # too far ahead to be stored
     ],
 )
-def test_invalid_unrelated_or_discardable_second_vote_proves_no_offence(
+def test_second_vote_that_is_invalid_or_unrelated_or_discardable_proves_no_offence(
     tracker: OffenceTracker, window: ReceiveWindow, sender: int, data: bytes
 ) -> None:
     assert not receive(tracker, WINDOW, OFFENDER, vote(NOTARIZE, A))
@@ -207,7 +207,7 @@ def test_second_proposal_in_a_view_proves_double_vote(tracker: OffenceTracker) -
         (WINDOW, OFFENDER, proposal(2)[:-1]),
     ],
 )
-def test_duplicate_invalid_or_ignored_proposal_proves_no_offence(
+def test_proposal_that_is_duplicate_or_invalid_or_ignored_proves_no_offence(
     tracker: OffenceTracker, window: ReceiveWindow, sender: int, data: bytes
 ) -> None:
     assert not receive(tracker, WINDOW, OFFENDER, proposal(1))
@@ -291,7 +291,7 @@ def deal_frame(envelope: bytes) -> bytes:
     return frame(FrameType.DEAL, DealMessage(envelope, bytes(32), b"box"))
 
 
-def test_two_different_deal_headers_for_one_batch_prove_double_dealing(
+def test_two_different_secret_sharing_headers_for_one_batch_prove_an_offence(
     tracker: OffenceTracker,
 ) -> None:
     assert (
@@ -317,14 +317,14 @@ def test_two_different_deal_headers_for_one_batch_prove_double_dealing(
         (replace(WINDOW, epoch=1), OFFENDER, deal_frame(deal(root=B))),
     ],
 )
-def test_invalid_unrelated_or_discardable_deal_header_proves_no_offence(
+def test_invalid_unrelated_or_discardable_secret_sharing_header_proves_no_offence(
     tracker: OffenceTracker, window: ReceiveWindow, sender: int, data: bytes
 ) -> None:
     assert not receive(tracker, WINDOW, OFFENDER, deal_frame(deal()))
     assert not receive(tracker, window, sender, data)
 
 
-def test_deal_conflicting_with_stored_deal_is_provable_after_restart(
+def test_secret_sharing_that_conflicts_with_a_stored_one_is_provable_after_restart(
     tracker: OffenceTracker,
 ) -> None:
     tracker.on_store(
@@ -339,7 +339,9 @@ def finalize(tracker: OffenceTracker, *items: bytes, boot: int = 1) -> list[Prov
     return list(tracker.on_finalize(WITNESS, boot, 2, Body(b"", (), items, ())))
 
 
-def test_deal_conflicting_with_deal_in_final_block_is_provable(tracker: OffenceTracker) -> None:
+def test_secret_sharing_that_conflicts_with_one_in_a_final_block_is_provable(
+    tracker: OffenceTracker,
+) -> None:
     assert not receive(tracker, WINDOW, OFFENDER, deal_frame(deal()))
     same, other = (
         encode(DealCertificate(1, deal(root=root), b"\x0f", (), b"\0", b"")) for root in (A, B)
@@ -406,7 +408,7 @@ REVEAL_WITH_PATHS = frame(FrameType.REVEAL_PATHS, RevealPaths(reveal(TRUE_SHARE)
         (replace(WINDOW, epoch=1), [reveal(FALSE_SHARE)], settle()),
     ],
 )
-def test_correct_unusable_or_discardable_reveal_proves_no_offence(
+def test_share_reveal_that_is_correct_or_unusable_or_discardable_proves_no_offence(
     tracker: OffenceTracker, window: ReceiveWindow, frames: Sequence[bytes], item: bytes
 ) -> None:
     for roll in (6, 8, 17):
@@ -415,7 +417,7 @@ def test_correct_unusable_or_discardable_reveal_proves_no_offence(
     assert finalize(tracker, item) == []
 
 
-def test_invalid_forwarded_reveal_does_not_mask_later_false_share() -> None:
+def test_invalid_forwarded_share_reveal_does_not_mask_later_false_share() -> None:
     tracker = OffenceTracker(CHAIN, verify, FixedValidators(), [2, OFFENDER])
     tracker.on_send(WITNESS, 1, reveal(DEALING.shares[WITNESS][0], WITNESS))
     assert not tracker.on_receive(WINDOW, 2, corrupt(reveal(FALSE_SHARE)))

@@ -68,7 +68,7 @@ def until_seal(events: list[TraceEvent]) -> list[TraceEvent]:
         (byzantine_section("equivocator"), True),
     ],
 )
-def test_fake_and_ed25519_signatures_produce_same_trace_until_first_seal(
+def test_fake_and_ed25519_signatures_produce_same_trace_until_first_epoch_ends(
     extra: str, has_seal: bool
 ) -> None:
     fake, counters = run_traced(BETS_SCENARIO + extra, "fake")

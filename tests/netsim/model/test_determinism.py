@@ -53,14 +53,14 @@ CORE_TIER_ONLY_CALLS = (
 
 
 @pytest.mark.parametrize("call", CLOCK_CALLS + RANDOM_CALLS + PROCESS_CALLS + CORE_TIER_ONLY_CALLS)
-def test_nondeterministic_call_raises_in_core_tier(call: str) -> None:
+def test_nondeterministic_call_raises_in_replica_only_simulation(call: str) -> None:
     with determinism_guard(), pytest.raises(NondeterminismError, match="is nondeterministic"):
         eval(call, dict(EVAL_GLOBALS))
 
 
 @pytest.mark.simulation
 @pytest.mark.parametrize("call", CLOCK_CALLS + RANDOM_CALLS + PROCESS_CALLS)
-def test_nondeterministic_call_raises_in_node_tier(call: str) -> None:
+def test_nondeterministic_call_raises_in_full_node_simulation(call: str) -> None:
     async def main() -> None:
         await trio.sleep(1)
         with pytest.raises(NondeterminismError, match="is nondeterministic"):
@@ -71,7 +71,7 @@ def test_nondeterministic_call_raises_in_node_tier(call: str) -> None:
 
 
 @pytest.mark.simulation
-def test_node_tier_derives_system_randomness_and_time_from_seed() -> None:
+def test_full_node_simulation_derives_system_randomness_and_time_from_seed() -> None:
     def read_system_values(seed: int) -> list[object]:
         async def main() -> list[object]:
             await trio.sleep(1)
@@ -136,7 +136,7 @@ def _patched_attributes() -> list[tuple[object, str]]:
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_swarm_run_digest_does_not_depend_on_python_hash_seed() -> None:
+def test_digest_of_a_run_with_random_faults_does_not_depend_on_python_hash_seed() -> None:
     digests = set()
     for hash_seed in ("1", "2"):
         args = ("run", "swarm", "--seed", "5", "--json", "--no-save")

@@ -155,7 +155,9 @@ def test_worker_exits_silently_when_parent_closes_its_pipe() -> None:
 
 
 @pytest.mark.process
-def test_multi_table_token_replays_and_shows_trace_of_selected_node(tmp_path: Path) -> None:
+def test_replay_token_of_multi_table_run_works_and_shows_trace_of_selected_node(
+    tmp_path: Path,
+) -> None:
     file = tmp_path / "tables.toml"
     file.write_text(THREE_TABLES)
     args = ("run", str(file), "--seed", "1", "--json", "--runs", str(tmp_path), "--jobs", "2")

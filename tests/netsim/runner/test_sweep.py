@@ -62,7 +62,7 @@ def test_sweep_runs_every_seed_and_reruns_one_in_twenty(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-def test_sweep_verdict_requires_only_the_coverage_that_its_scenario_expects() -> None:
+def test_multi_seed_run_must_reach_only_the_coverage_that_its_scenario_expects() -> None:
     sweep = sweep_seeds(range(1, 2))
     assert not sweep.counters.get("bets_settled")
     assert sweep.verdict == "ok"

@@ -10,7 +10,7 @@ PARTY = encode_scenario(load_scenario("party"))
 
 
 @pytest.mark.parametrize("scenario", [load_scenario("party"), parse_scenario(QUICK_SCENARIO)])
-def test_token_round_trips_scenario_seed_and_digest(scenario: Scenario) -> None:
+def test_replay_token_round_trips_scenario_seed_and_digest(scenario: Scenario) -> None:
     token = parse_token(f"netsim1:{encode_scenario(scenario)}:7:abc:3.11:00")
     assert (token.scenario, token.seed, token.digest) == (scenario, 7, "00")
 
@@ -27,6 +27,6 @@ def test_token_round_trips_scenario_seed_and_digest(scenario: Scenario) -> None:
         ("netsim1:z.eNqr:7:abc:3.11:00", "is damaged"),
     ],
 )
-def test_invalid_token_is_rejected_with_reason(token: str, reason: str) -> None:
+def test_invalid_replay_token_is_rejected_with_reason(token: str, reason: str) -> None:
     with pytest.raises(TokenError, match=reason):
         parse_token(token)

@@ -205,7 +205,7 @@ def test_seed_fixes_fault_schedule_and_removing_one_fault_leaves_others_unchange
     assert list(resolve(without, 3).fault) == partition
 
 
-def test_newer_fault_kinds_do_not_change_swarm_choices_for_other_faults() -> None:
+def test_adding_fault_kinds_does_not_change_the_random_choices_for_other_faults() -> None:
     newer_kinds = ("misdirected-write", "black-hole", "version")
     scenario = load_scenario("swarm-short")
     others = tuple(fault for fault in scenario.fault if s.to_dict(fault)["kind"] not in newer_kinds)

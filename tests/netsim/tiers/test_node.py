@@ -45,7 +45,7 @@ async def two_host_network(network: VirtualNetwork) -> AsyncIterator[Connect]:
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_node_tier_survives_crashes_partitions_and_bit_flips() -> None:
+def test_full_node_simulation_survives_crashes_partitions_and_bit_flips() -> None:
     outcome, _ = simulate(load_scenario("nodes"), 1)
     assert outcome.violations == ()
     assert outcome.verdict == "ok"
@@ -129,7 +129,7 @@ for = "1s"
 
 
 @pytest.mark.process
-def test_node_tier_digest_does_not_depend_on_hash_seed_or_tracing(
+def test_full_node_simulation_digest_does_not_depend_on_hash_seed_or_tracing(
     tmp_path: Path,
 ) -> None:
     file, runs = tmp_path / "broken.toml", []
@@ -165,7 +165,7 @@ def check_saved_trace(run_dir: Path) -> None:
     assert write_report(run_dir).stat().st_size > 50_000
 
 
-def test_node_tier_rejects_wipe_faults_and_byzantine_nodes() -> None:
+def test_full_node_simulation_rejects_wipe_faults_and_byzantine_nodes() -> None:
     text = 'name = "x"\ntier = "node"\nduration = "9s"\n'
     with pytest.raises(ScenarioError, match="line 5: a fault of kind wipe needs tier core"):
         parse_scenario(text + '[[fault]]\nkind = "wipe"\nat = "1s"\n')

@@ -285,14 +285,14 @@ async def test_proxy_breaks_connection_if_target_is_not_listening() -> None:
         ('[topology]\nkind = "room"\n', "line 5: topology room needs tier core"),
     ],
 )
-def test_unsupported_option_in_process_tier_is_rejected_with_line_and_reason(
+def test_unsupported_option_in_multi_process_simulation_is_rejected_with_line_and_reason(
     part: str, reason: str
 ) -> None:
     with pytest.raises(ScenarioError, match=reason):
         parse_scenario(SCENARIO_HEADER + part)
 
 
-def test_overlong_process_run_and_reset_fault_in_core_tier_are_rejected() -> None:
+def test_overlong_multi_process_run_and_reset_fault_in_replica_only_run_are_rejected() -> None:
     with pytest.raises(ScenarioError, match="line 3: 3h exceeds the real-time limit of 2h"):
         parse_scenario(SCENARIO_HEADER.replace("9s", "3h"))
     reset = '[[fault]]\nkind = "reset"\nat = "1s"\n'

@@ -63,7 +63,7 @@ def test_clock_offset_is_half_the_difference_of_the_two_one_way_delays() -> None
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_show_filters_events_by_time_peer_kind_and_view(
+def test_log_show_filters_events_by_time_peer_kind_and_view(
     healthy_table: Path, log: LogCommand
 ) -> None:
     node = healthy_table / "node-0"
@@ -86,7 +86,7 @@ def test_show_filters_events_by_time_peer_kind_and_view(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_diff_reports_agreement_for_nodes_with_identical_decisions(
+def test_log_diff_reports_agreement_for_nodes_with_identical_decisions(
     healthy_table: Path, log: LogCommand
 ) -> None:
     code, output = log("diff", healthy_table / "node-0", healthy_table / "node-3")
@@ -96,7 +96,7 @@ def test_diff_reports_agreement_for_nodes_with_identical_decisions(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_diff_finds_the_first_decision_of_a_node_with_a_changed_rule(
+def test_log_diff_finds_the_first_decision_of_a_node_with_a_changed_rule(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, log: LogCommand
 ) -> None:
     timeout_ms = Engine._timeout_ms
@@ -123,7 +123,7 @@ def test_diff_finds_the_first_decision_of_a_node_with_a_changed_rule(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_explain_traces_a_bet_from_submission_to_payout(
+def test_log_explain_traces_a_bet_from_submission_to_payout(
     healthy_table: Path, log: LogCommand
 ) -> None:
     output = log("show", healthy_table / "node-1", "--kind", "final", "--json")[1]
@@ -144,7 +144,7 @@ def test_explain_traces_a_bet_from_submission_to_payout(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_step_stops_at_a_breakpoint_and_moves_forward_and_backward(
+def test_log_step_stops_at_a_breakpoint_and_moves_forward_and_backward(
     healthy_table: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("next 5\nback 5\nquit\n"))

@@ -33,7 +33,7 @@ def report_segment(**fields: Any) -> bytes:
         b"",
     ],
 )
-def test_forged_run_report_causes_no_crash_and_no_terminal_escapes(
+def test_forged_report_in_a_recording_causes_no_crash_and_no_terminal_escapes(
     segment: bytes, log: LogCommand, tmp_path: Path
 ) -> None:
     code, text = log(bundle_of([segment], tmp_path))
@@ -52,7 +52,7 @@ def test_forged_run_report_causes_no_crash_and_no_terminal_escapes(
         lambda start: replace(start, recovered=((3, b"\x80"),)),
     ],
 )
-def test_forged_run_start_makes_the_replay_inconclusive(
+def test_forged_first_entry_of_a_recording_makes_the_replay_inconclusive(
     change: Callable[[RunStart], RunStart], healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     (source,) = find_sources([healthy_table / "node-0"])
@@ -75,7 +75,7 @@ def bundle_of(segments: list[bytes], directory: Path) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_corrupt_bundle_is_rejected_with_an_error_message(
+def test_corrupt_recording_bundle_is_rejected_with_an_error_message(
     healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     intact = tmp_path / "whole.zip"

@@ -43,7 +43,7 @@ def joined_table(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_bundle_contains_no_real_names_and_gives_the_same_summary(
+def test_recording_bundle_contains_no_real_names_and_gives_the_same_summary(
     joined_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     code, output = log(joined_table, "--replay")
@@ -62,7 +62,7 @@ def test_bundle_contains_no_real_names_and_gives_the_same_summary(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_bundle_timeline_equals_the_original_except_for_names(
+def test_timeline_of_recording_bundle_equals_the_original_except_for_names(
     joined_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     bundle = tmp_path / "bundle.zip"
@@ -74,7 +74,7 @@ def test_bundle_timeline_equals_the_original_except_for_names(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_bundle_made_from_a_bundle_replays_identically(
+def test_recording_bundle_made_from_another_bundle_replays_identically(
     joined_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     first, second = tmp_path / "1.zip", tmp_path / "2.zip"
@@ -107,7 +107,7 @@ def test_names_are_replaced_even_if_the_start_of_the_recording_is_corrupt(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_bundle_redacts_paths_and_names_from_error_messages(
+def test_recording_bundle_redacts_paths_and_names_from_error_messages(
     tmp_path: Path, log: LogCommand
 ) -> None:
     data_dir = record_scenario(HEALTHY_SCENARIO, tmp_path / "calm") / "node-3"

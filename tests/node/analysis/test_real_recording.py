@@ -46,7 +46,7 @@ rolls = 1
 
 @pytest.mark.process
 @pytest.mark.slow
-def test_summary_of_node_processes_finds_faults_from_directories_bundle_or_subset(
+def test_summary_finds_faults_from_data_dirs_from_their_bundle_and_from_a_subset(
     tmp_path: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "scenario.toml").write_text(SCENARIO)

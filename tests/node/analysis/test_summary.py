@@ -50,7 +50,7 @@ def test_summary_reports_each_fault_with_its_time_and_cause(
 
 
 @pytest.mark.parametrize("until_ms", [None, 30_000])
-def test_stop_near_the_end_is_reported_only_if_other_nodes_kept_playing(
+def test_node_stop_near_end_of_recording_is_reported_only_if_other_nodes_kept_playing(
     until_ms: int | None,
 ) -> None:
     stall = Stall(15_000, until_ms, Counter({("waiting for ben", True): 1}))
@@ -60,7 +60,7 @@ def test_stop_near_the_end_is_reported_only_if_other_nodes_kept_playing(
     assert stopped == (["ben"] if until_ms else [])
 
 
-def test_roll_count_adds_up_a_moved_seat_but_not_a_copied_directory() -> None:
+def test_roll_count_sums_recordings_of_a_moved_player_but_not_of_a_copied_directory() -> None:
     old = NodeReport(0, ("anna",), runs=[NodeRun(1_000, 5_000, STOPPED)], rolls=3, height=9)
     new = NodeReport(0, old.names, runs=[NodeRun(6_000, 9_000, STOPPED)], rolls=4, height=20)
     output = summarize([new, old, old], [False] * 3).text
@@ -69,7 +69,7 @@ def test_roll_count_adds_up_a_moved_seat_but_not_a_copied_directory() -> None:
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_show_merges_two_directories_of_one_seat_without_duplicates(
+def test_log_show_merges_two_data_dirs_of_one_player_without_duplicates(
     faulty_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     node, old, new = faulty_table / "node-3", tmp_path / "old", tmp_path / "new"
@@ -91,7 +91,7 @@ def test_show_merges_two_directories_of_one_seat_without_duplicates(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_diff_and_show_make_no_claims_about_blocks_after_corruption(
+def test_log_diff_and_log_show_make_no_claims_about_blocks_after_corruption(
     healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     corrupt = copy_with_flipped_bit(healthy_table / "node-2", tmp_path / "torn", 0.7)
@@ -106,7 +106,7 @@ def test_diff_and_show_make_no_claims_about_blocks_after_corruption(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_sleep_at_an_idle_table_is_dated_back_from_the_wakeup(
+def test_start_of_computer_sleep_at_an_idle_table_is_computed_from_the_wakeup_time(
     healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     start, first, *_ = read_entries(ring_files(healthy_table / "node-1" / RING_DIR))
@@ -120,7 +120,7 @@ def test_sleep_at_an_idle_table_is_dated_back_from_the_wakeup(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_show_rejects_an_unknown_event_kind_or_player_name(
+def test_log_show_rejects_an_unknown_event_kind_or_player_name(
     healthy_table: Path, log: LogCommand
 ) -> None:
     code, output = log("show", healthy_table, "--kind", "votes")

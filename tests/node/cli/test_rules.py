@@ -25,7 +25,7 @@ def test_every_house_rule_has_a_unit_and_a_meaning(game: str) -> None:
     assert all(unit and meaning.endswith(".") for unit, meaning in rule_help(kind).values())
 
 
-def test_only_table_parameters_that_rule_option_cannot_set_lack_help() -> None:
+def test_every_table_parameter_that_the_rule_option_can_set_has_help_text() -> None:
     without_help = set(GameParams.__struct_fields__) - set(rule_help(GameParams))
     assert without_help == {"version", "buy_in", "bank", "bank_mode", "banker", "rules"}
 

@@ -55,7 +55,7 @@ def test_dice_do_not_depend_on_the_simulated_strategies() -> None:
 
 
 @pytest.mark.slow
-def test_only_the_illegal_strategy_is_refused_for_reasons_other_than_lack_of_chips() -> None:
+def test_only_the_rule_breaking_bot_is_refused_for_reasons_other_than_lack_of_chips() -> None:
     result = simulate(make_plan(CRAPS, [name for name in STRATEGIES[CRAPS] if name != "random"]))
     assert [o.name for o in result.outcomes if o.refused] == ["illegal"]
 

@@ -122,7 +122,7 @@ def test_all_strategies_playing_together_are_never_refused(game: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
-def test_invalid_operations_of_the_illegal_strategy_are_all_refused(game: int) -> None:
+def test_invalid_operations_of_the_rule_breaking_bot_are_all_refused(game: int) -> None:
     strategy_names = list(STRATEGIES[game])
     illegal_bot = strategy_names.index("illegal")
     played = play_bots(game, strategy_names, ROLLS)

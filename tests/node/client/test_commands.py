@@ -210,7 +210,7 @@ def test_invalid_input_gets_a_hint_that_fits_the_current_game_state(
     assert hint in reply.text
 
 
-def test_take_me_down_reports_the_contract_bets_that_stay_up() -> None:
+def test_take_me_down_command_reports_the_contract_bets_that_stay_up() -> None:
     command = parse_line("take me down", view_at(6, "pass 10, place 8 12"), RULES)
     assert isinstance(command, Play)
     assert command.note == "pass is a contract bet: it stays up until it is decided"
@@ -225,7 +225,7 @@ def roll_with_payouts(number: int, *payouts: tuple[str, int, int]) -> RollView:
     return RollView(serial=0, number=number, dice=(3, 4), payouts=(*views, other))
 
 
-def test_same_bet_repeats_the_bets_that_the_last_deciding_roll_resolved() -> None:
+def test_same_bet_command_repeats_the_bets_that_the_last_deciding_roll_resolved() -> None:
     seven = roll_with_payouts(
         7, ("pass", 10, -10), ("odds", 20, -20), ("place 6", 12, -12), ("come 9", 5, -5)
     )

@@ -196,7 +196,7 @@ def test_shooter_without_a_bet_is_prompted_to_bet_before_rolling() -> None:
     assert turn_text(alone) == "Place a bet, then type `roll`."
 
 
-def test_tentative_shooter_is_not_announced_until_a_bet_confirms_the_shooter() -> None:
+def test_next_shooter_is_not_announced_until_a_bet_confirms_who_it_is() -> None:
     requirement = "a pass or don't pass bet"
     tentative = replace(
         TABLE,
@@ -232,7 +232,7 @@ def test_player_who_sits_out_is_shown_as_such_and_is_not_waited_for() -> None:
     assert describe_changes(before, replace(sitting_out, me=0))[0] == "  ben sits out"
 
 
-def test_sit_opens_a_game_or_takes_a_seat_in_one() -> None:
+def test_sit_command_opens_a_game_or_takes_a_seat_in_one() -> None:
     assert parse("sit", replace(TABLE, session=-1, me=3)) == Play((Sit(0),))
     assert parse("sit", replace(TABLE, me=3)) == Play((Sit(0),))
     assert parse("sit") == Message("you already have a seat")

@@ -54,7 +54,7 @@ def test_each_part_of_a_bet_counts_toward_the_operation_limit_of_a_block() -> No
     assert [receipt.code for receipt in receipts] == [0, ReceiptCode.TOO_MANY_OPERATIONS]
 
 
-def test_place_and_bets_of_convert_between_operations_and_single_bets() -> None:
+def test_place_operations_convert_to_and_from_lists_of_single_bets() -> None:
     assert place(3, [((1, 0), 10)]) == PlaceBet(3, 1, 0, 10)
     assert bets_of(HORN)[1] == PlaceBet(0, CrapsBet.HORN, 3, 5)
     assert bets_of(Ready(0)) == ()

@@ -190,7 +190,7 @@ def test_no_timer_runs_while_no_bets_are_placed() -> None:
     assert game.state.due() is None
 
 
-def test_early_tick_is_refused_with_the_time_remaining() -> None:
+def test_request_to_fire_a_timer_early_is_refused_with_the_time_remaining() -> None:
     game = GameHarness().open_session(0, 1)
     game.bet(0, FIELD, 1)
     receipt = game.expect_refusal(1, Tick(0), ms=29_999)

@@ -110,7 +110,7 @@ def state_with_two_sessions(params: GameParams) -> GameState:
     *[(0, PlaceBet(0, ACE, 0, 1)), (0, TakeDown(0, ACE, 0))] * 2,
     (0, Working(1, STAY, 5, OFF)),
 ])  # fmt: skip
-def test_sum_of_prizes_shortcut_gives_the_same_receipts_as_the_exact_exposure_check(
+def test_quick_bank_coverage_check_gives_the_same_receipts_as_the_exact_one(
     params: GameParams, operations: list[tuple[int, Operation]]
 ) -> None:
     shortcut, exact = state_with_two_sessions(params), state_with_two_sessions(params)

@@ -101,7 +101,7 @@ def test_funding_or_withdrawing_an_out_of_range_amount_is_refused(
     assert game.expect_refusal(1, Withdraw(amount)).code == ReceiptCode.EXCEEDS_POOL_SHARE
 
 
-def test_funding_the_pool_with_more_than_the_rack_holds_is_refused(game: GameHarness) -> None:
+def test_funding_the_pool_with_more_than_the_player_has_is_refused(game: GameHarness) -> None:
     receipt = game.expect_refusal(1, Fund(701))
     assert (receipt.code, receipt.values) == (ReceiptCode.NOT_ENOUGH_CHIPS, (701, 700))
 

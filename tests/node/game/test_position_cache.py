@@ -131,7 +131,7 @@ def test_random_game_has_the_same_results_with_and_without_the_position_cache(
 @pytest.mark.parametrize(
     "change", [Working(0, 9, 6, 2), Reduce(0, 9, 6, 6), TakeDown(0, 9, 6), Leave(0)], ids=str
 )
-def test_changing_a_bet_invalidates_the_cached_position_of_its_seat(change: Operation) -> None:
+def test_changing_a_bet_invalidates_the_cached_set_of_bets_of_its_seat(change: Operation) -> None:
     state = GameState.genesis(params(CrapsParams()), 1)
     state.begin_block(1, 1_000, can_close=True)
     place, six = PlaceBet(0, 9, 6, 12), BetKey(9, 6)
@@ -206,7 +206,7 @@ def sample_boards(options: CrapsParams) -> list[Board]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", HOUSE_RULES)
-def test_bets_not_marked_history_dependent_behave_alike_on_boards_with_equal_keys(
+def test_bets_not_marked_history_dependent_behave_alike_in_states_with_equal_cache_keys(
     name: str,
 ) -> None:
     rules, boards = CrapsRules(HOUSE_RULES[name]), sample_boards(HOUSE_RULES[name])
@@ -229,7 +229,7 @@ def test_bets_not_marked_history_dependent_behave_alike_on_boards_with_equal_key
     assert history_dependent > 5
 
 
-def test_bets_share_a_cached_position_only_if_they_differ_just_in_order_and_ids() -> None:
+def test_sets_of_bets_share_a_cache_entry_only_if_they_differ_just_in_order_and_ids() -> None:
     cache = PositionCache(CrapsRules(CrapsParams()), 0)
     line, odds, lay, fire = (BetKey(*key) for key in ((1, 0), (5, 0), (12, 4), (26, 0)))
     bets = {line: Bet(10, 1), odds: Bet(20, 2), lay: Bet(40, 3, 0, 1)}

@@ -33,7 +33,7 @@ def session_limits(sessions: int = 100, per_player: int = 1_024) -> GameParams:
     )
 
 
-def test_session_serial_is_derived_from_the_height_and_index_of_its_creation() -> None:
+def test_session_serial_number_is_derived_from_the_height_and_index_of_its_creation() -> None:
     game = GameHarness()
     game.expect_ok((0, CreateSession(GAME)), (2, CreateSession(GAME)))
     assert [game.session(slot).serial for slot in (0, 1)] == [1 << 16, 1 << 16 | 1]
@@ -196,7 +196,7 @@ def test_player_who_left_with_contract_bets_up_cannot_be_the_shooter() -> None:
     assert game.expect_refusal(1, Roll(0)).code == ReceiptCode.NOT_SEATED
 
 
-def test_tick_that_only_removes_an_absent_player_succeeds() -> None:
+def test_timer_operation_that_only_removes_an_absent_player_succeeds() -> None:
     game = GameHarness(params=msgspec.structs.replace(SHORT_TIMERS, absent_ms=5_000)).open_session(
         0, 1
     )
@@ -224,7 +224,7 @@ def test_contract_bets_are_rolled_automatically_and_paid_after_all_players_left(
     assert game.session().seats == [None]
 
 
-def test_bet_between_two_ticks_in_one_block_starts_the_shooter_timer_for_the_second() -> None:
+def test_bet_between_two_timer_operations_in_one_block_starts_the_shooter_timer() -> None:
     game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
     # This bet qualifies another seat to shoot, which starts the shooter timeout.
@@ -284,7 +284,7 @@ def test_shooter_cannot_change_bets_or_leave_after_calling_the_roll(operation: o
     ]
 
 
-def test_called_roll_is_canceled_if_no_bets_remain_at_the_end_of_the_block() -> None:
+def test_requested_roll_is_canceled_if_no_bets_remain_at_the_end_of_the_block() -> None:
     game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
     game.roll(2)
@@ -374,7 +374,7 @@ def test_taking_down_a_bet_also_takes_down_the_bets_that_depend_on_it() -> None:
     assert game.state.accounts[0].open_bets == 0
 
 
-def test_traveling_bet_replaces_the_bet_that_just_won_on_its_number() -> None:
+def test_come_bet_moving_to_a_number_replaces_the_bet_that_just_won_there() -> None:
     game = GameHarness().open_session(0)
     game.bet(0, RIDE, 1)
     game.bet(0, MOVE, 5)
@@ -387,7 +387,7 @@ def test_traveling_bet_replaces_the_bet_that_just_won_on_its_number() -> None:
     assert game.racks[0] == rack + 10
 
 
-def test_bet_called_on_stays_on_after_a_win_but_resets_when_it_travels() -> None:
+def test_bet_turned_on_stays_on_after_a_win_but_resets_when_it_moves_to_a_number() -> None:
     game = GameHarness().open_session(0)
     game.bet(0, RIDE, 1)
     game.bet(0, STAY, 6, 4)
@@ -402,7 +402,7 @@ def test_bet_called_on_stays_on_after_a_win_but_resets_when_it_travels() -> None
     assert bets[moved] == Bet(6, 99, 0, 0)
 
 
-def test_bet_that_travels_to_an_existing_bet_is_merged_with_it() -> None:
+def test_bet_that_moves_to_a_number_is_merged_with_the_bet_already_there() -> None:
     stay, lay = BetKey(STAY, 4), BetKey(LAY, 0)
     bets = {stay: Bet(6, 70, 1), lay: Bet(20, 71, 2, 1)}
     settled = PositionCache(TinyGame(), 0).apply(
@@ -420,7 +420,7 @@ def test_settlement_that_does_not_conserve_chips_fails_an_assertion() -> None:
         cache.apply({key: Bet(5, 70)}, [Settlement(key, 0, 0, 0, 6, key, 0, 0)], 99)
 
 
-def test_forked_state_shares_unchanged_seats_and_accounts_with_its_parent() -> None:
+def test_copied_state_shares_unchanged_seats_and_accounts_with_its_parent() -> None:
     game = GameHarness(players=8).open_session(*range(8))
     before = game.state
     game.bet(5, FIELD, 1)

@@ -130,7 +130,7 @@ def test_zero_negative_and_oversized_amounts_are_refused(amount: int) -> None:
     assert game.expect_refusal(0, Reduce(0, FIELD, 0, amount)).code == ReceiptCode.EXCEEDS_STAKE
 
 
-def test_betting_more_than_the_rack_or_removing_more_than_the_stake_is_refused() -> None:
+def test_betting_more_than_the_player_has_or_removing_more_than_the_stake_is_refused() -> None:
     game = GameHarness().open_session(0)
     assert (
         game.expect_refusal(0, PlaceBet(0, FIELD, 0, 10_001)).code == ReceiptCode.NOT_ENOUGH_CHIPS
@@ -199,7 +199,7 @@ def test_ledger_that_disagrees_with_the_bets_fails_an_assertion_at_the_end_of_th
         state.end_block()
 
 
-def test_next_seq_counts_a_players_actions_without_changing_the_parent_state() -> None:
+def test_next_sequence_number_counts_a_players_actions_without_changing_parent_state() -> None:
     state = GameState.genesis(SHORT_TIMERS, 3, GAMES)
     before = state.accounts_root()
     fork = state.fork()
@@ -238,7 +238,7 @@ def game_in_progress() -> GameHarness:
     return game
 
 
-def test_state_rebuilt_from_its_leaves_behaves_like_the_original() -> None:
+def test_state_rebuilt_from_its_merkle_leaves_behaves_like_the_original() -> None:
     game = game_in_progress()
     leaves = msgspec.msgpack.decode(msgspec.msgpack.encode(game.state.leaves()), type=GameLeaves)
     rebuilt = GameState.from_leaves(SHORT_TIMERS, leaves, GAMES)
@@ -259,7 +259,7 @@ def test_state_rebuilt_from_its_leaves_behaves_like_the_original() -> None:
     assert outcomes[0] == outcomes[1]
 
 
-def test_roots_of_rejects_seat_leaves_that_do_not_match_their_session() -> None:
+def test_computing_state_roots_rejects_seat_leaves_that_do_not_match_their_session() -> None:
     state = game_in_progress().state
     leaves = state.leaves()
     assert roots_of(leaves) == (state.accounts_root(), state.sessions_root())
@@ -298,14 +298,14 @@ def test_no_player_is_admitted_beyond_the_chip_limit_or_the_player_limit(
     assert state.admit() is None
 
 
-def test_leaves_whose_chips_do_not_add_up_fail_to_decode() -> None:
+def test_state_leaves_whose_chips_do_not_add_up_fail_to_decode() -> None:
     leaves = game_in_progress().state.leaves()
     missing_account = msgspec.structs.replace(leaves, accounts=leaves.accounts[1:])
     with pytest.raises(DecodeError, match="do not add up to"):
         GameState.from_leaves(SHORT_TIMERS, missing_account, GAMES)
 
 
-def test_leaves_with_a_session_of_an_unknown_game_fail_to_decode() -> None:
+def test_state_leaves_with_a_session_of_an_unknown_game_fail_to_decode() -> None:
     game = game_in_progress()
     with pytest.raises(DecodeError, match="invalid session of game"):
         GameState.from_leaves(SHORT_TIMERS, game.state.leaves(), {GAME + 1: GAMES[GAME]})
@@ -318,7 +318,7 @@ def test_has_bets_is_true_only_after_a_bet_is_placed() -> None:
     assert game.state.has_bets()
 
 
-def test_due_returns_the_earliest_timer_of_all_sessions() -> None:
+def test_next_due_time_is_the_earliest_timer_of_all_sessions() -> None:
     game = GameHarness().open_session(0).open_session(1)
     game.bet(1, FIELD, 1, slot=1)
     first_bet_ms = game.state.time_ms
@@ -440,7 +440,9 @@ def test_intern_key_returns_plain_integers_even_if_first_called_with_an_enum() -
 
 
 @pytest.mark.parametrize("phase", [0, Phase.SETTLING, Phase.FINISHED])
-def test_leaves_with_a_session_in_an_invalid_or_transient_phase_fail_to_decode(phase: int) -> None:
+def test_state_leaves_with_a_session_in_an_invalid_or_transient_phase_fail_to_decode(
+    phase: int,
+) -> None:
     leaves = GameHarness().open_session(0).state.leaves()
     [(session, seats)] = leaves.sessions
     fields = decode(session)

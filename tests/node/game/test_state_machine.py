@@ -38,21 +38,21 @@ SWITCH: StateMachine[str, str, int, str] = StateMachine(
 )
 
 
-def test_fire_returns_the_target_state_and_effects_in_order() -> None:
+def test_firing_an_event_returns_the_target_state_and_effects_in_order() -> None:
     transition = SWITCH.fire("off", "start", 12)
     assert transition == Transition("on", (guard_minimum_size, guard_even_size), ("beep", "light"))
 
 
-def test_fire_returns_the_refusal_of_the_first_failing_guard() -> None:
+def test_firing_an_event_returns_the_refusal_of_the_first_failing_guard() -> None:
     assert SWITCH.fire("off", "start", 7) == Refusal(90, (7,))
     assert SWITCH.fire("off", "start", 11) == Refusal(91)
 
 
-def test_fire_returns_a_refusal_listed_in_the_transition_table() -> None:
+def test_firing_an_event_returns_a_refusal_listed_in_the_transition_table() -> None:
     assert SWITCH.fire("on", "start", 12) == Refusal(92)
 
 
-def test_fire_fails_an_assertion_for_an_event_missing_from_the_transition_table() -> None:
+def test_firing_an_event_missing_from_the_transition_table_fails_an_assertion() -> None:
     with pytest.raises(AssertionError, match="stop cannot happen in off"):
         SWITCH.fire("off", "stop", 12)
 

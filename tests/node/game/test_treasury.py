@@ -32,7 +32,7 @@ def brute_force_worst_case(bets: dict[tuple[int, int], int], off: tuple[int, ...
     return max(0, *totals)
 
 
-def test_win_moves_chips_from_the_bank_to_the_rack() -> None:
+def test_win_moves_chips_from_the_bank_to_the_player() -> None:
     game = GameHarness(params=with_bank(100)).open_session(0)
     game.bet(0, RIDE, 100)
     game.roll(5)
@@ -279,7 +279,7 @@ def test_bank_collects_and_records_the_vig_when_a_bet_is_decided() -> None:
     assert [row.vig for row in result.bets if row.kind == LAY] == [3]
 
 
-def test_bet_is_refused_if_the_rack_covers_the_stake_but_not_the_vig() -> None:
+def test_bet_is_refused_if_the_player_can_afford_the_stake_but_not_the_vig() -> None:
     game = GameHarness(players=1, params=with_bank(1_000, buy_in=20)).open_session(0)
     receipt = game.expect_refusal(0, PlaceBet(0, LAY, 0, 20))
     assert (receipt.code, receipt.values) == (ReceiptCode.NOT_ENOUGH_CHIPS, (21, 20))

@@ -43,7 +43,7 @@ def make_announcement(
     return sign_envelope(keys.identity, Domain.PEER_ADDRS, chain_id, payload)
 
 
-def test_announcement_replaces_addresses_from_table_file() -> None:
+def test_address_announcement_replaces_addresses_from_table_file() -> None:
     book = make_book()
     assert book.addresses_of(ANNOUNCER) == ("127.0.0.1:7002",)
     assert book.announcements() == []
@@ -61,7 +61,7 @@ def test_unsigned_addresses_are_stored_only_for_members_without_an_entry() -> No
     assert book.addresses_of(newcomer.identity.public_key) == ("192.0.2.8:7100",)
 
 
-def test_unverified_slot_hint_is_dropped_when_chain_gives_member_another_slot() -> None:
+def test_unverified_member_number_is_dropped_when_the_chain_assigns_a_different_one() -> None:
     """If a member had two slots, the two links to it would replace each other indefinitely."""
     book = make_book()
     hints = [(bytes([i]) * 32, f"player {i}") for i in range(3, 7)]
@@ -71,7 +71,7 @@ def test_unverified_slot_hint_is_dropped_when_chain_gives_member_another_slot() 
     assert book.members == (*genesis_members, hints[2], hints[1], hints[3])
 
 
-def test_duplicate_and_older_announcements_are_ignored() -> None:
+def test_duplicate_and_older_address_announcements_are_ignored() -> None:
     book = make_book()
     assert book.receive_announcement(make_announcement(issued_ms=5), now=0.0) == ANNOUNCER
     for issued_ms in (5, 4):
@@ -79,7 +79,7 @@ def test_duplicate_and_older_announcements_are_ignored() -> None:
     assert book.receive_announcement(make_announcement(issued_ms=6), now=100.0) == ANNOUNCER
 
 
-def test_announcements_over_the_rate_limit_are_not_forwarded() -> None:
+def test_address_announcements_over_the_rate_limit_are_not_forwarded() -> None:
     book = make_book()
     for issued_ms in range(ANNOUNCEMENT_BURST):
         assert (
@@ -103,7 +103,7 @@ def test_announcements_over_the_rate_limit_are_not_forwarded() -> None:
     )
 
 
-def test_announcement_from_unknown_member_is_ignored_without_a_fault() -> None:
+def test_address_announcement_from_unknown_member_is_ignored_without_a_fault() -> None:
     non_member = Keys(b"s" * 32)
     book = make_book()
     before = book.entries()
@@ -111,7 +111,7 @@ def test_announcement_from_unknown_member_is_ignored_without_a_fault() -> None:
     assert book.entries() == before
 
 
-def test_announcement_with_any_flipped_bit_is_not_accepted() -> None:
+def test_address_announcement_with_any_flipped_bit_is_not_accepted() -> None:
     book, valid = make_book(), make_announcement()
     for bit in range(8 * len(valid)):
         corrupted = bytearray(valid)
@@ -132,7 +132,9 @@ def test_announcement_with_any_flipped_bit_is_not_accepted() -> None:
         (make_announcement(addresses=["[fe80::1%\0]:7100"]), "no IPv6 address in its brackets"),
     ],
 )
-def test_invalid_announcement_returns_an_error_message(body: bytes, expected_error: str) -> None:
+def test_invalid_address_announcement_returns_an_error_message(
+    body: bytes, expected_error: str
+) -> None:
     assert expected_error in str(make_book().receive_announcement(body, now=0.0))
 
 
@@ -171,7 +173,7 @@ def test_announced_guest_server_address_must_be_canonical_ipv4_and_port(guest_ad
     )
 
 
-def test_largest_possible_announcement_fits_the_size_limit() -> None:
+def test_largest_possible_address_announcement_fits_the_size_limit() -> None:
     longest = tuple(f"{'a' * 64}:{60_000 + i}" for i in range(8))
     payload = encode(PeerAddrs(2**63 - 1, longest, "255.255.255.255:65535"))
     body = sign_envelope(KEYS[0].identity, Domain.PEER_ADDRS, TABLE.chain_id, payload)
@@ -179,7 +181,7 @@ def test_largest_possible_announcement_fits_the_size_limit() -> None:
     assert make_book().receive_announcement(body, now=0.0) == KEYS[0].identity.public_key
 
 
-def test_node_announces_only_changes_and_with_increasing_timestamps() -> None:
+def test_node_announces_only_address_changes_and_with_increasing_timestamps() -> None:
     book = make_book()
     book.announce(KEYS[0].identity, NEW_ADDRESSES, now_ms=50)
     first = book.announcements()
@@ -229,7 +231,7 @@ def test_address_book_is_reloaded_after_restart_and_corruption_is_reported(tmp_p
         load_address_book(path, TABLE)
 
 
-def test_unverified_slot_hints_are_kept_until_the_chain_assigns_those_slots() -> None:
+def test_unverified_member_numbers_are_kept_until_the_chain_assigns_those_numbers() -> None:
     hints = [(f"{i}".encode() * 32, f"hint {i}") for i in (3, 4)]
     book = make_book()
     genesis_members = book.members

@@ -155,7 +155,7 @@ def pending_summary(harness: AdmissionHarness, me: int = 0) -> list[tuple[str, i
     ]
 
 
-async def test_invite_of_unreachable_member_is_delegated_to_a_public_member() -> None:
+async def test_invite_of_unreachable_member_is_served_by_a_member_with_a_public_address() -> None:
     async with serving(AdmissionHarness()) as harness:
         delegate, inviter_key = (keys.identity.public_key for keys in harness.keys[:2])
         inviter = AdmissionServer(

@@ -166,7 +166,7 @@ async def test_joiner_that_does_not_sign_loses_its_seat_after_the_timeout() -> N
     assert len(harness.tables) == 3
 
 
-async def test_signature_for_another_descriptor_or_by_another_key_is_ignored() -> None:
+async def test_signature_for_another_table_descriptor_or_by_another_key_is_ignored() -> None:
     async with lobby(2) as harness:
         link = await harness.join_raw(1)
         descriptor = decode_as(await receive_next(link, LobbyFrameType.DESCRIPTOR), Descriptor)
@@ -210,7 +210,7 @@ async def test_seated_joiner_that_sends_garbage_is_disconnected_and_loses_its_se
     assert len(harness.tables) == 2
 
 
-async def test_joiner_leaving_during_signing_leads_to_a_new_descriptor() -> None:
+async def test_joiner_leaving_during_signing_leads_to_a_new_table_descriptor() -> None:
     async with lobby(3) as harness, trio.open_nursery() as nursery:
         nursery.start_soon(harness.join_as, 1)
         await harness.wait_for_players("host", "guest 1")
@@ -226,7 +226,7 @@ async def test_joiner_leaving_during_signing_leads_to_a_new_descriptor() -> None
     assert len(harness.tables) == 3
 
 
-async def test_joiner_reconnecting_with_a_new_nickname_leads_to_a_new_descriptor() -> None:
+async def test_joiner_reconnecting_with_a_new_nickname_leads_to_a_new_table_descriptor() -> None:
     async with lobby(3) as harness, trio.open_nursery() as nursery:
         nursery.start_soon(harness.join_as, 1)
         await harness.wait_for_players("host", "guest 1")
@@ -252,7 +252,7 @@ async def test_host_stops_waiting_for_a_signature_when_the_seat_is_reassigned() 
         await first.aclose()
 
 
-async def test_joiner_reconnecting_during_signing_gets_the_same_descriptor_at_once() -> None:
+async def test_joiner_reconnecting_during_signing_gets_the_same_table_descriptor_at_once() -> None:
     async with lobby(2) as harness:
         first = await harness.join_raw(1)
         descriptor = await receive_next(first, LobbyFrameType.DESCRIPTOR)

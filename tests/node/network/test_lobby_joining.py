@@ -148,7 +148,9 @@ INVALID_DESCRIPTORS: dict[str, Callable[[ScriptedHost, MemberKeys], Descriptor]]
 
 
 @pytest.mark.parametrize("case", INVALID_DESCRIPTORS)
-async def test_joiner_does_not_sign_a_descriptor_that_does_not_match_the_invite(case: str) -> None:
+async def test_joiner_does_not_sign_a_table_descriptor_that_does_not_match_the_invite(
+    case: str,
+) -> None:
     async def script(host: ScriptedHost, link: Link, request: Join) -> None:
         await offer_descriptor(link, INVALID_DESCRIPTORS[case](host, request.member))
         raise AssertionError("the joiner signed an invalid descriptor")

@@ -114,7 +114,7 @@ async def test_nearby_player_is_seated_only_after_the_host_approves_its_nickname
 
 
 @in_virtual_time
-async def test_nearby_requests_over_the_limit_or_with_unprintable_names_are_refused() -> None:
+async def test_lan_join_requests_over_the_limit_or_with_unprintable_names_are_refused() -> None:
     async with nearby_lobby() as lobby:
         reason = refusal_reason(
             await receive_until_closed(await lobby.send_request(KEYS[1], "ben\u202e"))
@@ -151,7 +151,7 @@ async def test_nearby_player_that_reconnects_before_its_old_link_closes_can_be_a
 
 
 @in_virtual_time
-async def test_second_nearby_request_with_the_same_nickname_is_refused() -> None:
+async def test_second_lan_join_request_with_the_same_nickname_is_refused() -> None:
     """Otherwise the host's approval of that nickname could admit the wrong player."""
     async with nearby_lobby() as lobby:
         ben = await lobby.send_request(KEYS[1], "ben")
@@ -168,7 +168,7 @@ async def test_second_nearby_request_with_the_same_nickname_is_refused() -> None
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_flood_of_short_connections_cannot_churn_the_list_of_nearby_requests() -> None:
+async def test_flood_of_short_connections_cannot_churn_the_list_of_lan_join_requests() -> None:
     async with nearby_lobby() as lobby, serving(AdmissionHarness()) as harness:
         nearby_invite = harness.server.nearby_invite(harness.membership, 0, "10.0.0.1:1")
         assert isinstance(nearby_invite, Invite)
@@ -206,7 +206,7 @@ async def test_nickname_is_never_displayed_before_it_is_validated() -> None:
 
 @pytest.mark.slow
 @in_virtual_time
-async def test_running_table_accepts_a_limited_number_of_requests_with_the_nearby_invite() -> None:
+async def test_running_table_accepts_a_limited_number_of_join_requests_from_the_lan() -> None:
     async with serving(AdmissionHarness()) as harness:
         nearby_invite = harness.server.nearby_invite(harness.membership, 0, "10.0.0.1:1")
         assert isinstance(nearby_invite, Invite)
@@ -247,7 +247,7 @@ async def test_invited_player_is_listed_before_a_nearby_player_with_the_same_nic
         assert [pending.join for pending in harness.server.pending_requests(0)] == requests[::-1]
 
 
-def test_closed_table_or_non_member_has_no_nearby_invite() -> None:
+def test_closed_table_or_non_member_advertises_no_invite_on_the_lan() -> None:
     harness = AdmissionHarness(JoinRule.CLOSED)
     assert harness.server.nearby_invite(harness.membership, 0, "10.0.0.1:1") is None
     assert AdmissionHarness().server.nearby_invite(harness.membership, None, "10.0.0.1:1") is None

@@ -561,7 +561,7 @@ async def test_newcomer_is_dialed_at_the_address_forwarded_by_a_third_member() -
 
 
 @pytest.mark.slow
-async def test_added_member_can_connect_and_is_disconnected_if_its_slot_is_reassigned() -> None:
+async def test_added_member_can_connect_and_is_disconnected_if_its_number_is_reassigned() -> None:
     async with running_meshes(3, start=[]) as (peers, nursery):
         first, _, last = peers
         contacts = contacts_of(first.table)
@@ -582,7 +582,7 @@ async def test_added_member_can_connect_and_is_disconnected_if_its_slot_is_reass
         assert not first.is_up(2)
 
 
-async def test_members_can_connect_after_their_slots_are_swapped_but_not_after_removal() -> None:
+async def test_members_can_connect_after_their_numbers_are_swapped_but_not_after_removal() -> None:
     table, keys, _ = make_table(2, ports=[0, 0])
     mesh = make_mesh(table, keys[0], lambda: None)
     genesis_contacts = contacts_of(table)

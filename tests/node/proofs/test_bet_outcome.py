@@ -176,14 +176,14 @@ def provable_ends(history: BetHistory, bet_id: BetId) -> Iterator[BetEnd]:
 
 
 @pytest.mark.slow
-def test_exactly_one_end_of_each_bet_is_provable(history: BetHistory) -> None:
+def test_exactly_one_final_outcome_of_each_bet_is_provable(history: BetHistory) -> None:
     for bet_id in history.placed:
         expected = {history.ends[bet_id]} if bet_id in history.ends else set()
         assert set(provable_ends(history, bet_id)) == expected, (bet_id, history.placed[bet_id])
 
 
 @pytest.mark.slow
-def test_roll_that_did_not_affect_a_bet_cannot_be_followed_by_another_roll(
+def test_bet_proof_cannot_continue_past_a_roll_that_did_not_affect_the_bet(
     history: BetHistory,
 ) -> None:
     unaffected_rolls = 0
@@ -201,7 +201,7 @@ def test_roll_that_did_not_affect_a_bet_cannot_be_followed_by_another_roll(
 
 
 @pytest.mark.slow
-def test_fixture_table_contains_every_kind_of_bet_end(history: BetHistory) -> None:
+def test_fixture_table_contains_every_kind_of_bet_outcome(history: BetHistory) -> None:
     """The table has pressed, moved and repeated bets, so the other tests cover these cases."""
     ends = history.ends
     assert any(end.is_taken_down and end.height == bet_id.height for bet_id, end in ends.items())
@@ -218,7 +218,7 @@ def test_fixture_table_contains_every_kind_of_bet_end(history: BetHistory) -> No
 
 
 @pytest.mark.slow
-def test_proof_bundle_reports_the_expected_end_of_each_bet(history: BetHistory) -> None:
+def test_proof_bundle_reports_the_expected_outcome_of_each_bet(history: BetHistory) -> None:
     bet_ids = list(history.placed)
     for bet_id in bet_ids[::11]:
         if bet_id not in history.ends:

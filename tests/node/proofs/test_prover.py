@@ -44,7 +44,7 @@ def test_two_rolls_settled_in_one_block_are_each_proved_with_their_own_secrets()
         assert check_bundle(data, verify).rolls[0].result == roll
 
 
-def test_only_a_member_who_joined_later_needs_a_member_leaf_in_the_proof() -> None:
+def test_only_a_member_who_joined_later_needs_a_membership_record_in_the_proof() -> None:
     params = GameParams(join_rule=JoinRule.ANY_VOTER)
     table = SignedTable(1, seed=1, newcomers=1, params=params)
     table.join(1)

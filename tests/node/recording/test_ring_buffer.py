@@ -64,7 +64,7 @@ async def test_background_task_flushes_buffered_entries(
     nursery.cancel_scope.cancel()
 
 
-def test_run_size_limit_counts_inputs_but_not_the_start_entry(
+def test_recording_size_limit_counts_inputs_but_not_the_start_entry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ring, "RUN_BYTES_MAX", 100_000)
@@ -164,7 +164,7 @@ def test_file_in_an_older_format_is_reported_as_one_gap(tmp_path: Path) -> None:
     assert rest == [deadline_input(1)] * 3
 
 
-def test_oldest_files_are_deleted_when_the_ring_is_full(
+def test_oldest_recording_files_are_deleted_when_the_size_limit_is_reached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ring, "FILE_BYTES_MAX", 100_000)
@@ -181,7 +181,7 @@ def test_disk_error_stops_the_recording_without_raising(tmp_path: Path) -> None:
     assert (tmp_path / RING_DIR).read_bytes() == b"in the way"
 
 
-def test_large_run_reports_take_a_small_fraction_of_the_ring(tmp_path: Path) -> None:
+def test_large_run_reports_take_a_small_fraction_of_the_recording_space(tmp_path: Path) -> None:
     entries = [deadline_input(ms, 1_000) for ms in range(100)]
     with closing(RecordingRing(tmp_path)) as recording:
         recording.get_report = lambda: bytes(10 * ring.SMALL_REPORT_BYTES)

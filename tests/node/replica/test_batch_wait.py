@@ -94,7 +94,7 @@ def test_batching_delay_expires_cleanly_for_a_player_with_two_actions_per_block(
     assert wait.until_ms(mempool) == 0
 
 
-def test_player_who_is_always_late_delays_only_one_block_per_busy_streak() -> None:
+def test_player_who_is_always_late_delays_blocks_only_at_long_intervals() -> None:
     wait, mempool, delayed_heights = BatchWait(), Mempool(b"", lambda *_: True), []
     mempool.prune([0])
     for height in range(1, 201):

@@ -41,7 +41,7 @@ def test_leader_sends_only_small_blocks_and_never_its_vote_before_the_disk_write
     ] == order
 
 
-def test_draft_is_held_back_if_an_earlier_input_of_the_same_batch_needs_a_disk_write() -> None:
+def test_early_proposal_is_held_back_if_an_earlier_input_in_its_batch_needs_a_disk_write() -> None:
     table, leader = idle_cluster(4)
     earlier_write = Persist((ActionLogged(seq=1, envelope=b"may be part of the block"),))
     leader_effects = table.replicas[leader].submit(
@@ -58,7 +58,7 @@ def test_draft_is_held_back_if_an_earlier_input_of_the_same_batch_needs_a_disk_w
 
 @pytest.mark.parametrize("players", [2, 3, 4])
 @pytest.mark.parametrize("down_ms", [1, 30, 3_000])
-def test_leader_crash_after_sending_a_draft_loses_no_operation_and_causes_no_fault(
+def test_leader_crash_after_an_unsigned_early_proposal_loses_no_operation_and_is_no_fault(
     players: int, down_ms: int
 ) -> None:
     table, leader = idle_cluster(players)

@@ -60,7 +60,9 @@ def make_epoch_change(
 
 
 @pytest.mark.parametrize("tails", [0, 1, 2])
-def test_epoch_change_proof_yields_the_validators_named_in_the_seal(tails: int) -> None:
+def test_epoch_change_proof_yields_the_validators_named_in_the_last_block_of_the_epoch(
+    tails: int,
+) -> None:
     proof, seal = make_epoch_change(tails=tails)
     verified = verify_epoch_change(trusted_genesis(), proof, verify)
     assert not isinstance(verified, str), verified
@@ -99,7 +101,9 @@ def test_epoch_change_proof_with_any_field_altered_is_rejected() -> None:
 
 
 @pytest.mark.parametrize("field", ["view", "time_ms", "body_hash"])
-def test_epoch_change_proof_with_an_altered_tail_block_is_rejected(field: str) -> None:
+def test_epoch_change_proof_with_an_altered_block_after_the_epoch_end_is_rejected(
+    field: str,
+) -> None:
     first, last = PROOF.tails
     value = getattr(first, field)
     altered = bytes(32) if isinstance(value, bytes) else value + 1

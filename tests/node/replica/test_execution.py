@@ -104,7 +104,7 @@ def bet(player: int, seq: int) -> Action:
 
 
 @pytest.mark.parametrize("kib", [0, 100, 300, 380])
-def test_leader_includes_all_system_items_and_fills_the_remaining_space_with_actions(
+def test_leader_includes_all_protocol_entries_and_fills_the_rest_of_a_block_with_actions(
     kib: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Real items of this size would need a hundred validators. Their content is irrelevant here.
@@ -169,7 +169,7 @@ def test_block_with_too_many_operations_is_rejected(
     assert ExecutionHarness(4).execute(header, body) == error
 
 
-def test_block_with_too_many_system_items_is_rejected() -> None:
+def test_block_with_too_many_protocol_entries_is_rejected() -> None:
     header, body = ExecutionHarness(4).build()
     oversized_body = replace(body, system=(b"\x81\x03",) * (SYSTEM_ITEMS_MAX + 1))
     error = f"block has {SYSTEM_ITEMS_MAX + 1} system items; the limit is {SYSTEM_ITEMS_MAX}"
@@ -200,7 +200,7 @@ def test_player_who_floods_refused_operations_is_rate_limited_and_others_are_not
     assert validator.execute(*timely_block) is None
 
 
-def test_rate_limited_action_does_not_count_as_pending_work_until_the_limit_expires() -> None:
+def test_rate_limited_action_does_not_trigger_a_new_block_until_the_limit_expires() -> None:
     validator = ExecutionHarness(4)
     flood = sign_action(
         KEYS[0], CHAIN, 0, 1, [Ready(0)] * (2 * BURST_ALLOWANCE_MS // OPERATION_COST_MS)
@@ -218,7 +218,7 @@ def test_rate_limited_action_does_not_count_as_pending_work_until_the_limit_expi
 
 
 @pytest.mark.parametrize("field", ["system", "actions"])
-def test_block_after_the_seal_of_an_epoch_must_be_empty(field: str) -> None:
+def test_block_after_the_end_of_an_epoch_must_be_empty(field: str) -> None:
     leader, validator = ExecutionHarness(4, sealed=True), ExecutionHarness(4, sealed=True)
     header, body = leader.build(bet(0, 1))
     assert (header.flags, body.actions) == (BlockFlag.TAIL, ())
@@ -232,7 +232,7 @@ def test_block_after_the_seal_of_an_epoch_must_be_empty(field: str) -> None:
     assert validator.execute(header, body) is None
 
 
-def test_block_with_unknown_or_misordered_system_items_is_rejected(
+def test_block_with_unknown_or_misordered_protocol_entries_is_rejected(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     header, body = ExecutionHarness(4).build()
@@ -264,7 +264,7 @@ def test_membership_operations_beyond_a_players_limit_for_one_block_are_refused(
         (JoinRule.MAJORITY, 0, ReceiptCode.JOIN_INVALID),
     ],
 )
-def test_admit_is_refused_at_a_closed_table_from_a_follower_or_with_an_invalid_request(
+def test_admitting_a_member_is_refused_if_table_closed_sender_non_voting_or_request_bad(
     rule: JoinRule, player: int, code: ReceiptCode
 ) -> None:
     params = GameParams(join_rule=rule)
@@ -275,7 +275,7 @@ def test_admit_is_refused_at_a_closed_table_from_a_follower_or_with_an_invalid_r
     assert receipt.code == code
 
 
-def test_admit_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -> None:
+def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -> None:
     params = GameParams(buy_in=CHIPS_MAX // 4, bank=0, join_rule=JoinRule.ANY_VOTER)
     keys = [SigningKey(digest("newcomer", name)) for name in (b"identity", b"vote")]
     newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")

@@ -93,7 +93,7 @@ def test_table_signature_from_another_member_or_for_another_table_is_rejected() 
     assert not is_accepted_by(valid.descriptor.members[0], other, valid.accepts[0])
 
 
-def test_descriptor_with_duplicate_unsorted_or_badly_named_members_is_rejected() -> None:
+def test_table_descriptor_with_duplicate_unsorted_or_badly_named_members_is_rejected() -> None:
     same_nickname = member_of(KEYS[1], "Player 0")
     assert "nickname" in descriptor_error(MEMBERS[0], same_nickname)
     assert "are identical" in descriptor_error(MEMBERS[0], member_of(KEYS[0], "other"))
@@ -116,7 +116,7 @@ def test_member_key_with_a_low_order_component_is_rejected(field: str) -> None:
     assert "has an invalid Ed25519 key" in descriptor_error(MEMBERS[0], member)
 
 
-def test_flipping_any_bit_of_the_descriptor_invalidates_a_members_signature() -> None:
+def test_flipping_any_bit_of_the_table_descriptor_invalidates_a_members_signature() -> None:
     valid = signed_table()
     data = encode(valid.descriptor)
     for bit in range(8 * len(data)):
@@ -182,7 +182,7 @@ def test_missing_damaged_truncated_or_ambiguous_invite_gives_a_specific_error() 
 
 
 @pytest.mark.parametrize("validators", [(0, 0), (1, 0), (0, 3), (2, 4)])
-def test_descriptor_with_duplicate_unsorted_or_unknown_validator_slots_is_rejected(
+def test_table_descriptor_with_duplicate_unsorted_or_unknown_validator_slots_is_rejected(
     validators: tuple[int, ...],
 ) -> None:
     valid = build_descriptor("t", bytes(16), MEMBERS, b"")

@@ -75,7 +75,7 @@ def make_inactive(membership: Membership, *slots: int) -> None:
         membership.count_turns(missed, None, NOW_MS + turn * MISSED_TURN_INTERVAL_MS)
 
 
-def test_validators_are_sorted_by_key_and_members_keep_their_slots() -> None:
+def test_validators_are_sorted_by_key_and_members_keep_their_member_numbers() -> None:
     membership = make_membership(7)
     keys = membership.validators(digest("seed", b"")).keys
     assert list(keys) == sorted(keys)
@@ -84,7 +84,7 @@ def test_validators_are_sorted_by_key_and_members_keep_their_slots() -> None:
         assert membership.slot_of(key_id(membership.members[slot].identity)) == slot
 
 
-def test_refused_membership_operation_does_not_change_the_root() -> None:
+def test_refused_membership_operation_does_not_change_the_state_root() -> None:
     membership = make_membership(1)
     root = membership.root()
     keys = key_of("new"), digest("box", b"new")
@@ -102,7 +102,7 @@ def test_refused_membership_operation_does_not_change_the_root() -> None:
         assert Membership.from_leaves(membership.leaves()).root() == root
 
 
-def test_member_can_vote_off_and_back_on_with_effect_from_the_next_epoch() -> None:
+def test_member_can_stop_and_resume_being_a_validator_from_the_next_epoch() -> None:
     membership = make_membership(4)
     assert not is_changing(membership)
     assert membership.apply(2, SetVote(0)) == DONE
@@ -116,7 +116,7 @@ def test_member_can_vote_off_and_back_on_with_effect_from_the_next_epoch() -> No
     assert sorted(membership.validator_slots) == [0, 1, 2, 3]
 
 
-def test_next_keys_take_effect_at_the_seal_and_the_old_key_is_kept_for_one_epoch() -> None:
+def test_new_keys_take_effect_at_epoch_end_and_the_old_key_is_kept_for_one_epoch() -> None:
     membership = make_membership(4)
     old_key = membership.members[1].consensus_key
     consensus_key, dealing_key = key_of("1 in epoch 1"), digest("box", b"1 in epoch 1")
@@ -350,7 +350,7 @@ def test_validator_change_waits_for_the_minimum_epoch_length_while_bets_are_in_p
     assert membership.is_change_due(NOW_MS + EPOCH_MS_MIN, in_play=True)
 
 
-def test_validator_cannot_vote_off_if_the_remaining_active_ones_could_not_continue() -> None:
+def test_validator_cannot_step_down_if_the_remaining_active_ones_could_not_continue() -> None:
     membership = make_membership(1, followers=1)
     assert membership.apply(1, SetVote(1)) == DONE
     # The new member does not count: it may be offline, and votes no earlier than the next epoch.
@@ -364,7 +364,7 @@ def test_validator_cannot_vote_off_if_the_remaining_active_ones_could_not_contin
     assert four_validators.apply(0, SetVote(0)) == DONE
 
 
-def test_all_but_one_of_sixteen_validators_can_vote_off_in_one_epoch() -> None:
+def test_all_but_one_of_sixteen_validators_can_step_down_in_one_epoch() -> None:
     membership = make_membership(16, followers=3)
     for slot in (16, 17, 18):
         assert membership.apply(slot, SetVote(1)) == DONE
@@ -374,7 +374,7 @@ def test_all_but_one_of_sixteen_validators_can_vote_off_in_one_epoch() -> None:
     assert membership.next_validators() == (15, 16)
 
 
-def test_toggling_the_vote_does_not_reset_a_validators_missed_turns() -> None:
+def test_stepping_down_and_back_up_does_not_reset_a_validators_missed_turns() -> None:
     membership = make_membership(5)
     make_inactive(membership, 0)
     assert membership.apply(0, SetVote(1)) == DONE
@@ -383,7 +383,7 @@ def test_toggling_the_vote_does_not_reset_a_validators_missed_turns() -> None:
     assert is_changing(membership)
 
 
-def test_two_members_alternately_voting_on_and_off_cannot_starve_a_third_candidate() -> None:
+def test_two_members_toggling_validator_status_cannot_starve_a_third_candidate() -> None:
     membership = make_membership(4, followers=3)
     membership.apply(6, SetVote(1))
     for turn in range(8):
@@ -394,7 +394,7 @@ def test_two_members_alternately_voting_on_and_off_cannot_starve_a_third_candida
     assert 6 in membership.validator_slots
 
 
-def test_last_validator_cannot_retire_or_vote_off() -> None:
+def test_last_validator_cannot_retire_or_step_down() -> None:
     membership = make_membership(2)
     assert membership.apply(0, Retire()) == DONE
     assert membership.apply(1, Retire()) == Receipt(ReceiptCode.LAST_VALIDATOR)
@@ -403,14 +403,14 @@ def test_last_validator_cannot_retire_or_vote_off() -> None:
     assert membership.validator_slots == (1,)
 
 
-def test_follower_can_retire_even_while_most_validators_are_inactive() -> None:
+def test_non_voting_member_can_retire_even_while_most_validators_are_inactive() -> None:
     membership = make_membership(4, followers=1)
     make_inactive(membership, 0, 1, 2)
     assert membership.apply(3, Retire()) == Receipt(ReceiptCode.LAST_VALIDATOR)
     assert membership.apply(4, Retire()) == DONE
 
 
-def test_membership_round_trips_through_its_leaves_and_forks_are_independent() -> None:
+def test_membership_round_trips_through_its_merkle_leaves_and_copies_are_independent() -> None:
     membership = make_membership(5, followers=2)
     membership.approve(0, make_member("x"), 2)
     make_inactive(membership, 1)

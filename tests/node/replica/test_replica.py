@@ -37,7 +37,7 @@ def seated_cluster(params: GameParams | None = None, players: int = 1) -> CrapsC
     return table
 
 
-def test_few_invalid_operations_are_refused_locally_and_many_are_refused_in_a_block() -> None:
+def test_few_invalid_operations_are_refused_locally_but_a_large_batch_only_in_a_block() -> None:
     table = seated_cluster()
     table.submit(0, *[OVER_MAXIMUM] * PREVIEWED_MAX)
     assert [answer.height for answer in table.answers[0]] == [0] * PREVIEWED_MAX
@@ -51,7 +51,7 @@ def test_few_invalid_operations_are_refused_locally_and_many_are_refused_in_a_bl
     assert all(answer.receipt.code >= GAME_CODES for answer in table.answers[0])
 
 
-def test_local_check_accounts_for_in_flight_operations_only_while_they_are_few() -> None:
+def test_local_validation_considers_unconfirmed_operations_only_while_they_are_few() -> None:
     table = seated_cluster(GameParams(buy_in=1_000), players=4)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 10)
     table.submit(0, BET)
@@ -78,14 +78,14 @@ def test_operations_beyond_the_per_block_limit_are_split_into_actions_and_all_su
     assert max(sizes) <= 4  # A `NextKeys` operation may be added to the three bets.
 
 
-def test_local_check_does_not_count_queued_operations_toward_the_per_block_limit() -> None:
+def test_local_validation_does_not_count_queued_operations_toward_the_per_block_limit() -> None:
     table = seated_cluster(GameParams(operations_per_block=1))
     table.submit(0, BET, BET, BET)
     table.settle()
     assert [answer.receipt.code for answer in table.answers[0]] == [0, 0, 0]
 
 
-def test_local_check_still_accounts_for_queued_operations_after_the_tip_changes() -> None:
+def test_local_validation_still_considers_queued_operations_after_a_new_block() -> None:
     table = seated_cluster(GameParams(buy_in=1_000), players=4)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 5)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 5)
@@ -159,7 +159,7 @@ def partition_after_action(operation: PlaceBet) -> tuple[CrapsCluster, int]:
     return table, replica.final.game.accounts[0].seq + 1
 
 
-def test_own_action_is_written_to_disk_within_the_deferral_limit_after_it_is_sent() -> None:
+def test_own_action_is_written_to_disk_within_a_bounded_delay_after_it_is_sent() -> None:
     table, seq = partition_after_action(BET)
     assert seq not in stored_actions(table, 0)
     table.network.run(table.network.now_ms + DEFER_MS_MAX)
@@ -202,7 +202,7 @@ def test_operations_keep_their_order_when_the_first_must_be_signed_again_after_a
 
 
 @pytest.mark.slow
-def test_follower_has_stored_all_of_its_actions_except_at_most_the_last(
+def test_non_voting_node_has_stored_all_of_its_actions_except_at_most_the_last(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Deferred actions are normally written together with a vote, but a follower casts none."""
@@ -217,7 +217,7 @@ def test_follower_has_stored_all_of_its_actions_except_at_most_the_last(
 
 
 @pytest.mark.slow
-def test_finalization_is_written_to_disk_within_the_deferral_limit_after_it_is_reported() -> None:
+def test_finalization_is_written_to_disk_within_a_bounded_delay_after_it_is_reported() -> None:
     table = seated_cluster(players=4)
     # Play until dealing for the next rolls has finished, because dealing also writes to disk.
     for _ in range(4):
@@ -256,7 +256,7 @@ def test_invalid_message_is_reported_as_a_peer_fault_even_if_it_has_no_other_eff
 
 
 @pytest.mark.slow
-def test_tick_is_submitted_at_once_when_a_table_clock_correction_expires_a_timer() -> None:
+def test_game_timer_fires_at_once_when_a_clock_correction_makes_it_expire() -> None:
     table = seated_cluster(players=4)
     table.submit(0, BET)
     table.settle()

@@ -158,7 +158,7 @@ async def connect_as_peer(runtime: ProtocolRuntime) -> Link:
     )
 
 
-async def test_t13_identical_frames_from_one_peer_are_all_delivered() -> None:
+async def test_identical_frames_from_one_peer_are_all_delivered() -> None:
     machine = ScriptedReplica()
     async with running(machine, size=2) as runtime:
         link = await connect_as_peer(runtime)

@@ -35,7 +35,7 @@ def block_result(
     return BlockResult(height=1, time_ms=1, actions=actions, rolls=rolls, closed=())
 
 
-def test_rolls_are_counted_by_dice_total_and_chips_by_their_postings() -> None:
+def test_rolls_are_counted_by_dice_total_and_chips_by_their_ledger_entries() -> None:
     counters = RuntimeCounters()
     postings = [(LAYOUT, BANK, 30), (BANK, FIRST_RACK, 12), (LAYOUT, FIRST_RACK, 10)]
     counters.count_result(block_result(rolls=(roll_result((3, 4), *postings), roll_result((1, 1)))))

@@ -152,7 +152,9 @@ def test_records_that_do_not_fit_in_the_log_are_written_to_the_store(journal: No
         assert reopened.load().votes == tuple(votes)
 
 
-def test_signing_floor_bypasses_the_log_and_forces_a_checkpoint(journal: NodeJournal) -> None:
+def test_record_of_first_safe_view_bypasses_the_log_and_forces_a_checkpoint(
+    journal: NodeJournal,
+) -> None:
     journal.append(make_batch(1))
     journal.append([FloorLogged(epoch=0, view=77)])
     assert list(read_entries(journal.path.parent, journal.position)) == []
@@ -206,7 +208,7 @@ def test_checkpoint_drops_obsolete_votes_but_keeps_the_newest(
 @pytest.mark.parametrize(
     "log_content", [None, b"", bytes(WAL_BYTES)], ids=["missing", "empty", "zeros"]
 )
-def test_lost_write_ahead_log_makes_the_signing_floor_unknown(
+def test_lost_write_ahead_log_makes_the_first_safe_view_for_voting_unknown(
     tmp_path: Path, log_content: bytes | None
 ) -> None:
     watermark = SigningWatermark(tmp_path, CHAIN_ID)
@@ -238,7 +240,7 @@ def test_store_without_a_log_is_upgraded_to_a_schema_that_older_versions_refuse(
         assert journal._writer.execute("PRAGMA user_version").fetchone() > (SCHEMA_VERSION,)
 
 
-def test_log_is_reset_when_the_store_position_advances(tmp_path: Path) -> None:
+def test_write_ahead_log_is_reset_when_the_database_has_advanced_past_it(tmp_path: Path) -> None:
     with closing(WriteAheadLog(tmp_path)) as log:
         assert all(log.append(4, b"%d" % number) for number in range(5))
         assert log.append(6, b"new")
@@ -271,7 +273,7 @@ def test_log_entry_embedded_in_peer_data_is_not_recovered_as_an_entry(tmp_path: 
     assert list(read_entries(other, 1)) == [b""]
 
 
-def test_new_epoch_votes_survive_when_appended_with_the_previous_epochs_seal(
+def test_new_epoch_votes_survive_when_appended_with_last_block_of_previous_epoch(
     journal: NodeJournal,
 ) -> None:
     seal = SealLogged(epoch=0, height=20, hash=bytes(32), certificate=b"", step=b"")

@@ -294,7 +294,9 @@ def test_newest_vote_survives_pruning_after_the_node_stops_voting(journal: NodeS
     journal.check()
 
 
-def test_higher_signing_floor_replaces_the_previous_one_of_its_epoch(journal: NodeStore) -> None:
+def test_higher_first_safe_view_for_voting_replaces_the_previous_one_of_its_epoch(
+    journal: NodeStore,
+) -> None:
     floors = [FloorLogged(epoch=0, view=7), FloorLogged(epoch=1, view=3)]
     journal.append([*floors, FloorLogged(epoch=0, view=40)])
     journal = reopen(journal)

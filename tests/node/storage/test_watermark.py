@@ -47,11 +47,13 @@ def data_dir(tmp_path: Path) -> Path:
     return path
 
 
-def test_intact_data_dir_has_no_signing_floor(data_dir: Path) -> None:
+def test_intact_data_dir_puts_no_restriction_on_voting(data_dir: Path) -> None:
     assert startup_floor(data_dir) == NO_SIGNING_FLOOR
 
 
-def test_watermark_stays_ahead_of_every_vote_and_is_rarely_written(data_dir: Path) -> None:
+def test_watermark_file_stays_ahead_of_the_view_of_every_vote_and_is_rarely_written(
+    data_dir: Path,
+) -> None:
     assert SigningWatermark(data_dir, CHAIN).position == (1, 70 + RESERVED_VIEWS)
     before = (data_dir / WATERMARK_FILE).read_bytes()
     append_each(data_dir, *(vote(view, epoch=1) for view in range(71, 71 + RESERVED_VIEWS)))
@@ -60,7 +62,9 @@ def test_watermark_stays_ahead_of_every_vote_and_is_rarely_written(data_dir: Pat
     assert SigningWatermark(data_dir, CHAIN).position == (1, 71 + 2 * RESERVED_VIEWS)
 
 
-def test_watermark_becomes_the_signing_floor_when_the_store_is_lost(data_dir: Path) -> None:
+def test_node_that_lost_its_store_may_vote_only_above_the_view_in_its_watermark_file(
+    data_dir: Path,
+) -> None:
     (data_dir / STORE_FILE).unlink()
     assert startup_floor(data_dir) == SigningFloor(1, 70 + RESERVED_VIEWS)
     # The floor persists across restarts until a vote above it is stored.
@@ -69,7 +73,7 @@ def test_watermark_becomes_the_signing_floor_when_the_store_is_lost(data_dir: Pa
     assert startup_floor(data_dir) == NO_SIGNING_FLOOR
 
 
-def test_signing_floor_is_unknown_if_watermark_is_lost_or_data_dir_is_copied(
+def test_first_safe_view_is_unknown_if_watermark_file_is_lost_or_data_dir_is_copied(
     data_dir: Path,
 ) -> None:
     copied = data_dir.with_name("copy")
@@ -84,7 +88,9 @@ def test_signing_floor_is_unknown_if_watermark_is_lost_or_data_dir_is_copied(
     assert SigningWatermark(data_dir, CHAIN).position == (1, 90 + RESERVED_VIEWS)
 
 
-def test_watermark_survives_one_damaged_slot_but_not_two(data_dir: Path) -> None:
+def test_vote_watermark_file_survives_damage_to_one_of_its_two_copies_but_not_both(
+    data_dir: Path,
+) -> None:
     path = data_dir / WATERMARK_FILE
     intact = path.read_bytes()
     for offset in (0, 512):
@@ -98,7 +104,7 @@ def test_watermark_survives_one_damaged_slot_but_not_two(data_dir: Path) -> None
     assert not SigningWatermark(data_dir, CHAIN).is_original
 
 
-def test_watermark_of_another_table_is_not_trusted(data_dir: Path) -> None:
+def test_vote_watermark_file_of_another_table_is_not_trusted(data_dir: Path) -> None:
     assert not SigningWatermark(data_dir, bytes(32)).is_original
     SigningWatermark(data_dir, bytes(32)).initialize()
     assert SigningWatermark(data_dir, bytes(32)).position == (0, 0)

@@ -11,7 +11,7 @@ from tests.node.processes import TIMEOUT_SECONDS, is_node_running, new_data_dir,
 
 
 @pytest.mark.process
-def test_status_why_explains_the_wait_for_running_and_stopped_nodes(
+def test_status_why_command_explains_the_wait_for_running_and_stopped_nodes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data_dir = new_data_dir(tmp_path / "anna")

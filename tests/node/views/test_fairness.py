@@ -32,7 +32,7 @@ def test_chi_square_equals_the_textbook_formula_exactly(seed: int) -> None:
     assert chi_square(counts, WEIGHTS) == reference
 
 
-def test_meter_without_rolls_reports_no_evidence_and_no_alarm() -> None:
+def test_fairness_meter_without_rolls_reports_no_evidence_of_bias_and_no_alarm() -> None:
     report = new_meter().report()
     assert (report.chi_square, report.p_value, report.evidence_log10) == (Fraction(0), 1.0, 0.0)
     assert not report.alarm
@@ -68,7 +68,7 @@ def test_chi_square_tail_matches_numerical_integration(statistic: float, degrees
     )
 
 
-def test_expected_evidence_is_unchanged_by_one_more_fair_roll() -> None:
+def test_expected_evidence_of_bias_is_unchanged_by_one_more_fair_roll() -> None:
     """The evidence is a martingale: its mean over the next roll equals its current value."""
     fairness = new_meter()
     fairness.add_all([0, 0, 5, 20, 7, 0])
@@ -111,7 +111,7 @@ def test_loaded_dice_raise_the_alarm_within_a_bounded_number_of_rolls(
     assert "ALARM" in fairness_text(report)
 
 
-def test_alarm_stays_raised_after_the_dice_become_fair_again() -> None:
+def test_fairness_alarm_stays_raised_after_the_dice_become_fair_again() -> None:
     rng, fairness = random.Random(4), new_meter()
     fairness.add_all([20] * 60)
     assert fairness.is_alarmed
@@ -128,7 +128,7 @@ def test_perfectly_even_counts_give_a_p_value_of_one() -> None:
     assert fairness.report().p_value == 1.0
 
 
-def test_restored_meter_continues_exactly_and_rejects_state_of_another_game() -> None:
+def test_restored_fairness_meter_continues_exactly_and_rejects_state_of_another_game() -> None:
     first, uninterrupted = new_meter(), new_meter()
     rng = random.Random(5)
     rolls = [outcome_of(rng.randint(1, 6), rng.randint(1, 6)) for _ in range(200)]

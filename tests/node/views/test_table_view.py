@@ -73,12 +73,12 @@ def test_payout_of_a_moved_come_bet_names_its_new_number() -> None:
     )
 
 
-def test_bet_returned_by_the_bank_is_shown_with_a_payout_of_zero() -> None:
+def test_bet_refunded_because_the_bank_cannot_cover_it_is_shown_with_zero_payout() -> None:
     returned_bet = ReturnedBet(session=0, player=1, kind=CrapsBet.PLACE, number=6, chips=12)
     assert payouts_for(returned=[returned_bet]) == (PayoutView(player=1, name="place 6", chips=0),)
 
 
-def test_view_has_the_earliest_roll_time_and_the_shooter_deadline() -> None:
+def test_table_view_has_the_earliest_roll_time_and_the_shooter_deadline() -> None:
     state, _ = table_with_session()
     make_view = partial(build_view, table="t", names=NAMES, me=0, state_root=Digest(bytes(32)))
     assert (make_view(state, []).roll_allowed_ms, make_view(state, []).due_ms) == (0, 0)

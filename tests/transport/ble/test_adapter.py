@@ -138,7 +138,7 @@ async def write_raw_chunks(
         ([bytes((i, 0)) + bytes(510) for i in range(200)], "without waiting"),
     ],
 )
-async def test_stream_breaks_when_the_central_violates_the_chunk_protocol(
+async def test_stream_breaks_when_the_bluetooth_central_violates_the_chunk_protocol(
     chunks: Sequence[bytes], reason: str
 ) -> None:
     async with computers(2) as (_, (one, two), nursery):
@@ -154,7 +154,7 @@ async def test_stream_breaks_when_the_central_violates_the_chunk_protocol(
             await read(stream, 1 << 20)
 
 
-async def test_writes_to_the_slot_of_another_central_are_ignored() -> None:
+async def test_bluetooth_writes_to_another_devices_connection_slot_are_ignored() -> None:
     async with computers(3) as (_, (one, two, three), nursery):
         left, right = await connect_pair(one, two, NAME, nursery)
         discovered = await three.find_device([NAME])

@@ -111,7 +111,7 @@ SEVEN_OUT = tuple(
 )
 
 
-def test_tentative_shooter_is_not_named(texts: GetTexts) -> None:
+def test_next_shooter_is_not_named_while_it_could_still_change(texts: GetTexts) -> None:
     come_out = replace(TABLE, board=(0, *TABLE.board[1:]), recent_rolls=SEVEN_OUT, shooter=1)
     tentative = replace(come_out, shooter_tentative=True)
     assert texts(tentative)[:2] == ("Seven out!", "Place your bets.")
@@ -184,7 +184,7 @@ TAP_GUARD_JS = """async (changes) => {
 }"""
 
 
-def test_button_is_briefly_disabled_when_its_action_changes_except_tap_to_ready(
+def test_button_is_briefly_disabled_when_its_action_changes_except_from_tap_to_ready(
     static_page: Page,
 ) -> None:
     changes = {

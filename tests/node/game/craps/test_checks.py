@@ -200,7 +200,7 @@ AFTER_ONE_ROLL = RULES.advance(OPENING, 0)[0]
 
 
 @pytest.mark.parametrize("name", list(CONTRACTS))
-def test_contract_bet_can_be_taken_down_only_before_it_starts(name: str) -> None:
+def test_contract_bet_can_be_taken_down_only_before_it_is_locked_in(name: str) -> None:
     before, after = CONTRACTS[name]
     bets = {KEYS[name]: Bet(10, 1)}
     assert RULES.check_reduce(before, bets, KEYS[name], 10) is None
@@ -311,7 +311,7 @@ def test_new_shooter_only_option_refuses_the_small_bet_after_a_come_out_seven() 
     assert rules.check_bet(OPENING, {}, KEYS["small"], 1) is None
 
 
-def test_closed_kinds_of_bet_and_their_odds_are_refused() -> None:
+def test_kinds_of_bet_that_the_table_disabled_and_their_odds_are_refused() -> None:
     rules = CrapsRules(CrapsParams(closed=(CrapsBet.COME, CrapsBet.FIRE)))
     for name in ("come", "odds 6", "fire"):
         refusal = rules.check_bet(board_at(6), {KEYS["come 6"]: Bet(10, 1)}, KEYS[name], 10)

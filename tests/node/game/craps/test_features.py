@@ -160,7 +160,7 @@ def test_muggsy_bet_is_decided_within_two_rolls(
     assert play_bet("muggsy", rolls) == expected
 
 
-def test_seven_out_resets_the_board_and_a_come_out_seven_keeps_the_hands_counters() -> None:
+def test_seven_out_resets_all_game_state_but_come_out_seven_keeps_the_hands_counters() -> None:
     board = OPENING
     for total in (4, 4, 5, 5, 2, 6):
         board = roll(RULES, board, {}, *DICE_FOR_TOTAL[total])[0]

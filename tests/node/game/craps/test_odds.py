@@ -331,7 +331,7 @@ def test_allow_unsound_option_accepts_a_house_edge_out_of_range() -> None:
 
 
 @pytest.mark.slow
-def test_closed_bets_are_left_out_of_the_odds_table_and_the_house_edge_check() -> None:
+def test_disabled_bets_are_left_out_of_the_odds_table_and_the_house_edge_check() -> None:
     slow_kinds = (26, 29, *range(31, 36))  # These are slow to analyze.
     params = CrapsParams(small_tall_pay=40, closed=tuple(sorted((*slow_kinds, 27, 28))))
     assert validation_error(params) is None
@@ -351,7 +351,7 @@ class UnfoldedRules(CrapsRules):
 
 
 @pytest.mark.long
-def test_merging_mirrored_boards_does_not_change_the_computed_odds() -> None:
+def test_merging_symmetric_game_states_does_not_change_the_computed_odds() -> None:
     other_kinds = tuple(
         k for k in KIND_NAMES if k not in {CrapsBet.FIRE, CrapsBet.ALL, CrapsBet.REPLAY}
     )

@@ -132,7 +132,7 @@ def test_options_given_by_name_are_parsed_and_range_checked() -> None:
         ("closed", "fire,hoop", "'hoop' is not a bet name; did you mean 'hop'?"),
     ],
 )
-def test_odds_and_closed_options_are_parsed_from_craps_notation(
+def test_options_for_max_odds_and_disabled_bets_are_parsed_from_craps_notation(
     name: str, text: str, value: list[int] | str
 ) -> None:
     option_format = OPTION_FORMATS[CRAPS][name]

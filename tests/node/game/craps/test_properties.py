@@ -110,7 +110,7 @@ def total_exposure(rules: CrapsRules, board: Board, bets: dict[BetKey, Bet]) -> 
 
 @pytest.mark.slow
 @given(hands())
-def test_exposure_equals_the_banks_cost_for_each_outcome(
+def test_computed_bank_exposure_equals_the_banks_actual_cost_for_each_outcome(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]],
 ) -> None:
     rules, board, bets = hand
@@ -121,7 +121,7 @@ def test_exposure_equals_the_banks_cost_for_each_outcome(
 
 @pytest.mark.slow
 @given(hands())
-def test_exposure_of_a_bet_never_exceeds_its_maximum_prize(
+def test_bank_exposure_to_a_bet_never_exceeds_its_maximum_prize(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]],
 ) -> None:
     rules, board, bets = hand
@@ -190,7 +190,7 @@ def test_accepted_bet_can_be_taken_down_at_once_unless_it_is_a_contract_bet(
 
 @pytest.mark.slow
 @given(hands(), st.sampled_from(KEYS), st.lists(outcomes, min_size=1, max_size=20))
-def test_bet_settles_the_same_on_the_full_board_and_on_its_projected_board(
+def test_bet_settles_the_same_when_game_state_is_reduced_to_the_parts_that_it_uses(
     hand: tuple[CrapsRules, Board, dict[BetKey, Bet]], key: BetKey, rolls: list[int]
 ) -> None:
     rules, board, _ = hand
@@ -212,7 +212,7 @@ def test_bet_settles_the_same_on_the_full_board_and_on_its_projected_board(
         assert projected == project_board(board, caps)
 
 
-def test_board_counters_saturate_at_the_highest_value_that_any_bet_uses() -> None:
+def test_game_state_counters_saturate_at_the_highest_value_that_any_bet_uses() -> None:
     for rules in RULE_VARIANTS:
         board = rules.opening_board()
         for outcome in [o for o in OUTCOMES if SUMS[o] != 7] * 10:
@@ -223,7 +223,7 @@ def test_board_counters_saturate_at_the_highest_value_that_any_bet_uses() -> Non
 
 
 @given(st.sampled_from(RULE_VARIANTS), st.lists(outcomes, max_size=60))
-def test_board_is_encodable_and_its_hand_counters_never_decrease_within_a_hand(
+def test_game_state_is_encodable_and_its_hand_counters_never_decrease_within_a_hand(
     rules: CrapsRules, rolls: list[int]
 ) -> None:
     boards = [rules.opening_board()]
@@ -264,7 +264,7 @@ def test_settlements_cached_from_earlier_rolls_match_uncached_settlements(
         assert rules.settle(board, bets_by_call[working], outcome) == uncached[working]
 
 
-def test_side_bets_settle_by_the_boards_counters_and_not_only_by_the_point() -> None:
+def test_side_bets_settle_by_the_history_of_the_hand_and_not_only_by_the_point() -> None:
     rules = CrapsRules(CrapsParams())
     long_hand = list(OPENING)
     long_hand[ROLLS], long_hand[TIMES_ROLLED.start : TIMES_ROLLED.start + 4] = (

@@ -239,7 +239,7 @@ def test_bet_can_be_taken_down_or_reduced_as_far_as_the_minimum() -> None:
         assert rules.describe(refusal)
 
 
-def test_sic_bo_bets_have_no_off_call_no_vig_no_dependents_and_no_contract() -> None:
+def test_sic_bo_bets_cannot_be_turned_off_have_no_vig_or_dependents_and_are_removable() -> None:
     bets = {KEYS["small"]: Bet(10, 1)}
     refusal = RULES.check_working(BOARD, bets, KEYS["small"], 2)
     assert refusal is not None
