@@ -90,7 +90,7 @@ def trust_genesis(chain_id: bytes, keys: Sequence[bytes]) -> TrustedEpoch | str:
 
 
 def trust_next(trusted: TrustedEpoch, seal: bytes, keys: Sequence[bytes]) -> TrustedEpoch | str:
-    """Return the epoch that follows `seal`, or an error message.
+    """Return the epoch after the one whose last block is `seal`, or an error message.
 
     The caller must have verified that the header `seal` is final, and must take `keys` from the
     state that this header commits to.

@@ -150,7 +150,7 @@ class PublishedShares(Record, frozen=True):
     grid: bytes
 
     def cell(self, holder: int, index: int) -> bytes:
-        """Return `holder`'s share of secret `index` if it is published, otherwise its leaf."""
+        """Return `holder`'s share of secret `index` if published, otherwise the share's hash."""
         offset = (holder * BATCH + index) * DIGEST_BYTES
         return self.grid[offset : offset + DIGEST_BYTES]
 
@@ -213,18 +213,18 @@ class BeaconContext:
     _secrets: dict[tuple[bytes, int], KnownSecret] = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
-        """Derive the thresholds."""
+        """Derive the reconstruction threshold and the limit on holders with published shares."""
         object.__setattr__(self, "t", self.validators.q)
         object.__setattr__(self, "published_max", self.validators.q - self.validators.f - 1)
         object.__setattr__(self, "_certificates", {})
         object.__setattr__(self, "_secrets", {})
 
     def leaf_scheme(self, dealer: int, batch: int) -> LeafScheme:
-        """Return the leaf scheme of one dealing in this epoch."""
+        """Return the scheme for hashing the shares of one batch of secrets into Merkle leaves."""
         return LeafScheme.of(self.chain_id, self.epoch, dealer, batch)
 
     def check_deal(self, deal: bytes) -> DealHeader | str:
-        """Parse and verify a signed deal header. Return the header or an error message."""
+        """Parse and verify the signed header of a batch of secrets. Return it or an error."""
         header = read_deal(deal)
         if isinstance(header, str):
             return header
@@ -241,13 +241,17 @@ class BeaconContext:
         return header
 
     def check_ack(self, header: DealHeader, holder: int, signature: bytes) -> bool:
-        """Return True if `signature` is `holder`'s acknowledgement of this dealing."""
+        """Return True if `signature` is `holder`'s receipt for its shares of this dealing."""
         kid, key = self.validators.kids[holder], self.validators.keys[holder]
         message = signed_bytes(kid, Domain.ACK, self.chain_id, ack_payload(header))
         return self.verify(key, message, signature)
 
     def check_certificate(self, item: bytes) -> VerifiedDealCertificate | str:
-        """Verify an encoded deal certificate. Return its dealing or an error message."""
+        """Verify an encoded deal certificate. Return its dealing or an error message.
+
+        A deal certificate proves that enough shares of a dealing (one dealer's batch of secrets)
+        are available to reconstruct the secrets.
+        """
         item_hash = digest("item", item)
         result = self._certificates.get(item_hash)
         if result is None:
@@ -256,7 +260,7 @@ class BeaconContext:
         return result
 
     def known_secret(self, root: bytes, index: int) -> KnownSecret | None:
-        """Return secret `index` of the dealing with this root, if it is in the cache."""
+        """Return the cached secret `index` of the batch with this Merkle root, if any."""
         return self._secrets.get((root, index))
 
     def cache_secret(self, root: bytes, index: int, cached: KnownSecret) -> None:
@@ -265,7 +269,7 @@ class BeaconContext:
 
 
 def read_deal(deal: bytes) -> DealHeader | str:
-    """Parse a signed deal header without verifying it, or return an error message."""
+    """Parse the signed header of a batch of secrets, unverified, or return an error."""
     try:
         return decode_as(parse_envelope(deal).payload, DealHeader)
     except DecodeError as error:
@@ -343,7 +347,7 @@ def check_counts(
 def check_opening(
     context: BeaconContext, position: SecretPosition, deal_root: bytes, opening: Opening
 ) -> tuple[bytes, None] | tuple[None, str]:
-    """Verify the opening of one secret against the root of its dealing.
+    """Verify the shares that reveal one secret against the Merkle root of its batch.
 
     Returns:
         (secret, None) if the opening is valid, or (None, error message). The secret is b"" if the
@@ -400,5 +404,5 @@ def recover_root(
 
 
 def encode_settle(roll: int, openings: Sequence[Opening]) -> bytes:
-    """Return the encoded settle item for `roll`."""
+    """Return the encoded block entry that settles `roll` by proving its secrets."""
     return encode(Settle(SETTLE_KIND, roll, tuple(openings)))

@@ -104,7 +104,7 @@ class Dealer:
                 self._items[record.batch] = record.item
 
     def on_finalized(self, state: BeaconState, now: Now, delta_ms: int, *, needed: bool) -> None:
-        """Handle a newly finalized state: drop a certified dealing, and start the next if due.
+        """Handle a finalized state: drop a certified batch of secrets, and deal the next if due.
 
         A new dealing is due if `needed` is True and either few secrets remain or a remaining batch
         has published shares.
@@ -122,17 +122,17 @@ class Dealer:
             self._start_dealing(batch, now, delta_ms)
 
     def abandon(self) -> None:
-        """Abandon the dealing in progress. The next `on_finalized` call may start it again."""
+        """Abandon the batch of secrets being dealt. `on_finalized` may start it again."""
         self._pending = None
 
     def own_shares(self) -> HeldShares:
-        """Return this node's own shares of the dealing in progress."""
+        """Return this node's own shares of the batch of secrets that it is dealing."""
         assert self._pending is not None, "no dealing is in progress"
         return self._pending.dealing.shares_for(self._me)
 
     @property
     def current(self) -> tuple[DealHeader, bytes] | None:
-        """The header and signed header of the dealing in progress, or None."""
+        """The plain and the signed header of the batch of secrets being dealt, or None."""
         return (
             None
             if self._pending is None
@@ -158,17 +158,17 @@ class Dealer:
         return due_ms if pending.ack_deadline_ms is None else min(due_ms, pending.ack_deadline_ms)
 
     def needs_ack(self, holder: ValidatorIndex) -> bool:
-        """Return True if the dealing in progress still needs an acknowledgement from `holder`."""
+        """Return True if `holder` has yet to acknowledge its shares of the batch being dealt."""
         pending = self._pending
         return pending is not None and pending.item is None and holder not in pending.acks
 
     def add_ack(self, holder: ValidatorIndex, signature: bytes) -> None:
-        """Record a verified acknowledgement of the dealing in progress."""
+        """Record a holder's verified acknowledgement of its shares of the batch being dealt."""
         assert self._pending is not None, "no dealing is in progress"
         self._pending.acks[holder] = signature
 
     def on_peer_up(self, peer: ValidatorIndex, sends: list[Effect]) -> None:
-        """Retransmit the shares or certificate of the dealing in progress to a reconnected peer."""
+        """Resend a reconnected peer its shares or the certificate of the batch being dealt."""
         if self._pending is not None:
             self._send_to(self._pending, peer, sends)
 

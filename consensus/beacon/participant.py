@@ -165,7 +165,7 @@ class Beacon:
                 self._stored[record.dealer, record.batch] = record
 
     def _find_shares(self, key: tuple[int, int]) -> _Held | None:
-        """Return this node's shares of a dealing, loading them from the journal on first use."""
+        """Return this node's shares of a batch of secrets, loaded from the journal on first use."""
         record = self._stored.pop(key, None)
         if record is not None:
             header = read_deal(record.deal)
@@ -177,7 +177,7 @@ class Beacon:
         return self._held.get(key)
 
     def _verification_args(self, header: DealHeader) -> tuple[bytes, DealHeader, int, int]:
-        """Return the arguments with which `DiceKey` verifies this node's shares of a dealing."""
+        """Return the arguments with which `DiceKey` verifies this node's shares of a batch."""
         context = self._context
         return context.chain_id, header, self._me, context.validators.n
 
@@ -256,7 +256,7 @@ class Beacon:
             self._store_own_shares()
 
     def peer_up(self, peer: ValidatorIndex, _now: Now) -> None:
-        """Retransmit the pending dealing and reveals to a peer that has reconnected."""
+        """Resend a reconnected peer the pending secret shares and the revealed shares."""
         self.changes += 1
         self._dealer.on_peer_up(peer, self._effects)
         for in_progress in self._rolls.values():
@@ -304,7 +304,7 @@ class Beacon:
         return tuple(waiting)
 
     def items(self, state: BeaconState) -> tuple[bytes, ...]:
-        """Return the beacon items for a block that extends `state`: certificates, then settles.
+        """Return the deal certificates, then the roll settlements, for a block on `state`.
 
         A roll that was closed in the block of `state` is included if that block is final locally.
         """
@@ -391,7 +391,7 @@ class Beacon:
         return None
 
     def _record_deal(self, deal: bytes) -> bool:
-        """Record a verified deal header. Return True if it conflicts with an earlier one."""
+        """Record a batch of secrets' verified header. Return True if an earlier one conflicts."""
         signed = parse_envelope(deal)
         header = decode_as(signed.payload, DealHeader)
         key = (header.dealer, header.batch)
@@ -545,7 +545,7 @@ class Beacon:
     # Stored dealings.
 
     def _store_own_shares(self) -> None:
-        """Store and acknowledge this node's shares of its own dealing, if not done yet."""
+        """Store and acknowledge this node's shares of the secrets that it deals itself, once."""
         current = self._dealer.current
         if current is None or not self._dealer.needs_ack(self._me):
             return
@@ -626,7 +626,7 @@ class Beacon:
         return in_progress
 
     def _request_reveals(self, in_progress: _RollInProgress, now: Now) -> None:
-        """Request missing reveals from all holders, because any t of them are enough."""
+        """Ask all validators for missing shares of a roll, because any t of them are enough."""
         roll = in_progress.roll
         if roll.item is not None or now.mono_ms < in_progress.request_timer.due_ms:
             return

@@ -96,7 +96,7 @@ class _Secret:
         return True
 
     def prove_leaf(self, holder: int, share: bytes) -> tuple[Digest, Path] | None:
-        """Return the true leaf and its proof if `share` is known to be false, otherwise None.
+        """Return the committed hash and its Merkle proof if `share` is provably false, or None.
 
         If the dealing itself is invalid, not all leaves are known, so no share can be proven false.
         """
@@ -115,7 +115,7 @@ class _Secret:
         return self.opening is None and (self.has_invalid_share or self.root is None)
 
     def try_reconstruct(self) -> None:
-        """If t shares are available, reconstruct the secret or prove the dealing invalid."""
+        """Given a threshold of shares, reconstruct the secret or prove that its dealer cheated."""
         if self.opening is not None or self.root is None:
             return
         # A holder is never in both `proven` and `unproven`.
@@ -147,7 +147,7 @@ class _Secret:
         return True
 
     def _prove_invalid_dealing(self, holders: Sequence[int]) -> None:
-        """Build an opening from t proven shares that shows that the dealing is invalid."""
+        """Build a proof, from t verified shares, that the dealer's shares are inconsistent."""
         assert self.root is not None, "proven shares imply a known root"
         position, published = self.position, self.dealing.published
         scheme = self.context.leaf_scheme(position.dealer, position.batch)
@@ -186,7 +186,10 @@ class RollReconstruction:
         dealings: Sequence[CertifiedDealing],
         held: Sequence[HeldShares | None],
     ) -> None:
-        """Start with the published shares and this node's own. `held` has None for missing ones."""
+        """Start reconstructing a roll from the published shares and this node's own.
+
+        `held` has this node's shares of each of `dealings`, or None where it has none.
+        """
         assert roll.close_hash, f"roll {roll.roll} has no close hash"
         self.roll = roll
         self.item: bytes | None = None
@@ -271,7 +274,7 @@ class RollReconstruction:
     def add_reveal(
         self, holder: ValidatorIndex, reveal: RevealPayload, signed: Envelope
     ) -> str | None:
-        """Add the unproven shares of a reveal that passed `check`, or return an error message.
+        """Add revealed shares that passed `check` but have no Merkle proofs, or return an error.
 
         Only the first reveal of each holder counts.
         """

@@ -53,7 +53,7 @@ class PendingRoll(Record, frozen=True):
     positions: tuple[SecretPosition, ...]
 
     def with_close_hash(self, close_hash: bytes) -> "PendingRoll":
-        """Return a copy with `close_hash` set to the hash of the closing block."""
+        """Return a copy with `close_hash` set to the hash of the block that closed betting."""
         return PendingRoll(self.roll, self.height, close_hash, self.positions)
 
 
@@ -95,7 +95,7 @@ class RollsLeaf(Record, frozen=True):
     def open_newest(
         self, context: BeaconContext, close_hash: bytes, settle: Settle
     ) -> "SettledRoll | str":
-        """Verify `settle` for the roll that this leaf's block closed, or return an error."""
+        """Verify the settlement of the roll closed in this leaf's block, or return an error."""
         roll = self.pending[-1] if self.pending else None
         if roll is None or roll.close_hash or roll.roll != settle.roll:
             return f"roll {settle.roll} was not closed in that block"
@@ -172,7 +172,7 @@ class BeaconState:
 
     @classmethod
     def genesis(cls, context: BeaconContext) -> "BeaconState":
-        """Return the state at the start of an epoch, without dealings or rolls."""
+        """Return the state at the start of an epoch, without dealt secrets or rolls."""
         n = context.validators.n
         return cls(context, (_EMPTY_DEALER,) * n, RollsLeaf(0, ((),) * n, ()))
 
@@ -296,15 +296,15 @@ class BeaconState:
         return self._next_roll
 
     def dealings(self, dealer: int) -> tuple[CertifiedDealing, ...]:
-        """Return a dealer's dealings that have unused secrets or serve a pending roll."""
+        """Return a dealer's batches that have unused secrets or serve a pending roll."""
         return self._slots[dealer].dealings
 
     def is_faulty(self, dealer: int) -> bool:
-        """Return True if a settled roll proved that one of this dealer's dealings was invalid."""
+        """Return True if a settled roll proved that this dealer dealt inconsistent shares."""
         return bool(self._slots[dealer].faulty)
 
     def dealing_at(self, position: SecretPosition) -> CertifiedDealing:
-        """Return the dealing that contains a pending roll's secret at `position`."""
+        """Return the dealt batch that contains a pending roll's secret at `position`."""
         for dealing in self._slots[position.dealer].dealings:
             if dealing.batch == position.batch:
                 return dealing
@@ -322,7 +322,7 @@ class BeaconState:
     # Rolls.
 
     def can_close(self) -> bool:
-        """Return True if t dealers have an unused secret and the pending-roll limit has room."""
+        """Return True if betting can close: t dealers have secrets, and few rolls are pending."""
         if self._has_enough_dealers is None:
             self._has_enough_dealers = len(self._usable()) >= self._context.t
         return self._has_enough_dealers and len(self.pending) < PENDING_ROLLS_MAX
@@ -377,7 +377,7 @@ class BeaconState:
         return sorted(usable, key=lambda dealer: (dealer - start) % n)[: self._context.t]
 
     def _next_dealing(self, dealer: int) -> int | None:
-        """Return the index of the dealer's dealing to use next, or None if it has none."""
+        """Return the index of the dealer's batch of secrets to use next, or None if it has none."""
         slot = self._slots[dealer]
         if slot.faulty:
             return None
@@ -391,7 +391,7 @@ class BeaconState:
         return None if best is None else best[2]
 
     def settle(self, item: bytes) -> SettledRoll | str:
-        """Verify a settle item and remove its roll. Return the result or an error message."""
+        """Verify a roll's settlement and remove the pending roll. Return the result or an error."""
         try:
             settle = decode_as(item, Settle)
         except DecodeError as error:
@@ -406,7 +406,7 @@ class BeaconState:
         return settled
 
     def _remove_roll(self, settled: PendingRoll, faulty_dealers: Sequence[int]) -> None:
-        """Remove a settled roll, mark its faulty dealers, and drop unneeded dealings."""
+        """Remove a settled roll, mark its faulty dealers, and drop unneeded secrets."""
         self.pending = tuple(roll for roll in self.pending if roll is not settled)
         needed = {
             (position.dealer, position.batch)
@@ -435,7 +435,7 @@ class BeaconState:
 def open_roll(
     context: BeaconContext, roll: PendingRoll, roots: Sequence[bytes], settle: Settle
 ) -> SettledRoll | str:
-    """Verify the openings of a roll and compute its seed, or return an error message.
+    """Verify a roll's revealed secrets and compute its seed, or return an error message.
 
     `roots` holds the root of each secret's dealing, in the order of the roll's secrets.
     """

@@ -120,7 +120,7 @@ class Timing:
         return max(0, wall_ms)
 
     def _median(self) -> int:
-        """Return the lower median of the clock offsets.
+        """Return the lower median of the offsets between the validators' clocks and ours.
 
         Once a quorum (including this node) has responded, only those offsets count. More than half
         of a quorum is honest. Counting unresponsive peers as offset 0 would keep a node with a

@@ -59,7 +59,7 @@ class Fetch:
         self._blocks: dict[BlockHash, Block] = {}
 
     def next_request(self) -> GetBlocks:
-        """Return the next request: for headers until the chain connects, then for bodies."""
+        """Return the next request: for headers until they reach the local chain, then bodies."""
         if not self.is_connected:
             if not self._hashes:
                 return GetBlocks(self._next_hash, BODIES_IN_FIRST_REQUEST, 0)
@@ -207,7 +207,7 @@ class Fetcher:
             self.deadline_ms = 0
 
     def on_finalized(self) -> None:
-        """Handle a new finalized block: restart the fetch if its headers do not connect yet."""
+        """Handle a new finalized block: restart a fetch that has not reached the local chain."""
         self._dead_ends.clear()
         if self._fetch is not None and not self._fetch.is_connected:
             self._fetch = self.deadline_ms = None

@@ -46,7 +46,7 @@ class Application(Protocol):
         ...
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the state from the last `build` call as the state of `block`."""
+        """Keep the state from the last proposal built by `build` as the state of `block`."""
         ...
 
     def execute(self, block: BlockHash, header: Header, body: Body) -> str | None:
@@ -65,7 +65,7 @@ class Application(Protocol):
         ...
 
     def has_work(self, tip: BlockHash) -> bool:
-        """Return True if valid pending input is not yet included in the chain ending at `tip`."""
+        """Return True if valid input is waiting that the chain ending at block `tip` lacks."""
         ...
 
 

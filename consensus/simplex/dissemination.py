@@ -80,7 +80,7 @@ class Dissemination:
 
     @property
     def retries_exhausted(self) -> bool:
-        """True if a node without pending work should stop retransmitting."""
+        """True if a node with nothing left to agree on should stop retransmitting."""
         return self._retries >= IDLE_RETRIES_MAX
 
     # Engine events.
@@ -142,7 +142,7 @@ class Dissemination:
         return self._views.view, final.view if final is not None else 0
 
     def on_timers_started(self, now: Now, deltas: int) -> None:
-        """Schedule the first retransmission `deltas` times Δ̂ after the view timers start."""
+        """Schedule the first retransmission `deltas` message delays after view timers start."""
         if self._retries == 0 or self.retries_exhausted:
             self._retries = 0
             self._retry_ms = now.mono_ms + deltas * self.timing.delta_ms
@@ -251,7 +251,7 @@ class Dissemination:
             self._request_status(self.peers.next_round_robin(), now)
 
     def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
-        """Return the monotonic time of the next `send_due` work, or None if there are no peers."""
+        """Return the monotonic time at which to call `send_due`, or None without peers."""
         if not self.peers.others:
             return None
         return earliest(
@@ -266,7 +266,10 @@ class Dissemination:
     def _relay(
         self, peers: Sequence[tuple[ValidatorIndex, Peer]], progress: tuple[int, int], now: Now
     ) -> None:
-        """Send certificates to peers that are behind `progress`. Newer progress is rescheduled."""
+        """Send certificates to the peers that are behind `progress`, a (view, final view) pair.
+
+        If this node has advanced further in the meantime, schedule another relay.
+        """
         view, final_view = progress
         for peer, peer_state in peers:
             if peer_state.view < view or peer_state.final_view < final_view:

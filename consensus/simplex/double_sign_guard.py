@@ -47,7 +47,11 @@ class DoubleSignGuard:
         initial_floor: SigningFloor = NO_SIGNING_FLOOR,
         logged: Sequence[FloorLogged] = (),
     ) -> None:
-        """Start from the higher of `initial_floor` and the floors stored in the journal."""
+        """Start with the highest known signing floor: `initial_floor` or one from the journal.
+
+        The signing floor is the view up to which this node must not vote, because it may have voted
+        there and lost the record.
+        """
         self._validators = validators
         self._epoch = epoch
         self._is_validator = is_validator
@@ -69,7 +73,10 @@ class DoubleSignGuard:
         self._last_lost_view = INT_MAX
 
     def _floor_view(self, floor: SigningFloor) -> int | None:
-        """Return the last view of this epoch that may have lost votes, or None if unknown."""
+        """Return the last view of this epoch in which this node may have cast a now lost vote.
+
+        Return None if that view is unknown.
+        """
         if floor.view is None:
             return None
         if self._epoch < floor.epoch:
@@ -77,7 +84,10 @@ class DoubleSignGuard:
         return floor.view if self._epoch == floor.epoch else 0
 
     def floor_for_next_epoch(self) -> SigningFloor:
-        """Return the signing floor for the next epoch, including a floor determined in this one."""
+        """Return the signing floor (the last view barred from voting) for the next epoch.
+
+        The result includes a floor that was determined during this epoch.
+        """
         if self._initial_floor.view is None and self.floor:
             return SigningFloor(self._epoch, self.floor)
         return self._initial_floor
@@ -103,7 +113,7 @@ class DoubleSignGuard:
     def update(
         self, unknown_votes: Sequence[tuple[VoteKind, int]], peer_views: Sequence[int], view: int
     ) -> bool:
-        """Update the signing floor from the peers' responses.
+        """Update the signing floor (the last view barred from voting) from peers' responses.
 
         Why the floor is safe: let u be the last view in which this node voted. Then q validators
         entered u through certificates of view u - 1. At least n - 2f - 1 of them are honest, are

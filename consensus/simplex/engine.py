@@ -266,7 +266,7 @@ class Engine:
 
     @property
     def is_active(self) -> bool:
-        """True if view timers run, because work is pending or a notarized block is not final."""
+        """True if view timers run: input awaits a block, or a notarized block is not final."""
         return self._timers_start_ms is not None
 
     @property
@@ -289,7 +289,10 @@ class Engine:
 
     @property
     def has_quorum_in_epoch(self) -> bool:
-        """True if a quorum has reported this epoch, so the epoch can progress without the rest."""
+        """True if a quorum of validators have told this node that they are in this epoch.
+
+        The epoch can then make progress without the other validators.
+        """
         n = self._validators.n
         reporting = sum(
             peer.sent_status for index, peer in self._dissemination.peers.others if index < n
@@ -308,7 +311,7 @@ class Engine:
         )
 
     def add_followers(self, peer_count: int) -> None:
-        """Add followers that joined during the epoch, so that there are `peer_count` indices."""
+        """Add non-voting members that joined during the epoch, up to `peer_count` peers in all."""
         self._dissemination.peers.grow(peer_count)
         # A node that had no peers must now schedule messages to the new one.
         self._views.dirty = True
@@ -335,7 +338,7 @@ class Engine:
     # Protocol rules.
 
     def _apply_rules(self) -> None:
-        """Apply the rules until none fires. Each firing adds a vote, a block or a view."""
+        """Apply the consensus rules until none of them adds a vote, a block or a view."""
         views, views.dirty = self._views, True
         while not self.is_over:
             # usually False after this node's own vote, which rarely completes a quorum
@@ -372,7 +375,10 @@ class Engine:
         )
 
     def _recheck_signing_floor(self) -> bool:
-        """Update the signing floor while votes may be missing from the journal (PROTOCOL 9.2)."""
+        """Update which views are unsafe to vote in while the journal may lack votes.
+
+        See PROTOCOL 9.2.
+        """
         guard, unknown_votes = self.sign_guard, self._views.unknown_own_votes
         if guard.journal_is_complete and not unknown_votes:
             return False  # the common case
@@ -386,7 +392,7 @@ class Engine:
         return is_unblocked
 
     def _process_certificates(self) -> None:
-        """Certify the statements that have a quorum, and process new certificates (R4, R7, R8)."""
+        """Build certificates from quorums of votes, and process new ones (R4, R7, R8)."""
         views = self._views
         views.certify_quorums()
         if not views.new_certificates:
@@ -433,7 +439,7 @@ class Engine:
         self._request_block(root, final=True)
 
     def _forks_from_final(self, path: list[Block]) -> bool:
-        """Return True if `path` reaches the finalized height without the finalized block."""
+        """Return True if the blocks in `path` bypass the finalized block, and so are a fork."""
         return bool(path) and path[0].header.height <= self._chain.final.height
 
     def _request_block(self, missing: BlockHash, *, final: bool) -> None:
@@ -696,7 +702,11 @@ class Engine:
     # Timers.
 
     def _update_timers(self) -> None:
-        """Start the view timers if work is pending, delay them for an open tip, or stop them."""
+        """Start, delay or stop the view timers.
+
+        They start at once if there is something to agree on, after a delay if only a notarized
+        block awaits finalization, and stop otherwise.
+        """
         if self._has_work or self._is_view_open():
             start_ms, deltas = self._now.mono_ms, RETRY_DELTAS
         elif self._views.open:
@@ -714,7 +724,7 @@ class Engine:
             self._timers_start_ms = start_ms
 
     def _can_extend_tip(self) -> bool:
-        """Return True if this node is the leader and has executed the notarized tip.
+        """Return True if this node is the leader and has executed the newest notarized block.
 
         Only such a node may start its timers early. Early timers elsewhere would nullify the
         leader's view.

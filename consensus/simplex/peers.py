@@ -54,7 +54,7 @@ class Peers(list[Peer]):
         self.grow(peer_count)
 
     def grow(self, peer_count: int) -> None:
-        """Append entries for new followers until there are `peer_count` entries."""
+        """Append entries for new non-voting members until there are `peer_count` entries."""
         self.extend([Peer() for _ in range(peer_count - len(self))])
         self.others = tuple(
             (ValidatorIndex(index), peer) for index, peer in enumerate(self) if index != self.me

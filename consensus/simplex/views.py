@@ -254,7 +254,7 @@ class Views:
     def _record_unknown_own_vote(
         self, kind: VoteKind, view: int, payload: bytes, signature: bytes | None = None
     ) -> None:
-        """Record a vote by this node's key that the journal lacks. Verify any `signature`."""
+        """Record a vote by this node's key that the journal lacks, unless `signature` is bad."""
         if signature is None or self._verifier.check(self._me, payload, signature):
             self.unknown_own_votes.append((kind, view))
             self.dirty = True
@@ -310,7 +310,7 @@ class Views:
         self._count(kind, view, block_digest, envelope, self._me, sender=None)
 
     def certify_quorums(self) -> bool:
-        """Verify and certify the statements that have a quorum. Return True if any succeeded."""
+        """Build a certificate for each quorum of valid matching votes. Return True if any."""
         if not self._with_quorum:
             return False
         statements, self._with_quorum = self._with_quorum, []
@@ -331,7 +331,7 @@ class Views:
         return statement.verified.bit_count() >= required
 
     def _report_invalid_vote(self, statement: Statement, signer: ValidatorIndex) -> None:
-        """Report an invalid vote signature, and drop the statement if it has no other votes."""
+        """Report an invalid vote signature, and drop its tally entry if no other votes remain."""
         self.faults.append((signer, "invalid vote signature"))
         if not statement.signers:
             self._statements.pop(statement.payload, None)
@@ -350,13 +350,13 @@ class Views:
         return statement.count > f and self._confirm(view_state.tally, statement, f + 1)
 
     def has_f_plus_one_nullifies(self) -> bool:
-        """Return True if more than f nullify votes, not yet verified, are in the current view."""
+        """Return True if the current view has over f nullify votes, counting unverified ones."""
         view_state = self._states.get(self.view)
         statement = view_state.tally.nullify if view_state is not None else None
         return statement is not None and statement.count > self._validators.f
 
     def is_tip_stuck(self) -> bool:
-        """Return True if the notarized tip has too many nullify votes to be finalized (I2)."""
+        """Return True if nullify votes keep the newest notarized block from finalizing (I2)."""
         statement = self.open[-1].tally.nullify if self.open else None
         return statement is not None and statement.count > self._validators.n - self._validators.q
 

@@ -140,7 +140,10 @@ class Tally:
         return not self._voted_twice[kind] & bit
 
     def equivocations(self, statement: Statement, signers: int) -> list[tuple[Statement, int]]:
-        """Return each conflicting statement that some of `signers` voted for, with their mask."""
+        """Find the validators among `signers` that also cast a vote conflicting with `statement`.
+
+        Return each conflicting statement with the bit mask of those that voted for it.
+        """
         kind = statement.kind
         suspects = self._voted_twice[kind]
         if kind is not NOTARIZE:

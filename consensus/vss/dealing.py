@@ -93,13 +93,13 @@ class _BoxPlaintext(Record, frozen=True):
 
 
 def header_hash(header: bytes) -> Digest:
-    """Return the hash that identifies a dealing, computed over its encoded header."""
+    """Return the hash that identifies a batch of secrets, computed over its encoded header."""
     return digest("deal", header)
 
 
 @lru_cache(VALIDATORS_MAX)  # called for every acknowledgement
 def ack_payload(header: DealHeader) -> bytes:
-    """Return the encoded `AckPayload` that holders sign for this dealing."""
+    """Return the encoded `AckPayload` that holders sign to confirm their shares."""
     return encode(
         AckPayload(header.epoch, header.dealer, header.batch, header_hash(encode(header)))
     )
@@ -122,12 +122,12 @@ class LeafScheme:
 
     @classmethod
     def of(cls, chain_id: bytes, epoch: int, dealer: int, batch: int) -> "LeafScheme":
-        """Return the leaf scheme of one dealing."""
+        """Return the scheme for hashing the shares of one batch of secrets into Merkle leaves."""
         numbers = epoch.to_bytes(8, "big") + bytes((dealer,)) + batch.to_bytes(8, "big")
         return cls(chain_id + numbers)
 
     def leaf(self, index: int, holder: int, share: bytes) -> Digest:
-        """Return the leaf for `holder`'s share of secret `index`."""
+        """Return the Merkle leaf for `holder`'s share of secret `index`."""
         return digest("deal/leaf", self.prefix + bytes((index, holder)) + share)
 
     def root(self, index: int, shares: Sequence[bytes]) -> Digest:
@@ -135,7 +135,7 @@ class LeafScheme:
         return merkle_root([self.leaf(index, j, share) for j, share in enumerate(shares)])
 
     def leaves(self, holder: int, shares: Row) -> list[bytes]:
-        """Return the leaves for one holder's shares of all secrets in the batch."""
+        """Return the Merkle leaves for one holder's shares of all secrets in the batch."""
         head = _LEAF + self.prefix
         return [
             sha256(b"%b%c%c%b" % (head, index, holder, share)).digest()
@@ -167,7 +167,7 @@ class HeldShares:
         return tuple(Digest(row[index]) for row in self.siblings)
 
     def outer_path(self, index: int) -> tuple[Digest, ...]:
-        """Return the Merkle path from the root of secret `index` to the root of the dealing."""
+        """Return the Merkle path from the root of secret `index` to the root of the whole batch."""
         return self._tree.proof(index)
 
     def path(self, index: int) -> tuple[Digest, ...]:
@@ -175,7 +175,7 @@ class HeldShares:
         return (self.roots[index], *self.inner_path(index), *self.outer_path(index))
 
     def plaintext(self) -> bytes:
-        """Return the shares encoded as box plaintext. `verify_plaintext` reverses this."""
+        """Encode the shares and proofs for encryption. `verify_plaintext` reverses this."""
         paths = b"".join(chain.from_iterable(zip(*self.siblings, strict=True)))
         return encode(_BoxPlaintext(b"".join(self.roots), b"".join(self.shares), paths))
 
@@ -183,7 +183,7 @@ class HeldShares:
 def verify_plaintext(
     chain_id: bytes, header: DealHeader, holder: int, n: int, plaintext: bytes
 ) -> HeldShares | str:
-    """Parse a holder's box plaintext and verify it against the root in `header`.
+    """Parse a holder's decrypted shares and verify it against the root in `header`.
 
     Returns:
         The holder's shares, or an error message.
@@ -206,7 +206,7 @@ def verify_plaintext(
 
 
 def parse_plaintext(header: DealHeader, holder: int, n: int, plaintext: bytes) -> HeldShares | str:
-    """Parse a holder's box plaintext without verifying it, or return an error message."""
+    """Parse a holder's decrypted shares without verifying them, or return an error message."""
     try:
         box = decode_as(plaintext, _BoxPlaintext)
     except DecodeError as error:
@@ -220,7 +220,7 @@ def parse_plaintext(header: DealHeader, holder: int, n: int, plaintext: bytes) -
 
 
 def redact_plaintext(plaintext: bytes) -> bytes:
-    """Return box plaintext with the shares replaced by zeros, so it holds no secrets."""
+    """Return a holder's decrypted message with the shares zeroed, so it holds no secrets."""
     box = decode_as(plaintext, _BoxPlaintext)
     return encode(_BoxPlaintext(box.roots, bytes(len(box.shares)), box.paths))
 
@@ -260,7 +260,7 @@ def derive_entropy(  # noqa: PLR0917  # identifies a dealing and its holders
     t: int,
     box_keys: Sequence[bytes],
 ) -> bytes:
-    """Derive the entropy of one dealing from the dealer's secret key (HKDF, RFC 5869).
+    """Derive the entropy of a batch of secrets from the dealer's key (HKDF, RFC 5869).
 
     Every parameter of the dealing is an input, so two dealings that differ in any parameter have
     independent polynomials.
@@ -284,7 +284,7 @@ class Dealing:
 
     def __init__(self, chain_id: bytes, epoch: int, dealer: int, batch: int, *, t: int, n: int,
                  entropy: bytes) -> None:  # fmt: skip
-        """Derive the dealing deterministically from 32 bytes of `entropy`."""
+        """Derive the secrets and their shares deterministically from 32 bytes of `entropy`."""
         assert len(entropy) == ENTROPY_BYTES, f"{len(entropy)} bytes of entropy"
         self.batch = batch
         self._identity = epoch, dealer, batch
@@ -336,7 +336,7 @@ class Dealing:
         return DealMessage(envelope, ephemeral, box)
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return the grid that publishes the shares of the `published` holders.
+        """Return the shares of the `published` holders and the hashes of all other shares.
 
         `read_grid` describes the format.
         """
@@ -347,7 +347,7 @@ class Dealing:
 
 
 def decrypt_box(message: DealMessage, deal_hash: Digest, secret: bytes) -> bytes | None:
-    """Decrypt a box with the X25519 key `secret`. Return None if decryption fails."""
+    """Decrypt a holder's shares with the X25519 key `secret`. Return None if decryption fails."""
     private = X25519PrivateKey.from_private_bytes(secret)
     key = _box_key(
         private, message.ephemeral, message.ephemeral, private.public_key().public_bytes_raw()
@@ -363,7 +363,7 @@ def decrypt_box(message: DealMessage, deal_hash: Digest, secret: bytes) -> bytes
 def read_grid(
     chain_id: bytes, header: DealHeader, n: int, published: Sequence[int], grid: bytes
 ) -> bytes | str:
-    """Verify a grid of published shares against the root in `header`.
+    """Verify published shares and the other shares' hashes against the root in `header`.
 
     A grid has 64 cells of 32 bytes for each holder, in holder order. A cell holds the share itself
     if the holder is in `published`, and otherwise the share's leaf. Rebuilding all trees from a

@@ -28,7 +28,7 @@ class OwnDealing(Protocol):
 
     @property
     def header(self) -> DealHeader:
-        """The deal header that the dealer signs."""
+        """The header that commits to this batch of secrets, which the dealer signs."""
         ...
 
     def shares_for(self, holder: int) -> HeldShares:
@@ -40,7 +40,7 @@ class OwnDealing(Protocol):
         ...
 
     def grid(self, published: Sequence[int]) -> bytes:
-        """Return the grid that publishes the shares of the `published` holders."""
+        """Return the shares of the `published` holders and the hashes of all other shares."""
         ...
 
 
@@ -52,7 +52,8 @@ class DiceKey(Protocol):
         """The 32-byte X25519 public key to which dealers encrypt this validator's shares."""
         ...
 
-    def deal(  # noqa: PLR0917  # identifies a dealing and its holders
+    # Derive a batch of secrets and their shares. `derive_entropy` describes the arguments.
+    def deal(  # noqa: PLR0917
         self,
         chain_id: bytes,
         epoch: int,
@@ -89,7 +90,7 @@ class BoxKey:
             X25519PrivateKey.from_private_bytes(secret).public_key().public_bytes_raw()
         )
 
-    def deal(  # noqa: PLR0917  # identifies a dealing and its holders
+    def deal(  # noqa: PLR0917  # Derive a batch of secrets and their shares from this key.
         self,
         chain_id: bytes,
         epoch: int,
