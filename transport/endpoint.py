@@ -343,7 +343,7 @@ class LinkListener:
         victim.scope.cancel()
 
     def _make_room_for(self, identity: bytes) -> bool:
-        """Return True if `identity` may open a link, evicting another link if necessary.
+        """Return True if `identity` may open a link, evicting another link at the link limit.
 
         Members are always accepted. At the limit for non-members, the oldest link that has not sent
         any frame is closed to make room.

@@ -54,7 +54,7 @@ class ConnectedCentrals:
         on_accept: Callable[[BleConnection], None],
         table_info: Callable[[], bytes],
     ) -> None:
-        """Create an empty slot table.
+        """Create an empty table of slots, each of which can hold one connected Bluetooth device.
 
         Args:
             thread: The asyncio thread.
