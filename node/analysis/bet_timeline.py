@@ -118,7 +118,7 @@ class _BetTimeline:
     # Placing the bet.
 
     def _on_bet_block(self, executed: BlockExecuted, replica: Replica) -> None:
-        """Find the bet's operation in its block and describe how it got there."""
+        """Find the bet's operation in its block, and add its history so far to the timeline."""
         assert self._block is not None, "a block is finalized before it is executed"
         self.final_ms = self._ms
         index, wanted_index = 0, self._bet_id.index

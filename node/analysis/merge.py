@@ -78,7 +78,10 @@ def merged_events(
 def _merge_duplicates(
     events: Sequence[TimelineEvent], other_events: Sequence[TimelineEvent]
 ) -> list[TimelineEvent]:
-    """Merge two recordings of one member without duplicates: a moved seat, or a copy."""
+    """Merge two recordings of one member, dropping the events that appear in both.
+
+    A member has two recordings if its data directory was moved or copied.
+    """
     seen = set(events)
     return [
         *heapq.merge(

@@ -55,7 +55,7 @@ class Pseudonyms:
         return content
 
     def rewrite_segment(self, segment: RingSegment, hashes: bytes) -> bytes | None:
-        """Return a segment's content with pseudonyms; add the encoded `hashes` to a run start.
+        """Return a recording segment with pseudonyms, adding `hashes` if it starts a run.
 
         Returns None for a run report that cannot be rewritten, for example because its stall
         explanations mention players. A reader then replays the run to rebuild the report.
@@ -99,7 +99,7 @@ class Pseudonyms:
 
     @property
     def fingerprint(self) -> str:
-        """A short hash that identifies this set of pseudonyms."""
+        """A short hash of these pseudonyms, which tells them apart from any other set."""
         return blake2b(encode(self.replacements), digest_size=8).hexdigest()
 
 

@@ -278,7 +278,7 @@ class _SkippedInputs:
         self.until_ms = entry.wall_ms
 
     def flush(self) -> Iterator[Gap]:
-        """Yield the skipped inputs as one gap, unless another gap already explains them."""
+        """Yield the inputs that replay skipped as one gap, unless another gap explains them."""
         if self.count and self.reason:
             times = f"{format_time(self.since_ms)} to {format_time(self.until_ms)}"
             yield Gap(times, f"{self.count:,} inputs cannot be replayed: {self.reason}")

@@ -54,7 +54,7 @@ def next_moves(
 def _with_shooter_bet(
     moves: tuple[Move, ...], view: TableView, rules: GameRules
 ) -> tuple[Move, ...]:
-    """Prepend a bet that qualifies the bot to roll, if it is the shooter and has none."""
+    """Prepend to `moves` a bet that lets the bot roll, if it is the shooter and has none."""
     bets = dict(view.own_bets)
     for operation in operations_of(moves, view, rules):
         for bet in bets_of(operation):

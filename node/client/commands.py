@@ -354,7 +354,7 @@ def _reduce(key: BetKey, text: str, view: TableView, rules: GameRules) -> Comman
 
 
 def _call_bets(word: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
-    """Parse `on`, `off` or `default`, skipping any named bets that cannot be called."""
+    """Parse `on`, `off` or `default`, skipping any named bets that cannot be turned on or off."""
     working = {"default": 0, "on": 1, "off": 2}[word]
     keys = (
         tuple(view.own_bets) if _FILLER_WORDS.issuperset(name) else _match_bets(name, view, rules)

@@ -137,7 +137,7 @@ class OneRollRules:
         return ()
 
     def board_key(self, board: Board) -> Board:
-        """Return the board itself, which is always empty."""
+        """Return the cache key of the game state, which is always empty in a one-roll game."""
         return board
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
@@ -290,7 +290,7 @@ class OneRollRules:
         )
 
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
-        """Return the board itself, which is always empty."""
+        """Return the game state unchanged, because it is always empty in a one-roll game."""
         del keys
         return board
 

@@ -23,7 +23,7 @@ def _lane_format(lanes: int) -> tuple[struct.Struct, int]:
 
 
 def pack(values: Iterable[int]) -> int:
-    """Pack integers into one vector, with the first value in the most significant lane."""
+    """Pack integers into fixed-width fields of one big integer, the first value highest."""
     packed = 0
     for value in values:
         packed = (packed << _LANE_BITS) + value

@@ -42,7 +42,7 @@ class Position:
     __slots__ = ("bets",)
 
     def __init__(self, bets: Bets) -> None:
-        """Wrap `bets`, which must not be modified afterwards."""
+        """Create a cacheable set of one seat's bets. `bets` must not be modified afterwards."""
         self.bets = bets
 
 
@@ -195,7 +195,7 @@ class PositionCache:
     def cached_settlements(
         self, board: Board, outcome: int
     ) -> dict[Position | None, SeatSettlement]:
-        """Return the cached settlements for a board and an outcome, keyed by position.
+        """Return the cached payouts of each set of bets for this game state and dice outcome.
 
         The key None is never present, so a seat without a position always misses.
         """
@@ -213,7 +213,7 @@ class PositionCache:
         outcome: int,
         rows: Sequence[Settlement],
     ) -> SeatSettlement | None:
-        """Cache and return a position's settlement for an outcome; None on the first request.
+        """Cache and return the payouts of a set of bets; None the first time they are requested.
 
         Also returns None while the cache is full.
         """
@@ -264,7 +264,7 @@ class PositionCache:
         )
 
     def _intern(self, bets: Bets) -> Position | None:
-        """Return the interned position of `bets`, or None if any is history-dependent."""
+        """Return the shared `Position` for `bets`, or None if a bet depends on earlier rolls."""
         if not self.rules.history_dependent_bets.isdisjoint(bets):
             return None
         cache_key = tuple(

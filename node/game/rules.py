@@ -120,7 +120,7 @@ class Exposure:
     __slots__ = ("packed", "packed_nonnegative", "per_unit", "unit")
 
     def __init__(self, unit: int, per_unit: tuple[int, ...]) -> None:
-        """Store `per_unit` and precompute its two packed forms."""
+        """Store the bank's cost of each outcome per `unit` chips, also as packed integers."""
         self.unit = unit
         self.per_unit = per_unit
         self.packed = pack(per_unit)
@@ -334,7 +334,7 @@ class GameRules(Hashable, Protocol):
         ...
 
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
-        """Return a canonical board that keeps only the state the bets in `keys` depend on.
+        """Return the game state reduced to the parts that the bets in `keys` depend on.
 
         Boards may map to the same result only if they treat those bets alike, now and after any
         rolls. This keeps the odds analyzer's state space small in a game with a long history.

@@ -115,7 +115,7 @@ class GuardContext(msgspec.Struct, frozen=True, gc=False):
 
 
 def guard_dice_ready(context: GuardContext) -> Refusal | None:
-    """Refuse to roll until the beacon has enough dealings to generate dice (PROTOCOL 10)."""
+    """Refuse to roll until validators have dealt enough secrets for dice (PROTOCOL 10)."""
     return None if context.can_close else Refusal(ReceiptCode.NO_DICE)
 
 
@@ -391,7 +391,7 @@ class GameSession(msgspec.Struct, gc=False):
         self._give_dice(self.next_seat(timed_out), context.time_ms)
 
     def _sit_out_idle(self, context: GuardContext) -> None:
-        """Make players sit out if they were idle for this whole window and a shooter timeout."""
+        """Make players sit out if idle since betting opened and for at least a shooter timeout."""
         self._sit_out(
             self._idle_seats(min(self.since_ms - 1, context.time_ms - context.params.shooter_ms))
         )
@@ -554,7 +554,7 @@ class GameSession(msgspec.Struct, gc=False):
         return shooter
 
     def has_shooter(self) -> bool:
-        """Return True if a player sits at the dice. With only riding bets, the timer rolls."""
+        """Return True if a seated player holds the dice. Otherwise, a timer rolls them."""
         return self.dice < len(self.seats) and self.is_seated(self.dice)
 
     def end_hand(self, time_ms: int) -> None:
@@ -599,7 +599,7 @@ class GameSession(msgspec.Struct, gc=False):
         return stake // exposure.unit * packed
 
     def reserved_by(self, index: int) -> int:
-        """Return the sum of `excess_prize` over a seat's bets, which counts against its share."""
+        """Return the chips of the bank that a seat's bets reserve: top prizes minus stakes."""
         seat = self.seats[index]
         assert seat is not None, f"seat {index} is free"
         if seat.reserved is None:

@@ -259,7 +259,11 @@ class SharedState:
     # Roots and leaves.
 
     def _update_trees(self) -> None:
-        """Update both Merkle trees with the touched leaves. Afterwards, all parts may be shared."""
+        """Rehash the changed accounts and sessions into their Merkle trees.
+
+        Afterwards nothing counts as changed, so copies of this state may share every account and
+        session with it.
+        """
         if self._touched_accounts:
             leaves = {player: self.accounts[player].leaf() for player in self._touched_accounts}
             self._account_tree, self._touched_accounts = self._account_tree.updated(leaves), {}

@@ -213,7 +213,7 @@ class GameState(SharedState):
         return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, seat_or_refusal[1]),))
 
     def _vacate(self, slot: int, index: int) -> int:
-        """Remove a seat's player, and return the number of chips refunded to their rack (R30)."""
+        """Remove a seat's player, and return the number of chips refunded to their stack (R30)."""
         session = self._writable_session(slot)
         player = session.player_at(index)
         prizes = session.prizes
@@ -234,7 +234,7 @@ class GameState(SharedState):
     def _refund_uncovered_wins(
         self, slot: int, won: Mapping[tuple[int, BetKey], None], before: GameSession
     ) -> list[ReturnedBet]:
-        """Refund winning bets that stay up, newest first, until the bank covers the rest.
+        """Refund winning bets that stay up, newest first, until the bank covers all other bets.
 
         `before` is the session before the roll. No other bet can be uncovered, because the bank had
         reserved the prize of every other bet before the roll.
@@ -315,7 +315,7 @@ class GameState(SharedState):
     def _check_affordable(
         self, session: GameSession, seat: Seat, change: StakeChange, share: int
     ) -> Receipt | None:
-        """Return a refusal if the seat's bet limit, the rack or the bank rules out a raise.
+        """Return a refusal if the bet limit, the player's chips or the bank rules out a raise.
 
         `share` is one player's share of the bank.
         """
@@ -354,7 +354,7 @@ class GameState(SharedState):
         return DONE
 
     def cost(self, player: int, bet: op.PlaceBet) -> int:
-        """Return the chips that a bet would take from the player's rack, including extra vig."""
+        """Return the chips that a bet would take from the player's stack, including extra vig."""
         seat_or_refusal = self._seat_for_change(player, bet.session)
         if type(seat_or_refusal) is Receipt:
             return bet.amount

@@ -37,7 +37,7 @@ class StateMachine(Generic[S, E, C, F]):
     table: Transitions[S, E, C, F]
 
     def fire(self, state: S, event: E, context: C) -> Transition[S, C, F] | Refusal:
-        """Return the event's transition, or the refusal of the table or of a failed guard."""
+        """Return the event's transition, or a refusal from the transition table or a guard."""
         transition = self.table.get((state, event))
         assert transition is not None, f"{event} cannot happen in {state}"
         if type(transition) is Refusal:

@@ -51,7 +51,7 @@ class TreasuryManager:
     __slots__ = ("bank", "layout", "minted", "prizes", "rake", "reserve_bp", "vig")
 
     def __init__(self, bank: int, minted: int, reserve_bp: int) -> None:
-        """Create a ledger with no bets, in which all chips outside the bank are in racks."""
+        """Create a ledger with no bets, in which all chips outside the bank are with players."""
         self.bank = bank
         self.minted = minted
         self.reserve_bp = reserve_bp
@@ -83,7 +83,7 @@ class TreasuryManager:
         return exposed * self.reserve_bp <= self.bank * BASIS
 
     def stake(self, account: Account, chips: int, prize: int) -> None:
-        """Move chips from a rack to the layout, and add `prize` to the total of all prizes.
+        """Move chips from a player to the layout, and add `prize` to the total of all prizes.
 
         Both amounts are negative when a bet is reduced.
         """
@@ -92,7 +92,7 @@ class TreasuryManager:
         self.prizes += prize
 
     def unstake(self, account: Account, chips: int) -> None:
-        """Move chips from the layout to a rack, or the other way if `chips` is negative."""
+        """Move chips from the layout to a player, or the other way if `chips` is negative."""
         self.layout -= chips
         account.chips += chips
 
@@ -110,7 +110,7 @@ class TreasuryManager:
         account.chips += stakes + won
 
     def fund(self, account: Account, chips: int) -> None:
-        """Move chips from a rack to the pool, or the other way if `chips` is negative."""
+        """Move chips from a player to the pooled bank, or the other way if `chips` is negative."""
         account.chips -= chips
         account.pooled += chips
         self.bank += chips

@@ -256,7 +256,7 @@ class AdmissionServer:
         return bool(self._invites or self._nearby_secret) or identity in self._requests
 
     def receive_delegation(self, member: bytes, frame: bytes) -> bool:
-        """Handle a member's frame about a delegated invite. Return False if it is malformed.
+        """Handle a frame about an invite that one member serves for another; False if malformed.
 
         The payload is one of:
 
@@ -285,7 +285,7 @@ class AdmissionServer:
         return True
 
     def _notify_inviter(self, request: _JoinRequest, payload: bytes) -> None:
-        """Send a join request or disconnect notice to the inviter, if the invite was delegated."""
+        """Tell the inviter about a join request or disconnect, if this node serves its invite."""
         invite = self._invites.get(request.join.secret)
         if invite is not None and invite.inviter:
             self._send_now(invite.inviter, bytes((DELEGATED_INVITE_FRAME,)) + payload)
@@ -416,11 +416,11 @@ class AdmissionServer:
         return ""
 
     def _is_nearby(self, join: Join) -> bool:
-        """Return True if the join request uses the open invite for nearby players."""
+        """Return True if the join request uses the invite advertised to nearby players."""
         return hmac.compare_digest(self._nearby_secret, join.secret)
 
     def _make_room_for_nearby(self, identity: bytes) -> bool:
-        """Return True if another nearby request fits, evicting a disconnected one if needed."""
+        """Return True if a nearby player's request fits; evict a disconnected one if full."""
         others = [
             key for key, request in self._requests.items()
             if key != identity and self._is_nearby(request.join)

@@ -95,7 +95,7 @@ class AdmissionHandler(Protocol):
         ...
 
     def receive_delegation(self, member: bytes, frame: bytes) -> bool:
-        """Handle a member's frame about a delegated invite. Return False if it is malformed."""
+        """Handle a frame about an invite that one member serves for another; False if malformed."""
         ...
 
 
@@ -434,13 +434,13 @@ class Mesh:
         self._tasks_pending.set()
 
     def path_ranks(self) -> dict[bytes, PathRank]:
-        """Return the path rank of each peer by identity key, except banned and departed peers."""
+        """Return each peer's link quality by identity key, except banned and departed peers."""
         now = trio.current_time()
         eligible = (peer for peer in self.other_peers if not peer.left and peer.banned_until <= now)
         return {peer.identity: peer.rank for peer in eligible}
 
     async def dial_with(self, identity: bytes, connect: Callable[[], Awaitable[Link]]) -> float:
-        """Run a link to a member that `connect` opens.
+        """Open a link to a member by calling `connect`, and run the link until it closes.
 
         Return its lifetime in seconds, 0 on failure.
         """

@@ -78,7 +78,7 @@ class PeerState:
 
     @property
     def rank(self) -> PathRank:
-        """The path rank of the current link, or `PathRank.NONE` if there is no link."""
+        """How preferable the current link's transport is, or `PathRank.NONE` without a link."""
         return PathRank.NONE if self.channel is None else self.channel.rank
 
     @property

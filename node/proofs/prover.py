@@ -302,7 +302,7 @@ class _Prover:
         )
 
     def closing_block(self, block: ReplayedBlock, slot: int) -> ReplayedBlock:
-        """Return the closing block of the roll that `block` settled for session `slot`."""
+        """Return the block that closed betting on the roll of session `slot` settled in `block`."""
         beacon_roll = _beacon_roll_of(block, slot)
         return self._closing_blocks[
             next(

@@ -194,7 +194,7 @@ def _replay_block(
 def _next_epoch(
     trusted: TrustedEpoch, seal: ReplayedBlock, chain: StoredChain, context: ChainContext
 ) -> TrustedEpoch:
-    """Verify that a seal is final, and return the epoch that follows it."""
+    """Verify that an epoch's last block is final, and return the epoch that follows it."""
     height = seal.header.height
     proof = finality_of(chain, height)
     if proof is None:
@@ -236,7 +236,10 @@ def finality_of(chain: StoredChain, height: int) -> FinalHeader | None:
 def _finality_of_seal(
     chain: StoredChain, target: FinalBlock, path: list[bytes], seal: FinalBlock, header: Header
 ) -> FinalHeader | None:
-    """Build a finality proof from a seal's stored certificate, which may be for a tail block."""
+    """Build a finality proof from the stored certificate that ended an epoch.
+
+    The certificate is for the epoch's last block, `seal`, or for an empty block after it.
+    """
     certificate = chain.seals.get(header.epoch)
     if certificate is None:
         return None

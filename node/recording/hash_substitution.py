@@ -65,7 +65,7 @@ def observe_hashes(listener: Callable[[bytes, bytes], None]) -> Iterator[None]:
 
 
 def _patch_sha256() -> None:
-    """Patch SHA-256 in the consensus modules if needed, and otherwise restore it.
+    """Make the consensus modules use either `substituting_sha256` or the standard SHA-256.
 
     `substituting_sha256` is slower, so it is installed only while there are substitutions or
     listeners.

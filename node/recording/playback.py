@@ -32,17 +32,17 @@ class PlaybackTape:
     """Tape that returns the recorded results of a replica's calls to its environment."""
 
     def __init__(self) -> None:
-        """Create a tape with no results loaded."""
+        """Create a source of recorded call results for replay, with none loaded yet."""
         self._results: deque[CallResult] = deque()
         self._overrides: dict[int, int] = {}
         self._call_count = 0
 
     def load(self, results: Iterable[CallResult], overrides: Overrides) -> None:
-        """Load the recorded call results and overrides of the next input."""
+        """Load the recorded results of the calls that the replica makes for the next input."""
         self._results, self._overrides, self._call_count = deque(results), dict(overrides), 0
 
     def expect(self, default: int, _actual: int, /) -> int:
-        """Return the recorded override for this call, or `default` if there is none."""
+        """Return the value recorded for this call, or `default` if none was recorded."""
         self._call_count += 1
         return self._overrides.get(self._call_count, default) if self._overrides else default
 

@@ -44,7 +44,7 @@ class RecordingTape:
     """Tape that records a live replica and emits one entry per run start and per input."""
 
     def __init__(self, emit: Callable[[EntryValues], None]) -> None:
-        """Create an empty tape that passes each finished entry to `emit`."""
+        """Create a recorder of inputs and call results that passes each entry to `emit`."""
         self._emit = emit
         self._results: list[CallResult] = []
         self._overrides: list[tuple[int, int]] = []

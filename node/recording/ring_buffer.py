@@ -59,7 +59,7 @@ class RecordingRing:
     """Writes a running node's entries to the ring. Only one process may use the directory."""
 
     def __init__(self, data_dir: Path, bytes_max: int = RING_BYTES_MAX) -> None:
-        """Prepare to append to the ring in `data_dir`.
+        """Prepare to append to the size-limited recording in `data_dir`.
 
         No file is created before the first entry.
         """
@@ -126,7 +126,7 @@ class RecordingRing:
             self._run_bytes = 0
 
     def _write_report(self, *, ends_run: bool) -> None:
-        """Write the run report if there are new entries and it takes little space in the ring."""
+        """Write the run's report if there are new entries and it is small or the run is ending."""
         report = self.get_report() if self._bytes_since_report else b""
         if report and (
             ends_run or len(report) <= max(SMALL_REPORT_BYTES, self._bytes_since_report // 4)
@@ -168,7 +168,7 @@ class RecordingRing:
 
 
 def ring_files(ring_dir: Path) -> list[Path]:
-    """Return the recording files in a ring directory, oldest first."""
+    """Return the recording files in a node's recording directory, oldest first."""
     return sorted(ring_dir.glob("*.rec"))
 
 
@@ -213,7 +213,7 @@ class RingSegment(NamedTuple):
 
 
 def build_ring_files(segments: Iterable[bytes | Gap]) -> Iterator[tuple[str, bytes]]:
-    """Yield (file name, content) for a new ring that contains the given segments.
+    """Yield (file name, content) for a new recording that contains the given segments.
 
     Each `Gap` breaks the hash chain, so that a reader reports a gap at the same position.
     """

@@ -280,7 +280,7 @@ class RunObserver:
             self._end_stall(wall_ms)
 
     def _on_clock_change(self, mono_ms: int, wall_ms: int, jump_ms: int) -> None:
-        """Start a new play session, or record that the wall clock jumped."""
+        """Start a new play session after a long pause, or else record a wall clock jump."""
         last_wall_ms = self._last[1]
         if self._first is not None and wall_ms > last_wall_ms + PLAY_SESSION_GAP_MS:
             self._earlier_reports, self._same_process = self.reports(), True

@@ -56,7 +56,7 @@ class DivergenceError(Exception):
 
 
 def attach_tape(setup: Setup, load_block: LoadBlock, tape: Tape) -> tuple[Setup, LoadBlock]:
-    """Wrap a replica's setup and block loader so that all their results pass through `tape`."""
+    """Wrap a replica's setup and block loader so that `tape` records or replays their results."""
     check, expect = setup.verify, tape.expect
 
     def verify(key: PublicKey, message: bytes, signature: bytes, /) -> bool:
@@ -83,7 +83,7 @@ class TapedSigner:
     """Signer that puts each signed message and its signature on a tape."""
 
     def __init__(self, signer: Signer, tape: Tape) -> None:
-        """Wrap `signer`."""
+        """Wrap `signer` so that its signatures are recorded, or replayed from a recording."""
         self.public_key = signer.public_key
         self._signer = signer
         self._tape = tape
@@ -108,7 +108,7 @@ class TapedStopwatch(Stopwatch):
     __slots__ = ("_expect", "_measure_us")
 
     def __init__(self, stopwatch: Stopwatch, tape: Tape) -> None:
-        """Use the same clock as `stopwatch`."""
+        """Wrap `stopwatch` so that its measurements are recorded, or replayed from a recording."""
         super().__init__(stopwatch.read_ns)
         self._expect = tape.expect
         self._measure_us = super().elapsed_us
@@ -122,12 +122,13 @@ class TapedDiceKey:
     """Dice key that puts the public parts of its dealings and shares on a tape."""
 
     def __init__(self, key: DiceKey, tape: Tape) -> None:
-        """Wrap `key`."""
+        """Wrap `key` so that its results are recorded, or replayed from a recording."""
         self.public_key = key.public_key
         self._key = key
         self._tape = tape
 
-    def deal(  # noqa: PLR0917  (same signature as in `DiceKey`)
+    # Create a batch of secrets and their shares. Only the Merkle root is recorded.
+    def deal(  # noqa: PLR0917
         self,
         chain_id: bytes,
         epoch: int,
@@ -169,7 +170,7 @@ class TapedDealing:
     def __init__(
         self, header: DealHeader, n: int, dealing: Sequence[OwnDealing], tape: Tape
     ) -> None:
-        """Wrap the real dealing. `dealing` holds one item, or none during replay."""
+        """Wrap a batch of secrets for recording. `dealing` holds it, or is empty during replay."""
         self.header = header
         self._n = n
         self._dealing = dealing
@@ -206,7 +207,7 @@ class TapedShares(HeldShares):
 
     @classmethod
     def of(cls, held: HeldShares, tape: Tape) -> "TapedShares":
-        """Wrap `held`. During replay, its shares are zeros."""
+        """Wrap `held` so that revealed shares are recorded. During replay, its shares are zeros."""
         return cls(held.header, held.holder, held.roots, held.shares, held.siblings, tape)
 
     def reveal_share(self, index: int) -> bytes:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -242,15 +243,15 @@ class PublicKeyOnly:
         self.public_key = PublicKey(public_key)
 
     def sign(self, message: bytes) -> bytes:
-        """Fail if called: during replay, signatures come from the tape."""
+        """Fail if called: during replay, signatures come from the recording."""
         raise AssertionError(f"cannot sign {len(message)} bytes: a replay has no private key")
 
     def deal(self, *_arguments: object) -> OwnDealing:
-        """Fail if called: during replay, dealings come from the tape."""
+        """Fail if called: during replay, dealt secrets come from the recording."""
         raise AssertionError("cannot deal: a replay has no private key")
 
     def decrypt_shares(self, *_message: object) -> HeldShares | str:
-        """Fail if called: during replay, decrypted shares come from the tape."""
+        """Fail if called: during replay, decrypted shares come from the recording."""
         raise AssertionError("cannot decrypt shares: a replay has no private key")
 
     def restore(

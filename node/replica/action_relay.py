@@ -26,7 +26,7 @@ class ActionRelay:
         """Monotonic time of the next rebroadcast, or None if no action is pending."""
 
     def send_pending(self, peer: PeerId | None, tip: ChainState) -> list[Send[PeerId]]:
-        """Return messages that send `peer` the pending actions that `tip` has not executed.
+        """Return messages that send `peer` the pending actions not yet executed in state `tip`.
 
         If `peer` is None, the messages are broadcast.
         """

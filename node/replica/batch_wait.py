@@ -33,14 +33,14 @@ class BatchWait:
     __slots__ = ("_expected_seqs", "_streaks", "_until_ms")
 
     def __init__(self) -> None:
-        """Start with no busy players."""
+        """Start with no players whose next action the leader would wait for."""
         # player -> (height of its last action, streak length)
         self._streaks: dict[int, tuple[int, int]] = {}
         self._expected_seqs: dict[int, int] = {}  # player -> expected sequence number
         self._until_ms = 0
 
     def on_parent(self, parent: BlockResult, clock_ms: int, delta_ms: int) -> None:
-        """Update the streaks from a new parent block and restart the batching delay.
+        """Note which players keep acting in block after block, and restart the wait for them.
 
         Args:
             parent: The execution result of the block that the next block will extend.
@@ -61,7 +61,10 @@ class BatchWait:
         self._until_ms = clock_ms + BATCH_WAIT_DELTAS * delta_ms
 
     def until_ms(self, mempool: Mempool) -> int:
-        """Return the table-clock time at which the delay ends, or 0 if no action is missing."""
+        """Return until when the leader waits for expected actions, or 0 if none is missing.
+
+        The time is on the table clock.
+        """
         if not self._expected_seqs:
             return 0
         self._expected_seqs = {
@@ -72,7 +75,7 @@ class BatchWait:
         return self._until_ms if self._expected_seqs else 0
 
     def expire(self) -> None:
-        """Stop waiting, and shorten the streak of each player whose action did not arrive."""
+        """Stop waiting for actions, and shorten the activity streak of each player who was late."""
         for player in self._expected_seqs:
             height, count = self._streaks[player]
             self._streaks[player] = height, count - BUSY_STREAK

@@ -173,7 +173,7 @@ class Epoch:
         return self.beacon.waiting() if self.beacon is not None else ()
 
     def update_members(self, membership: Membership) -> None:
-        """Apply a final membership: add new members as followers and mark convicts as faulty."""
+        """Apply a finalized membership: add new non-voting members, and mark cheaters as faulty."""
         if len(membership.members) > self._member_count:
             self._index_members(membership)
             self.engine.add_followers(len(self._peers))
@@ -270,7 +270,7 @@ class Epoch:
         return changes if self.beacon is None else changes + self.beacon.changes
 
     def advance(self, now: Now) -> list[ReplicaEffect]:
-        """Advance the engine and the beacon, and return their effects with peers as slots."""
+        """Advance consensus and the dice beacon; return effects with peers as member slots."""
         engine, beacon = self.engine, self.beacon
         changes = self._change_count()
         timing = engine.timing
@@ -314,7 +314,7 @@ class Epoch:
         return effect  # type: ignore[return-value]  # it has no peer field
 
     def _system_items(self, state: ChainState) -> Sequence[bytes]:
-        """Return the system items that this node could include in a block on top of `state`."""
+        """Return the evidence and dice beacon entries available for a block on top of `state`."""
         items = self.beacon.items(state.beacon) if self.beacon is not None else ()
         return (*self.evidence.pending(state.membership), *items)
 

@@ -126,7 +126,7 @@ class Execution:
         return BuiltBlock(system, envelopes, state.root, state.receipts_root, flags)
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the state from the last `build` call as the state of `block`."""
+        """Keep the state from the last proposal built by `build` as the state of `block`."""
         assert self._built is not None, "adopt() must follow build()"
         self._parents[block], self._states[block] = self._built
         self._executed_ms[block] = self._now_ms
@@ -234,7 +234,7 @@ class Execution:
         self._mempool.prune(self.final.game.seqs())
 
     def _update_execution_times(self, final: BlockHash) -> None:
-        """Keep the local execution times of final blocks for the minimum betting time."""
+        """Remember when this node executed each final block, for the minimum betting time."""
         seen_ms, cutoff_ms = self._executed_ms, self._now_ms - self.context.params.betting_min_ms
         self._executed_ms = {block: seen_ms[block] for block in self._parents if block in seen_ms}
         opened_ms = self._final_executed_ms
@@ -248,7 +248,7 @@ class Execution:
         return self._finalized.popleft()
 
     def has_work(self, tip: BlockHash) -> bool:
-        """Return True if valid pending input is not yet included in the chain ending at `tip`.
+        """Return True if valid input is waiting that the chain ending at block `tip` lacks.
 
         Evidence does not count. Often only one node has it, and that node would then run its view
         timers while the others stay idle (PROTOCOL 8).
@@ -329,7 +329,7 @@ class _Transition:
         self._member_operations: dict[int, int] = {}
 
     def apply_item(self, item: bytes) -> str | None:
-        """Apply one system item. If it is invalid, change nothing and return an error message."""
+        """Apply a block entry other than an action. If invalid, change nothing and return why."""
         kind = item_kind(item)
         stage = {ITEM_EVIDENCE: 1, _DEAL_CERTIFICATE: 2, _SETTLEMENT: 3}.get(kind)
         if stage is None:
@@ -542,5 +542,5 @@ def approvals_needed(rule: int, validator_count: int) -> int:
 
 
 def item_kind(item: bytes) -> int:
-    """Return the kind of an encoded system item, which is its first field, or 0 if malformed."""
+    """Return the kind of an encoded non-action block entry (its first field), or 0."""
     return item[1] if len(item) > 1 and 0x80 < item[0] < 0x98 and item[1] < 24 else 0

@@ -398,7 +398,7 @@ class Membership:
         return None
 
     def _is_indispensable(self, slot: int) -> bool:
-        """Return True if too few active validators would remain without this one."""
+        """Return True if too few active validators would remain without the one in `slot`."""
         if slot not in self.validator_slots:
             return False
         remaining = self._remaining_validators(without=slot)

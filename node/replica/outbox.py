@@ -82,7 +82,7 @@ class Outbox:
         return self._operations_after(0)
 
     def _operations_after(self, seq: int) -> tuple[AnyOperation, ...]:
-        """Return the operations of actions after number `seq`, followed by the queued ones."""
+        """Return the operations signed after sequence number `seq`, then the unsigned ones."""
         signed = (
             operation
             for action in self._signed.values()
@@ -150,7 +150,7 @@ class Outbox:
         return game.apply(player, operation, 0)
 
     def may_sign(self, player: int, tip: ChainState) -> bool:
-        """Return True if a new action can be signed because none is in flight.
+        """Return True if a new action can be signed because no earlier one is still in flight.
 
         A large action counts as in flight until it is final. Its submitters send their next
         operations at that point, and these again share one action.

@@ -493,7 +493,7 @@ class Replica:
         )
 
     def _collect(self, effects: Sequence[ReplicaEffect], now: Now) -> bool:
-        """Queue a component's effects and records. Return True if a block became final."""
+        """Queue the effects and records that a component returned; True if a block became final."""
         committed = False
         for effect in effects:
             if type(effect) is Persist:
@@ -556,7 +556,7 @@ class Replica:
     # Epoch changes.
 
     def _enter_epoch(self, seal: BlockHash, state: ChainState, now: Now) -> None:
-        """Start the next epoch after a final seal, and store its proof for lagging peers."""
+        """Start the next epoch once this one's last block is final; keep its proof for laggards."""
         previous, proof = self._epoch, self.engine.sealed
         assert proof is not None, "the engine must be sealed once the seal is final"
         number = previous.number

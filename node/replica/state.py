@@ -91,7 +91,7 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_sealed(self) -> bool:
-        """True if the epoch has ended, so that only empty tail blocks may follow in it."""
+        """True if the epoch has ended, so that only empty blocks may follow in it."""
         return self.position.flags != _PLAIN
 
     def next_due(self) -> tuple[int, int] | None:
@@ -207,13 +207,16 @@ def _state_without_result(
 
 
 def open_epoch(state: ChainState, seal: Digest) -> ChainState:
-    """Return the initial state of the next epoch, with the block `seal` as its view 0."""
+    """Return the initial state of the epoch that follows `seal`, the previous one's last block."""
     position = BlockPosition(state.height, 0, state.time_ms, BlockFlag.PLAIN, seal)
     return replace(state, position=position)
 
 
 def tail_state(sealed: ChainState, view: int, time_ms: int) -> ChainState:
-    """Return the state after a tail block, which keeps the contents and root of the seal."""
+    """Return the state after an empty block that follows the last block of an epoch.
+
+    Such a block keeps the contents and the root of `sealed`, the state at the end of the epoch.
+    """
     position = BlockPosition(
         sealed.height + 1, view, time_ms, BlockFlag.TAIL, sealed.position.leader_seed
     )
@@ -257,7 +260,7 @@ def state_roots(
 
 
 def chain_digest(leaf: bytes) -> Digest:
-    """Return the hash of the chain leaf, which is one of the inputs of the state root."""
+    """Hash the block position, sessions awaiting dice and bank, for the state root."""
     return digest("state/chain", leaf)
 
 

@@ -124,7 +124,7 @@ class ServedState:
         self._roots: tuple[Digest, ...] = ()
 
     def chunk(self, request: GetState) -> StateChunk | None:
-        """Return a chunk that starts at the requested leaf, or None if that is out of range."""
+        """Return the part of the state that starts at the requested leaf; None if out of range."""
         if not self._trees:
             self._trees = snapshot_to_trees(decode_as(self._state, Snapshot))
             others = (self._tree(number).root() for number in range(MEMBERS, SEATS))
@@ -244,7 +244,7 @@ class StateServer:
         return Anchor(request.epoch, tuple(epoch_changes), newest.hash, newest.finality_proof)
 
     def chunk(self, request: GetState) -> StateChunk | None:
-        """Return the requested chunk, or None if this node does not serve it."""
+        """Return the requested part of a snapshot, or None if this node does not serve it."""
         served = self._served.get(request.hash)
         return None if served is None else served.chunk(request)
 
@@ -389,7 +389,7 @@ class StateSync:
     # Response handlers. Each returns an error message or "". Unexpected responses are ignored.
 
     def on_anchor(self, sender: int, anchor: Anchor, height: int) -> str:
-        """Verify an anchor's epoch change proofs, and make its block the download target.
+        """Verify a peer's offer of a snapshot, and make the snapshot's block the download target.
 
         `height` is that of this node's final block. The anchor's block is used only if it is far
         above that.
@@ -460,7 +460,7 @@ class StateSync:
         return ""
 
     def on_chunk(self, sender: int, chunk: StateChunk) -> str:
-        """Verify a chunk against the target's state root, and store its leaves."""
+        """Verify a downloaded chunk against the target block's state root, and store its leaves."""
         target = self._target
         if target is None or chunk.hash != target.hash or not self._pending_trees:
             return ""

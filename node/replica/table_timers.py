@@ -72,7 +72,7 @@ class TableTimers:
         return operation
 
     def request_vote_back(self, membership: Membership, player: int | None) -> AnyOperation | None:
-        """Return an operation that asks to vote again if `player` was removed for inactivity.
+        """Return a request to become a validator again if `player` was removed for inactivity.
 
         The operation is returned at most once per epoch.
         """

@@ -83,7 +83,7 @@ class GuestActions:
         return pending.outcome
 
     def take(self) -> list[bytes]:
-        """Remove and return the queued signed actions, to be passed to the replica."""
+        """Remove and return the guests' queued signed actions, to be passed to the replica."""
         envelopes, self.queued = self.queued, []
         return envelopes
 

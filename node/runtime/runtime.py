@@ -492,7 +492,7 @@ class ProtocolRuntime:
 
     @property
     def _is_idle(self) -> bool:
-        """True if no work is pending that a restart of the replica would interrupt."""
+        """True if nothing is in progress that a restart of the replica would interrupt."""
         return self.replica.is_quiet and not (len(self.submissions) or self._guest_actions.queued)
 
     def _on_block_executed(self, executed: BlockExecuted) -> None:

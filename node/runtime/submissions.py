@@ -44,7 +44,7 @@ class PendingSubmissions:
         return len(self._pending)
 
     async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
-        """Submit operations and wait for their results. See `ProtocolRuntime.submit`."""
+        """Submit operations, and return their results in order once each is refused or final."""
         tickets: list[int] = []
         answers: dict[int, SubmissionResult] = {}
         done = trio.Event()
@@ -67,7 +67,7 @@ class PendingSubmissions:
         return [answers[ticket] for ticket in tickets]
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
-        """Submit one operation and return its ticket. See `ProtocolRuntime.submit_nowait`."""
+        """Submit one operation without waiting, and return the ticket of its future result."""
         if self._make_error is not None:
             raise self._make_error()
         if len(self._pending) >= PENDING_MAX:

@@ -245,7 +245,7 @@ class _Manifest:
     old: dict[str, _Checksum] = field(default_factory=lambda: _empty_checksums(_HISTORY))
 
     def add(self, table: _Table[LogRecord], height: int, row_hash: bytes) -> None:
-        """Add a row to the checksums. For a working table, `height` must be at least `base`."""
+        """Add a row's hash to the store's checksum of recent rows, or of old rows below `base`."""
         self.position += 1
         (self.recent if height >= self.base else self.old)[table.name].add(row_hash)
 
@@ -625,7 +625,7 @@ class NodeStore(Store):
         self._failure = ""
 
     def raise_watermark(self, records: Sequence[LogRecord]) -> None:
-        """Raise the signing watermark to cover the votes in `records`.
+        """Raise the separately stored bound on views voted in, to cover the votes in `records`.
 
         Call this only after the records are durable, so that the journal always contains the vote
         for which the watermark was raised.

@@ -218,7 +218,7 @@ def _voting_disabled(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose a node whose journal was lost or copied and that has no signing floor yet."""
+    """Diagnose a node that lost or copied its journal and does not know when it may vote."""
     if status.floor is not None:
         return None
     n = len(status.validator_slots)
@@ -263,7 +263,7 @@ def _behind(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
-    """Diagnose too few votes for a certificate, in the current view or on an unfinalized tip.
+    """Diagnose too few votes in the current view, or to finalize the newest notarized block.
 
     If fewer than a quorum are connected, the disconnected validators count as missing even if they
     have voted, because further votes are needed from them.
@@ -297,7 +297,7 @@ def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:
 
 
 def _signing_floor_note(status: ReplicaStatus) -> str:
-    """Return a suffix if this node's signing floor keeps it from voting in this view, else ""."""
+    """Return a message suffix if possibly lost votes bar this node from this view, else ""."""
     floor = status.floor or 0
     if status.progress.view > floor:
         return ""
@@ -306,7 +306,11 @@ def _signing_floor_note(status: ReplicaStatus) -> str:
 
 
 def _stuck_view(progress: EngineProgress, n: int) -> ViewProgress:
-    """Return the current view, or the unfinalized tip's view if the current one is still empty."""
+    """Return the view that is holding up consensus.
+
+    This is the current view or, if hardly anyone has voted in it, the view of the newest block that
+    is notarized but not final.
+    """
     current = progress.current
     if progress.open and not current.is_nullified and len(current.missing_validators(n)) >= n - 1:
         return progress.open[-1]

@@ -162,7 +162,10 @@ class TableFeed:
         prove_block: ProveBlock,
         find_roll: FindRoll,
     ) -> None:
-        """Create a feed for the node in `data_dir`. The node need not be running yet."""
+        """Create a source of table updates for browsers, from the node in `data_dir`.
+
+        The node need not be running yet.
+        """
         self.rules = rules
         self.chain_id = chain_id
         self.host = ""
@@ -189,7 +192,7 @@ class TableFeed:
         return self._node
 
     async def run(self) -> None:
-        """Keep the feed connected to the node until cancelled."""
+        """Stay connected to the node and publish its updates to browsers until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._publish_updates)
             while True:
@@ -246,7 +249,7 @@ class TableFeed:
             await self._node.set_guest_address(address)
 
     def set_guest_address(self, address: str) -> None:
-        """Publish the guest server's address to this feed's viewers only."""
+        """Publish the guest server's address to this node's browsers, but not to other members."""
         self.guest_address = address
         self._schedule_update()
 

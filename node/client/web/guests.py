@@ -68,7 +68,7 @@ class GuestServer(BaseServer):
         self._slow_request_limiter = trio.CapacityLimiter(1)
 
     async def open(self, seats: int, nursery: trio.Nursery) -> str:
-        """Start serving in `nursery` if necessary, and allow up to `seats` guests.
+        """Start serving in `nursery` unless already started, and allow up to `seats` guests.
 
         Returns:
             The `host:port` address for guests.
@@ -193,7 +193,7 @@ class GuestServer(BaseServer):
         return self.results_response(answers)
 
     def _update_free_seats(self) -> None:
-        """Report the number of free guest seats to the feed."""
+        """Update the number of free guest seats that browsers are shown."""
         self.feed.set_free_seats(self._seats - len(self._guests))
 
 

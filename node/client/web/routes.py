@@ -61,7 +61,7 @@ class BaseServer(ABC):
     """Base class of the web servers. Subclasses add access control and further routes."""
 
     def __init__(self, feed: TableFeed) -> None:
-        """Serve the table that `feed` follows."""
+        """Create a server for the table whose updates `feed` supplies."""
         self.feed = feed
         self._files = dict(_read_files())
         self._odds_cache: dict[str, OddsReply] = {}

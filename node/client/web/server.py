@@ -44,7 +44,10 @@ class OwnerServer(BaseServer):
     """Serves the web UI for the owner's seat, and starts the guest server on request."""
 
     def __init__(self, feed: TableFeed, guest_server: GuestServer) -> None:
-        """Create the server for the node that `feed` follows. `guest_server` is not started."""
+        """Create the player's own web server, with table updates from `feed`.
+
+        `guest_server` is not started.
+        """
         super().__init__(feed)
         self._secret = secrets.token_urlsafe(16)
         self._hosts: frozenset[str] = frozenset()

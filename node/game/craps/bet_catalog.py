@@ -93,7 +93,7 @@ def _starting_boards(params: CrapsParams, key: BetKey) -> Iterator[tuple[Board, 
 
 
 def visible_board(board: Board, keys: Sequence[BetKey]) -> Board:
-    """Return a canonical board that keeps only the state the bets in `keys` depend on."""
+    """Return the game state reduced to the parts that the bets in `keys` depend on."""
     board = project_board(board, _combined_caps(tuple(keys)))
     kind = keys[0].kind if keys else 0
     if kind in _SYMMETRIC_KINDS and all(key.kind == kind for key in keys):

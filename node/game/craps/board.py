@@ -104,7 +104,7 @@ def different_doubles(board: Board) -> int:
 
 
 def board_caps(key: BetKey) -> Board:
-    """Return, for each board entry, the highest value that matters to a bet (0 if unused).
+    """Return the highest value of each game state counter that matters to a bet, or 0.
 
     Two boards that are equal after `project_board` with these caps treat the bet alike, now and
     after any rolls.

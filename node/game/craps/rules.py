@@ -189,7 +189,7 @@ class CrapsRules:
         return bet_names.puck_labels(self.params, board[POINT])
 
     def board_key(self, board: Board) -> int:
-        """Return the point, which is all that most bets depend on."""
+        """Return the point as the cache key, because most bets depend on no other game state."""
         return board[POINT]
 
     def outcome(self, seed: bytes) -> tuple[int, tuple[int, ...]]:
@@ -459,7 +459,7 @@ class CrapsRules:
         return tuple(bet_catalog.catalog_entries(self))
 
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
-        """Return a canonical board that keeps only the state the bets in `keys` depend on."""
+        """Return the game state reduced to the parts that the bets in `keys` depend on."""
         return bet_catalog.visible_board(board, keys)
 
 
