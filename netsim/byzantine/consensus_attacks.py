@@ -250,7 +250,7 @@ class DraftEquivocator:
     """Equivocates with unsigned drafts, which leave no evidence, even in other leaders' views."""
 
     def on_receive(self, adversary: Adversary, sender: int, data: bytes) -> Iterable[Send[PeerId]]:
-        """Respond to a leader's block by broadcasting a conflicting draft for the same view."""
+        """Answer a leader's block by broadcasting a conflicting unsigned one for its view."""
         block = read_proposal(data)
         # Its drafts have odd times, so two such adversaries do not answer each other forever.
         if block is None or block[0].time_ms % 2:
@@ -258,7 +258,7 @@ class DraftEquivocator:
         return send_to_all(adversary.others, self._draft(*block, later_ms=1))
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Replace a proposal with two conflicting drafts, and withhold the leader's vote."""
+        """Replace a proposal with two conflicting unsigned ones, and withhold the leader's vote."""
         block = read_proposal(send.frame)
         if block is None:
             return [send]
@@ -365,7 +365,7 @@ class Delayer:
         return ()
 
     def on_send(self, adversary: Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Delay the frame by a random time of up to 6 Δ̂, drawn separately for each peer."""
+        """Hold the frame back for up to 6 estimated message delays, at random for each peer."""
         network = adversary.context.network
         delta_ms = adversary.context.node.engine.delta_ms
         for peer in adversary.others if send.to is None else [send.to]:

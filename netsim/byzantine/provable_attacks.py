@@ -50,7 +50,7 @@ def _deal_of(send: Send[PeerId]) -> DealMessage | None:
 
 
 def _second_dealing(message: DealMessage, adversary: a.Adversary) -> Dealing:
-    """Return a different dealing for the same batch as `message`."""
+    """Return a conflicting set of secrets and shares for the same batch as `message`."""
     header = decode_as(parse_envelope(message.deal).payload, DealHeader)
     n = len(_membership(adversary).validator_slots)
     context = adversary.context
@@ -113,7 +113,7 @@ class DoubleDealer(HonestStrategy):
     """Creates two dealings per batch. A holder can receive both if a DEAL is retransmitted."""
 
     def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Replace half of the DEAL frames with shares of the second dealing."""
+        """Replace half of the DEAL frames with shares of a second, conflicting batch of secrets."""
         message = _deal_of(send)
         if message is None or adversary.rng.random() < 0.5:
             return (send,)
@@ -124,7 +124,7 @@ class DoubleAcker(HonestStrategy):
     """Acknowledges each real dealing, and also a nonexistent one for the same batch."""
 
     def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Send a conflicting ack before each real ack."""
+        """Send a conflicting acknowledgement of secret shares before each real one."""
         if send.frame[0] != FrameType.ACK:
             return (send,)
         epoch, dealer, batch, _ = decode_as(
@@ -138,13 +138,13 @@ class FalseDealer(HonestStrategy):
     """Deals inconsistent shares, which do not reconstruct to a single secret."""
 
     def __init__(self) -> None:
-        """Start with no false dealings."""
+        """Start with no batches of inconsistent secret shares."""
         self._dealings: dict[bytes, tuple[Dealing, dict[int, bytes]]] = {}
 
     def on_receive(
         self, adversary: a.Adversary, sender: int, data: bytes
     ) -> Iterable[Send[PeerId]]:
-        """Collect acks and certify the false dealings, which the wrapped node does not know."""
+        """Collect acks for the inconsistent shares and certify them, bypassing the wrapped node."""
         del sender
         if data[0] != FrameType.ACK:
             return ()
@@ -176,7 +176,7 @@ class FalseDealer(HonestStrategy):
         return a.send_to_all(adversary.others, items)
 
     def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Replace the node's dealings with false ones, and drop its SYSTEM_ITEMS frames."""
+        """Replace the shares that the node deals with inconsistent ones; drop its SYSTEM_ITEMS."""
         message = _deal_of(send)
         if message is None:
             return () if send.frame[0] == FrameType.SYSTEM_ITEMS else (send,)
@@ -253,7 +253,7 @@ class FalseAccuser(HonestStrategy):
         return encode(Evidence(ITEM_EVIDENCE, domain, first, second))
 
     def _fabricate_false_share(self, adversary: a.Adversary, reveal: bytes) -> bytes:
-        """Return evidence that a revealed share is false, based on an invented dealing."""
+        """Return evidence that a revealed share is false, based on an invented commitment."""
         envelope = parse_envelope(reveal)
         payload = decode_as(envelope.payload, RevealPayload)
         holder = adversary.context.validators.index_of_kid.get(envelope.kid, 0)

@@ -41,7 +41,7 @@ class RequestFlooder(MemoryFlooder):
         self._is_flooding = False
 
     def on_send(self, adversary: a.Adversary, send: Send[PeerId]) -> Iterable[Send[PeerId]]:
-        """Start the flood if necessary, then filter the frame as `MemoryFlooder` does."""
+        """Start the flood on the first call, and drop the honest node's signed messages."""
         if not self._is_flooding:
             self._is_flooding = True
             self._flood(adversary)

@@ -45,7 +45,7 @@ class AccountabilityChecker:
         self._expected: dict[tuple[int, int, int], ExpectedConviction] = {}
 
     def require(self, expected: ExpectedConviction) -> None:
-        """Require a conviction, because its witness stayed up after it received the proof."""
+        """Expect an offender to be convicted, because a node that received the proof stayed up."""
         self._expected.setdefault((expected.witness, expected.offender, expected.epoch), expected)
 
     def check(

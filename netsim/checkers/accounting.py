@@ -440,7 +440,7 @@ class AccountingChecker:
                 self._settle_roll(session, roll)
 
     def new_epoch(self) -> None:
-        """Discard all dealings, because they are valid only in their own epoch."""
+        """Discard all dealt secrets, because they are valid only in their own epoch."""
         self._secrets_used.clear()
 
     def _consume_secrets(self) -> tuple[int, ...]:
@@ -570,7 +570,7 @@ class AccountingChecker:
         self.tally.points_made += bool(before) and not after and not seven_out
 
     def _check_dice(self, session: _Session, roll: RollResult) -> None:
-        """Check a roll's proof against its closing block, and recompute the dice from it."""
+        """Check a roll's proof against the block that closed betting, and recompute the dice."""
         proof = self._proofs.get((session.serial, roll.number))
         if proof is None:
             raise InvariantViolationError(
@@ -605,7 +605,7 @@ class AccountingChecker:
 
 
 def closing_block_of(reveal: bytes) -> bytes:
-    """Return the hash of the closing block to which a REVEAL frame refers."""
+    """Return the hash of the block that closed betting on a REVEAL frame's roll."""
     _, _, close_hash, *_ = _decode(parse_envelope(reveal[1:]).payload)
     return bytes(close_hash)
 

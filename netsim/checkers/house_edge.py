@@ -77,7 +77,7 @@ def _variance(kind: int, point: int) -> int:
 
 
 def roll_increments(name: str, point: int, dice: tuple[int, int], chips: int) -> list[int]:
-    """Return the amounts that one roll adds to the sums of a bet with a stake of `chips`."""
+    """Return what one roll adds to a bet's totals of rolls, stakes, gain and variance."""
     kind, outcome = BETS[name], 6 * dice[0] + dice[1] - 7
     is_new_stake = kind == FIELD or not point
     gain = chips * gains(kind, point)[outcome]
@@ -85,7 +85,7 @@ def roll_increments(name: str, point: int, dice: tuple[int, int], chips: int) ->
 
 
 def combine_sums(parts: Iterable[Mapping[str, Mapping[str, Sequence[int]]]]) -> Sums:
-    """Add up several sets of sums, element by element."""
+    """Add up the roll counts and bet statistics of several tables or runs, per strategy."""
     sums: Sums = {}
     for part in parts:
         for strategy, counts in part.items():
@@ -113,7 +113,7 @@ class EdgeEstimate:
 
 
 def estimate_edge(name: str, sums: Sequence[int]) -> EdgeEstimate:
-    """Compute the expected and observed gain of the bet `name` from its sums."""
+    """Compute the expected and observed gain of the bet `name` from its accumulated statistics."""
     rolls, chips, gain, variance = sums
     expected = _expected_values(BETS[name])[0] / UNIT
     observed = expected + gain / UNIT / chips if chips else expected
@@ -138,7 +138,7 @@ def validate_edges(sums: Mapping[str, Mapping[str, Sequence[int]]]) -> str:
 def table_sums(
     strategies: Sequence[str], outcome_counts: Sequence[int], bets: Mapping[str, Sequence[int]]
 ) -> Sums:
-    """Return one table's sums, listed under `ALL_TABLES` and under each of its `strategies`.
+    """Return a table's bet statistics, under `ALL_TABLES` and under each of its `strategies`.
 
     A table without Byzantine strategies is listed under `HONEST` instead of a strategy.
     """

@@ -320,7 +320,7 @@ class Invariants:
                 )
 
     def _check_stored_with_vote(self, host: int) -> None:
-        """Check that a host has stored its last action and all reported blocks by its vote (I7)."""
+        """Check that a voting host has stored its last action and all blocks it reported (I7)."""
         if host in self._unstored_action:
             raise InvariantViolationError(f"I7 host {host} voted without storing its last action")
         if self._reported[host] > self._stored[host]:
@@ -374,7 +374,7 @@ class Invariants:
             )
 
     def _check_sent_draft(self, host: int, draft: Draft) -> None:
-        """Check I6 for a draft, whose certificates may contain the sender's own votes."""
+        """Check that a host stored its own votes before sending them in an early proposal (I6)."""
         body = decode_as(draft.body, Body)
         for data in filter(None, (body.parent_cert, *body.skips)):
             certificate = decode_as(data, Certificate)

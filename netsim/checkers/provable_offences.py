@@ -198,7 +198,7 @@ class OffenceTracker:
                     yield from self._check_certificate(received, decode_as(data, Certificate))
 
     def on_store(self, host: int, record: SharesLogged) -> None:
-        """Record that an honest node has stored a dealing, which therefore survives a restart."""
+        """Record that an honest node has stored secret shares, which thus survive a restart."""
         payload = parse_envelope(record.deal).payload
         self._stored_deals[host, record.epoch, record.dealer, record.batch] = payload
 
@@ -350,7 +350,10 @@ class OffenceTracker:
     def _record_reveal(
         self, window: ReceiveWindow, sender: int, envelope: Envelope, *, with_paths: bool = False
     ) -> None:
-        """Record a holder's first reveal of a roll. If it has Merkle paths, it is not tracked."""
+        """Record the first shares that a Byzantine holder reveals for a roll.
+
+        A reveal with Merkle paths is not tracked.
+        """
         reveal = decode_as(envelope.payload, RevealPayload)
         _, host, is_signed = self._signer(window.epoch, Domain.REVEAL, envelope)
         is_early = 0 <= reveal.roll - window.next_roll < EARLY_ROLLS

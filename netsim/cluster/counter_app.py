@@ -61,7 +61,7 @@ class Counter:
         return BuiltBlock((), names, root_of(self._built[1]), digest("receipts", b""))
 
     def adopt(self, block: BlockHash) -> None:
-        """Keep the state from the last `build` call as the state of `block`."""
+        """Keep the state from the last proposal built by `build` as the state of `block`."""
         assert self._built is not None, "adopt was called before build"
         self._parents[block], self._states[block] = self._built
         self._built = None

@@ -253,7 +253,9 @@ class Network:
         self.model.set_links(links)
 
     def partition(self, *groups: Sequence[int], one_way: bool = False) -> None:
-        """Undo one cut of each blocked link, then cut the links between `groups`.
+        """Lift the previous partition, then cut the links between `groups`.
+
+        A link that was cut several times loses only one of its cuts.
 
         If `one_way` is True, only the links from earlier groups to later ones are cut.
         """
@@ -261,11 +263,14 @@ class Network:
         self.model.block(pairs_between(groups, one_way=one_way))
 
     def heal(self) -> None:
-        """Undo one cut of every blocked link, and notify the nodes that are reconnected."""
+        """Lift the current partition, and notify the nodes that are reconnected.
+
+        A link that was cut several times loses only one of its cuts.
+        """
         self.heal_links(list(self.model.blocked))
 
     def heal_links(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Undo one cut of each given link, and notify both ends of the links that reopen."""
+        """Undo one cut of each given link, and notify both ends of those with no cuts left."""
         for a, b in self.model.unblock(pairs):
             if self.is_linked(a, b):
                 self.link_up(a, b)
@@ -403,7 +408,7 @@ class Network:
             self._retry_later(index, peer, outbox)
 
     def _buffer(self, outbox: _Outbox, data: bytes) -> None:
-        """Append a frame to an outbox. Like a real node, drop it if it exceeds the size limit."""
+        """Append a frame to a send queue or, like a real node, drop it if the queue is too full."""
         if outbox.bytes + len(data) <= OUTBOX_BYTES_MAX:
             outbox.frames.append(data)
             outbox.bytes += len(data)

@@ -30,7 +30,7 @@ def links_of(link: s.LinkSection, conditions: s.LinkSection | s.DegradedLinks) -
 
 
 def build_network_model(scenario: s.Scenario, rng: random.Random) -> NetworkModel:
-    """Return the network model for one table of the node or process tier."""
+    """Return the network model for one table of full nodes or of node processes."""
     link, n = scenario.link, scenario.table_size
     links = links_of(link, link)
     topology = scenario.topology

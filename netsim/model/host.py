@@ -175,7 +175,7 @@ class Disk:
 
     @property
     def signing_floor(self) -> SigningFloor:
-        """The signing floor that covers votes missing from this disk (PROTOCOL 9.2)."""
+        """The last view barred from voting, as this disk may lack votes (PROTOCOL 9.2)."""
         if self.is_copy:
             return SigningFloor(view=None)
         epoch, view = self.watermark
@@ -183,7 +183,7 @@ class Disk:
         return NO_SIGNING_FLOOR if has_recent_vote else SigningFloor(epoch, view)
 
     def _lose_misdirected_write(self) -> None:
-        """Discard the misdirected group and the record that it overwrote, if any."""
+        """Discard the records of the misdirected write, and any record that it overwrote."""
         lost, rng = list(self._misdirected), self._misdirect_rng
         assert rng is not None, "only a disk that misdirects writes can have a misdirected group"
         self.cancel_misdirection()
@@ -231,7 +231,7 @@ class Disk:
         return None if stored is None else (*stored, self._certificates.get(block_hash, b""))
 
     def power_cut(self, rng: random.Random) -> int:
-        """Lose a random suffix of the cached groups, and return the number of records lost."""
+        """Lose some of the newest unsynced writes, and return the number of records lost."""
         self.cancel_misdirection()
         if not self._cached:
             return 0
@@ -250,7 +250,7 @@ class Disk:
         return backup
 
     def quarantine(self) -> int:
-        """Discard all records but keep the watermark. Return the number of records discarded."""
+        """Discard all records but keep the bound on views voted in. Return the record count."""
         lost, watermark = self._expected_records, self.watermark
         self._cached.clear()
         self.is_corrupt = False

@@ -974,7 +974,7 @@ def _search(bug: Bug, scenario: Scenario, seeds: int) -> Finding:
 
 
 def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:
-    """Return the digest of a run with the bug, computed in a process with this hash seed."""
+    """Run with a planted bug in a subprocess with this hash seed; return the trace hash."""
     code = (
         f"from netsim.runner.planted_bugs import print_digest; print_digest({bug.name!r}, {seed})"
     )
@@ -989,7 +989,7 @@ def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:
 
 
 def print_digest(name: str, seed: int) -> None:
-    """Print the digest of a run with the named bug. This is the entry point of a subprocess."""
+    """Plant the named bug, run its scenario and print the trace hash. Used in a subprocess."""
     [bug] = [candidate for candidate in BUGS if candidate.name == name]
     with planted(bug):
         outcome, _ = simulate(load_selftest_scenario(bug.scenario), seed)

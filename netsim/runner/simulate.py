@@ -38,7 +38,7 @@ def simulate(
     directory: Path | None = None,
     jobs: int = 1,
 ) -> tuple[Outcome, Run]:
-    """Resolve a scenario with a seed, and run it in its tier.
+    """Make a scenario's random choices for `seed`, and run the resulting simulation.
 
     Args:
         scenario: The scenario to run.
@@ -82,7 +82,7 @@ def simulate(
 def _run_core_tier(
     run: Run, request: WorkerRequest, jobs: int, progress: Callable[[int], None]
 ) -> RunResult:
-    """Run all tables of a core-tier scenario, in this process or in worker processes."""
+    """Run all tables of a replica-only scenario, in this process or in worker processes."""
     scenario = run.resolved
     elapsed_ms = [0] * scenario.table_count
     sum_ms = 0

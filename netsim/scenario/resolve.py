@@ -144,7 +144,7 @@ def _choose_faulty_hosts(
 def _resolve_repetitions(
     scenario: s.Scenario, fault: s.AnyFault, rng: random.Random, pool: Sequence[int]
 ) -> Iterator[s.AnyFault]:
-    """Yield a resolved fault for each repetition of a fault."""
+    """Yield each repetition of a fault, with its random choices made."""
     end_us = scenario.heals_at.us
     until_us = min(fault.until.us if fault.until is not None else end_us, end_us)
     at_us = fault.at.draw(rng)
@@ -191,7 +191,7 @@ def _resolve_occurrence(
 def _resolve_partition(
     fault: s.Partition, n: int, at_us: int, length_us: int, rng: random.Random
 ) -> Iterator[s.AnyFault]:
-    """Yield a resolved partition, or consecutive ones with new groups if `shifts` is set."""
+    """Yield a partition with concrete groups and times, or several in a row if `shifts` is set."""
     parts = fault.shifts + 1
     for part in range(parts):
         groups = fault.groups
@@ -232,7 +232,7 @@ def _split_hosts(mode: str, n: int, rng: random.Random) -> tuple[tuple[int, ...]
 def _resolve_swizzle(
     fault: s.Clog, n: int, at_us: int, length_us: int, rng: random.Random
 ) -> Iterator[s.AnyFault]:
-    """Yield clogs for a random set of nodes, which start in one order and end in another."""
+    """Yield traffic delays for random nodes, which start in one order and end in another."""
     nodes = rng.sample(range(n), rng.randrange(1, n + 1))
     offsets_us = sorted(rng.randrange(length_us // 2 + 1) for _ in nodes)
     for node, offset_us in zip(nodes, offsets_us, strict=True):

@@ -630,7 +630,7 @@ _HIDDEN_BY_TCP = ("duplication", "replay", "reorder")
 
 
 def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield an error for each setting or fault that the scenario's tier does not support."""
+    """Yield an error for each setting or fault that the chosen kind of simulation lacks."""
     tier = scenario.tier
     if scenario.link.transport == "udp" and tier != "node":
         yield "$.link.transport", "transport udp needs tier node"
@@ -683,7 +683,7 @@ def _describe_supporting_tiers(fault: Fault) -> str:
 
 
 def _validate_process_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
-    """Yield an error for each setting that exceeds the limits of the process tier."""
+    """Yield an error for each setting that exceeds the limits of a multi-process run."""
     count, workload = scenario.nodes.count, scenario.workload
     if scenario.table_count > 1:
         yield "$.nodes.table_size", "tier process supports only one table"

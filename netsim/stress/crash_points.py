@@ -82,7 +82,10 @@ class CrashPointRun(CrashRecoveryRun):
     def __init__(
         self, kind: FaultKind, sweeps: tuple[DiskCalls, ...], root: Path, on_sweep: OnSweep
     ) -> None:
-        """Store the sweeps. The first one runs before the node's first complete start."""
+        """Store the sets of disk calls to inject faults into, one set after the other.
+
+        The first set is used before the node's first complete start.
+        """
         super().__init__(0, root, (), SOLO_SCENARIO)
         self._kind = kind
         self._on_sweep = on_sweep

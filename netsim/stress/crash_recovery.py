@@ -155,7 +155,7 @@ class CrashRecoveryRun(ProcessTierRun):
     def __init__(
         self, seed: int, root: Path, plan: Sequence[InjectedFault], scenario: Scenario = SCENARIO
     ) -> None:
-        """Store the plan. `run` creates the table under `root` and injects the faults."""
+        """Store the planned faults. `run` creates the table under `root` and injects them."""
         super().__init__(scenario, seed, root, 0)
         self.fault_counts: Counter[str] = Counter()
         self.bets: list[tuple[int, int, PlaceBet]] = []

@@ -121,7 +121,7 @@ class CoreTierRun:
         self._players.schedule(operation)
 
     def schedule_fault(self, fault: s.AnyFault) -> None:
-        """Schedule a resolved fault. Its start time must be in the future."""
+        """Schedule a fault whose random choices are made. It must start in the future."""
         self._injector.schedule(fault)
 
     def advance(self, until_ms: int) -> None:

@@ -51,7 +51,7 @@ class FaultInjector:
         self._stay_down: Sequence[int] = ()
 
     def schedule(self, fault: s.AnyFault) -> None:
-        """Schedule a resolved fault. Its start time must be in the future."""
+        """Schedule a fault whose random choices are made. It must start in the future."""
         self._network.first_at(fault.at.first_us // US_PER_MS, lambda: self._inject(fault))
 
     def heal(self, stay_down: Sequence[int]) -> None:

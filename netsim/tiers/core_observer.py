@@ -91,7 +91,7 @@ class EffectObserver:
                 pass
 
     def post_block(self, result: BlockResult, header: Header, body: Body) -> None:
-        """Post the next finalized block to the independent ledger, and record it in the trace."""
+        """Apply the next finalized block to the checker's own ledger, and trace it."""
         now_ms = self._network.now_ms
         parts = (body.parent_cert, body.skips, body.system, body.actions)
         if header.parent_view == 0 and header.epoch:

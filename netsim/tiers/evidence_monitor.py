@@ -34,7 +34,7 @@ class EvidenceMonitor:
     def __init__(
         self, cluster: CrapsCluster, byzantine: Sequence[int], faulty: Sequence[int]
     ) -> None:
-        """Attach to a table.
+        """Start watching a table for provable offences that must lead to convictions.
 
         Hosts in `byzantine` and `faulty` are not expected to report offences.
         """

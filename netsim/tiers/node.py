@@ -456,7 +456,7 @@ class NodeTierRun:
 def run_node_tier(
     run: Run, *, trace_limit: int, until_ms: int | None, progress: Callable[[int], None]
 ) -> RunResult:
-    """Run a resolved scenario in the node tier, one table at a time, each with its own clock."""
+    """Simulate a scenario with complete nodes, one table at a time, each with its own clock."""
     scenario, seed = run.resolved, run.seed
     tables: list[NodeTierRun] = []
     digest = blake2b(digest_size=16)

@@ -442,7 +442,7 @@ class ProcessTierRun:
 def run_process_tier(
     run: Run, *, trace_limit: int, until_ms: int | None, progress: Callable[[int], None]
 ) -> RunResult:
-    """Run a resolved scenario in the process tier.
+    """Run a scenario with each node in its own operating system process, in real time.
 
     Raises:
         SystemExit: SIGTERM or SIGINT was received. It is raised after all nodes have exited, with

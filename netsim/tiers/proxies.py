@@ -58,7 +58,7 @@ class Proxies:
     """The proxies between all node processes of one table. Call `listen`, then `run`."""
 
     def __init__(self, model: NetworkModel, trace: Trace, ports: Sequence[int]) -> None:
-        """Start the clock. `ports` are the loopback ports on which the nodes listen."""
+        """Create the proxies between nodes that listen on the loopback `ports`; start the clock."""
         self.model = model
         self.resets = 0
         self.on_undetected_corruption: Callable[[int, int], None] = lambda _a, _b: None
