@@ -8,7 +8,7 @@ to. A wrong address only causes a failed dial.
 
 import ipaddress
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
@@ -114,6 +114,7 @@ class AddressBook:
 
         Slots beyond those in this node's finalized state are unverified hints.
         """
+        self._guests: frozenset[bytes] = frozenset()
         self.guest_address = ""
         """The address of this node's guest server, or "". `update_own_addresses` announces it."""
         for member in entries:
@@ -152,12 +153,18 @@ class AddressBook:
         entry = self._entries.get(identity)
         return entry is not None and bool(entry.envelope)
 
-    def set_members(self, members: Sequence[tuple[bytes, str]]) -> None:
+    def set_members(
+        self, members: Sequence[tuple[bytes, str]], guests: Iterable[bytes] = ()
+    ) -> None:
         """Set the identity key and nickname of each slot in the finalized state.
 
         Hints for later slots are retained, except where the same identity appears in `members`,
-        because a member has only one slot.
+        because a member has only one slot. The members whose identity keys are in `guests` have no
+        node, so the book stores no addresses for them.
         """
+        self._guests = frozenset(guests)
+        for identity in self._guests:
+            self._entries.pop(identity, None)
         confirmed = dict(members)
         hints = (hint for hint in self.members[len(members) :] if hint[0] not in confirmed)
         updated = (*members, *hints)
@@ -167,7 +174,7 @@ class AddressBook:
 
     def add_unsigned(self, identity: bytes, addresses: Sequence[str]) -> None:
         """Store unsigned addresses for a member, unless the book already has an entry for it."""
-        if identity not in self._entries:
+        if identity not in self._entries and identity not in self._guests:
             self._entries[identity] = _Entry(tuple(addresses))
             self.save()
 
@@ -229,14 +236,15 @@ class AddressBook:
 
         Returns:
             The signer's identity key if the announcement is new and should be forwarded. An error
-            message if it is invalid. None if it is stale, rate-limited, or from an unknown member.
+            message if it is invalid. None if it is stale, rate-limited, or signed by a guest or
+            an unknown member.
         """
         decoded = _decode_announcement(body)
         if isinstance(decoded, str):
             return decoded
         parsed, payload = decoded
         identity = next((key for key, _ in self.members if key_id(key) == parsed.kid), None)
-        if identity is None:
+        if identity is None or identity in self._guests:
             return None
         entry = self._entries.get(identity, _Entry(()))
         budget_used_until = max(entry.budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS

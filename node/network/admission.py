@@ -247,11 +247,12 @@ class AdmissionServer:
         """Return True if `identity` may connect in order to request a seat or download the table.
 
         This includes an admitted newcomer that has never announced an address, because its node has
-        not started yet.
+        not started yet. It never includes a guest, which has no node.
         """
         membership = self._membership
-        if membership is not None and membership.slot_of(key_id(identity)) is not None:
-            return identity not in self._genesis_members and not self._book.has_announced(identity)
+        if membership is not None and (slot := self._slot_of(identity)) is not None:
+            has_started = identity in self._genesis_members or self._book.has_announced(identity)
+            return not (has_started or membership.members[slot].guest)
         self._expire_invites()
         return bool(self._invites or self._nearby_secret) or identity in self._requests
 

@@ -74,13 +74,15 @@ _THROTTLED_FRAME_TYPES = frozenset(
 class Contact:
     """The member in one slot of the table.
 
-    A member that has `left` is not dialed, and its links are closed after a short time.
+    A member that has `left` is not dialed, and its links are closed after a short time. A `guest`
+    has no node, so its key cannot open a link of any kind and its announcements are ignored.
     """
 
     slot: int
     identity: bytes
     name: str
     left: bool = False
+    guest: bool = False
 
 
 class AdmissionHandler(Protocol):
@@ -182,11 +184,10 @@ class Mesh:
 
     def update(self, contacts: Sequence[Contact]) -> None:
         """Set the member list, and close the link to any peer that no longer has its slot."""
-        identities = {contact.slot: contact.identity for contact in contacts}
-        for slot in [
-            slot for slot, peer in self._peers.items() if peer.identity != identities.get(slot)
-        ]:
-            self._remove_peer(self._peers.pop(slot))  # The earlier hint for this slot was wrong.
+        current = {(contact.slot, contact.identity, contact.guest) for contact in contacts}
+        for slot, peer in list(self._peers.items()):
+            if (slot, peer.identity, peer.guest) not in current:
+                self._remove_peer(self._peers.pop(slot))  # The hint for this slot was wrong.
         for contact in contacts:
             existing = self._peers.get(contact.slot)
             if existing is not None:
@@ -195,9 +196,9 @@ class Mesh:
                 existing.name, existing.left = contact.name, contact.left
                 continue
             index = PeerId(contact.slot)
-            peer = PeerState(index, contact.identity, contact.name, contact.left)
+            peer = PeerState(index, contact.identity, contact.name, contact.left, contact.guest)
             self._peers[contact.slot] = peer
-            if contact.identity != self._credentials.identity:
+            if contact.identity != self._credentials.identity and not contact.guest:
                 self.other_peers.append(peer)
                 self.peers_by_identity[contact.identity] = peer
                 self._new_peers.append(peer)

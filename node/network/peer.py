@@ -47,6 +47,7 @@ class PeerState:
     identity: bytes
     name: str
     left: bool
+    guest: bool
     is_removed: bool = False
     channel: Channel | None = None
     inbox: deque[bytes] = field(default_factory=deque)

@@ -62,14 +62,9 @@ def table_view(
 
 
 def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
-    """Yield the nickname and guest server address of each active member that runs one.
-
-    Addresses announced by guests are ignored: a guest has no server and could only mislead others.
-    """
+    """Yield the nickname and guest server address of each active member that runs one."""
     for member in runtime.replica.final.membership.members:
-        if not (member.guest or member.retired) and (
-            address := runtime.book.guest_address_of(member.identity)
-        ):
+        if not member.retired and (address := runtime.book.guest_address_of(member.identity)):
             yield member.nickname, address
 
 

@@ -285,19 +285,24 @@ class ProtocolRuntime:
         if all(map(operator.is_, current, self._last_membership)):
             return
         self._last_membership = current
-        self.book.set_members([(member.identity, member.nickname) for member in membership.members])
+        self.book.set_members(
+            [(member.identity, member.nickname) for member in membership.members],
+            guests=(member.identity for member in membership.members if member.guest),
+        )
         contacts = [
             Contact(
                 slot,
                 member.identity,
                 member.nickname,
-                bool(member.retired) and slot not in membership.validator_slots,
+                left=bool(member.retired) and slot not in membership.validator_slots,
+                guest=bool(member.guest),
             )
             for slot, member in enumerate(membership.members)
         ]
         hints = self.book.members[len(contacts) :]
         contacts += [
-            Contact(slot, identity, nickname)
+            # A hint without addresses counts as a guest until the state shows otherwise.
+            Contact(slot, identity, nickname, guest=not self.book.addresses_of(identity))
             for slot, (identity, nickname) in enumerate(hints, len(contacts))
         ]
         self.admission.update_membership(membership)

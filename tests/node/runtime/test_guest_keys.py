@@ -1,0 +1,71 @@
+"""A guest's key has none of the network rights of a member that runs a node (PROTOCOL 14)."""
+
+from pathlib import Path
+
+import pytest
+
+from node.network.address_book import AddressBook, AddressEntry
+from node.network.relay import RelayDirection, relay_frame
+from node.replica.genesis import NO_INVITE, Join
+from node.replica.membership import Admit
+from node.storage.keystore import Keys, credentials_of
+from node.storage.table_file import member_of, sign_join
+from tests.node.runtime.test_runtime_table import MemberNode, running_members
+from transport.base import Counters, LinkClosed, LinkFault
+from transport.endpoint import dial
+from transport.link import Link
+
+pytestmark = pytest.mark.slow
+
+GUEST, FOLLOWER = Keys(b"g" * 32), Keys(b"f" * 32)
+GUEST_KEY = GUEST.identity.public_key
+
+
+async def admit_guest_and_follower(host: MemberNode) -> None:
+    for keys, name, secret in ((GUEST, "Gil", NO_INVITE), (FOLLOWER, "Fay", b"an invite secret")):
+        join = sign_join(keys, host.table.chain_id, Join(secret, member_of(keys, name), ()))
+        (result,) = await host.runtime.submit([Admit(join)])
+        assert not result.receipt.code
+
+
+async def connect(keys: Keys, host: MemberNode) -> Link:
+    chain_id = host.table.chain_id
+    return await dial(host.address, credentials_of(keys), chain_id, lambda _: True, Counters())
+
+
+def announcement(keys: Keys, chain_id: bytes) -> bytes:
+    book = AddressBook(chain_id, [AddressEntry(keys.identity.public_key, "anyone", ())])
+    return book.update_own_addresses(keys.identity, ["127.0.0.1:9"], 1)
+
+
+async def test_guest_key_is_refused_in_the_handshake_even_while_an_invite_is_open(
+    tmp_path: Path,
+) -> None:
+    async with running_members(tmp_path, 1) as ((host,), _):
+        await admit_guest_and_follower(host)
+        host.runtime.invite()
+        link = await connect(GUEST, host)
+        try:
+            with pytest.raises(LinkClosed):  # noqa: PT012  (either call may detect the close)
+                await link.send([announcement(GUEST, host.table.chain_id)])
+                await link.receive()
+        finally:
+            await link.aclose()
+        assert host.runtime.mesh.counters.faults == {LinkFault.NOT_ON_ROSTER: 1}
+        assert GUEST_KEY not in host.runtime.mesh.path_ranks(), "Bluetooth would dial the guest"
+
+
+async def test_member_cannot_relay_a_link_or_forward_an_announcement_for_a_guest(
+    tmp_path: Path,
+) -> None:
+    async with running_members(tmp_path, 1) as ((host,), _):
+        await admit_guest_and_follower(host)
+        link = await connect(FOLLOWER, host)
+        try:
+            handshake = relay_frame(RelayDirection.FORWARDED_FROM_INITIATOR, GUEST_KEY, b"e" * 32)
+            await link.send([announcement(GUEST, host.table.chain_id), handshake])
+            await link.receive()  # The host has read both frames before it sends anything.
+            assert not host.runtime.mesh.nat.relays._carriers
+            assert host.runtime.book.addresses_of(GUEST_KEY) == ()
+        finally:
+            await link.aclose()
