@@ -39,6 +39,7 @@ sweep: $(VENV)/.dev
 soak: $(VENV)/.dev
 	$(BIN)/netsim run soak --seed $(or $(SEED),1)
 	$(BIN)/netsim stress flood --seconds 120
+	$(BIN)/netsim stress flood --seconds 20 --followers 16
 	$(BIN)/netsim stress flood --seconds 60 --datagrams 1000000
 
 # Kill node processes and inject disk and clock faults. The next run continues with new rounds.

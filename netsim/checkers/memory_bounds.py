@@ -63,7 +63,7 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
         ("actions in the mempool index", len(mempool._by_envelope), sum(waiting)),
         ("entries in the evidence pool", len(epoch.evidence.entries()), members),
         ("peers with a catch-up timestamp", len(replica._next_catch_up_ms), host_count),
-        ("peers with a work budget", len(replica.budget._spent_until_us), host_count),
+        ("work budgets", len(replica.budget._spent_until_us), host_count + 1),
         (
             "deferred frames of one peer",
             max(map(len, replica.budget.postponed.values()), default=0),

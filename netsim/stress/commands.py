@@ -94,13 +94,24 @@ def crash_points() -> None:
               help="Duration of the baseline, and also of the flood.")  # fmt: skip
 @click.option("--datagrams", type=int, default=0,
               help="Instead, send each node this many unauthenticated datagrams.")  # fmt: skip
-def flood(seconds: float, datagrams: int) -> None:
+@click.option("--followers", type=click.IntRange(0, 64), default=0,
+              help="Instead, let this many non-validators request blocks.")  # fmt: skip
+def flood(seconds: float, datagrams: int, followers: int) -> None:
     """Flood three nodes with a Byzantine member's messages.
 
     The nodes must finalize blocks at no less than half of their rate without the flood.
     """
-    from netsim.stress.flood import FLOOD_MIB_MAX, measure_datagram_flood, measure_message_flood
+    from netsim.stress.flood import (
+        FLOOD_MIB_MAX,
+        measure_datagram_flood,
+        measure_follower_flood,
+        measure_message_flood,
+    )
 
+    if followers:
+        baseline, flooded, after = measure_follower_flood(seconds, followers)
+        click.echo(f"{baseline:.2f} blocks/s before, {flooded:.2f} during and {after:.2f} after")
+        sys.exit(int(2 * flooded < baseline or after < 0.8 * baseline))
     if datagrams:
         baseline, flooded, growth_mib = measure_datagram_flood(seconds, datagrams)
         click.echo(

@@ -3,9 +3,11 @@
 The attacker has a member's keys and authenticated links, but runs no node. It sends each message
 type in turn at full speed, then all types mixed, and reconnects whenever a link closes. The honest
 nodes must finalize blocks at no less than half the rate that they reach while the attacker is
-connected but silent. A second mode floods them with unauthenticated UDP datagrams instead.
+connected but silent. In other modes, the flood comes from many non-validators, or consists of
+unauthenticated UDP datagrams.
 """
 
+import itertools
 import socket
 import tempfile
 import time
@@ -30,11 +32,14 @@ from node.cli.demo_table import NodeProcess
 from node.errors import OperatorError
 from node.game.params import encode_params
 from node.replica.effects import PeerId
+from node.replica.genesis import Join
+from node.replica.membership import Admit
+from node.runtime.control_socket import open_control
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, reserve_port, write_config
 from node.storage.keystore import Keys, create_keys, credentials_of
 from node.storage.store import Store
-from node.storage.table_file import Table
+from node.storage.table_file import Table, member_of, sign_join
 from transport.base import Address, Counters, LinkClosed, LinkRefused
 from transport.endpoint import dial
 from transport.link import Link
@@ -48,6 +53,8 @@ FRAMES_PER_WRITE = 20
 """Number of frames that the attacker sends per write."""
 FLOOD_MIB_MAX = 64
 """Limit on the growth of a node's resident memory during a datagram flood."""
+RECOVERY_SECONDS = 6
+"""Time after a flood within which the table must be back at its normal block rate."""
 _SEED = "siege"
 TIP_POLL_SECONDS = 0.25
 """Interval at which the attacker reads the current chain tip, to keep its messages relevant."""
@@ -85,7 +92,7 @@ class FloodRun:
         """
         async with self._run_nodes(), trio.open_nursery() as nursery:
             for port in self._ports[:ATTACKER]:
-                nursery.start_soon(self._attack, Address("127.0.0.1", port))
+                nursery.start_soon(self._attack, self._keys, Address("127.0.0.1", port))
             await trio.sleep(1)  # Give the attacker time to connect.
             baseline_rate = await self._measure_rate([()], seconds)
             flooded_rate = await self._measure_rate(
@@ -93,6 +100,31 @@ class FloodRun:
             )
             nursery.cancel_scope.cancel()
         return baseline_rate, flooded_rate
+
+    async def measure_follower_flood(
+        self, seconds: float, count: int
+    ) -> tuple[float, float, float]:
+        """Admit `count` followers, which then all flood the nodes with block requests.
+
+        Returns:
+            Blocks per second before the flood, during it, and from `RECOVERY_SECONDS` after it.
+            Each measurement lasts `seconds`.
+        """
+        crowd = [Keys(bytes([number]) * 32) for number in range(count)]
+        async with self._run_nodes(), trio.open_nursery() as nursery:
+            for number, keys in enumerate(crowd):
+                join = Join(b"an invite secret", member_of(keys, f"flooder {number}"), ())
+                for data_dir in self._data_dirs:
+                    async with await open_control(data_dir.root) as client:
+                        await client.submit([Admit(sign_join(keys, self._table.chain_id, join))])
+            before = await self._measure_rate([()], seconds)
+            for keys, port in itertools.product(crowd, self._ports[:ATTACKER]):
+                nursery.start_soon(self._attack, keys, Address("127.0.0.1", port))
+            during = await self._measure_rate([(FrameType.GET_BLOCKS,)], seconds)
+            await self._measure_rate([()], RECOVERY_SECONDS)
+            after = await self._measure_rate([()], seconds)
+            nursery.cancel_scope.cancel()
+        return before, during, after
 
     async def measure_datagram_flood(
         self, seconds: float, datagrams: int
@@ -152,9 +184,9 @@ class FloodRun:
             return height, block.hash if block is not None else bytes(32)
         return 0, bytes(32)
 
-    async def _attack(self, address: Address) -> None:
+    async def _attack(self, keys: Keys, address: Address) -> None:
         """Flood one node until cancelled, and reconnect whenever the link closes."""
-        chain_id, credentials = self._table.chain_id, credentials_of(self._keys)
+        chain_id, credentials = self._table.chain_id, credentials_of(keys)
         while True:
             try:
                 link = await dial(address, credentials, chain_id, lambda _: True, Counters())
@@ -172,6 +204,8 @@ class FloodRun:
             finally:
                 with trio.CancelScope(shield=True):
                     await link.aclose()
+            while not self._kinds:  # noqa: ASYNC110  (reconnecting is part of the flood)
+                await trio.sleep(0.1)
 
     async def _send_flood(self, link: Link) -> None:
         with suppress(LinkClosed):
@@ -251,6 +285,12 @@ def measure_message_flood(
     """Run `FloodRun.measure_message_flood` in a temporary directory and return its result."""
     with tempfile.TemporaryDirectory(prefix="netsim-") as root:
         return trio.run(FloodRun(Path(root)).measure_message_flood, seconds, kinds)
+
+
+def measure_follower_flood(seconds: float, count: int) -> tuple[float, ...]:
+    """Run `FloodRun.measure_follower_flood` in a temporary directory and return its result."""
+    with tempfile.TemporaryDirectory(prefix="netsim-") as root:
+        return trio.run(FloodRun(Path(root)).measure_follower_flood, seconds, count)
 
 
 def measure_datagram_flood(seconds: float, datagrams: int) -> tuple[float, float, float]:

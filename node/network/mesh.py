@@ -10,7 +10,7 @@ import logging
 import math
 import operator
 from collections import deque
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, TypeAlias
@@ -26,7 +26,7 @@ from node.network.channel import FRAME_COST_BYTES, PROBE_TIMEOUT_SECONDS, Channe
 from node.network.hole_punching import OBSERVED_ADDRESSES_FRAME, parse_observed_addresses
 from node.network.invite import Invite
 from node.network.nat_traversal import NatTraversal
-from node.network.peer import PeerState, PeerStatus
+from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
 from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX, RELAY_FRAME
 from node.replica.effects import PeerId
 from transport.base import (
@@ -53,6 +53,11 @@ RELAY_BURST_BYTES = 32 << 10
 """Relay cost in bytes that a peer may accumulate before reading from it is paused."""
 BAN_SECONDS = 5.0
 """How long links to a banned peer are refused."""
+BACKLOG_SECONDS_MAX = 3
+"""How long a throttled peer may have frames waiting before its backlog is discarded.
+
+Socket buffers hold many minutes of requests, and only closing the link empties them at no cost.
+"""
 ANNOUNCEMENT_DELAY_SECONDS = 0.001
 """Pause in reading from a peer per announcement; several times the processing cost."""
 DEPARTED_LINK_SECONDS = 60.0
@@ -150,11 +155,6 @@ class Mesh:
             counters: Traffic counters to update; new ones by default.
         """
         self.counters = counters or Counters()
-        self.throttled_peers: Container[int] = ()
-        """Peers that have used up their work budget.
-
-        Their frames stay in the inbox, and reading from them stops when it is full.
-        """
         self.changes: list[tuple[PeerId, bool]] = []
         """Link changes that `take_changes` has not returned yet."""
         self.admission: AdmissionHandler | None = None
@@ -173,6 +173,8 @@ class Mesh:
         self._tasks_pending = trio.Event()
         self._unflushed: list[Channel] = []
         self._turn = 0
+        self._throttled: Collection[int] = ()
+        self._backlog_since: dict[int, float] = {}
         # tasks for `run` to start
         self._queued_tasks: deque[Callable[[], Awaitable[object]]] = deque()
         self._listener = LinkListener(
@@ -251,7 +253,7 @@ class Mesh:
     def has_input(self) -> bool:
         """True if `take` or `take_changes` has something to return."""
         for peer in self.other_peers:
-            if peer.inbox and peer.index not in self.throttled_peers:
+            if peer.inbox and peer.index not in self._throttled:
                 return True
         return bool(self.changes)
 
@@ -267,9 +269,7 @@ class Mesh:
         """Return up to `limit` received frames, round-robin across peers and in order per peer."""
         batch: list[tuple[PeerId, bytes]] = []
         rotation = [
-            peer
-            for peer in self.other_peers
-            if peer.inbox and peer.index not in self.throttled_peers
+            peer for peer in self.other_peers if peer.inbox and peer.index not in self._throttled
         ]
         if len(rotation) > 1:
             self._turn = (self._turn + 1) % len(rotation)
@@ -320,13 +320,32 @@ class Mesh:
             return
         peer.banned_until = trio.current_time() + BAN_SECONDS
         peer.counters.bans += 1
-        peer.inbox.clear()
-        peer.inbox_bytes = 0
-        if peer.drained is not None:
-            peer.drained.set()
         log.warning("peer banned temporarily peer=%d name=%s reason=%s", index, peer.name, reason)
-        if peer.channel is not None:
-            peer.channel.close(reason)
+        peer.disconnect(reason)
+
+    def throttle(self, peers: Collection[int]) -> None:
+        """Set the peers that have used up their work budget. Called after each step.
+
+        Their frames stay in the inbox, and reading from them stops when it is full. A peer is
+        disconnected if its backlog has lasted `BACKLOG_SECONDS_MAX` and fills half of its inbox.
+        It may reconnect at once.
+        """
+        self._throttled = peers
+        if not (peers or self._backlog_since):
+            return
+        now = trio.current_time()
+        for index in peers:
+            self._backlog_since.setdefault(index, now)
+        for index, since in list(self._backlog_since.items()):
+            peer = self._peers.get(index)
+            if peer is None or not (peer.inbox or index in peers):
+                del self._backlog_since[index]
+            elif now >= since + BACKLOG_SECONDS_MAX and not peer.has_room(
+                INBOX_FRAMES_MAX // 2, INBOX_BYTES_MAX // 2
+            ):
+                log.warning("backlog discarded peer=%d name=%s", index, peer.name)
+                peer.disconnect("it sent more than its work budget allows")
+                del self._backlog_since[index]
 
     def redial_all(self) -> None:
         """Reconnect all TCP links after the local address has changed.

@@ -94,6 +94,15 @@ class PeerState:
             and self.inbox_bytes + size < INBOX_BYTES_MAX
         )
 
+    def disconnect(self, reason: str) -> None:
+        """Close the link, if there is one, and discard the frames that have not been taken."""
+        self.inbox.clear()
+        self.inbox_bytes = 0
+        if self.drained is not None:
+            self.drained.set()
+        if self.channel is not None:
+            self.channel.close(reason)
+
     def add_to_inbox(self, frames: Sequence[bytes], size: int) -> None:
         """Append received frames, `size` bytes in total, to the inbox and count them."""
         self.counters.frames_received += len(frames)

@@ -4,13 +4,19 @@ Each message is charged to its sender for the signatures verified, the blocks re
 received and sent in response. If handling it takes longer than that estimate, as on a slow or busy
 machine, the measured time is charged instead. A peer that exceeds its budget has its messages
 postponed and handled later in order. An honest peer that is catching up is thus only slowed down.
+
+Each validator has its own budget. All other peers share one, because their number says nothing
+about how many of them are honest. They take turns by start-time fair queuing: the peer that has
+recently caused the least work is served first.
 """
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from typing import TypeAlias
 
 from consensus.crypto.signing import PublicKey, Verify
+from consensus.protocol.messages import FrameType
 from consensus.protocol.validators import faults_tolerated
 from consensus.simplex.chain import LoadBlock
 from node.replica.effects import PeerId
@@ -32,9 +38,18 @@ MALFORMED_KIB_US = 40
 """Worst-case cost of rejecting 1 KiB of malformed data."""
 
 COALITION_TIME_DIVISOR = 3
-"""The largest tolerated coalition of Byzantine peers may use one third of a node's time. Network
-and disk overhead cannot be measured per message and comes on top, which still leaves more than half
-for the other peers.
+"""The largest tolerated coalition of Byzantine validators may use one third of a node's time.
+Network and disk overhead cannot be measured per message and comes on top.
+"""
+FOLLOWERS_TIME_DIVISOR = 4
+"""All non-validators together may use a quarter of a node's time. That is enough for about 1,000
+actions per second, and leaves 5/12 of the time if Byzantine validators flood as well.
+"""
+FOLLOWER_CREDIT_US = 50_000
+"""Work that a quiet non-validator may cause before it has to take turns with busy ones."""
+MEASURED_US_MAX = 250_000
+"""Limit on the measured time that is charged for one message. No message takes this long, so the
+node was suspended or not scheduled, and the sender must not be ignored for a multiple of that time.
 """
 BURST_MS = 250
 """A peer can save up unused budget for this long."""
@@ -42,6 +57,13 @@ POSTPONED_FRAMES_MAX = 256
 """Maximum postponed frames per peer; further frames are dropped. A runtime that stops reading from
 a postponed peer never reaches this limit.
 """
+
+_SYNC_REQUESTS = frozenset(
+    bytes((kind,)) for kind in (FrameType.GET_BLOCKS, FrameType.GET_ANCHOR, FrameType.GET_STATE)
+)
+"""The expensive requests. An honest peer repeats one only after giving up on the previous one."""
+_FOLLOWERS = -1
+"""The account that all non-validators share. A validator's account is its slot."""
 
 Frames: TypeAlias = Sequence[tuple[PeerId, bytes]]
 
@@ -66,8 +88,12 @@ class PeerBudget:
     __slots__ = (
         "_cost_multiplier",
         "_load_block",
+        "_served_ms",
         "_spent_until_us",
         "_stopwatch",
+        "_turn_us",
+        "_used_us",
+        "_validators",
         "_verify",
         "postponed",
         "total_us",
@@ -78,10 +104,13 @@ class PeerBudget:
         self._stopwatch = stopwatch
         self._verify = verify
         self._load_block = load_block
-        self._spent_until_us: dict[
-            int, int
-        ] = {}  # peer -> monotonic time until which its budget is spent
-        self.set_member_count(0)
+        # account -> monotonic time until which its budget is spent
+        self._spent_until_us: dict[int, int] = {_FOLLOWERS: 0}
+        # Fair queuing of non-validators: each one's finish tag, and the virtual time.
+        self._used_us: dict[int, int] = {}
+        self._turn_us = 0
+        self._served_ms: dict[int, int] = {}  # non-validator -> time of its last handled frame
+        self.set_validators(())
         self.total_us = 0
         """Total estimated cost of all work so far, for all peers."""
         self.postponed: dict[int, deque[bytes]] = {}
@@ -112,46 +141,88 @@ class PeerBudget:
         """Record the cost of rejecting a malformed frame."""
         self.total_us += len(frame) * MALFORMED_KIB_US >> 10
 
-    def charge_send(self, peer: int, frame: bytes) -> None:
-        """Charge a peer for a frame sent only to it, whether requested or sent as catch-up."""
+    def charge_send(self, peer: int, frame: bytes, now_ms: int) -> None:
+        """Charge a peer for a frame sent only to it.
+
+        A validator also pays for catch-up that it did not request. A non-validator pays only for
+        responses, or else members that are offline would use up the shared budget.
+        """
         work_us = MESSAGE_US + (len(frame) * KIB_US >> 10)
         self.total_us += work_us
-        self._spent_until_us[peer] = (
-            self._spent_until_us.get(peer, 0) + work_us * self._cost_multiplier
-        )
+        if peer in self._validators:
+            self._spent_until_us[peer] += work_us * self._cost_multiplier
+        elif self._served_ms.get(peer) == now_ms:
+            self._charge_follower(peer, work_us, now_ms)
 
-    def set_member_count(self, members: int) -> None:
-        """Resize the budgets so that a Byzantine coalition gets at most a third of the time."""
-        self._cost_multiplier = COALITION_TIME_DIVISOR * max(1, faults_tolerated(members))
+    def set_validators(self, slots: Sequence[int]) -> None:
+        """Give each validator its own budget, sized so that f of them get a third of the time."""
+        self._validators = frozenset(slots)
+        self._cost_multiplier = COALITION_TIME_DIVISOR * max(1, faults_tolerated(len(slots)))
+        for slot in slots:
+            self._spent_until_us.setdefault(slot, 0)
 
     def schedule(self, batch: Frames, now_ms: int) -> Iterator[tuple[PeerId, bytes]]:
         """Yield the frames that may be handled now, previously postponed frames first.
 
         The work that the caller does before it requests the next frame is charged to the sender.
-        The charge comes afterwards, so a peer can overdraw its budget by one message.
+        The charge comes afterwards, so a budget can be overdrawn by one message.
         """
         now_us, spent_until_us = now_ms * 1_000, self._spent_until_us
-        for peer, frame in (*self._release(now_us), *batch) if self.postponed else batch:
-            if spent_until_us.get(peer, 0) > now_us:
-                queue = self.postponed.setdefault(peer, deque())
-                if len(queue) < POSTPONED_FRAMES_MAX:
-                    queue.append(frame)
+        for peer, frame in chain(self._release(now_us), batch) if self.postponed else batch:
+            is_validator = peer in self._validators
+            if spent_until_us[peer if is_validator else _FOLLOWERS] > now_us:
+                self._postpone(peer, frame)
                 continue
             before_us, since_ns = self.total_us, self._stopwatch.read_ns()
             yield peer, frame
             self.total_us += MESSAGE_US + (len(frame) * KIB_US >> 10)
-            work_us = self._stopwatch.elapsed_us(since_ns, self.total_us - before_us)
-            since_us = max(spent_until_us.get(peer, 0), now_us - BURST_MS * 1_000)
-            spent_until_us[peer] = since_us + work_us * self._cost_multiplier
+            estimate_us = self.total_us - before_us
+            work_us = self._stopwatch.elapsed_us(since_ns, estimate_us)
+            if work_us > MEASURED_US_MAX:
+                work_us = max(estimate_us, MEASURED_US_MAX)
+            if is_validator:
+                since_us = max(spent_until_us[peer], now_us - BURST_MS * 1_000)
+                spent_until_us[peer] = since_us + work_us * self._cost_multiplier
+            else:
+                self._charge_follower(peer, work_us, now_ms)
 
-    def _release(self, now_us: int) -> Frames:
-        """Remove and return the postponed frames of peers whose budget has recovered."""
-        due = [peer for peer in self.postponed if self._spent_until_us[peer] <= now_us]
-        return [(PeerId(peer), frame) for peer in due for frame in self.postponed.pop(peer)]
+    def _charge_follower(self, peer: int, work_us: int, now_ms: int) -> None:
+        """Charge work to the shared budget, and move the peer back in the order of service."""
+        since_us = max(self._spent_until_us[_FOLLOWERS], (now_ms - BURST_MS) * 1_000)
+        self._spent_until_us[_FOLLOWERS] = since_us + work_us * FOLLOWERS_TIME_DIVISOR
+        start_us = max(self._used_us.get(peer, 0), self._turn_us - FOLLOWER_CREDIT_US)
+        self._turn_us = max(self._turn_us, start_us)
+        self._used_us[peer] = start_us + work_us
+        self._served_ms[peer] = now_ms
+
+    def _postpone(self, peer: int, frame: bytes) -> None:
+        """Queue a frame. A sync request replaces the peer's earlier one of the same type.
+
+        Otherwise the requests of a flood would keep the node busy long after the flood has ended.
+        """
+        queue = self.postponed.setdefault(peer, deque())
+        if (kind := frame[:1]) in _SYNC_REQUESTS:
+            earlier = next((queued for queued in queue if queued.startswith(kind)), None)
+            if earlier is not None:
+                queue.remove(earlier)
+        if len(queue) < POSTPONED_FRAMES_MAX:
+            queue.append(frame)
+
+    def _release(self, now_us: int) -> Iterator[tuple[PeerId, bytes]]:
+        """Remove and yield postponed frames for as long as their senders have budget left."""
+        while due := [peer for peer in self.postponed if self._ready_us(peer) <= now_us]:
+            peer = min(due, key=lambda candidate: self._used_us.get(candidate, 0))
+            frame = self.postponed[peer].popleft()
+            if not self.postponed[peer]:
+                del self.postponed[peer]
+            yield PeerId(peer), frame
+
+    def _ready_us(self, peer: int) -> int:
+        return self._spent_until_us[peer if peer in self._validators else _FOLLOWERS]
 
     @property
     def deadline_ms(self) -> int | None:
         """Monotonic time at which the next postponed peer may be served, or None."""
         if not self.postponed:
             return None
-        return min(-(-self._spent_until_us[peer] // 1_000) for peer in self.postponed)
+        return -(-min(map(self._ready_us, self.postponed)) // 1_000)

@@ -178,7 +178,7 @@ class Replica:
             self.player,
             recovered.actions,
         )
-        self.budget.set_member_count(len(self.final.membership.members))
+        self.budget.set_validators(self.final.membership.validator_slots)
         self._relay = ActionRelay(self._mempool)
         self._timers = TableTimers()
         self._transfer = StateTransfer(self._chain_context, recovered)
@@ -502,7 +502,7 @@ class Replica:
             self._effects.append(effect)
             if type(effect) is Send:
                 if effect.to is not None:
-                    self.budget.charge_send(effect.to, effect.frame)
+                    self.budget.charge_send(effect.to, effect.frame, now.mono_ms)
             elif type(effect) is Committed:
                 committed = True
                 self._finish_block(effect, now)
@@ -542,7 +542,6 @@ class Replica:
         self._effects.append(BlockExecuted(block.height, result))
         self._timers.schedule_check(now)
         self._epoch.update_members(state.membership)
-        self.budget.set_member_count(len(state.membership.members))
         if sealed:
             self._enter_epoch(BlockHash(block.hash), state, now)
             return
@@ -575,6 +574,7 @@ class Replica:
         self._signing_floor = previous.engine.sign_guard.floor_for_next_epoch()
         self._epoch = self._create_epoch(seal, open_epoch(state, seal))
         self.engine = self._epoch.engine
+        self.budget.set_validators(state.membership.validator_slots)
         self._epoch.inherit(previous)
         self._epoch.start(now)
         self._effects += self._relay.send_pending(None, self._tip)

@@ -383,7 +383,7 @@ class ProtocolRuntime:
         self.counters.steps += 1
         if effects:
             self._perform(effects, now)
-        self.mesh.throttled_peers = self.replica.budget.postponed
+        self.mesh.throttle(self.replica.budget.postponed)
         self.health.check(self.replica, self.halted)
 
     def _handle_link_changes(self, now: Now) -> list[ReplicaEffect]:

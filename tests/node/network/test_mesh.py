@@ -384,6 +384,28 @@ async def test_flooding_peer_is_limited_by_its_inbox_and_does_not_starve_other_p
         assert (third, fourth) == (first, second)
 
 
+@pytest.mark.parametrize(("count", "is_discarded"), [(INBOX_FRAMES_MAX, True), (10, False)])
+async def test_lasting_backlog_of_a_throttled_peer_is_discarded_if_it_is_large(
+    mock_clock: MockClock, count: int, *, is_discarded: bool
+) -> None:
+    async with running_meshes(2, start=[0]) as (peers, _nursery):
+        peer = peers[0]
+        peer.is_reading = False
+        link = await connect(peers[1].keys, peer)
+        await link.send([b"request"] * count)
+        inbox = peer.mesh._peers[1].inbox
+        await peer.until(lambda: len(inbox) == count)
+        for _ in range(mesh_module.BACKLOG_SECONDS_MAX):
+            peer.mesh.throttle({1})
+            peer.mesh.throttle(())  # A moment with budget does not end the backlog.
+            assert len(inbox) == count
+            mock_clock.jump(1)
+        peer.mesh.throttle({1})
+        assert len(inbox) == (0 if is_discarded else count)
+        if is_discarded:
+            assert await wait_for_close(link) in DISCONNECT_FAULTS
+
+
 async def test_no_frames_are_lost_when_reading_pauses_for_a_full_inbox() -> None:
     async with running_meshes(2, start=[0]) as (peers, nursery):
         peer = peers[0]

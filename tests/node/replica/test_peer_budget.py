@@ -1,0 +1,97 @@
+"""The work budget under a flood from many non-validators, in virtual time (PROTOCOL 8)."""
+
+import itertools
+from collections import Counter
+
+from consensus.crypto.signing import verify
+from consensus.protocol.messages import FrameType
+from node.replica.effects import PeerId
+from node.replica.peer_budget import BLOCK_US, PeerBudget, Stopwatch
+
+VALIDATOR, HONEST = PeerId(1), PeerId(4)
+FLOODERS = [PeerId(slot) for slot in range(5, 21)]
+REQUEST, ACTION = bytes((FrameType.GET_BLOCKS,)), bytes((FrameType.ACTION,))
+REQUEST_MS = 15
+"""The cost of a request for many blocks."""
+
+
+class Node:
+    """Passes frames through the budget of a node at a table with four validators."""
+
+    def __init__(self, stopwatch: Stopwatch | None = None) -> None:
+        self.budget = PeerBudget(verify, lambda _: None, stopwatch or Stopwatch())
+        self.budget.set_validators(range(4))
+        self.now_ms = 1_000
+        self.handled = Counter[int]()
+
+    def step(self, batch: list[tuple[PeerId, bytes]]) -> None:
+        """Receive a batch and advance the time by one millisecond."""
+        for peer, frame in self.budget.schedule(batch, self.now_ms):
+            self.handled[peer] += 1
+            if frame == REQUEST:
+                self.budget.charge_blocks(REQUEST_MS * 1_000 // BLOCK_US)
+        self.now_ms += 1
+
+    def flood(self, *others: tuple[PeerId, bytes]) -> None:
+        """Like `step`, with ten requests from each flooder whose link is being read."""
+        flooders = [peer for peer in FLOODERS if peer not in self.budget.postponed]
+        self.step([(peer, REQUEST) for peer in flooders for _ in range(10)] + list(others))
+
+
+def test_non_validators_together_get_a_quarter_of_the_time_and_do_not_delay_validators() -> None:
+    node = Node()
+    for _ in range(4_000):
+        node.flood((VALIDATOR, ACTION))
+    assert node.handled.pop(VALIDATOR) == 4_000
+    assert 1_000 <= node.handled.total() * REQUEST_MS <= 1_100
+
+
+def test_playing_follower_waits_for_at_most_one_request_of_a_flood() -> None:
+    node = Node()
+    for _ in range(2_000):
+        node.flood()
+    for count in range(1, 21):
+        node.flood((HONEST, ACTION))
+        for _ in range(4 * REQUEST_MS + 2):
+            node.flood()
+        assert node.handled[HONEST] == count
+
+
+def test_follower_that_catches_up_during_a_flood_gets_an_equal_share() -> None:
+    node = Node()
+    for _ in range(5_000):
+        node.flood(*([] if HONEST in node.budget.postponed else [(HONEST, REQUEST)]))
+    assert node.handled[HONEST] >= node.handled.total() // (len(FLOODERS) + 1)
+
+
+def test_postponed_requests_are_gone_about_a_second_after_a_flood() -> None:
+    node = Node()
+    for _ in range(1_000):
+        node.flood()
+    for _ in range(1_100):
+        node.step([])
+    assert not node.budget.postponed
+
+
+def test_catch_up_sent_to_offline_members_does_not_use_the_shared_budget() -> None:
+    node = Node()
+    for peer in FLOODERS * 1_000:
+        node.budget.charge_send(peer, ACTION, node.now_ms)
+    node.step([(HONEST, ACTION)])
+    assert node.handled[HONEST] == 1
+
+
+def test_responses_are_charged_to_the_shared_budget() -> None:
+    node = Node()
+    node.step([(FLOODERS[0], ACTION)])
+    node.budget.charge_send(FLOODERS[0], bytes(10 << 20), node.now_ms - 1)
+    node.step([(FLOODERS[1], ACTION)])
+    assert list(node.budget.postponed) == [FLOODERS[1]]
+
+
+def test_peer_is_not_charged_for_a_minute_in_which_the_node_was_suspended() -> None:
+    clock_ns = itertools.count(0, 60 * 10**9)
+    node = Node(Stopwatch(lambda: next(clock_ns)))
+    node.step([(VALIDATOR, ACTION)] * 2)
+    assert node.budget.deadline_ms is not None
+    assert node.budget.deadline_ms < node.now_ms + 1_000
