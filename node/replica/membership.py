@@ -357,7 +357,14 @@ class Membership:
         approvers = (*request.approvers, slot)
         self._root = None
         if sum(map(self.may_approve, approvers)) >= needed:
-            self.join_requests = tuple(pending.values())
+            # Requests with the same name or key can no longer be approved. If one were kept, its
+            # applicant could not ask again: an approval by identity key would always refer to it.
+            self.join_requests = tuple(
+                other
+                for other in pending.values()
+                if other.member.identity != applicant.identity
+                and name_key(other.member.nickname) != name_key(applicant.nickname)
+            )
             self._slots_by_key_id = {
                 **self._slots_by_key_id,
                 key_id(applicant.identity): len(self.members),

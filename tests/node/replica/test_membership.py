@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -265,6 +266,15 @@ def test_validator_with_too_many_pending_join_requests_evicts_only_its_own() -> 
     assert pending == ["of 1", *(f"new {i}" for i in range(2, REQUESTS_PER_VALIDATOR + 2))]
     assert membership.approve(2, make_member("of 2"), 2) == DONE
     assert membership.approve(0, make_member("of 2"), 2) == 4
+
+
+def test_admission_drops_pending_requests_with_the_same_name() -> None:
+    membership = make_membership(4)
+    namesake = msgspec.structs.replace(make_member("other"), nickname="Carla")
+    for applicant in (namesake, make_member("carla"), make_member("dan")):
+        assert membership.approve(0, applicant, 2) == DONE
+    assert membership.approve(1, make_member("carla"), 2) == 4
+    assert [request.member.nickname for request in membership.join_requests] == ["dan"]
 
 
 def test_approvals_count_only_from_current_validators_that_are_not_convicted() -> None:
