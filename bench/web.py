@@ -85,12 +85,13 @@ def serve_web_ui(data_dir: Path) -> Iterator[tuple[str, int]]:
 
 
 def start_guest_server(address: str) -> str:
-    """Start the guest server through the owner's API, and return its loopback URL."""
+    """Start the guest server through the owner's API, and return its loopback link."""
     base, _, secret = address.partition("#")
     request = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
     with urlopen(request) as response:
-        port = json.load(response)["guest_address"].rpartition(":")[2]
-    return f"http://127.0.0.1:{port}/"
+        reply = json.load(response)
+    port = reply["guest_address"].rpartition(":")[2]
+    return f"http://127.0.0.1:{port}/#invite={reply['guest_invite']}"
 
 
 @contextmanager

@@ -13,10 +13,13 @@ import trio
 
 from node.errors import OperatorError
 from node.game.rules import GameRules
-from node.replica.genesis import MEMBERS_MAX
 from node.storage.config import DataDir, current_addresses
+from node.storage.guest_invite import load_guest_invite
 from node.storage.table_file import load_table
 from transport.base import Address
+
+GUEST_SEATS_MAX = 64
+"""A guest who has gone home keeps their seat, so this is well above the size of one party."""
 
 C = TypeVar("C", bound=Callable[..., object])
 
@@ -31,8 +34,8 @@ def page_option(command: C) -> C:
 def guests_option(command: C) -> C:
     """Add the `--guests` option to a command."""
     return click.option(
-        "--guests", type=click.IntRange(1, MEMBERS_MAX), metavar="N",
-        help="Let N people on your network play from just a browser.",
+        "--guests", type=click.IntRange(1, GUEST_SEATS_MAX), metavar="N",
+        help="Let people on your network play from just a browser, up to N at the table.",
     )(command)  # fmt: skip
 
 
@@ -59,13 +62,16 @@ async def serve_web_ui(
         TableFeed, data_dir.root, rules, table.chain_id, prove, partial(find_roll, data_dir)
     )
     notify = partial(click.echo, err=True)
-    server = OwnerServer(feed(), GuestServer(feed(), _lan_host, data_dir.guest_port, notify))
+    load_invite = partial(load_guest_invite, data_dir)
+    server = OwnerServer(
+        feed(), GuestServer(feed(), _lan_host, data_dir.guest_port, notify, load_invite)
+    )
     async with trio.open_nursery() as nursery:
         address = await nursery.start(server.run)
         click.echo(f"Your private link:\n  {address}", err=True)
         if guests is not None:
             guest_address = await server.start_guest_server(guests)
-            click.echo(_guest_invitation(guest_address, guests), err=True)
+            click.echo(_guest_invitation(guest_address, server.feed.guest_invite, guests), err=True)
         if _has_desktop():
             await trio.to_thread.run_sync(webbrowser.open, address, abandon_on_cancel=True)
         yield
@@ -82,17 +88,20 @@ def _lan_host() -> str:
     return addresses[0].host
 
 
-def _guest_invitation(address: str, seats: int) -> str:
+def _guest_invitation(address: str, invite: str, seats: int) -> str:
     """Return the guest link and its QR code, colored to scan on light and dark terminals."""
-    from node.client.web.routes import qr_code
+    import segno
 
+    from node.client.web.routes import guest_link
+
+    link = guest_link(address, invite)
     qr_text = StringIO()
-    qr_code(address).terminal(qr_text, border=2, compact=True)
+    segno.make_qr(link).terminal(qr_text, border=2, compact=True)
     lines = [
         click.style(line, fg="bright_white", bg="black") for line in qr_text.getvalue().splitlines()
     ]
     subject = "One guest" if seats == 1 else f"{seats} guests"
-    return "\n".join((f"{subject} on your Wi-Fi can join from a phone: http://{address}", *lines))
+    return "\n".join((f"{subject} on your Wi-Fi can join from a phone: {link}", *lines))
 
 
 def _has_desktop() -> bool:

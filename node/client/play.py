@@ -254,7 +254,7 @@ class Terminal:
 
 
 class AutoApprover:
-    """Client that approves every request to join the table on behalf of its node."""
+    """Client that approves requests to join the table, except those of uninvited guests."""
 
     def __init__(self, node: NodeAccess) -> None:
         """Create an approver that acts through `node`."""
@@ -266,7 +266,9 @@ class AutoApprover:
             while True:
                 view = await self._node.view()
                 approvals = [
-                    Admit(request.join) for request in view.join_requests if not request.approved
+                    Admit(request.join)
+                    for request in view.join_requests
+                    if not (request.approved or request.uninvited)
                 ]
                 if approvals and view.own.votes:
                     await _try_submit(self._node, approvals)

@@ -130,6 +130,8 @@ def join_request_text(request: JoinRequestView) -> str:
     progress = f" ({request.approvals} of {request.needed} approvals)" if request.needed > 1 else ""
     if request.approved:
         return f"{request.name} wants to join{progress}: you approved."
+    if request.uninvited:
+        progress = " without the QR code"
     return f"{request.name} wants to join{progress}: type `admit {request.name}`."
 
 

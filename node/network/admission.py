@@ -230,11 +230,16 @@ class AdmissionServer:
             for identity, request in sorted(
                 self._requests.items(), key=lambda item: self._is_nearby(item[1].join)
             )
-            if (request.link is not None or request.delegate)
+            if self.is_waiting(identity)
             and membership.find_applicant(identity) is None
             and membership.slot_of(key_id(identity)) is None
         ]
         return (*proposed, *unproposed)
+
+    def is_waiting(self, identity: bytes) -> bool:
+        """Return True if the newcomer with this identity key is connected and asks to join."""
+        request = self._requests.get(identity)
+        return request is not None and (request.link is not None or bool(request.delegate))
 
     def _approvals_needed(self, membership: Membership) -> int:
         """Return the number of approvals that a newcomer needs under the table's join rule."""

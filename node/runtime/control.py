@@ -18,6 +18,7 @@ from node.errors import NodeEndedError, OperatorError
 from node.game.receipts import Receipt
 from node.network.address_book import is_guest_address
 from node.replica.effects import SubmissionResult
+from node.replica.membership import JOIN_BYTES_MAX
 from node.replica.mempool import AnyOperation
 from node.replica.rate_limit import TokenBucket
 from node.runtime.events import EVENTS, VIEW_EVENTS, BlockFinalized, Event, EventSource
@@ -85,6 +86,20 @@ class Relay(_Request, frozen=True, tag="relay"):
     envelope: Annotated[bytes, msgspec.Meta(max_length=RELAYED_BYTES_MAX)]
 
 
+class JoinAsGuest(_Request, frozen=True, tag="guest_join"):
+    """Pass on a guest's signed join request, which is repeated until the guest is a member.
+
+    Attributes:
+        envelope: The join request (PROTOCOL 13.3).
+        invited: Whether the guest presented the guest invite. If not, the owner must approve.
+        seats: The request is refused if the table already has this many guests.
+    """
+
+    envelope: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
+    invited: bool
+    seats: int
+
+
 class GetInvite(_Request, frozen=True, tag="invite"):
     """Request a single-use invite to this table."""
 
@@ -132,6 +147,13 @@ class SubmitReply(msgspec.Struct, frozen=True):
     answers: tuple[tuple[int, Receipt], ...]
 
 
+class GuestJoinReply(msgspec.Struct, frozen=True):
+    """Reply to `JoinAsGuest`. See `GuestAdmission.receive`."""
+
+    height: int
+    refusal: str
+
+
 class InviteReply(msgspec.Struct, frozen=True):
     """Reply to `GetInvite`: the text of a single-use invite."""
 
@@ -151,13 +173,22 @@ class StopReply(msgspec.Struct, frozen=True):
 
 
 Request: TypeAlias = (
-    GetView | GetStatus | GetDiagnosis | Submit | Relay | GetInvite | SetGuestAddress | Stop
+    GetView
+    | GetStatus
+    | GetDiagnosis
+    | Submit
+    | Relay
+    | JoinAsGuest
+    | GetInvite
+    | SetGuestAddress
+    | Stop
 )
 Reply: TypeAlias = (
     ViewReply
     | StatusReply
     | DiagnosisReply
     | SubmitReply
+    | GuestJoinReply
     | InviteReply
     | GuestAddressReply
     | StopReply
@@ -168,6 +199,7 @@ REPLIES: dict[type[Request], type[Reply]] = {
     GetDiagnosis: DiagnosisReply,
     Submit: SubmitReply,
     Relay: SubmitReply,
+    JoinAsGuest: GuestJoinReply,
     GetInvite: InviteReply,
     SetGuestAddress: GuestAddressReply,
     Stop: StopReply,
@@ -226,6 +258,11 @@ class NodeAccess(ABC):
     async def relay(self, envelope: bytes) -> list[SubmissionResult]:
         """Forward an action that a member signed elsewhere, and return results like `submit`."""
         return _answers(await self._call_expecting(Relay(envelope=envelope), SubmitReply))
+
+    async def join_as_guest(self, envelope: bytes, *, invited: bool, seats: int) -> GuestJoinReply:
+        """Pass on a guest's join request. See `JoinAsGuest`."""
+        request = JoinAsGuest(envelope=envelope, invited=invited, seats=seats)
+        return await self._call_expecting(request, GuestJoinReply)
 
     async def invite(self) -> str:
         """Return a single-use invite to the node's table."""
@@ -293,6 +330,12 @@ class Control(NodeAccess):
                 self._check_rate(1)
                 height, receipts = await runtime.relay(envelope)
                 return SubmitReply(tuple((height, receipt) for receipt in receipts))
+            case JoinAsGuest(envelope=envelope, invited=invited, seats=seats):
+                return GuestJoinReply(
+                    *await runtime.guest_admission.receive(
+                        envelope, is_invited=invited, seats=seats
+                    )
+                )
             case GetInvite():
                 return InviteReply(runtime.invite())
             case SetGuestAddress(address=address):

@@ -40,6 +40,7 @@ def table_view(
     if member:
         me = final.membership.slot_of(key_id(member))
         join_requests = tuple(request for request in join_requests if request.join == member)
+    join_requests += runtime.guest_admission.pending_requests(member)
     return build_view(
         final.game,
         runtime.rolls,

@@ -54,6 +54,7 @@ from node.runtime.events import (
     StateSynced,
 )
 from node.runtime.guest_actions import GuestActions, Outcome
+from node.runtime.guest_admission import GuestAdmission
 from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
 from node.runtime.personal_limits import PersonalLimits
@@ -175,6 +176,9 @@ class ProtocolRuntime:
         self._written = trio.Event()
         self.submissions = PendingSubmissions(self._wakeup.wake, self.counters)
         self._guest_actions = GuestActions(self._wakeup.wake)
+        self.guest_admission = GuestAdmission(
+            table, lambda: self.replica, self.admission, self.submit, self._publish_join_requests
+        )
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self._scope = trio.CancelScope()
         self._is_traced = log.isEnabledFor(logging.DEBUG)
@@ -517,6 +521,7 @@ class ProtocolRuntime:
 
     def _publish_join_requests(self) -> None:
         requests = self.admission.pending_requests(self.replica.player)
+        requests += self.guest_admission.pending_requests()
         self.events.publish(JoinRequestsChanged(tuple(request.name for request in requests)))
 
     @property

@@ -70,6 +70,11 @@ class DataDir:
         return self.root / "guests.txt"
 
     @property
+    def guest_invite(self) -> Path:
+        """The path of the file with the secret in the guests' QR code, which has mode 0600."""
+        return self.root / "guests.invite"
+
+    @property
     def address_book(self) -> Path:
         """The path of the address book, which updates the addresses in the table file."""
         return self.root / "peers.bin"

@@ -50,6 +50,7 @@ class PlayerView:
         offence: A description of the proven offence, if `cheated` is set.
         left: The player has left the table permanently.
         seq: The sequence number of the player's last signed action (PROTOCOL 11.8).
+        guest: The player uses a browser and has no node.
     """
 
     name: str
@@ -65,6 +66,7 @@ class PlayerView:
     offence: str = ""
     left: bool = False
     seq: int = 0
+    guest: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,6 +74,7 @@ class JoinRequestView:
     """A pending request to join the table.
 
     `join` is the payload of the `Admit` operation. `approved` is true if this node has approved it.
+    `uninvited` marks a guest without the guest invite, whom only a person may approve.
     """
 
     name: str
@@ -79,6 +82,7 @@ class JoinRequestView:
     needed: int
     approved: bool
     join: bytes
+    uninvited: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -399,6 +403,7 @@ def _with_vote(player: PlayerView, slot: int, membership: Membership) -> PlayerV
         cheated=bool(member.offence),
         offence=offence_text(member),
         left=bool(member.retired),
+        guest=bool(member.guest),
     )
 
 

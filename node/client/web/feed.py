@@ -59,7 +59,8 @@ class PageState:
         point: The point, or 0 if the puck is off or the game has no puck.
         betting_areas: Each bet on the layout, with its limits or the reason why it is closed.
         guest_address: The address of this node's guest server, or "" if it is not running.
-        full: True if all guest seats are taken.
+        guest_invite: The secret in the guests' QR code. It is "" for every viewer but the owner.
+        full: True if the table has as many guests as this node offers seats.
         node_error: Why the node is unreachable, or "". If set, the other fields are the last known
             values.
         proof: Proof of the latest roll and of the finality of its block.
@@ -72,6 +73,7 @@ class PageState:
     point: int
     betting_areas: tuple[BettingArea, ...]
     guest_address: str = ""
+    guest_invite: str = ""
     full: bool = False
     node_error: str = ""
     proof: "BlockReply | None" = None
@@ -171,7 +173,9 @@ class TableFeed:
         self.host = ""
         """The name of the player who runs the node, or "" before the first connection."""
         self.guest_address = ""
-        self._is_full = False
+        self.guest_invite = ""
+        self.guest_seats = 0
+        """The number of guests up to which this node admits more; 0 in the owner's feed."""
         self._data_dir = data_dir
         self._node: NodeAccess | None = None
         self._node_error = "the node is not responding yet"
@@ -251,11 +255,6 @@ class TableFeed:
     def set_guest_address(self, address: str) -> None:
         """Publish the guest server's address to this node's browsers, but not to other members."""
         self.guest_address = address
-        self._schedule_update()
-
-    def set_free_seats(self, free: int) -> None:
-        """Record the number of free guest seats and schedule an update."""
-        self._is_full = free <= 0
         self._schedule_update()
 
     def _schedule_update(self, seconds: float = BATCH_SECONDS) -> None:
@@ -342,6 +341,7 @@ class TableFeed:
         elif member:
             seq = view.players[previous.me].seq
             view = replace(view, me=previous.me, seq=seq, join_requests=(), pending=())
+        guests = sum(player.guest and not player.left for player in view.players)
         board = view.board or self.rules.opening_board()
         return PageState(
             host=self.host,
@@ -351,7 +351,8 @@ class TableFeed:
             point=board[POINT] if isinstance(self.rules, CrapsRules) else 0,
             betting_areas=betting_areas_for(self.rules, board, tuple(view.own_bets.items())),
             guest_address=self.guest_address,
-            full=self._is_full,
+            guest_invite="" if member else self.guest_invite,
+            full=0 < self.guest_seats <= guests,
             proof=self._proof,
         )
 

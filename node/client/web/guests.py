@@ -24,9 +24,9 @@ import trio
 from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, HttpServer, Request, Response
-from node.client.web.routes import BaseServer, error_response
+from node.client.web.routes import BaseServer, OperationResult, error_response, json_response
 from node.errors import OperatorError
-from node.replica.membership import Admit, verify_join_request
+from node.replica.membership import JOIN_BYTES_MAX, verify_join_request
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -48,6 +48,7 @@ class GuestServer(BaseServer):
         find_host: Callable[[], str],
         port_file: Path,
         notify: Callable[[str], None],
+        load_invite: Callable[[], str],
     ) -> None:
         """Create the server without listening yet.
 
@@ -57,18 +58,18 @@ class GuestServer(BaseServer):
             find_host: Returns the IP address at which guests can reach this computer.
             port_file: The file in which the port is saved across restarts.
             notify: Displays a message to the owner.
+            load_invite: Returns the guest invite, which must stay the same across restarts.
         """
         super().__init__(feed)
         self._find_host = find_host
         self._port_file = port_file
         self._notify = notify
+        self._load_invite = load_invite
         self._port = 0
-        self._seats = 0
-        self._guests: set[bytes] = set()
         self._slow_request_limiter = trio.CapacityLimiter(1)
 
     async def open(self, seats: int, nursery: trio.Nursery) -> str:
-        """Start serving in `nursery` unless already started, and allow up to `seats` guests.
+        """Start serving in `nursery` if necessary, and admit guests until the table has `seats`.
 
         Returns:
             The `host:port` address for guests.
@@ -76,6 +77,7 @@ class GuestServer(BaseServer):
         Raises:
             OperatorError: This computer has no network address, or no port is available.
         """
+        self.feed.guest_invite, self.feed.guest_seats = self._load_invite(), seats
         host = self._find_host()
         if not self._port:
             saved_port = self._saved_port()
@@ -91,8 +93,6 @@ class GuestServer(BaseServer):
                 )
             nursery.start_soon(self.feed.run)
             nursery.start_soon(self._serve, listener)
-        self._seats = seats
-        self._update_free_seats()
         await self.feed.announce_guest_address(f"{host}:{self._port}")
         return self.feed.guest_address
 
@@ -154,7 +154,7 @@ class GuestServer(BaseServer):
         """Handle the guest routes: signed join requests, signed actions and the failover frame."""
         match request.method, path:
             case "POST", ["join"]:
-                return await self._admit(request.body)
+                return await self._join(request)
             case "POST", ["actions"]:
                 return self.results_response(await self.feed.node.relay(request.body))
             case "GET", ["failover-frame"]:
@@ -174,27 +174,17 @@ class GuestServer(BaseServer):
                     await trio.sleep(trio.current_time() - started)
                     return response
 
-    async def _admit(self, join: bytes) -> Response:
-        """Approve a guest's join request on behalf of this node, if a guest seat is free."""
+    async def _join(self, request: Request) -> Response:
+        """Check the guest invite, and pass a guest's join request on to the node."""
+        join = request.body
         newcomer = verify_join_request(join, self.feed.chain_id, verify)
-        # A member who is not a guest could vote, so the owner must approve that request.
-        if newcomer is None or not newcomer.guest:
+        # A member who is not a guest could vote, so that request needs a personal invite.
+        if newcomer is None or not newcomer.guest or len(join) > JOIN_BYTES_MAX:
             return error_response(400, "the body is not a valid guest join request for this table")
-        if newcomer.identity in self._guests:
-            return self.results_response(())  # Already approved; the node approves only once.
-        if len(self._guests) >= self._seats:
-            return error_response(403, f"the table is full: ask {self.feed.host} to add a seat")
-        self._guests.add(newcomer.identity)
-        self._update_free_seats()
-        answers = await self.feed.node.submit((Admit(join),))
-        if answers[0].receipt.code:
-            self._guests.discard(newcomer.identity)
-            self._update_free_seats()
-        return self.results_response(answers)
-
-    def _update_free_seats(self) -> None:
-        """Update the number of free guest seats that browsers are shown."""
-        self.feed.set_free_seats(self._seats - len(self._guests))
+        reply = await self.feed.node.join_as_guest(
+            join, invited=self.has_guest_invite(request), seats=self.feed.guest_seats
+        )
+        return json_response([OperationResult(reply.height, reply.refusal)])
 
 
 async def _listen(ports: Sequence[int]) -> trio.SocketListener | None:

@@ -4,11 +4,12 @@ Every request must have an accepted Host header, which prevents DNS rebinding. I
 same-origin or come from an allowed origin, which keeps out other sites' scripts.
 """
 
+import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from functools import partial
+from functools import lru_cache, partial
 from importlib import resources
 from io import BytesIO
 from pathlib import PurePosixPath
@@ -110,8 +111,18 @@ class BaseServer(ABC):
         if request.method not in {"GET", "HEAD"}:
             return Response(405, headers=(("Allow", "GET"),))
         if request.path == "/guests.svg" and self.feed.guest_address:
-            return Response(200, _to_svg(qr_code(self.feed.guest_address)), _CONTENT_TYPES[".svg"])
+            # Anyone can request this file, so it contains the invite only if the request does.
+            invite = self.feed.guest_invite if self.has_guest_invite(request) else ""
+            link = guest_link(self.feed.guest_address, invite)
+            return Response(200, _qr_svg(link), _CONTENT_TYPES[".svg"])
         return self._files.get(request.path) or Response(404, b"not found\n")
+
+    def has_guest_invite(self, request: Request) -> bool:
+        """Return True if the request's `invite` parameter is this node's guest invite."""
+        invite = _query_parameter(request, "invite")
+        return bool(invite) and secrets.compare_digest(
+            invite.encode(), self.feed.guest_invite.encode()
+        )
 
     async def route(
         self, request: Request, path: Sequence[str], viewer_key: bytes
@@ -182,14 +193,15 @@ def _query_parameter(request: Request, name: str) -> str:
     return parse_qs(request.query).get(name, [""])[0]
 
 
-def qr_code(address: str) -> segno.QRCode:
-    """Return a QR code for the URL of `address`. Uppercase gives the smallest code."""
-    return segno.make_qr(f"HTTP://{address.upper()}")
+def guest_link(address: str, invite: str) -> str:
+    """Return the URL of the guest server at `address`, with the guest invite if there is one."""
+    return f"http://{address}/#invite={invite}" if invite else f"http://{address}/"
 
 
-def _to_svg(code: segno.QRCode) -> bytes:
+@lru_cache(maxsize=2)  # One link with the invite and one without.
+def _qr_svg(link: str) -> bytes:
     buffer = BytesIO()
-    code.save(buffer, kind="svg", xmldecl=False, border=2, omitsize=True)
+    segno.make_qr(link).save(buffer, kind="svg", xmldecl=False, border=2, omitsize=True)
     return buffer.getvalue()
 
 

@@ -35,9 +35,10 @@ _decode_operations = msgspec.json.Decoder(Operations).decode
 
 @dataclass(frozen=True, slots=True)
 class GuestsReply:
-    """The `host:port` address that guests open in their browsers."""
+    """The `host:port` address that guests open in their browsers, and the guest invite."""
 
     guest_address: str
+    guest_invite: str
 
 
 class OwnerServer(BaseServer):
@@ -74,6 +75,7 @@ class OwnerServer(BaseServer):
         """
         assert self._nursery is not None, "run() must be started first"
         self.feed.set_guest_address(await self._guest_server.open(seats, self._nursery))
+        self.feed.guest_invite = self._guest_server.feed.guest_invite
         return self.feed.guest_address
 
     def is_valid_host(self, host: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
@@ -103,8 +105,7 @@ class OwnerServer(BaseServer):
             case "POST", ["invite"]:
                 return json_response(InviteReply(await self.feed.node.invite()))
             case "POST", ["guests"]:
-                return json_response(
-                    GuestsReply(await self.start_guest_server(DEFAULT_GUEST_SEATS))
-                )
+                address = await self.start_guest_server(DEFAULT_GUEST_SEATS)
+                return json_response(GuestsReply(address, self.feed.guest_invite))
             case _:
                 return await super().route(request, path, viewer_key)

@@ -5,17 +5,22 @@ const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
 const FIRST_EVENT_TIMEOUT_MS = 5_000;
 const RETRY_MS = 1_000;
 
-/** Return the bearer token from the URL fragment. It is saved so that a reload of the tab works. */
-function loadSecret() {
-  const fragment = location.hash.startsWith("#seat=") ? "" : location.hash.slice(1);
-  if (fragment) sessionStorage.setItem("secret", fragment);
-  return fragment || sessionStorage.getItem("secret") || "";
-}
+/** Wait before a request is repeated. */
+export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
 
-const secret = loadSecret();
+// Secrets arrive in the URL's fragment. They are saved so that a reload of the tab works.
+const [, linkedInvite] = /^#invite=(.*)$/.exec(location.hash) ?? [];
+if (linkedInvite !== undefined) {
+  sessionStorage.setItem("invite", linkedInvite);
+  history.replaceState(null, "", location.pathname);
+} else if (location.hash) sessionStorage.setItem("secret", location.hash.slice(1));
+
+/** The guest invite from the QR code, or "" if the guest typed the address. */
+export const guestInvite = linkedInvite ?? sessionStorage.getItem("invite") ?? "";
+const secret = sessionStorage.getItem("secret") ?? "";
 /** True if the viewer is the player who runs the node. Every other viewer is a guest. */
 export const isOwner = Boolean(secret);
-// A new fragment holds a different token or seat, and browsers do not reload for it.
+// A new fragment holds a different token or invite, and browsers do not reload for it.
 addEventListener("hashchange", () => location.reload());
 
 /* ---- Failover to another member's guest server ---- */
@@ -90,7 +95,7 @@ export async function postSigned(path, body) {
     } catch {
       // Retry below, possibly at another server.
     }
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    await retryDelay();
   }
 }
 

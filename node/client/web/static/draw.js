@@ -303,8 +303,9 @@ function payoutLabel(name, payout, allPayouts) {
 }
 
 /** Return the QR code of the guest server, captioned with its address. */
-export function qrFigure(address) {
-  const image = h("i", { role: "img", "aria-label": address });
+export function qrFigure({ guestAddress: address, guestInvite }) {
+  const query = new URLSearchParams({ invite: guestInvite, address }); // Reloads if either changes.
+  const image = h("img", { src: `guests.svg?${query}`, alt: address });
   return h("figure.qr", image, h("figcaption", TEXT.typeAddress, h("strong", address)));
 }
 
@@ -320,7 +321,7 @@ export function drawFelt(game, pending, onMoreBets) {
       h("label", TEXT.name, h("input", input)),
     ];
     const form = !isTurnedAway(game) && fields;
-    patch($("felt"), game.scene === "join" ? form : qrFigure(game.guestAddress));
+    patch($("felt"), game.scene === "join" ? form : qrFigure(game));
     patch($("side"));
     return;
   }

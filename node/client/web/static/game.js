@@ -5,7 +5,7 @@
  * `betting_areas`.
  */
 
-import { isOwner } from "./api.js";
+import { guestInvite as linkedInvite, isOwner } from "./api.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
 const sum = (values) => values.reduce((a, b) => a + b, 0);
@@ -20,6 +20,7 @@ export function buildGame({
   point,
   betting_areas: areas,
   guest_address: guestAddress,
+  guest_invite: guestInvite,
   full,
   node_error: connectionError,
 }) {
@@ -52,6 +53,7 @@ export function buildGame({
     host,
     chain,
     guestAddress,
+    guestInvite: guestInvite || linkedInvite,
     isFull: full,
     guestServers: view.guest_servers,
     seq: view.seq,

@@ -2,10 +2,11 @@
  * @file A guest's identity key and signed requests (docs/protocol.md 3).
  *
  * The key is generated in the browser and is never sent to a node. The node only forwards the
- * envelopes that are signed here.
+ * envelopes that are signed here. Each table gets an independent key. A key is never put into a
+ * URL, because browsers keep and synchronize their history even if a page replaces the entry.
  */
 
-import { isOwner, postSigned } from "./api.js";
+import { guestInvite, postSigned, request, retryDelay } from "./api.js";
 import { encode } from "./cbor.js";
 import { publicKey, sign } from "./ed25519.js";
 import { digest, fromHex, toHex } from "./proof.js";
@@ -17,35 +18,55 @@ const [ACTION, JOIN] = [2, 6]; // Signature domains.
 const HEADER = Uint8Array.of(0xa2, 0x01, 0x27, 0x04, 0x48);
 const ATTEMPTS_MAX = 3;
 
+const SEED_BYTES = 32;
+let seed, secret, key; // The guest's master secret in hexadecimal and in bytes, and its public key.
+/** The id of the table to which the key belongs. */
+export let chain = "";
+/** The guest's public key in hexadecimal. It selects the guest's view of the table at the node. */
+export let identity = "";
+
+const saveSeed = (seed) => localStorage.setItem(`seat ${chain}`, seed);
+
 /**
- * Return the guest's master secret in hexadecimal: from a rejoin link, from local storage, or new.
+ * Ask the server for the table's id, and load or create the key for that table.
  *
- * A rejoin link has the secret in its fragment, which browsers do not send to the server. The
- * fragment is removed from the address bar immediately.
+ * @param {function(string)} onError Called with the node's message, or "", before each retry.
  */
-function loadSeed() {
-  const stored = localStorage.getItem("seat");
-  const [, fromLink] = /^#seat=([0-9a-f]{64})$/.exec(location.hash) ?? [];
-  if (fromLink) {
-    history.replaceState(null, "", location.pathname);
-    if (!stored || stored === fromLink || confirm(TEXT.seat.confirmReplace)) saveSeed(fromLink);
+export async function loadSeat(onError) {
+  for (;;) {
+    const reply = await request("GET", "table");
+    chain = reply.chain;
+    if (chain) break;
+    onError(reply.error);
+    await retryDelay();
   }
-  return localStorage.getItem("seat") ?? toHex(crypto.getRandomValues(new Uint8Array(32)));
+  seed =
+    localStorage.getItem(`seat ${chain}`) ??
+    toHex(crypto.getRandomValues(new Uint8Array(SEED_BYTES)));
+  secret = fromHex(seed);
+  key = publicKey(secret);
+  identity = toHex(key);
 }
 
-const saveSeed = (seed) => localStorage.setItem("seat", seed);
-const seed = isOwner ? "" : loadSeed();
-const secret = isOwner ? null : fromHex(seed);
-const key = secret && publicKey(secret);
-/** The guest's public key in hexadecimal. It selects the guest's view of the table at the node. */
-export const identity = key ? toHex(key) : "";
+/** Return the code that restores this seat in any browser. */
+export const rejoinCode = () => seed;
 
-/** Return the link that restores this seat in any browser, via the guest server at `address`. */
-export const rejoinLink = (address) => `http://${address}/#seat=${seed}`;
+/** Store the seat of a rejoin code for the next page load. Resolves to an error message, or "". */
+export async function restoreSeat(code) {
+  const restored = code.replace(/\s/g, "").toLowerCase();
+  if (toHex(fromHex(restored)) !== restored || restored.length !== 2 * SEED_BYTES)
+    return TEXT.seat.unknownCode;
+  const { view, error } = await request("GET", `table?as=${toHex(publicKey(fromHex(restored)))}`);
+  if (!view) return error || TEXT.blocked.disconnected;
+  // Otherwise a code from another table would become the key for this one too.
+  if (view.me < 0) return TEXT.seat.unknownCode;
+  saveSeed(restored);
+  return "";
+}
 
-/** Return true if the guest has viewed the rejoin links. Until then, the page offers them. */
-export const hasSeenRejoinLinks = () => localStorage.getItem("links") === seed;
-export const markRejoinLinksSeen = () => localStorage.setItem("links", seed);
+/** Return true if the guest has viewed the rejoin code. Until then, the page offers it. */
+export const hasSeenRejoinCode = () => localStorage.getItem(`code seen ${chain}`) === identity;
+export const markRejoinCodeSeen = () => localStorage.setItem(`code seen ${chain}`, identity);
 
 /**
  * Make this the active tab, and call `onReplaced` when a newer tab takes over. Two tabs that sign
@@ -57,23 +78,33 @@ export function claimSeat(onReplaced) {
   tabs.onmessage = onReplaced;
 }
 
-/** Return the signed envelope of a payload for one domain and table (docs/protocol.md 3). */
-function signEnvelope(domain, chain, payload) {
+/** Return the signed envelope of a payload for one domain at this table (docs/protocol.md 3). */
+function signEnvelope(domain, payload) {
   const header = Uint8Array.of(...HEADER, ...sha256(key).slice(0, 8));
   const context = Uint8Array.of(...PROTOCOL, domain, ...fromHex(chain));
   const signature = sign(secret, encode(["Signature1", header, context, payload]));
   return Uint8Array.of(0x84, ...encode(header), 0xa0, ...encode(payload), ...encode(signature));
 }
 
-/** Send a join request. Resolves to the reason if it is refused, otherwise to a falsy value. */
-export async function join(chain, name) {
+/**
+ * Send a join request, and repeat it until `isMember` returns true. The node forgets the request if
+ * it restarts, and submits it only when the table has room for another one.
+ *
+ * @returns {Promise<string>} The reason if the request is refused, otherwise "".
+ */
+export async function join(name, isMember) {
   saveSeed(seed);
   // Guests never vote or deal, but every member record must contain keys for both.
   const voteKey = publicKey(digest("guest/vote", secret));
   const member = [key, voteKey, digest("guest/deal", secret), name];
-  const request = signEnvelope(JOIN, chain, encode([new Uint8Array(16), member, []]));
-  const [reply] = await postSigned("join", request);
-  return reply.error ?? reply[0]?.refused;
+  const envelope = signEnvelope(JOIN, encode([new Uint8Array(16), member, []]));
+  while (!isMember()) {
+    const [reply] = await postSigned(`join?invite=${encodeURIComponent(guestInvite)}`, envelope);
+    const refusal = reply.error ?? reply[0].refused;
+    if (refusal) return refusal;
+    await retryDelay();
+  }
+  return "";
 }
 
 let lastSeq = 0; // The sequence number of the last action for which this page got a result.
@@ -88,7 +119,7 @@ let lastSeq = 0; // The sequence number of the last action for which this page g
 export async function submit(currentGame, operations) {
   for (let attempt = 1; ; attempt++) {
     const seq = Math.max(lastSeq, currentGame().seq) + 1;
-    const envelope = signEnvelope(ACTION, currentGame().chain, encode([seq, operations]));
+    const envelope = signEnvelope(ACTION, encode([seq, operations]));
     const [results, isFirstAttempt] = await postSigned("actions", envelope);
     if (results.error) return results;
     lastSeq = seq;

@@ -64,13 +64,15 @@ function draw() {
 
 function drawBar() {
   const [level, values] = trustLevel(game);
+  const waiting = isOwner ? game.joinRequests.length : 0;
+  const invite = waiting ? fill(TEXT.waitingToJoin, { n: waiting }) : TEXT.invite;
   patch(
     $("bar"),
     h(
       "button.table",
-      { onclick: () => openSheet("invite"), "aria-label": `${game.table}: ${TEXT.invite}` },
+      { onclick: () => openSheet("invite"), "aria-label": `${game.table}: ${invite}` },
       h("strong", game.table),
-      h("span", TEXT.invite),
+      h("span", { class: waiting ? "waiting" : null }, invite),
     ),
     // The online count is stale while the page is disconnected, so hide it.
     (!game.connectionError || game.verificationFailed) &&
@@ -112,7 +114,7 @@ const PASSIVE_STEPS = [
 ];
 
 function drawRail() {
-  const rejoinStep = isOwner || guest.hasSeenRejoinLinks() ? null : "rejoinLink";
+  const rejoinStep = isOwner || guest.hasSeenRejoinCode() ? null : "rejoinCode";
   const ui = { chip, tool, hasBetSinceRoll, rejoinStep };
   const [step, values, secondaryStep] = nextStep(game, ui);
   tapGuard = updateTapGuard(tapGuard, [step, secondaryStep], isHandlingTap);
@@ -177,7 +179,9 @@ function performStep(step) {
     case "start":
     case "sit":
       return submit([[SIT, Math.max(0, game.session)]]);
-    case "rejoinLink":
+    case "restore":
+      return restoreSeat();
+    case "rejoinCode":
       return openSheet("rejoin");
     case "pass":
     case "come":
@@ -217,13 +221,26 @@ async function join() {
     game.takenName = takenName;
     return draw();
   }
+  return requestSeat(name);
+}
+
+async function requestSeat(name) {
   isJoining = true;
   draw();
-  const refusal = await guest.join(game.chain, name);
+  const refusal = await guest.join(name, () => game.isMember);
   if (!refusal) return undefined;
   isJoining = false;
   draw();
   return toast(refusal);
+}
+
+/** Ask for a rejoin code, and reload the page with that seat. */
+async function restoreSeat() {
+  const code = prompt(TEXT.seat.enterCode);
+  if (!code) return;
+  const error = await guest.restoreSeat(code);
+  if (error) toast(error);
+  else location.reload();
 }
 
 /* ---- Operations: sent immediately, or batched while a request is in flight ---- */
@@ -487,26 +504,25 @@ function copyText(id) {
   if (document.execCommand("copy")) toast(TEXT.copy[1]);
 }
 
-/** List the guest's rejoin links, one for each member that runs a guest server. */
+/** Show the guest's rejoin code, and the address of each member that runs a guest server. */
 function rejoinSheet() {
-  guest.markRejoinLinksSeen();
-  const [title, text, warning, heading] = TEXT.seat.rejoin;
-  const links = game.guestServers.map(([name, address], i) => [
-    h("h3", fill(heading, { name })),
-    h("p.line", h("code", { id: `seat-${i}` }, guest.rejoinLink(address))),
-    h(
-      "button.secondary",
-      {
-        onclick: () => copyText(`seat-${i}`),
-        "aria-label": `${TEXT.copy[0]}: ${fill(heading, { name })}`,
-      },
-      TEXT.copy[0],
-    ),
-  ]);
+  guest.markRejoinCodeSeen();
+  const [title, text, warning, usage, label] = TEXT.seat.rejoin;
+  const addresses = game.guestServers.map(([name, address]) =>
+    h("p", fill(label, { name }), h("strong", address)),
+  );
   // With three validators or fewer, losing one stalls the table, so failover would not help.
-  const canFailOver = links.length > 1 && game.validators.length > 3;
+  const canFailOver = addresses.length > 1 && game.validators.length > 3;
   const intro = fill(canFailOver ? text : TEXT.seat.withoutFailover, { host: game.host });
-  return [title, h("p", intro), h("p", warning), links];
+  return [
+    title,
+    h("p", intro),
+    h("p.line", h("code", { id: "rejoin-code" }, guest.rejoinCode())),
+    h("button.secondary", { onclick: () => copyText("rejoin-code") }, TEXT.copy[0]),
+    h("p", warning),
+    h("p", usage),
+    addresses,
+  ];
 }
 
 /** List the viewer's bets that have moved to a box number, with buttons to add odds to them. */
@@ -534,13 +550,13 @@ function inviteSheet() {
     });
   }
   const [phoneHeading, scanText, enableLabel] = TEXT.byPhone;
-  const qrCode = game.guestAddress && [h("p", scanText), qrFigure(game.guestAddress)];
+  const qrCode = game.guestAddress && [h("p", scanText), qrFigure(game)];
   if (!isOwner) return [phoneHeading, qrCode];
   const startGuestServer = async () => {
     const reply = await request("POST", "guests");
     if (reply.error !== undefined) toast(reply.error || TEXT.blocked.disconnected);
   };
-  const [title, text, requestsHeading, approveLabel] = TEXT.inviteSheet;
+  const [title, text, requestsHeading, approveLabel, uninvitedLabel] = TEXT.inviteSheet;
   const otherHosts = game.guestServers
     .filter(([, address]) => address !== game.guestAddress)
     .map(([name]) => name);
@@ -549,6 +565,14 @@ function inviteSheet() {
   });
   return [
     title,
+    game.joinRequests.length > 0 && h("h3", requestsHeading),
+    game.joinRequests.map((applicant) =>
+      h(
+        "button.secondary",
+        { onclick: () => submit([[ADMIT, applicant.join]]) },
+        fill(applicant.uninvited ? uninvitedLabel : approveLabel, { name: applicant.name }),
+      ),
+    ),
     h("h3", phoneHeading),
     qrCode || h("button.primary", { onclick: startGuestServer }, h("strong", enableLabel)),
     !qrCode &&
@@ -560,14 +584,6 @@ function inviteSheet() {
     h("p", text),
     h("p.line", h("code", { id: "invite" }, invite)),
     h("button.primary", { onclick: () => copyText("invite") }, h("strong", TEXT.copy[0])),
-    game.joinRequests.length > 0 && h("h3", requestsHeading),
-    game.joinRequests.map((applicant) =>
-      h(
-        "button.secondary",
-        { onclick: () => submit([[ADMIT, applicant.join]]) },
-        fill(approveLabel, { name: applicant.name }),
-      ),
-    ),
   ];
 }
 
@@ -773,11 +789,13 @@ if (!isOwner) {
   });
 }
 
+if (!isOwner) await guest.loadSeat((message) => message && ($("hint").textContent = message));
+
 subscribe(
   guest.identity,
   (state) => {
     // A different table now uses this address.
-    if (game && game.chain !== state.chain) location.reload();
+    if (state.chain !== (game?.chain || guest.chain || state.chain)) return location.reload();
     const before = game;
     game = {
       ...buildGame(state),
@@ -804,6 +822,9 @@ subscribe(
       shouldSit = isJoining = false;
       if (!game.isSeated) performStep("sit");
     }
+    // A guest who reloaded the page while waiting must keep repeating the join request.
+    if (!before && game.scene === "join" && game.joinRequests.length)
+      requestSeat(game.joinRequests[0].name);
     draw();
     verifyRecentRolls();
   },

@@ -153,7 +153,8 @@ function statusKey(game, shooter, stillBetting) {
   const suffix = shooter?.me ? "Me" : "";
   if (game.isInOtherTab) return "otherTab";
   if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
-  if (game.scene === "join" && game.joinRequests.length) return "awaitingApproval";
+  if (game.scene === "join" && game.joinRequests.length)
+    return game.joinRequests[0].uninvited ? "awaitingHost" : "awaitingApproval";
   if (isTurnedAway(game)) return "full";
   if (game.scene) return game.scene;
   if (!game.isMember) return "syncing";
@@ -183,7 +184,7 @@ export const repeatableBets = (game) =>
  * @param {number} ui.chip The selected chip value.
  * @param {?string} ui.tool The selected tool, if any.
  * @param {boolean} ui.hasBetSinceRoll Whether the viewer has bet since the last roll.
- * @param {?string} ui.rejoinStep "rejoinLink" while that step should be offered, otherwise null.
+ * @param {?string} ui.rejoinStep "rejoinCode" while that step should be offered, otherwise null.
  * @returns {Array} [key in `TEXT.step`, placeholder values, key of the secondary step].
  */
 export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
@@ -195,9 +196,9 @@ export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : game.isReady ? null : "ready";
   if (tool) return ["tool", { prompt: TEXT.toolPrompt[tool] }];
   if (game.isInOtherTab) return ["playHere"];
-  if (isTurnedAway(game) && !game.connectionError) return ["full", { host: game.host }];
+  if (isTurnedAway(game) && !game.connectionError) return ["full", { host: game.host }, "restore"];
   if (game.scene === "join" && !game.connectionError)
-    return [game.isJoining || game.joinRequests.length ? "joining" : "join"];
+    return game.isJoining || game.joinRequests.length ? ["joining"] : ["join", {}, "restore"];
   if (isExpired(game)) return ["expired"];
   if (game.connectionError || !game.isMember) return ["reconnecting"];
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];

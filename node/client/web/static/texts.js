@@ -6,6 +6,7 @@ export const TEXT = {
   status: {
     join: ["{host} saved you a seat.", "Play money only. No app, no account."],
     awaitingApproval: ["Waiting for approval.", "{approvals} of {needed} approvals so far."],
+    awaitingHost: ["Waiting for {host} to let you in.", "To skip the wait, scan {host}’s QR code."],
     full: ["The table is full.", "You can sit down as soon as a seat opens."],
     invite: ["Scan to join the table.", "Use the same Wi-Fi. No app, no account."],
     loading: ["Connecting…", ""],
@@ -73,7 +74,8 @@ export const TEXT = {
     odds: ["Take odds: {n}", "No house edge"],
     roll: ["Roll the dice", "Everyone is ready"],
     rollAnyway: ["Roll the dice", "Everyone has had time to bet"],
-    rejoinLink: ["Rejoin link"],
+    rejoinCode: ["Rejoin code"],
+    restore: ["I have a code"],
     ready: ["I’m ready", "Done betting"],
     waiting: ["You’re ready", "Changed your mind? Just bet."],
     rollSoon: ["You roll next", "{wait}"],
@@ -124,10 +126,10 @@ export const TEXT = {
   moreBets: ["More bets", "hardways, hops…"],
   chipValue: "Chip value",
   name: "Your name",
-  typeAddress: "or enter this address",
+  typeAddress: "or ask to join at this address",
   nameMissing: "Enter your name first. The other players will see it.",
   nameTaken:
-    "The name {name} is taken. Is that you? Open your rejoin link, or use the browser you joined with. Otherwise, pick another name.",
+    "The name {name} is taken. Is that you? Enter your rejoin code, or use the browser you joined with. Otherwise, pick another name.",
   outcomeUnknown: "Connection lost. Check whether your bet went through.",
   pays: "pays {payout}",
   paysField: "pays {payout}, ○ {bonus}",
@@ -265,18 +267,20 @@ export const TEXT = {
   copy: ["Copy", "Copied."],
   seat: {
     rejoin: [
-      "Get my rejoin link",
-      "Your seat is saved in this browser only. These links restore your seat, chips and bets in any browser. Save one in case this phone or {host}’s computer goes down.",
-      "Anyone with your link can bet your chips. Don’t share it, and only use it with the computer of someone you trust.",
-      "Through {name}’s computer",
+      "Get my rejoin code",
+      "Your seat is saved in this browser only. This code restores your seat, chips and bets in any browser. Save it in case this phone or {host}’s computer goes down.",
+      "Anyone with your code can bet your chips. Don’t share it, and only use it with the computer of someone you trust.",
+      "To use it, open an address below and tap “I have a code”.",
+      "{name}’s computer: ",
     ],
     withoutFailover:
-      "Your seat is saved in this browser only. A rejoin link restores your seat, chips and bets in any browser. Save it in case this phone goes down. It works while {host}’s computer is running.",
-    confirmReplace:
-      "This browser already has a seat. Replace it with the seat from this link? You will lose the old seat and its chips.",
+      "Your seat is saved in this browser only. This code restores your seat, chips and bets in any browser. Save it in case this phone goes down. It works while {host}’s computer is running.",
+    enterCode: "Paste your rejoin code to get your seat back.",
+    unknownCode: "No seat at this table has that code. Check that you copied all of it.",
     failedOver:
       "{previous}’s computer went offline. You’re now playing through {name}’s. Don’t reload this page.",
   },
+  waitingToJoin: "{n} waiting to join",
   byComputer: "From their own computer",
   byPhone: [
     "From a phone",
@@ -295,6 +299,7 @@ export const TEXT = {
     "Send this invite to a friend who has BitCraps installed. It works for one person.",
     "Requests to join",
     "Approve {name}",
+    "Approve {name}, who didn’t scan the code",
   ],
   rollSheet: {
     title: "Roll {n}: {dice}, total {total}",

@@ -24,6 +24,8 @@ from tests.node.tables import free_ports
 ROOT = Path(__file__).parents[4]
 TIMEOUT_SECONDS = 40
 BITCRAPS = (sys.executable, "-m", "node")
+GUEST_INVITES: dict[str, str] = {}
+"""The guest invite of each guest server that a fixture has started, by the server's URL."""
 
 
 def run_cli(*args: object) -> None:
@@ -130,8 +132,18 @@ def start_guest_server(address: str) -> str:
     base, _, secret = address.partition("#")
     request = Request(f"{base}api/v1/guests", b"", {"Authorization": f"Bearer {secret}"})
     with urlopen(request) as response:
-        port = json.load(response)["guest_address"].rpartition(":")[2]
-    guest_url = f"http://127.0.0.1:{port}/"
+        reply = json.load(response)
+    guest_url = f"http://127.0.0.1:{reply['guest_address'].rpartition(':')[2]}/"
+    GUEST_INVITES[guest_url] = reply["guest_invite"]
+    wait_for_table(guest_url)
+    return guest_url
+
+
+def read_guest_url(node: subprocess.Popen[str]) -> str:
+    """Return the URL of the guest server of a node that was started with `--guests`."""
+    matches = (re.search(r"phone: (\S+)#invite=(\S+)", line) for line in node.stderr or ())
+    guest_url, invite = next(match.groups() for match in matches if match)
+    GUEST_INVITES[guest_url] = invite
     wait_for_table(guest_url)
     return guest_url
 
@@ -188,9 +200,7 @@ def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
             text=True,
         )
     for name in names[:2]:
-        matches = (re.search(r"phone: (http://\S+)", line) for line in nodes[name].stderr or ())
-        guest_urls[name] = next(f"{match[1]}/" for match in matches if match)
-        wait_for_table(guest_urls[name])
+        guest_urls[name] = read_guest_url(nodes[name])
     yield FourNodeTable({name: tmp_path / name for name in names}, nodes, guest_urls)
     for node in nodes.values():
         node.communicate(timeout=TIMEOUT_SECONDS)  # Closing stdin makes the node exit.

@@ -71,7 +71,7 @@ async def test_guest_server_saves_its_port_and_waits_if_it_is_in_use(tmp_path: P
 
     def make_server() -> GuestServer:
         feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
-        return GuestServer(feed, lambda: "127.0.0.1", port_file, notices.append)
+        return GuestServer(feed, lambda: "127.0.0.1", port_file, notices.append, lambda: "invite")
 
     async def get_index(port: int) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
@@ -116,6 +116,11 @@ def bet_on_field(phone: Page, chips: int) -> None:
     expect(chip).to_have_class("my-chip")
 
 
+def enter_code(phone: Page, code: str) -> None:
+    phone.once("dialog", lambda dialog: dialog.accept(code))
+    phone.get_by_role("button", name="I have a code").click()
+
+
 def test_guest_fails_over_when_serving_node_is_killed(
     visit: Visit, four_nodes: FourNodeTable
 ) -> None:
@@ -142,18 +147,22 @@ def test_guest_fails_over_when_serving_node_is_killed(
     expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))
     phone.locator(".trust").click()
     expect(phone.locator("#sheet")).to_contain_text("You’re playing as Carl’s guest")
-    phone.get_by_role("button", name="Get my rejoin link").click()
+    phone.get_by_role("button", name="Get my rejoin code").click()
     expect(phone.locator("#sheet")).to_contain_text(
         "in case this phone or Carl’s computer goes down"
     )
-    link = phone.locator("#sheet code", has_text=four_nodes.guest_urls["Carl"]).inner_text()
-    rejoined = visit(link)  # A reload would fail, so the guest uses the rejoin link.
+    expect(phone.locator("#sheet")).to_contain_text(four_nodes.guest_urls["Carl"].split("/")[2])
+    rejoined = visit(four_nodes.guest_urls["Carl"])  # A reload would fail.
+    expect(rejoined.locator("#headline")).to_have_text("The table is full.")
+    enter_code(rejoined, phone.locator("#rejoin-code").inner_text())
     expect(rejoined.locator("#players .me")).to_contain_text("You")
 
 
 def leave(guest_url: str, phone: Page) -> None:
     """Leave the game with an action signed by the guest key stored in `phone`."""
-    key = SigningKey(bytes.fromhex(phone.evaluate("localStorage.getItem('seat')")))
+    key = SigningKey(
+        bytes.fromhex(phone.evaluate("import('/guest.js').then((guest) => guest.rejoinCode())"))
+    )
     table = fetch(f"{guest_url}api/v1/table?as={key.public_key.hex()}")[1]
     view, chain = table["view"], bytes.fromhex(table["chain"])
     signed = sign_action(key, chain, 0, view["seq"] + 1, [Leave(view["session"])])
@@ -188,19 +197,25 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, party: P
     expect(phone.locator("#history li:not(.verified)")).to_have_count(0)
 
 
-def test_rejoin_link_restores_seat_in_another_browser(visit: Visit, party: Party) -> None:
+def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party) -> None:
     phone = sit_down(visit, party.guest_url, "Gina")
-    offered = phone.locator("#secondary", has_text="Rejoin link")
+    offered = phone.locator("#secondary", has_text="Rejoin code")
     offered.click()
     expect(phone.locator("#sheet")).to_contain_text("It works while Anna’s computer is running.")
-    link = phone.locator("#seat-0").inner_text()
+    code = phone.locator("#rejoin-code").inner_text()
     phone.keyboard.press("Escape")
     bet_on_field(phone, 5)
     expect(offered).to_have_count(0)
-    assert re.fullmatch(r"http://[0-9.]+:[0-9]+/#seat=[0-9a-f]{64}", link)
-    other = visit(link)
+    assert re.fullmatch(r"[0-9a-f]{64}", code)
+    other = visit(party.guest_url)
+    urls: list[str] = []
+    other.on("framenavigated", lambda frame: urls.append(frame.url))
+    other.on("request", lambda request: urls.append(request.url))
+    enter_code(other, "ab" * 32)  # Such as the code for another table.
+    expect(other.locator(".toast")).to_contain_text("No seat at this table has that code.")
+    enter_code(other, f" {code.upper()} ")
     expect(other.locator("#bet-field .my-chip")).to_have_text("5")
-    assert "seat" not in other.url
+    assert code not in " ".join(urls).lower()
     bet_on_field(other, 10)
     other.reload()
     expect(other.locator("#bet-field .my-chip")).to_have_text("10")
@@ -210,16 +225,3 @@ def test_rejoin_link_restores_seat_in_another_browser(visit: Visit, party: Party
     same_name.locator("#primary").click()
     expect(same_name.get_by_role("alert")).to_contain_text("The name Gina is taken. Is that you?")
     assert accessibility_violations(same_name) == ""
-
-    # A browser that already has a seat asks before replacing it.
-    link = party.guest_url + link[link.index("#") :]
-    hana = sit_down(visit, party.guest_url, "Hana")
-    hana.once("dialog", lambda dialog: dialog.dismiss())
-    with hana.expect_event("dialog"):
-        hana.goto(link)
-    expect(hana.locator("#players .me")).to_contain_text("You")
-    expect(hana.locator("#bet-field .my-chip")).to_have_count(0)
-    hana.once("dialog", lambda dialog: dialog.accept())
-    with hana.expect_event("dialog"):
-        hana.goto(link)
-    expect(hana.locator("#bet-field .my-chip")).to_have_text("10")

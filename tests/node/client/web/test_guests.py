@@ -23,6 +23,7 @@ from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from tests.node.client.web.conftest import (
+    GUEST_INVITES,
     Party,
     Visit,
     play_one_roll,
@@ -60,7 +61,7 @@ class Guest:
     def join(self, name: str, secret: bytes = NO_INVITE) -> tuple[int, Any]:
         request = Join(secret, member_of(self.keys, name), ())
         signed = sign_join(self.keys, bytes.fromhex(self.table()["chain"]), request)
-        return fetch(f"{self.guest_url}api/v1/join", signed)
+        return fetch(f"{self.guest_url}api/v1/join?invite={GUEST_INVITES[self.guest_url]}", signed)
 
     def sign(self, seq: int, *operations: AnyOperation) -> bytes:
         chain = bytes.fromhex(self.table()["chain"])
@@ -75,7 +76,7 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
     guest, thief = Guest(party.guest_url, Keys(b"g" * 32)), Guest(party.guest_url, Keys(b"t" * 32))
     assert guest.table()["view"]["me"] == -1
     assert guest.join("Gil")[1][0]["refused"] == ""
-    assert guest.join("Gil") == (200, [])
+    assert guest.join("Gil") == (200, [{"height": 0, "refused": ""}])
     # A member who joins with an invite could become a validator.
     assert thief.join("Ted", secret=b"an invite secret")[0] == 400
     assert thief.join("gil")[1][0]["refused"].startswith(
@@ -184,7 +185,7 @@ def send_as_attacker(port: int, data: bytes) -> socket.socket:
 
 
 def sit_down(visit: Visit, guest_url: str, name: str) -> Page:
-    phone = visit(guest_url)
+    phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
     expect(phone.locator("#headline")).to_have_text("Anna saved you a seat.")
     phone.locator("#name").fill(name)
     phone.get_by_role("button", name="Sit down").click()

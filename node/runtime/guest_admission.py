@@ -1,0 +1,216 @@
+"""Admission of guests, on the node whose guest server they use (PROTOCOL 13.3).
+
+A guest's page repeats its join request until the guest is a member. Each repetition is decided
+again from the replicated state, so nothing here has to survive a restart, and a request that the
+table has dropped is submitted again.
+
+A guest who presents the guest invite from the QR code is *invited*, and the node approves that
+request by itself. Any other request is only listed for the node's owner. It holds no seat and no
+name, and it never reaches the chain unless the owner approves it.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+
+import trio
+
+from consensus.crypto.signing import key_id, verify
+from node.errors import OperatorError
+from node.game.params import JoinRule, decode_params
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.network.admission import AdmissionServer
+from node.replica.effects import SubmissionResult
+from node.replica.execution import approvals_needed
+from node.replica.membership import (
+    REQUESTS_PER_VALIDATOR,
+    Admit,
+    Member,
+    Membership,
+    verify_join_request,
+)
+from node.replica.names import name_key
+from node.replica.replica import Replica
+from node.storage.table_file import Table
+from node.views.table import JoinRequestView
+
+UNINVITED_MAX = 8
+"""Maximum number of waiting requests without the guest invite: as many as the owner can review."""
+REQUEST_SECONDS = 30
+"""Time after its last repetition at which a request is dropped. A page repeats it every second, so
+this leaves room for a short loss of the Wi-Fi.
+"""
+
+
+@dataclass(slots=True)
+class _GuestRequest:
+    """The join request of a guest who is still waiting. It cannot expire while `is_in_flight`."""
+
+    envelope: bytes
+    guest: Member
+    expires_at: float = 0
+    is_invited: bool = False
+    is_in_flight: bool = False
+
+
+class GuestAdmission:
+    """Holds the join requests of this node's guests, and approves those of invited guests."""
+
+    def __init__(
+        self,
+        table: Table,
+        replica: Callable[[], Replica],
+        newcomers: AdmissionServer,
+        submit: Callable[[Sequence[Admit]], Awaitable[list[SubmissionResult]]],
+        on_requests_changed: Callable[[], None],
+    ) -> None:
+        """Create the guest admission of one node.
+
+        Args:
+            table: The running table.
+            replica: Returns the node's current replica, which is only read.
+            newcomers: Holds the join requests of players with their own node.
+            submit: Submits operations of the local player, and returns their results.
+            on_requests_changed: Called when a request arrives that the owner must decide.
+        """
+        self._table = table
+        self._replica = replica
+        self._newcomers = newcomers
+        self._submit = submit
+        self._on_requests_changed = on_requests_changed
+        self._requests: dict[bytes, _GuestRequest] = {}
+
+    async def receive(self, envelope: bytes, *, is_invited: bool, seats: int) -> tuple[int, str]:
+        """Handle a guest's join request, or a repetition of it.
+
+        Args:
+            envelope: The signed join request.
+            is_invited: Whether the guest presented this node's guest invite.
+            seats: The request is refused if the table already has this many guests.
+
+        Returns:
+            The height of the block with the approval that this call submitted, or 0, and the reason
+            for a refusal. An empty reason means that the guest is a member or should ask again.
+
+        Raises:
+            OperatorError: The request is not a guest's, or the node stopped before the result.
+        """
+        guest = verify_join_request(envelope, self._table.chain_id, verify)
+        if guest is None or not guest.guest:
+            raise OperatorError("this is not a valid guest join request for this table")
+        if self._is_member(guest):
+            return 0, ""
+        self._drop_finished()
+        request = self._requests.get(guest.identity) or _GuestRequest(envelope, guest)
+        if request.guest != guest:
+            return 0, ""  # A new name must wait, or it could change just before the owner approves.
+        request.is_invited |= is_invited or self._is_approved(guest)
+        if refusal := self._refusal(request, seats):
+            self._requests.pop(guest.identity, None)
+            return 0, refusal
+        is_new = guest.identity not in self._requests
+        request.expires_at = trio.current_time() + REQUEST_SECONDS
+        self._requests[guest.identity] = request
+        if not request.is_invited:
+            if is_new:
+                self._on_requests_changed()
+            return 0, ""
+        if request.is_in_flight or self._is_approved(guest) or self._would_displace_a_request():
+            return 0, ""
+        return await self._approve(request)
+
+    async def _approve(self, request: _GuestRequest) -> tuple[int, str]:
+        request.is_in_flight = True
+        try:
+            (result,) = await self._submit((Admit(request.envelope),))
+        finally:
+            request.is_in_flight = False
+        # The next repetition detects any other lasting refusal. The rest are temporary.
+        if result.receipt.code == ReceiptCode.TABLE_FULL:
+            return result.height, describe(result.receipt)
+        return result.height, ""
+
+    def pending_requests(self, viewer: bytes = b"") -> tuple[JoinRequestView, ...]:
+        """Return requests that are not on the chain yet.
+
+        The guest with the identity key `viewer` gets their own request. By default, the result is
+        the requests that the owner must decide.
+        """
+        self._drop_finished()
+        return tuple(
+            JoinRequestView(
+                name=request.guest.nickname,
+                approvals=0,
+                needed=approvals_needed(self._join_rule, len(self._membership.validator_slots)),
+                approved=request.is_invited,
+                join=request.envelope,
+                uninvited=not request.is_invited,
+            )
+            for identity, request in self._requests.items()
+            if (identity == viewer if viewer else not request.is_invited)
+            and self._membership.find_applicant(identity) is None
+        )
+
+    @property
+    def _membership(self) -> Membership:
+        return self._replica().final.membership
+
+    @property
+    def _join_rule(self) -> int:
+        return decode_params(self._table.descriptor.params).join_rule
+
+    def _is_member(self, guest: Member) -> bool:
+        return self._membership.slot_of(key_id(guest.identity)) is not None
+
+    def _is_approved(self, guest: Member) -> bool:
+        """Return True if the chain holds the guest's request with this node's approval."""
+        return any(
+            request.member == guest and self._replica().player in request.approvers
+            for request in self._membership.join_requests
+        )
+
+    def _drop_finished(self) -> None:
+        """Drop the requests of guests who are members or have stopped asking."""
+        self._requests = {
+            identity: request
+            for identity, request in self._requests.items()
+            if (request.is_in_flight or trio.current_time() < request.expires_at)
+            and not self._is_member(request.guest)
+        }
+
+    def _refusal(self, request: _GuestRequest, seats: int) -> str:
+        """Return why a request cannot wait for approval, or "" if it can."""
+        membership, me = self._membership, self._replica().player
+        if self._join_rule == JoinRule.CLOSED:
+            return describe(Receipt(ReceiptCode.CLOSED_TABLE))
+        if me is None or not membership.may_approve(me):
+            return describe(Receipt(ReceiptCode.NOT_A_VALIDATOR))
+        if receipt := membership.validate_applicant(request.guest):
+            return describe(receipt)
+        others = [other for other in self._requests.values() if other is not request]
+        invited = [other for other in others if other.is_invited]
+        guests = sum(member.guest and not member.retired for member in membership.members)
+        if guests + len(invited) >= seats:
+            return f"the table is full: ask {membership.members[me].nickname} to add a seat"
+        rivals = invited if request.is_invited else others
+        name = request.guest.nickname
+        if any(name_key(other.guest.nickname) == name_key(name) for other in rivals):
+            return f"another player named {name} is already waiting to join: choose another name"
+        if not request.is_invited and len(others) - len(invited) >= UNINVITED_MAX:
+            return f"{UNINVITED_MAX} others are already waiting to join: scan the QR code instead"
+        return ""
+
+    def _would_displace_a_request(self) -> bool:
+        """Return True if another approval would push a waiting applicant off the chain."""
+        me = self._replica().player
+        own = [
+            request.member.identity
+            for request in self._membership.join_requests
+            if request.approvers[0] == me
+        ]
+        own += [
+            identity
+            for identity, request in self._requests.items()
+            if request.is_in_flight and identity not in own
+        ]
+        displaced = own[: max(len(own) + 1 - REQUESTS_PER_VALIDATOR, 0)]
+        return any(key in self._requests or self._newcomers.is_waiting(key) for key in displaced)

@@ -1,0 +1,105 @@
+"""Joining as a guest in a browser: the guest invite, approval, restarts and keys."""
+
+import json
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from playwright.sync_api import expect
+
+from netsim.cluster.genesis import build_signed_table
+from node.game.params import GameParams, encode_params
+from node.runtime.startup import store_new_table
+from node.storage.config import DataDir, write_config
+from node.storage.keystore import create_keys
+from tests.node.client.web.conftest import (
+    BITCRAPS,
+    GUEST_INVITES,
+    ROOT,
+    TIMEOUT_SECONDS,
+    Party,
+    Visit,
+    read_guest_url,
+)
+from tests.node.client.web.test_guests import fetch
+from tests.node.tables import free_ports
+
+
+@pytest.mark.process
+def test_guest_server_reveals_the_invite_to_nobody(party: Party) -> None:
+    invite = GUEST_INVITES[party.guest_url]
+    assert invite not in json.dumps(fetch(f"{party.guest_url}api/v1/table")[1])
+
+    def qr_code(query: str) -> bytes:
+        with urlopen(f"{party.guest_url}guests.svg?invite={query}") as response:
+            return bytes(response.read())
+
+    assert qr_code("") == qr_code("%C3%A4") == qr_code(invite[:-1]) != qr_code(invite)
+
+
+def test_guest_without_the_invite_waits_until_the_host_approves(visit: Visit, party: Party) -> None:
+    host, phone = visit(party.host), visit(f"{party.guest_url}#invite=wrong")
+    phone.locator("#name").fill("Uma")
+    phone.get_by_role("button", name="Sit down").click()
+    expect(phone.locator("#headline")).to_have_text("Waiting for Anna to let you in.")
+    host.get_by_role("button", name="1 waiting to join").click()
+    assert GUEST_INVITES[party.guest_url] in str(host.locator("#sheet img").get_attribute("src"))
+    host.get_by_role("button", name="Approve Uma, who didn’t scan the code").click()
+    expect(phone.locator("#players .me")).to_contain_text("You")
+
+
+@contextmanager
+def node_with_guests(data_dir: DataDir) -> Iterator[str]:
+    """Run a node, yield the URL of its guest server, and then kill the node."""
+    with subprocess.Popen(
+        [*BITCRAPS, "run", "--data", data_dir.root, "--guests", "2", "--exit-on-eof"],
+        cwd=ROOT,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as node:
+        try:
+            yield read_guest_url(node)
+        finally:
+            node.kill()
+
+
+def new_table(root: Path, guest_port: int) -> DataDir:
+    """Create a data directory with a table of its own and this port for guests."""
+    data_dir = DataDir(root)
+    write_config(data_dir, "Anna", "127.0.0.1:0")
+    keys, params = [create_keys(data_dir.identity)], encode_params(GameParams())
+    addresses = [(f"127.0.0.1:{free_ports(1)[0]}",)]
+    store_new_table(
+        data_dir, build_signed_table(keys, params, nicknames=["Anna"], addresses=addresses)
+    )
+    data_dir.guest_port.write_text(str(guest_port))
+    return data_dir
+
+
+def test_join_survives_a_restart_and_the_next_table_gets_another_key(
+    visit: Visit, tmp_path: Path
+) -> None:
+    (port,) = free_ports(1)
+    friday = new_table(tmp_path / "friday", port)
+    identity = "import('/guest.js').then((guest) => guest.identity)"
+    with node_with_guests(friday) as guest_url:
+        phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
+        assert phone.url == guest_url
+        # The node accepts the request, and loses it in the crash.
+        phone.route("**/join?*", lambda route: route.fulfill(json=[{"refused": ""}]))
+        phone.locator("#name").fill("Ben")
+        with phone.expect_response("**/join?*"):
+            phone.get_by_role("button", name="Sit down").click()
+    phone.unroute("**/join?*")
+    with node_with_guests(friday):
+        expect(phone.locator("#players .me")).to_contain_text("You", timeout=TIMEOUT_SECONDS * 1000)
+    assert friday.guest_invite.stat().st_mode & 0o077 == 0
+    first_key = phone.evaluate(identity)
+    with node_with_guests(new_table(tmp_path / "saturday", port)):
+        phone.locator("#name").wait_for()
+        assert phone.evaluate(identity) != first_key

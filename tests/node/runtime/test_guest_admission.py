@@ -1,0 +1,145 @@
+"""Admission of guests at real nodes: seats, strangers, and more requests than the chain holds."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from node.client.play import AutoApprover
+from node.game.params import GameParams, JoinRule, encode_params
+from node.replica.genesis import NO_INVITE, Join
+from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit
+from node.runtime.control import Control
+from node.runtime.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
+from node.runtime.reporting import table_view
+from node.storage.keystore import Keys
+from node.storage.table_file import member_of, sign_join
+from tests.node.runtime.test_runtime_table import MemberNode, wait_for_agreement
+from tests.node.tables import make_table
+
+
+@asynccontextmanager
+async def running(members: list[MemberNode]) -> AsyncIterator[trio.Nursery]:
+    async with trio.open_nursery() as nursery:
+        for member in members:
+            await nursery.start(member.run)
+        with trio.fail_after(4 * REQUEST_SECONDS):
+            yield nursery
+        nursery.cancel_scope.cancel()
+
+
+def make_members(root: Path, size: int, rule: JoinRule = JoinRule.MAJORITY) -> list[MemberNode]:
+    table, keys, ports = make_table(size, params=encode_params(GameParams(join_rule=rule)))
+    return [MemberNode(root, table, keys, ports, index) for index in range(size)]
+
+
+async def ask(
+    host: MemberNode, number: int, name: str = "", *, invited: bool = True, seats: int = 16
+) -> str:
+    """Send the join request of the guest with this number, and return the refusal or ""."""
+    keys = Keys(bytes([100 + number]) * 32)
+    join = Join(NO_INVITE, member_of(keys, name or f"guest {number}"), ())
+    envelope = sign_join(keys, host.table.chain_id, join)
+    return (
+        await Control(host.runtime).join_as_guest(envelope, invited=invited, seats=seats)
+    ).refusal
+
+
+def waiting(member: MemberNode) -> list[str]:
+    return [request.name for request in table_view(member.runtime).join_requests]
+
+
+def guests(member: MemberNode) -> list[str]:
+    return [player.name for player in table_view(member.runtime).players if player.guest]
+
+
+async def approve_first(member: MemberNode) -> None:
+    (result,) = await member.runtime.submit(
+        [Admit(table_view(member.runtime).join_requests[0].join)]
+    )
+    assert not result.receipt.code
+
+
+@pytest.mark.slow
+async def test_more_guests_than_the_chain_holds_requests_for_all_join(tmp_path: Path) -> None:
+    members = anna, ben = make_members(tmp_path, 2)
+    numbers = range(REQUESTS_PER_VALIDATOR + 1)
+
+    async def all_ask() -> None:
+        async with trio.open_nursery() as phones:
+            for number in numbers:
+                phones.start_soon(ask, anna, number)
+                await trio.lowlevel.checkpoint()
+        await wait_for_agreement(members)
+
+    async with running(members):
+        await all_ask()
+        first = waiting(ben)
+        assert len(first) == REQUESTS_PER_VALIDATOR
+        await all_ask()
+        assert waiting(ben) == first, "a repeated request must not displace another"
+        for _ in numbers:
+            await approve_first(ben)
+            await wait_for_agreement(members)
+            await all_ask()
+        assert sorted(guests(anna)) == [f"guest {number}" for number in numbers]
+
+
+@pytest.mark.slow
+async def test_guests_who_stopped_asking_give_up_their_seats_and_places(
+    tmp_path: Path, mock_clock: trio.testing.MockClock
+) -> None:
+    mock_clock.rate = 1
+    members = anna, _ = make_members(tmp_path, 2)
+    seats = REQUESTS_PER_VALIDATOR
+    async with running(members):
+        for number in range(seats):
+            assert await ask(anna, number, seats=seats) == ""
+        assert "is full" in await ask(anna, 9, seats=seats)
+        mock_clock.jump(REQUEST_SECONDS)
+        assert await ask(anna, 9, seats=seats) == ""
+        assert "guest 9" in waiting(anna)
+
+
+@pytest.mark.slow
+async def test_seats_stay_taken_after_a_restart(tmp_path: Path) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    async with running(members), trio.open_nursery() as phones:
+        for number in range(3):
+            phones.start_soon(partial(ask, anna, number, seats=2))
+    assert len(guests(anna)) == 2
+    async with running(members):
+        await Control(anna.runtime).wait_for_view(lambda view: len(view.players) == 3)
+        assert "is full" in await ask(anna, 3, seats=2)
+
+
+@pytest.mark.slow
+async def test_strangers_need_the_owner_and_cannot_keep_invited_guests_out(tmp_path: Path) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    stranger = partial(ask, anna, invited=False, seats=3)
+    async with running(members) as nursery:
+        refusals = [await stranger(number) for number in range(UNINVITED_MAX + 1)]
+        assert refusals[:-1] == [""] * UNINVITED_MAX
+        assert "scan the QR code" in refusals[-1]
+        assert "another player named" in await stranger(20, "Guest 0")
+        await stranger(0, "renamed")
+        assert waiting(anna) == [f"guest {number}" for number in range(UNINVITED_MAX)]
+        nursery.start_soon(AutoApprover(Control(anna.runtime)).run)
+        assert await ask(anna, 21, "guest 1", seats=3) == ""
+        assert await ask(anna, 2, seats=3) == ""  # This stranger has scanned the code by now.
+        assert guests(anna) == ["guest 1", "guest 2"]
+        assert "already uses this name" in await stranger(1)
+        await approve_first(anna)
+        assert guests(anna) == ["guest 1", "guest 2", "guest 0"]
+
+
+async def test_closed_table_refuses_guests_and_lists_none(tmp_path: Path) -> None:
+    members = (anna,) = make_members(tmp_path, 1, JoinRule.CLOSED)
+    async with running(members):
+        for invited in (True, False):
+            assert "closed to new players" in await ask(anna, 0, invited=invited)
+        assert waiting(anna) == []
