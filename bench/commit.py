@@ -28,9 +28,8 @@ from typing import Any
 
 from bench.clients import merge_results
 from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
-from bench.processes import Processes, free_ports, run_workers
+from bench.processes import ROOT, Processes, free_ports, run_workers
 
-ROOT = Path(__file__).parent.parent
 PYSYNCOBJ_NODES = 3
 PYSYNCOBJ_VARIANTS: dict[str, dict[str, object]] = {
     "defaults": {},

@@ -42,7 +42,16 @@ def enter_namespace(module: str) -> None:
         raise SystemExit(
             "this benchmark needs Linux with /dev/net/tun and `unshare` from util-linux"
         )
-    argv = ["unshare", "-rn", sys.executable, "-m", module, IN_NAMESPACE_OPTION, *sys.argv[1:]]
+    argv = [
+        "unshare",
+        "-rn",
+        sys.executable,
+        "-P",
+        "-m",
+        module,
+        IN_NAMESPACE_OPTION,
+        *sys.argv[1:],
+    ]
     os.execv(unshare, argv)
 
 

@@ -5,6 +5,7 @@ replies to each phase with one JSON line, and exits when its input is closed.
 """
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -12,6 +13,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+
+ROOT = Path(__file__).parent.parent
 
 
 class Processes:
@@ -40,22 +43,22 @@ class Processes:
 
 @contextmanager
 def run_workers(
-    module: str, configurations: Sequence[dict[str, object]], checkout: Path | None = None
+    module: str, configurations: Sequence[dict[str, object]], checkout: Path = ROOT
 ) -> Iterator[Processes]:
     """Start one worker per configuration, wait until all are ready, and stop them on exit.
 
     Args:
         module: The module to run with `python -m`.
         configurations: The JSON configuration of each worker.
-        checkout: The source tree to run, or None for the current directory.
+        checkout: The source tree to run.
     """
     children = [
         subprocess.Popen(
-            [sys.executable, "-m", module],
+            [sys.executable, "-P", "-m", module],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            cwd=checkout,
+            env={**os.environ, "PYTHONPATH": str(checkout)},
         )
         for _ in configurations
     ]

@@ -75,7 +75,7 @@ def cpu_seconds(process: int) -> float:
 def serve_web_ui(data_dir: Path) -> Iterator[tuple[str, int]]:
     """Run `play --page` for a running node. Yield the page's URL and the process id."""
     with subprocess.Popen(
-        [sys.executable, "-m", "node", "play", "--page", "--data", data_dir],
+        [sys.executable, "-P", "-m", "node", "play", "--page", "--data", data_dir],
         stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True,
     ) as process:  # fmt: skip
         assert process.stderr is not None

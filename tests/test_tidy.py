@@ -156,6 +156,14 @@ def check_layers(module: Module) -> Iterator[str]:
             yield f"imports {name}, which only {importer} may import"
 
 
+def check_subprocesses(module: Module) -> Iterator[str]:
+    """Report Python subprocesses that could import code from the user's current directory."""
+    if not module.path.is_relative_to("tests") and re.search(
+        r'sys\.executable(?!,\s+"-P")', module.source
+    ):
+        yield "starts Python without -P"
+
+
 def is_pure(path: PurePosixPath) -> bool:
     """Return True if a file, or a dotted name written as a path, is part of the `PURE` code."""
     return any(path.with_suffix("").is_relative_to(prefix) for prefix in PURE)
@@ -308,6 +316,7 @@ def check_text(text: str) -> Iterator[str]:
 
 
 CHECKS: tuple[Check, ...] = (
+    check_subprocesses,
     check_layers,
     check_pure,
     check_deterministic,

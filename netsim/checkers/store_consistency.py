@@ -152,7 +152,7 @@ async def verify_data_dir(root: Path, table_id: bytes) -> tuple[int, Mapping[str
     argv = ["verify", str(root), "--table", table_id.hex(), "--json"]
     with trio.fail_after(VERIFY_TIMEOUT_SECONDS):
         process = await trio.run_process(
-            [sys.executable, "-m", "node", *argv], capture_stdout=True, check=False,
+            [sys.executable, "-P", "-m", "node", *argv], capture_stdout=True, check=False,
             stderr=subprocess.DEVNULL,
         )  # fmt: skip
     try:

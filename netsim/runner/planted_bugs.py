@@ -979,7 +979,7 @@ def _digest_in_subprocess(bug: Bug, seed: int, hash_seed: int) -> str:
         f"from netsim.runner.planted_bugs import print_digest; print_digest({bug.name!r}, {seed})"
     )
     process = subprocess.run(  # noqa: S603  (our own interpreter and code)
-        [sys.executable, "-c", code],
+        [sys.executable, "-P", "-c", code],
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
         check=True,
         capture_output=True,

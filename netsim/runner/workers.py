@@ -26,7 +26,7 @@ class Worker:
         self.number = number
         self._partial_line = b""
         self._process = subprocess.Popen(  # noqa: S603  (our own interpreter and code)
-            [sys.executable, "-c", code],
+            [sys.executable, "-P", "-c", code],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONHASHSEED": str(number + 1)},

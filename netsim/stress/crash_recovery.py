@@ -181,7 +181,7 @@ class CrashRecoveryRun(ProcessTierRun):
     @asynccontextmanager
     async def _stop_nodes_on_exit(self) -> AsyncIterator[None]:
         self._fork_server = await trio.lowlevel.open_process(
-            [sys.executable, "-m", "netsim.stress.fork_server"],
+            [sys.executable, "-P", "-m", "netsim.stress.fork_server"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
@@ -285,7 +285,7 @@ class CrashRecoveryRun(ProcessTierRun):
             case "clock-jump":
                 hours = self._rng.randrange(-9, 9), self._rng.randrange(-9, 9)
                 jumps = f"1:{hours[0]},3:{hours[1]}"
-                wrapper = (sys.executable, "-m", "netsim.stress.clock_skew", jumps)
+                wrapper = (sys.executable, "-P", "-m", "netsim.stress.clock_skew", jumps)
                 await self._run_wrapped(node, wrapper, 4)
                 await node.process.start()
             case "power-loss":

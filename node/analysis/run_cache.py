@@ -102,6 +102,8 @@ def map_runs_cached(
     with ExitStack() as stack:
         computed: Iterator[bytes] = map(compute, missing)
         if parallel and len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
+            # Otherwise the workers would import Python's own modules from the current directory.
+            os.environ["PYTHONSAFEPATH"] = "1"
             pool = ProcessPoolExecutor(mp_context=get_context("spawn"))
             computed = stack.enter_context(pool).map(compute, missing)
         for run, path, is_cached in zip(runs, paths, cached_flags, strict=True):

@@ -63,9 +63,11 @@ class NodeProcess:
 
     async def start(self, stdin_text: str = "") -> None:
         """Start or restart the process, and write `stdin_text` to its standard input."""
+        # Without -P, Python would run a `node.py` that it finds in the current directory.
+        command = [sys.executable, "-P", "-m", "node", *self.arguments, "--exit-on-eof"]
         with self.log.open("ab") as log:
             self.process = await trio.lowlevel.open_process(
-                [*self.wrapper, sys.executable, "-m", "node", *self.arguments, "--exit-on-eof"],
+                [*self.wrapper, *command],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,

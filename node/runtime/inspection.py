@@ -175,7 +175,7 @@ def verification_command(roll: SettledRoll) -> str:
     """
     roll_id = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
     return (
-        'python3 -c "from hashlib import sha256 as h; '
+        'python3 -I -c "from hashlib import sha256 as h; '
         f"p = bytes.fromhex('{roll.proof.hex()}'); "
         r"s = h(b'\x04roll' + p).digest(); "
         rf"d = h(b'\x04dice' + s + bytes.fromhex('{roll_id.hex()}')).digest(); "

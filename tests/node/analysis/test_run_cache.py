@@ -101,6 +101,10 @@ def test_parallel_replay_gives_the_same_summary_as_one_process(
     summary = log("--replay", faulty_table)
     shutil.rmtree(cache_dir)
     monkeypatch.setattr(run_cache, "PARALLEL_BYTES_MIN", 0)
+    # The workers must not import anything from the current directory.
+    (cache_dir.parent / "multiprocessing.py").write_text("raise SystemExit('planted code ran')")
+    monkeypatch.chdir(cache_dir.parent)
+    monkeypatch.setenv("PYTHONSAFEPATH", "")
     assert log("--replay", faulty_table) == summary
 
 

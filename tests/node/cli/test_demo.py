@@ -199,3 +199,13 @@ def test_demo_suspended_longer_than_the_stall_timeout_still_finishes() -> None:
     status, output, errors = finish(demo)
     assert status == 0, errors
     assert "agree at block" in output
+
+
+def test_demo_runs_no_code_from_the_current_directory(tmp_path: Path) -> None:
+    for name in ("node.py", "hashlib.py"):
+        (tmp_path / name).write_text("raise SystemExit('planted code ran')")
+    demo = subprocess.run(
+        [sys.executable, "-P", "-m", "node", "demo", "--nodes", "1", "--rolls", "1"],
+        cwd=tmp_path, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert demo.returncode == 0, demo.stderr
