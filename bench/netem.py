@@ -42,16 +42,8 @@ def enter_namespace(module: str) -> None:
         raise SystemExit(
             "this benchmark needs Linux with /dev/net/tun and `unshare` from util-linux"
         )
-    argv = [
-        "unshare",
-        "-rn",
-        sys.executable,
-        "-P",
-        "-m",
-        module,
-        IN_NAMESPACE_OPTION,
-        *sys.argv[1:],
-    ]
+    python = [sys.executable, "-P", "-m", module]
+    argv = ["unshare", "-rn", *python, IN_NAMESPACE_OPTION, *sys.argv[1:]]
     os.execv(unshare, argv)
 
 

@@ -3,8 +3,7 @@
 import click
 
 from node.cli.options import ask_new_passphrase, data_option, input_validation
-from node.errors import OperatorError
-from node.storage.config import DEFAULT_LISTEN, DataDir, parse_config, write_config
+from node.storage.config import DEFAULT_LISTEN, DataDir, parse_config, require_unused, write_config
 from node.storage.keystore import create_keys
 
 
@@ -31,8 +30,7 @@ def init(data_dir: DataDir, nickname: str, listen: str, encrypted: bool) -> None
     """
     with input_validation():
         parse_config({"nickname": nickname, "listen": listen})
-        if data_dir.identity.exists():
-            raise OperatorError(f"{data_dir.identity} already exists and will not be overwritten")
+        require_unused(data_dir, ignore=data_dir.config)
         passphrase = ask_new_passphrase() if encrypted else ""
     # Write the key last: `init` can be repeated as long as no key exists.
     write_config(data_dir, nickname, listen)

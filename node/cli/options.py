@@ -187,7 +187,7 @@ def unlock(data_dir: DataDir) -> Keys:
     if data_dir.moved.exists():
         raise OperatorError(
             f"the seat in {data_dir.root} was exported to "
-            f"{data_dir.moved.read_text('utf-8')}: play on the computer that imported "
+            f"{data_dir.moved.read_text('utf-8', 'replace')}: play on the computer that imported "
             "that file, or `import` it here"
         )
     if not is_encrypted(data_dir.identity):

@@ -18,6 +18,7 @@ from node.errors import OperatorError
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
 from node.storage.config import DataDir
+from node.storage.files import atomic_file, require_absent
 
 HANDS_MAX = 1_000_000
 SEED_MAX = 2**63 - 1
@@ -86,6 +87,8 @@ def simulate(  # noqa: PLR0917  # click passes every option by keyword
     """
     with input_validation():
         params, game_rules = load_or_parse_params(context, data_dir, table, game, rules)
+        if plot is not None:
+            require_absent(plot)
         plt = None if plot is None else _load_pyplot()
         plan = SimulationPlan(
             params=params, rules=game_rules, names=_parse_strategies(names, game_rules),
@@ -191,8 +194,9 @@ def _save_plot(plt: ModuleType, path: Path, plan: SimulationPlan, result: Result
     )
     axes.legend()
     try:
-        figure.savefig(path)
-    except (OSError, ValueError) as error:
+        with atomic_file(path, replace=False) as stream:
+            figure.savefig(stream, format=path.suffix[1:] or "png")
+    except ValueError as error:
         raise OperatorError(f"cannot save the plot to {path}: {error}") from None
     finally:
         plt.close(figure)

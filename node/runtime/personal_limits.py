@@ -8,7 +8,6 @@ edits the node's files can bypass the limits.
 """
 
 import logging
-import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,6 +22,7 @@ from node.game.receipts import Receipt, ReceiptCode
 from node.replica.effects import Submission, SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
+from node.storage.files import write_file
 from node.views.players import chips_at_stake
 
 log = logging.getLogger(__name__)
@@ -94,7 +94,7 @@ def read_limits(data_dir: Path) -> LimitSettings:
 
 def write_limits(data_dir: Path, limits: LimitSettings) -> None:
     """Write the limits file of a data directory atomically. Raises `OperatorError`."""
-    _write(data_dir / LIMITS_FILE, msgspec.json.encode(limits))
+    write_file(data_dir / LIMITS_FILE, msgspec.json.encode(limits), replace=True)
 
 
 class PersonalLimits:
@@ -185,7 +185,7 @@ class PersonalLimits:
         if loss and exposure + chips > loss:
             return Receipt(ReceiptCode.LOSS_LIMIT, (loss, max(exposure, 0), chips, minutes_left))
         if day is not self._day:
-            _write(self._data_dir / DAY_FILE, msgspec.json.encode(day))
+            write_file(self._data_dir / DAY_FILE, msgspec.json.encode(day), replace=True)
             self._day = day
         return None
 
@@ -221,15 +221,3 @@ def _read(path: Path, record_type: type[T]) -> T | None:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
     except msgspec.DecodeError as error:
         raise OperatorError(f"{path} is damaged: {error}") from None
-
-
-def _write(path: Path, data: bytes) -> None:
-    temporary = path.with_suffix(".new")
-    try:
-        with temporary.open("wb") as stream:
-            stream.write(data)
-            stream.flush()
-            os.fsync(stream.fileno())
-        temporary.replace(path)
-    except OSError as error:
-        raise OperatorError(f"cannot write {path}: {error.strerror}") from None

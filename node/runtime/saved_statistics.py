@@ -7,7 +7,6 @@ but the node still starts.
 """
 
 import logging
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +21,7 @@ from node.game.receipts import BlockResult, RollResult
 from node.game.rules import GameRules
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import FORMAT_VERSION, LifetimeCounts, RuntimeCounters, SavedStatistics
+from node.storage.files import write_file
 from node.storage.store import Store
 from node.views.fairness import FairnessMeter
 
@@ -113,15 +113,10 @@ def _read(path: Path, chain_id: str, height: int) -> SavedStatistics | None:
 def write_statistics(data_dir: Path, encoded: bytes) -> None:
     """Atomically write an encoded `SavedStatistics`. A write error is logged, not raised."""
     path = data_dir / STATISTICS_FILE
-    temporary = path.with_suffix(".new")
     try:
-        with temporary.open("wb") as stream:
-            stream.write(encoded)
-            stream.flush()
-            os.fsync(stream.fileno())
-        temporary.replace(path)
-    except OSError as error:
-        log.warning("statistics not written file=%s reason=%s", path, error.strerror)
+        write_file(path, encoded, replace=True)
+    except OperatorError as error:
+        log.warning("statistics not written file=%s reason=%s", path, error)
 
 
 def _snapshot(runtime: ProtocolRuntime) -> SavedStatistics:

@@ -5,17 +5,19 @@ Users may edit `bitcraps.toml`. All other files in the directory are written onl
 
 import difflib
 import ipaddress
+import os
 import random
 import socket
-import tomllib
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
+from node.storage.files import open_regular, write_file
+from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
 
 CONFIG_BYTES_MAX = 64 << 10
@@ -25,6 +27,16 @@ PORTS = range(20_000, 32_000)
 outgoing connections, so the port is likely to be free when the node restarts.
 """
 PORT_ATTEMPTS = 64
+SEAT_FILES = (
+    "identity.key", "bitcraps.toml", "table.bin", "peers.bin", "store.db", "store.db-wal",
+    "steps.bin", "sign.mark", "limits.json", "day.json", "statistics.json",
+)  # fmt: skip
+"""The files that move with a seat. The key is first, so that a partial import is recognizable."""
+LOCAL_FILES = (
+    "store.db-shm", "control.sock", "lobby.txt", "guests.txt", "moved.txt", "recorder",
+    "node.log", "node.log.1", "node.log.2", "node.log.3",
+)  # fmt: skip
+"""The other names that a node writes or deletes in its data directory, apart from the lock."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +105,18 @@ class Config:
     public: tuple[str, ...] = ()
 
 
+def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
+    """Raise `OperatorError` if a node in this directory would overwrite a file that is there now.
+
+    Call this before creating a seat, because names such as `guests.txt` may be the user's own.
+    """
+    for path in (data_dir.root / name for name in (*SEAT_FILES, *LOCAL_FILES)):
+        if path != ignore and os.path.lexists(path):
+            raise OperatorError(
+                f"{path} already exists and will not be overwritten: choose another data directory"
+            )
+
+
 def read_config(data_dir: DataDir) -> Config:
     """Read the configuration from a data directory that `init` created.
 
@@ -101,7 +125,7 @@ def read_config(data_dir: DataDir) -> Config:
     """
     path = data_dir.config
     try:
-        with path.open("rb") as stream:
+        with open_regular(path) as stream:
             data = stream.read(CONFIG_BYTES_MAX + 1)
     except FileNotFoundError:
         raise OperatorError(
@@ -112,8 +136,8 @@ def read_config(data_dir: DataDir) -> Config:
     if len(data) > CONFIG_BYTES_MAX:
         raise OperatorError(f"{path} is longer than {CONFIG_BYTES_MAX} bytes")
     try:
-        settings = tomllib.loads(data.decode())
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        settings = parse_toml(data.decode())
+    except ValueError as error:
         raise OperatorError(f"{path} is not valid TOML: {error}") from None
     try:
         return parse_config(settings)
@@ -191,15 +215,7 @@ def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN)
         "# Host names or IP addresses at which other players can reach this node.\n"
         '# public = ["203.0.113.7"]\n'
     )
-    temp_path = data_dir.config.with_suffix(".new")
-    try:
-        data_dir.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-        temp_path.write_text(text, encoding="utf-8")
-        temp_path.replace(data_dir.config)
-    except OSError as error:
-        with suppress(OSError):
-            temp_path.unlink(missing_ok=True)
-        raise OperatorError(f"cannot write {data_dir.config}: {error.strerror}") from None
+    write_file(data_dir.config, text.encode(), replace=True)
 
 
 def _quoted(text: str) -> str:

@@ -3,11 +3,15 @@
 Small files are written with a checksum to a temporary file, which is synced and then renamed.
 """
 
+import errno
 import fcntl
 import os
+import stat
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from io import BufferedReader
 from pathlib import Path
 from typing import IO
 
@@ -21,40 +25,78 @@ briefly, and that must not prevent a node from starting.
 """
 
 
-def write_atomic(path: Path, tag: str, data: bytes, *, replace: bool) -> None:
-    """Atomically write `data` and its checksum to `path` with mode 0600.
+def require_absent(path: Path) -> None:
+    """Raise `OperatorError` if `path` exists, even as a dangling symbolic link."""
+    if os.path.lexists(path):
+        raise OperatorError(f"{path} already exists and will not be overwritten")
+
+
+@contextmanager
+def atomic_file(path: Path, *, replace: bool) -> Iterator[IO[bytes]]:
+    """Yield a new temporary file with mode 0600, then sync it and rename it to `path`.
+
+    If the block raises, `path` is unchanged. No existing file is ever opened, so neither its mode
+    nor a symbolic link in its place has any effect.
 
     Args:
-        path: The destination. Missing parent directories are created.
-        tag: The hash tag for the checksum, which identifies the type of file.
-        data: The contents.
-        replace: Whether an existing file may be overwritten.
+        path: The destination, whose directory must exist.
+        replace: Whether an existing file may be replaced.
 
     Raises:
         OperatorError: The file exists and `replace` is false, or the write fails.
     """
-    temp_path = path.with_name(f".{path.name}.{os.getpid()}")
+    if not replace:
+        require_absent(path)
+    try:
+        fd, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
+        temp_path = Path(name)
+        try:
+            with os.fdopen(fd, "wb") as stream:
+                yield stream
+                stream.flush()
+                os.fsync(stream.fileno())
+            if replace:
+                temp_path.replace(path)
+            else:
+                _rename_without_replacing(temp_path, path)
+        except BaseException:
+            temp_path.unlink(missing_ok=True)
+            raise
+        sync_directory(path.parent)
+    except OSError as error:
+        raise OperatorError(f"cannot write {path}: {error.strerror}") from None
+
+
+def _rename_without_replacing(source: Path, path: Path) -> None:
+    try:
+        path.hardlink_to(source)  # unlike a rename, this fails if the file exists
+    except OSError:  # or if the file system has no hard links, as on most USB sticks
+        require_absent(path)
+        source.rename(path)
+    else:
+        source.unlink()
+
+
+def write_file(path: Path, data: bytes, *, replace: bool) -> None:
+    """Write `data` with `atomic_file`, creating missing directories. Raises `OperatorError`."""
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        temp_path.unlink(missing_ok=True)
-        fd = os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-        with os.fdopen(fd, "wb") as stream:
-            stream.write(data + digest(tag, data))
-            stream.flush()
-            os.fsync(stream.fileno())
-        if replace:
-            temp_path.replace(path)
-        else:
-            path.hardlink_to(temp_path)  # unlike a rename, this fails if the file exists
-            temp_path.unlink()
-        sync_directory(path.parent)
-    except FileExistsError:
-        temp_path.unlink(missing_ok=True)
-        raise OperatorError(f"{path} already exists and will not be overwritten") from None
     except OSError as error:
-        with suppress(OSError):
-            temp_path.unlink(missing_ok=True)
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
+    with atomic_file(path, replace=replace) as stream:
+        stream.write(data)
+
+
+def write_atomic(path: Path, tag: str, data: bytes, *, replace: bool) -> None:
+    """Write `data` and its checksum with `write_file`. The hash `tag` identifies the file type."""
+    write_file(path, data + digest(tag, data), replace=replace)
+
+
+def open_regular(path: Path) -> BufferedReader:
+    """Open a file for reading. Raises `OSError`, also for a pipe or device, which may never end."""
+    if not stat.S_ISREG(path.stat().st_mode):
+        raise OSError(errno.EINVAL, "it is not a regular file")
+    return path.open("rb")
 
 
 def sync_directory(directory: Path) -> None:
@@ -73,7 +115,7 @@ def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
         OperatorError: The file is missing, unreadable, longer than `bytes_max`, or corrupted.
     """
     try:
-        with path.open("rb") as stream:
+        with open_regular(path) as stream:
             content = stream.read(bytes_max + DIGEST_BYTES + 1)
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None

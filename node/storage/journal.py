@@ -27,10 +27,10 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body
 from node.errors import OperatorError
-from node.storage.files import is_locked
-from node.storage.store import VIEWS_KEPT, NodeStore, Store
+from node.storage.files import LOCK_FILE, is_locked
+from node.storage.store import STORE_FILE, VIEWS_KEPT, NodeStore, Store
 from node.storage.wal import WAL_FILE, WriteAheadLog, has_wal, read_entries
-from node.storage.watermark import SigningWatermark, newest_vote
+from node.storage.watermark import WATERMARK_FILE, SigningWatermark, newest_vote
 
 _WAL_RECORD_TYPES: tuple[type[LogRecord], ...] = (
     VoteLogged,
@@ -191,6 +191,12 @@ def _decode_entry(entry: bytes) -> list[LogRecord]:
     ]
 
 
+_RECOVERY_FILES = (
+    *(f"{STORE_FILE}{suffix}" for suffix in ("", "-wal", "-shm", "-journal")),
+    WAL_FILE, WATERMARK_FILE, LOCK_FILE,
+)  # fmt: skip
+
+
 def open_for_reading(data_dir: Path) -> Store:
     """Open a data directory's store for reading, after recovering a crashed node's log.
 
@@ -199,6 +205,10 @@ def open_for_reading(data_dir: Path) -> Store:
     Raises:
         OperatorError: The store is missing, or the store or the log is corrupted.
     """
+    # The directory may be someone else's, and recovery would write through a link.
+    for path in (data_dir / name for name in _RECOVERY_FILES):
+        if path.is_symlink() or (path.exists() and not path.is_file()):
+            raise OperatorError(f"{path} is a link or a special file, but must be a regular file")
     store = Store(data_dir)
     try:
         if (

@@ -5,101 +5,130 @@ old directory before the archive gets its final name, and import deletes the arc
 """
 
 import os
-import re
-import shutil
-import tarfile
+import zipfile
+from contextlib import closing
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from node.errors import OperatorError
-from node.storage.config import DataDir
-from node.storage.files import lock_data_dir
-from node.storage.table_file import load_table
+from node.storage.archive import ArchiveError, extract
+from node.storage.config import SEAT_FILES, DataDir, read_config, require_unused
+from node.storage.files import (
+    atomic_file,
+    lock_data_dir,
+    require_absent,
+    sync_directory,
+    write_file,
+)
+from node.storage.keystore import is_encrypted
+from node.storage.store import STORE_FILE, Store
+from node.storage.table_file import Table, load_table
 from node.storage.watermark import SigningWatermark
-
-EXPORTED_FILES = re.compile(r"[\w.-]+\.(key|toml|bin|db|db-wal|mark|json)")
-"""Matches the files to export: keys, configuration, table file, store, signing watermark and
-personal limits. Logs and per-process files are excluded.
-"""
 
 
 def export_seat(data_dir: DataDir, file: Path) -> None:
     """Write a data directory's seat to a new archive, and disable the directory.
 
     Raises:
-        OperatorError: A node is running there, the directory has no table, or the archive already
-            exists or cannot be written.
+        OperatorError: A node is running there, the directory has no intact seat, or the archive
+            already exists or cannot be written.
     """
-    if file.exists():
-        raise OperatorError(f"{file} already exists and will not be overwritten")
-    temp_path = file.with_name(f"{file.name}.part")
+    require_absent(file)
+    load_table(data_dir.table)  # Do not create a lock file in somebody's unrelated directory.
     with lock_data_dir(data_dir.root):
-        load_table(data_dir.table)
-        names = sorted(
-            path.name for path in data_dir.root.iterdir() if EXPORTED_FILES.fullmatch(path.name)
-        )
-        try:
-            with os.fdopen(os.open(temp_path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as stream:
-                stream.truncate()
-                with tarfile.open(fileobj=stream, mode="w") as archive:
-                    for name in names:
-                        archive.add(data_dir.root / name, name)
-                stream.flush()
-                os.fsync(stream.fileno())
-            with data_dir.moved.open("w", encoding="utf-8") as marker:
-                marker.write(str(file.absolute()))
-                marker.flush()
-                os.fsync(marker.fileno())
-            temp_path.rename(file)
-        except OSError as error:
-            raise OperatorError(f"cannot write {file}: {error.strerror}") from None
+        _check_seat(data_dir)  # Do not disable the directory for an archive that `import` refuses.
+        with atomic_file(file, replace=False) as stream:
+            with zipfile.ZipFile(stream, "w", strict_timestamps=False) as archive:
+                for name in SEAT_FILES:
+                    if (data_dir.root / name).exists():
+                        archive.write(data_dir.root / name, name)
+            stream.flush()
+            os.fsync(stream.fileno())
+            write_file(data_dir.moved, bytes(file.absolute()), replace=True)
 
 
 def import_seat(data_dir: DataDir, file: Path) -> str:
     """Unpack an exported seat into a data directory, delete the archive, return the table name.
 
+    Nothing changes until the whole archive has been verified. An interrupted import leaves the
+    directory disabled, and can be repeated.
+
     Raises:
-        OperatorError: The directory already has a seat, or the archive is incomplete or was not
-            written by `export_seat`.
+        OperatorError: The directory has another seat or a file that the import would overwrite, or
+            the archive is damaged or was not written by `export_seat`.
     """
-    with lock_data_dir(data_dir.root):
-        if data_dir.identity.exists() and not data_dir.moved.exists():
-            raise OperatorError(
-                f"{data_dir.root} already has keys: import this seat into another data directory"
-            )
-        staging = DataDir(data_dir.root / ".arriving")
-        try:
-            staging.root.mkdir(mode=0o700, exist_ok=True)
-            _unpack(file, staging.root)
-            table = load_table(staging.table)
-            # an old store or log must not be mixed with the imported files
-            for path in data_dir.root.iterdir():
-                if EXPORTED_FILES.fullmatch(path.name):
-                    path.unlink()
-            for path in staging.root.iterdir():
-                path.rename(data_dir.root / path.name)
-            watermark = SigningWatermark(data_dir.root, table.chain_id)
-            watermark.raise_to(*watermark.position)
-            data_dir.moved.unlink(missing_ok=True)
-            file.unlink()
-        except (OSError, tarfile.TarError, EOFError) as error:
-            raise OperatorError(f"cannot import the seat from {file}: {error}") from None
-        finally:
-            shutil.rmtree(staging.root, ignore_errors=True)
+    _require_no_active_seat(data_dir)
+    root = data_dir.root.absolute()
+    try:
+        # Unpack on the destination's file system, so that the files can be renamed into place.
+        nearest = next(path for path in (root, *root.parents) if path.exists())
+        with TemporaryDirectory(prefix=".bitcraps-import-", dir=nearest) as staging:
+            seat = DataDir(Path(staging))
+            extract(file, seat.root, SEAT_FILES.__contains__)
+            try:
+                table = _check_seat(seat)
+            except OperatorError as error:
+                raise ArchiveError(str(error).replace(f"{staging}/", "its ")) from None
+            _check_destination(data_dir, seat, file)
+            with lock_data_dir(data_dir.root):
+                _check_destination(data_dir, seat, file)  # Another command may have been faster.
+                _move_seat(seat, data_dir, table, file)
+    except (OSError, ArchiveError) as error:
+        raise OperatorError(f"cannot import the seat from {file}: {error}") from None
+    try:
+        file.unlink()
+    except OSError as error:
+        raise OperatorError(
+            f"the seat was imported, but {file} cannot be deleted ({error.strerror}): delete it "
+            "yourself, and never import it again"
+        ) from None
     return table.descriptor.name
 
 
-def _unpack(file: Path, directory: Path) -> None:
-    with tarfile.open(file) as archive:
-        for member in archive:
-            if not (member.isfile() and EXPORTED_FILES.fullmatch(member.name)):
-                raise OperatorError(f"{file} is not an exported seat: it contains {member.name!r}")
-            content = archive.extractfile(member)
-            assert content is not None, "a regular file has contents"
-            _write(directory / member.name, content.read())
+def _check_seat(seat: DataDir) -> Table:
+    """Verify a seat's table, key file, settings and store. Raises `OperatorError`."""
+    table = load_table(seat.table)
+    is_encrypted(seat.identity)  # This verifies the key file without asking for its passphrase.
+    read_config(seat)
+    if (seat.root / STORE_FILE).exists():
+        with closing(Store(seat.root)) as store:
+            if store.chain_id != table.chain_id:
+                raise OperatorError(f"{store.path} belongs to another table")
+            store.check()
+    return table
 
 
-def _write(path: Path, data: bytes) -> None:
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as stream:
-        stream.write(data)
-        stream.flush()
-        os.fsync(stream.fileno())
+def _require_no_active_seat(data_dir: DataDir) -> None:
+    if data_dir.identity.exists() and not data_dir.moved.exists():
+        raise OperatorError(
+            f"{data_dir.root} already has keys: import this seat into another data directory"
+        )
+
+
+def _check_destination(data_dir: DataDir, seat: DataDir, file: Path) -> None:
+    """Raise `OperatorError` unless the directory is unused or holds a disabled copy of `seat`."""
+    _require_no_active_seat(data_dir)
+    if data_dir.identity.exists():
+        if data_dir.identity.read_bytes() != seat.identity.read_bytes():
+            raise OperatorError(
+                f"{data_dir.root} has the keys of another seat: choose another data directory"
+            )
+    # An import that was interrupted before it moved the key has written only this marker.
+    elif not (data_dir.moved.is_file() and data_dir.moved.read_bytes() == bytes(file.absolute())):
+        require_unused(data_dir)
+    if any(file.resolve() == (data_dir.root / name).resolve() for name in SEAT_FILES):
+        raise OperatorError(f"the import would overwrite {file} itself: rename that file")
+
+
+def _move_seat(seat: DataDir, data_dir: DataDir, table: Table, file: Path) -> None:
+    write_file(data_dir.moved, bytes(file.absolute()), replace=True)
+    for name in (*SEAT_FILES, f"{STORE_FILE}-shm"):
+        if (seat.root / name).exists():
+            (seat.root / name).replace(data_dir.root / name)
+        else:  # An old log must not be applied to the imported store.
+            (data_dir.root / name).unlink(missing_ok=True)
+    watermark = SigningWatermark(data_dir.root, table.chain_id)
+    watermark.raise_to(*watermark.position)
+    sync_directory(data_dir.root)
+    data_dir.moved.unlink()
+    sync_directory(data_dir.root)

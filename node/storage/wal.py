@@ -99,7 +99,8 @@ def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
     """
     path = data_dir / WAL_FILE
     try:
-        content = path.read_bytes()
+        with path.open("rb") as file:
+            content = file.read(WAL_BYTES)
     except FileNotFoundError:
         return
     except OSError as error:

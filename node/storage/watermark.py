@@ -111,7 +111,8 @@ class SigningWatermark:
 
     def _read(self) -> _Slot | None:
         try:
-            data = self._path.read_bytes()
+            with self._path.open("rb") as file:
+                data = file.read(2 * _SLOT_BYTES)
         except FileNotFoundError:
             return None
         except OSError as error:

@@ -171,3 +171,4 @@ def test_plot_option_writes_a_png_file(tmp_path: Path) -> None:
     )
     run_checked("simulate", *args, BITCRAPS_HOME=tmp_path)
     assert path.read_bytes().startswith(b"\x89PNG")
+    assert "will not be overwritten" in usage_error("simulate", *args, BITCRAPS_HOME=tmp_path)

@@ -1,7 +1,6 @@
 """`export` and `import` move a seat to another data directory and disable the old one."""
 
 import re
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -44,18 +43,6 @@ def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_p
     run_checked("import", file, "--data", old)
     assert not stale.exists()
     assert "roll 1" in run_checked("play", "--data", old, stdin_text="quit\n")[0]
-
-
-def test_import_of_truncated_archive_leaves_no_key_file(tmp_path: Path) -> None:
-    file, data_dir = tmp_path / "seat", DataDir(tmp_path / "new")
-    with tarfile.open(file, "w") as archive:
-        archive.add(new_data_dir(tmp_path / "anna") / "identity.key", "identity.key")
-        archive.add(__file__, "table.bin")
-    file.write_bytes(file.read_bytes()[:2_000])
-    for _ in range(2):  # the second attempt fails for the same reason
-        with pytest.raises(OperatorError, match="cannot"):
-            import_seat(data_dir, file)
-    assert not data_dir.identity.exists()
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 5_000, b"\0" * 10_240])

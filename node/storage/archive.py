@@ -1,0 +1,87 @@
+"""Write and extract the ZIP archives that users exchange: exported seats and recording bundles.
+
+An archive is untrusted input. The memory needed to extract it is constant, and the time and disk
+space are proportional to the size of the archive itself.
+"""
+
+import io
+import os
+import shutil
+import zipfile
+import zlib
+from collections.abc import Callable
+from pathlib import Path
+
+from node.storage.files import open_regular
+
+EXPANSION_MAX = 4
+"""Limit on the ratio of extracted bytes to archive bytes. A recording compresses about 3 to 2."""
+INDEX_BYTES_MAX = 1 << 20
+"""Limit on an archive's list of files, which is held in memory. It fits over 10,000 names."""
+_COPY_BYTES = 1 << 16
+_METHODS = zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED
+"""`zipfile` decompresses the other methods without a memory limit, whatever size a file claims."""
+
+
+class ArchiveError(Exception):
+    """The archive is corrupt or exceeds a limit. The message is a clause with the reason."""
+
+
+class _LimitedReader(io.BufferedReader):
+    """File that refuses long reads. `zipfile` reads the list of files with a single call."""
+
+    def read(self, size: int | None = -1, /) -> bytes:  # type: ignore[explicit-override]
+        if size is not None and size > INDEX_BYTES_MAX:
+            raise ArchiveError(
+                f"its list of files has {size:,} bytes, but the limit is {INDEX_BYTES_MAX:,}"
+            )
+        return super().read(size)
+
+
+def add_compressed(archive: zipfile.ZipFile, name: str, content: bytes) -> None:
+    """Add a file to an archive, compressed unless that would exceed `EXPANSION_MAX`."""
+    is_within_limit = len(content) <= EXPANSION_MAX * len(zlib.compress(content))
+    archive.writestr(name, content, zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED)
+
+
+def extract(path: Path, directory: Path, is_expected: Callable[[str], object]) -> None:
+    """Extract an archive into an empty directory. The files get mode 0600 and are synced.
+
+    Args:
+        path: The archive.
+        directory: The destination. After an error it may hold some of the files.
+        is_expected: Tells whether a name is allowed. It must reject names that leave `directory`.
+
+    Raises:
+        ArchiveError: The archive is corrupt, has an unexpected file, or exceeds a limit.
+        OSError: A file cannot be read or written.
+    """
+    try:
+        with _LimitedReader(open_regular(path).detach()) as stream, zipfile.ZipFile(stream) as zip_:
+            _check_index(zip_.infolist(), os.fstat(stream.fileno()).st_size, is_expected)
+            for member in zip_.infolist():
+                target = directory / member.filename
+                target.parent.mkdir(parents=True, exist_ok=True)
+                target.touch(0o600, exist_ok=False)
+                with zip_.open(member) as source, target.open("wb") as copy:
+                    shutil.copyfileobj(source, copy, _COPY_BYTES)
+                    copy.flush()
+                    os.fsync(copy.fileno())
+    # `zipfile` raises `RuntimeError` for encryption, and `ValueError` for a bad name or offset.
+    except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OverflowError):
+        raise ArchiveError("it is corrupt or not a ZIP file") from None
+
+
+def _check_index(
+    members: list[zipfile.ZipInfo], archive_bytes: int, is_expected: Callable[[str], object]
+) -> None:
+    for member in members:
+        if not is_expected(member.filename):
+            raise ArchiveError(f"it contains the unexpected file {member.filename[:80]!r}")
+        if member.compress_type not in _METHODS:
+            raise ArchiveError(f"it uses the unsupported compression method {member.compress_type}")
+    if (size := sum(member.file_size for member in members)) > EXPANSION_MAX * archive_bytes:
+        raise ArchiveError(
+            f"its {archive_bytes:,} bytes expand to {size:,}, but the limit is {EXPANSION_MAX} "
+            "times its size"
+        )

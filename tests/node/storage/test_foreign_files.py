@@ -1,0 +1,177 @@
+"""Commands leave the user's own files alone, and survive files that someone else has made."""
+
+import os
+import tracemalloc
+import zipfile
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from netsim.cluster.genesis import build_signed_table
+from node.cli.main import run_command
+from node.errors import OperatorError
+from node.runtime import control_socket, log_setup, personal_limits, saved_statistics
+from node.storage.config import LOCAL_FILES, SEAT_FILES, DataDir, read_config, write_config
+from node.storage.files import LOCK_FILE
+from node.storage.journal import NodeJournal, open_for_reading
+from node.storage.keystore import load_keys
+from node.storage.seat_export import export_seat, import_seat
+from node.storage.table_file import load_table, save_table
+from tests.node.processes import new_data_dir, read_files
+
+OWN_FILES = ("taxes.db", "server.key", "package.json", "bitcraps.new", "seat.part")
+
+
+def new_seat(path: Path) -> DataDir:
+    """Create a data directory with a key, a one-player table and an empty store."""
+    data_dir = DataDir(new_data_dir(path))
+    keys = load_keys(data_dir.identity)
+    table = build_signed_table([keys], b"params", addresses=[("127.0.0.1:7000",)])
+    save_table(data_dir.table, table)
+    NodeJournal(path, table.chain_id, keys.identity.public_key).close()
+    return data_dir
+
+
+def add_own_files(directory: Path) -> dict[Path, bytes]:
+    directory.mkdir(exist_ok=True)
+    for name in OWN_FILES:
+        (directory / name).write_bytes(b"my own file")
+    return {directory / name: b"my own file" for name in OWN_FILES}
+
+
+@pytest.fixture
+def seat_file(tmp_path: Path) -> Path:
+    export_seat(new_seat(tmp_path / "anna"), tmp_path / "seat")
+    return tmp_path / "seat"
+
+
+def assert_refused_without_change(root: Path, target: Path, file: Path, reason: str) -> None:
+    before = read_files(root), sorted(root.rglob("*"))
+    with pytest.raises(OperatorError, match=reason):
+        import_seat(DataDir(target), file)
+    assert (read_files(root), sorted(root.rglob("*"))) == before
+
+
+def test_export_and_import_neither_pack_nor_change_other_files(tmp_path: Path) -> None:
+    old, new = new_seat(tmp_path / "anna"), DataDir(tmp_path / "new")
+    own, file = add_own_files(old.root) | add_own_files(new.root), old.root / "seat"
+    write_config(old, "anna")
+    export_seat(old, file)
+    assert file.stat().st_mode & 0o777 == 0o600
+    assert b"my own file" not in file.read_bytes()
+    import_seat(new, file)
+    assert read_files(tmp_path).items() >= own.items()
+    assert new.identity.read_bytes() == old.identity.read_bytes()
+
+
+@pytest.mark.parametrize("name", ["store.db", "statistics.json", "guests.txt", "moved.txt"])
+def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwrite(
+    name: str, seat_file: Path, tmp_path: Path
+) -> None:
+    (tmp_path / name).write_text("my own file")
+    assert_refused_without_change(tmp_path, tmp_path, seat_file, f"{name} already exists")
+    assert run_command(["init", "--data", str(tmp_path), "--nickname", "anna"]) == 2
+    assert not (tmp_path / "identity.key").exists()
+
+
+def test_lists_of_file_names_are_complete(tmp_path: Path) -> None:
+    data_dir = new_seat(tmp_path / "anna")
+    properties = (name for name, value in vars(DataDir).items() if isinstance(value, property))
+    assert {*SEAT_FILES, *LOCAL_FILES, LOCK_FILE} >= {
+        *(path.name for path in data_dir.root.iterdir()),
+        *(getattr(data_dir, name).name for name in properties),
+        personal_limits.LIMITS_FILE, personal_limits.DAY_FILE, saved_statistics.STATISTICS_FILE,
+        control_socket.SOCKET_FILE, f"{log_setup.LOG_FILE}.{log_setup.LOG_FILES_KEPT}",
+    }  # fmt: skip
+
+
+def test_import_does_not_replace_another_exported_seat(seat_file: Path, tmp_path: Path) -> None:
+    export_seat(new_seat(tmp_path / "ben"), tmp_path / "other")
+    assert_refused_without_change(tmp_path, tmp_path / "ben", seat_file, "another seat")
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (lambda files: files.pop("identity.key"), "identity.key does not exist"),
+        (lambda files: files.update({"store.db": b"x" * 4_096}), "store.db is damaged"),
+        (lambda files: files.update({"bitcraps.toml": b"["}), "not valid TOML"),
+        (lambda files: files.update({"taxes.db": b""}), "unexpected file 'taxes.db'"),
+        (lambda files: files.update({"../table.bin": b""}), "unexpected file"),
+    ],
+)
+def test_invalid_seat_archive_changes_nothing(
+    change: Callable[[dict[str, bytes]], object], reason: str, seat_file: Path, tmp_path: Path
+) -> None:
+    with zipfile.ZipFile(seat_file) as archive:
+        files = {name: archive.read(name) for name in archive.namelist()}
+    change(files)
+    with zipfile.ZipFile(seat_file, "w") as archive:
+        for name, content in files.items():
+            archive.writestr(name, content)
+    for target in ("anna", "new/nested"):
+        assert_refused_without_change(tmp_path, tmp_path / target, seat_file, reason)
+
+
+def test_seat_archive_with_a_flipped_bit_changes_nothing(seat_file: Path, tmp_path: Path) -> None:
+    content = bytearray(seat_file.read_bytes())
+    content[len(content) // 2] ^= 1
+    seat_file.write_bytes(content)
+    assert_refused_without_change(tmp_path, tmp_path / "anna", seat_file, "corrupt")
+
+
+def test_interrupted_import_leaves_the_directory_disabled_and_can_be_repeated(
+    seat_file: Path, tmp_path: Path
+) -> None:
+    data_dir = DataDir(tmp_path / "anna")
+    (obstacle := data_dir.root / "day.json").mkdir()
+    with pytest.raises(OperatorError, match="cannot import"):
+        import_seat(data_dir, seat_file)
+    assert data_dir.moved.exists()
+    obstacle.rmdir()
+    import_seat(data_dir, seat_file)
+    assert not data_dir.moved.exists()
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_compression_bomb_is_refused_unread(method: int, tmp_path: Path) -> None:
+    with zipfile.ZipFile(tmp_path / "seat", "w", method) as archive:
+        archive.writestr("store.db", bytes(1 << 20))
+    reason = "expand to 1,048,576" if method == zipfile.ZIP_DEFLATED else "compression method"
+    assert_refused_without_change(tmp_path, tmp_path / "new", tmp_path / "seat", reason)
+
+
+def test_archive_with_an_oversized_list_of_files_is_refused(tmp_path: Path) -> None:
+    with zipfile.ZipFile(tmp_path / "seat", "w") as archive:
+        for number in range(20):
+            archive.writestr(f"{number}" + "x" * 60_000, b"")
+    assert_refused_without_change(tmp_path, tmp_path / "new", tmp_path / "seat", "list of files")
+
+
+@pytest.mark.parametrize("text", ["a" + ".a" * 2_000 + " = 1", "a = " + "[" * 5_000], ids=len)
+def test_deeply_nested_configuration_is_refused_in_little_memory(text: str, tmp_path: Path) -> None:
+    DataDir(tmp_path).config.write_text(text)
+    tracemalloc.start()
+    try:
+        with pytest.raises(OperatorError, match="not valid TOML"):
+            read_config(DataDir(tmp_path))
+        assert tracemalloc.get_traced_memory()[1] < 2 << 20
+    finally:
+        tracemalloc.stop()
+
+
+def test_table_file_must_be_a_regular_file(tmp_path: Path) -> None:
+    (tmp_path / "table.bin").symlink_to(os.devnull)
+    with pytest.raises(OperatorError, match="not a regular file"):
+        load_table(tmp_path / "table.bin")
+
+
+@pytest.mark.parametrize("name", ["store.lock", "steps.bin"])
+def test_reading_a_data_directory_follows_no_link(name: str, tmp_path: Path) -> None:
+    root = new_seat(tmp_path / "anna").root
+    (root / name).replace(tmp_path / "target")
+    (root / name).symlink_to(tmp_path / "target")
+    with pytest.raises(OperatorError, match="is a link"), closing(open_for_reading(root)):
+        pass
