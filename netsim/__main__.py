@@ -43,6 +43,7 @@ from netsim.tiers.outcome import Outcome, Run
 from node.analysis.sources import find_sources
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError
+from node.storage.files import write_file
 
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
 EXIT_USAGE = 64
@@ -330,8 +331,13 @@ def shrink_run(token: str, runs_max: int, out: Path, as_json: bool) -> None:
     if shrunk is None:
         click.echo("nothing to shrink: the token's run violates no rule with this code", err=True)
         sys.exit(EXIT_CODES["unknown"])
-    path = out / f"shrunk-{shrunk.outcome.violations[0].rule}.{shrunk.seed}.toml"
-    path.write_text(format_scenario(shrunk.scenario), encoding="utf-8")
+    stem = f"shrunk-{shrunk.outcome.violations[0].rule}.{shrunk.seed}"
+    # An earlier result may have been edited since, so keep it.
+    path, number = out / f"{stem}.toml", 1
+    while os.path.lexists(path):
+        number += 1
+        path = out / f"{stem}-{number}.toml"
+    write_file(path, format_scenario(shrunk.scenario).encode(), replace=False)
     extra = {"file": str(path), "runs": shrunk.runs, "faults": len(shrunk.scenario.fault)}
     if not as_json:
         click.echo(
@@ -356,9 +362,9 @@ def convert_recording(paths: tuple[Path, ...], out: Path) -> None:
 
     try:
         scenario = scenario_from_recordings(out.stem, find_sources(paths))
+        write_file(out, format_scenario(scenario).encode(), replace=False)
     except (OperatorError, ScenarioError) as error:
         raise _UsageError(str(error)) from None
-    out.write_text(format_scenario(scenario), encoding="utf-8")
     operations, faults = len(scenario.operation), len(scenario.fault)
     click.echo(
         f"{out}: {operations} operations and {faults} faults; run it with `netsim run {out}`"

@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Iterator, Sequence
+from html import escape
 from importlib import resources
 from pathlib import Path
 from typing import Any
@@ -10,6 +11,8 @@ from typing import Any
 from netsim.model.trace import TraceEvent, read_events
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE
 from netsim.scenario import schema as s
+from node.errors import OperatorError
+from node.storage.files import write_file
 
 MESSAGES_MAX = 10_000
 """Limit on message arrows per report, so that a browser can draw them without delay."""
@@ -80,7 +83,7 @@ def write_report(directory: Path) -> Path:
     """Write `report.html` into the directory of a saved run, and return the file's path.
 
     Raises:
-        ReportError: A file of the run is missing or unreadable.
+        ReportError: A file of the run is missing or unreadable, or the report cannot be written.
     """
     try:
         result = json.loads((directory / RESULT_FILE).read_text(encoding="utf-8"))
@@ -116,8 +119,11 @@ def write_report(directory: Path) -> Path:
     # "</" would end the script that holds the data.
     text = json.dumps(data, separators=(",", ":")).replace("</", "<\\/")
     path = directory / REPORT_FILE
-    html = template.replace("__TITLE__", title).replace("__DATA__", text)
-    path.write_text(html, encoding="utf-8")
+    html = template.replace("__TITLE__", escape(title)).replace("__DATA__", text)
+    try:
+        write_file(path, html.encode(), replace=True)
+    except OperatorError as error:
+        raise ReportError(str(error)) from None
     return path
 
 

@@ -6,7 +6,6 @@ ones, so some operations may no longer be valid; the table rejects those.
 """
 
 from collections.abc import Iterator, Sequence
-from statistics import median
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
@@ -57,8 +56,8 @@ def scenario_from_recordings(name: str, sources: Sequence[Recording]) -> Scenari
     end_ms = max(report.runs[-1].until_ms for report in reports)
     count = max(len(report.names) for report in reports)
     faults = [fault for report in reports for fault in _format_faults(report, begin_ms)]
-    for slot, delays_ms in slow_validators(reports).items():
-        delay = f'delay = "{int(median(delays_ms)) // 2}ms"\n'
+    for slot, (_, median_ms) in slow_validators(reports).items():
+        delay = f'delay = "{median_ms // 2}ms"\n'
         faults.append(_format_fault("latency-spike", 0, end_ms - begin_ms, slot) + delay)
     header = (
         f'name = "{name}"\ndescription = "Converted from a recording."\n'

@@ -6,6 +6,7 @@ import zlib
 from dataclasses import dataclass
 
 from netsim.scenario.schema import (
+    SCENARIO_CHARS_MAX,
     Scenario,
     ScenarioError,
     format_scenario,
@@ -81,7 +82,13 @@ def _decode_scenario(scenario_field: str) -> Scenario:
     try:
         if prefix == "z":
             compressed = base64.urlsafe_b64decode(suffix + "=" * (-len(suffix) % 4))
-            return parse_scenario(zlib.decompress(compressed).decode(), "token")
+            decompressor = zlib.decompressobj()
+            text = decompressor.decompress(compressed, SCENARIO_CHARS_MAX)
+            if not decompressor.eof:
+                raise TokenError(
+                    f"the scenario in the token is damaged or exceeds {SCENARIO_CHARS_MAX:,} bytes"
+                )
+            return parse_scenario(text.decode(), "token")
     except (binascii.Error, zlib.error, UnicodeDecodeError):
         raise TokenError("the scenario in the token is damaged") from None
     except ScenarioError as error:

@@ -6,7 +6,6 @@ choices for a seed, and returns the resolved scenario that is stored, shrunk and
 """
 
 import json
-import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from hashlib import blake2b
 from importlib import resources
@@ -27,6 +26,7 @@ from netsim.model.distributions import (
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
 from netsim.scenario.toml_errors import explain_validation_error, format_error
+from node.storage.toml import parse_toml
 
 NODES_MAX = 100_000
 TABLE_MAX = 64
@@ -34,6 +34,8 @@ TABLE_MAX = 64
 FAULTS_MAX = 20_000
 """Limit on faults in a resolved scenario. Later faults are dropped; they would add no coverage."""
 
+SCENARIO_CHARS_MAX = 4 << 20
+"""Size limit of a scenario. It leaves room for the operations of a converted recording."""
 SEED_MAX = 2**63 - 1
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
@@ -529,9 +531,11 @@ def parse_scenario(text: str, source: str = "scenario") -> Scenario:
     Raises:
         ScenarioError: The scenario is invalid. The message gives the line and the reason.
     """
+    if len(text) > SCENARIO_CHARS_MAX:
+        raise ScenarioError(f"{source}: longer than the limit of {SCENARIO_CHARS_MAX:,} characters")
     try:
-        data = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+        data = parse_toml(text)
+    except ValueError as error:
         raise ScenarioError(f"{source}: {error}") from None
     try:
         scenario = msgspec.convert(data, Scenario, dec_hook=_decode_hook)
@@ -556,7 +560,8 @@ def load_scenario(name: str) -> Scenario:
     if not path.suffix and not path.exists():
         raise ScenarioError(f"{name}: no such file or built-in scenario (see `netsim list`)")
     try:
-        text = path.read_text(encoding="utf-8")
+        with path.open(encoding="utf-8") as file:
+            text = file.read(SCENARIO_CHARS_MAX + 1)
     except (OSError, UnicodeDecodeError) as error:
         raise ScenarioError(f"{name}: cannot be read: {error}") from None
     return parse_scenario(text, name)

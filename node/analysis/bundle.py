@@ -9,16 +9,14 @@ import re
 import shutil
 import tempfile
 import zipfile
-import zlib
 from collections.abc import Iterable
 from pathlib import Path
 
 from node.errors import OperatorError
-from node.recording.ring_buffer import RING_BYTES_MAX, RING_DIR, Gap, build_ring_files
+from node.recording.ring_buffer import RING_DIR, Gap, build_ring_files
+from node.storage.archive import ArchiveError, add_compressed, extract
+from node.storage.files import atomic_file
 
-NODES_MAX = 16
-# `zipfile` raises `RuntimeError` for an encrypted archive.
-_ZIP_ERRORS = zipfile.BadZipFile, zlib.error, EOFError, RuntimeError
 _ENTRY_NAME = re.compile(rf"\d{{1,2}}/{RING_DIR}/\d{{8}}\.rec")
 
 
@@ -28,45 +26,24 @@ def write_bundle(path: Path, nodes: Iterable[Iterable[bytes | Gap]]) -> None:
     Raises:
         OperatorError: The file already exists or cannot be written.
     """
-    try:
-        with zipfile.ZipFile(path, "x", zipfile.ZIP_DEFLATED) as bundle:
-            for number, segments in enumerate(nodes):
-                for name, content in build_ring_files(segments):
-                    bundle.writestr(f"{number}/{RING_DIR}/{name}", content)
-    except FileExistsError:
-        raise OperatorError(f"{path} already exists; choose another file name") from None
-    except BaseException as error:
-        path.unlink(missing_ok=True)  # Do not leave a partial file.
-        if isinstance(error, OSError):
-            raise OperatorError(f"cannot write {path}: {error.strerror}") from None
-        raise
+    with atomic_file(path, replace=False) as stream, zipfile.ZipFile(stream, "w") as bundle:
+        for number, segments in enumerate(nodes):
+            for name, content in build_ring_files(segments):
+                add_compressed(bundle, f"{number}/{RING_DIR}/{name}", content)
 
 
 def open_bundle(path: Path) -> Path:
     """Extract a bundle into a temporary directory, which is deleted when the program exits.
 
     Raises:
-        OperatorError: The file is unreadable, not a bundle, or larger than real recordings can be.
+        OperatorError: The file is unreadable, not a bundle, or exceeds a limit for archives.
     """
     try:
-        with zipfile.ZipFile(path) as bundle:
-            files = bundle.infolist()
-            size = sum(file.file_size for file in files)
-            if size > NODES_MAX * RING_BYTES_MAX:
-                raise OperatorError(
-                    f"{path} expands to {size:,} bytes, more than the recordings of "
-                    f"{NODES_MAX} nodes"
-                )
-            if not all(
-                _ENTRY_NAME.fullmatch(file.filename) and file.file_size <= RING_BYTES_MAX
-                for file in files
-            ):
-                raise OperatorError(f"{path} is not a bundle of recordings")
-            directory = Path(tempfile.mkdtemp(prefix="bitcraps-"))
-            atexit.register(shutil.rmtree, directory, ignore_errors=True)
-            bundle.extractall(directory)
-    except _ZIP_ERRORS:
-        raise OperatorError(f"{path} is not a bundle of recordings, or it is corrupt") from None
+        directory = Path(tempfile.mkdtemp(prefix="bitcraps-"))
+        atexit.register(shutil.rmtree, directory, ignore_errors=True)
+        extract(path, directory, _ENTRY_NAME.fullmatch)
+    except ArchiveError as error:
+        raise OperatorError(f"{path} is not a bundle of recordings: {error}") from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
     return directory

@@ -32,6 +32,8 @@ _PATH_OR_ADDRESS = re.compile(r"\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
 """Matches from the first to the last word that looks like a path or address, because a path may
 contain spaces.
 """
+ERROR_CHARS_MAX = 2_000
+"""Errors are cut to this length first, because `_PATH_OR_ADDRESS` takes quadratic time."""
 _FIRST_EMOTICON = 0x1F600
 """First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
@@ -89,7 +91,7 @@ class Pseudonyms:
     def _redact_error(self, error: str) -> str:
         """Remove paths and addresses from an error message, and replace the names in it."""
         return self._name_pattern.sub(
-            lambda match: self.names[match[0]], _PATH_OR_ADDRESS.sub("...", error)
+            lambda match: self.names[match[0]], _PATH_OR_ADDRESS.sub("...", error[:ERROR_CHARS_MAX])
         )
 
     @cached_property

@@ -6,6 +6,7 @@ to either causes a new replay, so a cached result cannot be stale.
 """
 
 import os
+import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, suppress
@@ -17,12 +18,20 @@ from pathlib import Path
 
 import msgspec
 
+from node.errors import OperatorError
 from node.recording.entries import RUN_REPORT, RUN_START, Entry, RunReportEntry
 from node.recording.ring_buffer import Gap, RingReader, RingSegment
 from node.recording.run_summary import RunReport, decode_reports, is_valid_report
+from node.storage.files import write_file
 
 CACHE_BYTES_MAX = 128 << 20
 """Cache size beyond which the oldest files are deleted. It holds about ten full recordings."""
+DISK_BLOCK_BYTES = 4_096
+"""The space that even the smallest file takes. Counting it limits the number of cache files."""
+_CACHE_NAME = re.compile(r"\.?[0-9a-f]{32}\.[\w.-]+")
+"""Matches cached results and their temporary files. Other files in the cache are not ours."""
+REPORT_BYTES_MAX = 1 << 20
+"""A longer saved report is ignored, because decoding may take 100 times its size in memory."""
 CHECKSUM_BYTES = 16
 PARALLEL_BYTES_MIN = 2 << 20
 """Below this total size, replaying in one process is faster than starting worker processes."""
@@ -57,6 +66,7 @@ class RecordedRun:
             any(isinstance(part, Gap) for part in self.parts)
             or (isinstance(first, RingSegment) and first.kind != RUN_START)
             or not (isinstance(last, RingSegment) and last.kind == RUN_REPORT)
+            or last.size > REPORT_BYTES_MAX
         ):
             return None
         try:
@@ -100,6 +110,7 @@ def map_runs_cached(
     cached_flags = [path.exists() for path in paths]
     missing = [run for run, is_cached in zip(runs, cached_flags, strict=True) if not is_cached]
     with ExitStack() as stack:
+        stack.callback(_evict_oldest)
         computed: Iterator[bytes] = map(compute, missing)
         if parallel and len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
             # Otherwise the workers would import Python's own modules from the current directory.
@@ -116,12 +127,8 @@ def map_runs_cached(
 
 
 def _store(path: Path, result: bytes) -> None:
-    temporary = path.with_suffix(f".{os.getpid()}")
-    with suppress(OSError):  # If caching fails, the run is replayed again next time.
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        temporary.write_bytes(_checksum(result) + result)
-        temporary.replace(path)
-    _evict_oldest()
+    with suppress(OperatorError):  # If caching fails, the run is replayed again next time.
+        write_file(path, _checksum(result) + result, replace=True)
 
 
 def _load(path: Path) -> bytes | None:
@@ -166,9 +173,9 @@ def _source_fingerprint() -> bytes:
 def _evict_oldest() -> None:
     """Delete the oldest cache files until the cache fits in `CACHE_BYTES_MAX`."""
     with suppress(OSError):
-        files = sorted(_cache_dir().iterdir(), key=lambda path: path.stat().st_mtime, reverse=True)
+        files = [path for path in _cache_dir().iterdir() if _CACHE_NAME.fullmatch(path.name)]
         size = 0
-        for path in files:
-            size += path.stat().st_size
+        for path in sorted(files, key=lambda path: path.stat().st_mtime, reverse=True):
+            size += max(path.stat().st_size, DISK_BLOCK_BYTES)
             if size > CACHE_BYTES_MAX:
                 path.unlink()

@@ -4,7 +4,9 @@ A node saves its report continuously, so even a killed node's report lacks only 
 replay uses the same `RunObserver` as the running node and must produce the same report.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
+from itertools import accumulate
 
 import msgspec
 
@@ -149,11 +151,14 @@ def _replay_reports(
     return ReplayedReports(run_reports, gaps)
 
 
-def slow_validators(reports: Sequence[NodeReport]) -> dict[int, list[int]]:
-    """Return each slow validator's round-trip times in ms, one per slow block, by slot."""
-    slow: dict[int, list[int]] = {}
+def slow_validators(reports: Sequence[NodeReport]) -> dict[int, tuple[int, int]]:
+    """Return each slow validator's number of slow blocks and median round trip in ms, by slot."""
+    slow: dict[int, tuple[int, int]] = {}
     for report in reports:
         for slot, late_ms in report.late_ms.items():
-            if late_ms.total() >= max(SLOW_BLOCKS_MIN, len(slow.get(slot, ()))):
-                slow[slot] = sorted(late_ms.elements())
+            if (blocks := late_ms.total()) >= max(SLOW_BLOCKS_MIN, slow.get(slot, (0, 0))[0]):
+                # Do not expand the counts into a list, because a forged one may be huge.
+                trips_ms = sorted(late_ms)
+                ranks = list(accumulate(late_ms[trip_ms] for trip_ms in trips_ms))
+                slow[slot] = blocks, trips_ms[bisect_right(ranks, blocks // 2)]
     return dict(sorted(slow.items()))

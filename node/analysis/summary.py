@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
-from statistics import median
 
 from node.analysis.run_summaries import LOST, slow_validators
 from node.analysis.time_format import format_duration, format_time, local_time
@@ -265,9 +264,9 @@ def _slow_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator
         detail = f", {join_names(waits)}" if waits else ""
         noun = "round" if slowest.slow_rounds == 1 else "rounds"
         yield f"slow      {slowest.slow_rounds} {noun} took more than a second{detail}"
-    for slot, late_ms in slow_validators(reports).items():
-        delay = format_duration(int(median(late_ms)))
-        yield f"slow      {names[slot]}'s node took {delay} to respond, in {len(late_ms)} blocks"
+    for slot, (blocks, median_ms) in slow_validators(reports).items():
+        delay = format_duration(median_ms)
+        yield f"slow      {names[slot]}'s node took {delay} to respond, in {blocks} blocks"
 
 
 def _fault_notes(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[str]:

@@ -33,7 +33,7 @@ from node.proofs.bet_outcome import BetId
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
-from node.storage.files import is_locked
+from node.storage.files import atomic_file, is_locked
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
 REAL_NAMES_WARNING = "the bundle contains the players' real names and addresses"
@@ -359,7 +359,7 @@ def bundle(file: Path, paths: tuple[Path, ...], data_dir: DataDir, *, names: boo
 @_paths_argument
 @data_option
 @click.option("--perfetto", "file", required=True, type=click.Path(path_type=Path),
-              help="Write the trace to this file, for ui.perfetto.dev.")  # fmt: skip
+              help="Write the trace to this new file, for ui.perfetto.dev.")  # fmt: skip
 def export(paths: tuple[Path, ...], data_dir: DataDir, file: Path) -> int:
     """Export a trace for the Perfetto viewer.
 
@@ -367,8 +367,6 @@ def export(paths: tuple[Path, ...], data_dir: DataDir, file: Path) -> int:
     """
     with _inconclusive_on_error():
         events = trace_events(merged_events(_sources(paths, data_dir), EventFilter()))
-        try:
-            file.write_text(json.dumps({"traceEvents": list(events)}), encoding="utf-8")
-        except OSError as error:
-            raise OperatorError(f"cannot write {file}: {error.strerror}") from None
+        with atomic_file(file, replace=False) as stream:
+            stream.write(json.dumps({"traceEvents": list(events)}).encode())
     return EXIT_OK

@@ -36,6 +36,9 @@ from consensus.vss.dealing import redact_plaintext
 from node.game.params import PLAYERS_MAX
 from node.replica.replica import Setup
 
+TIME_MS_MAX = 253_402_128_000_000
+"""Unix time two days before the year 10,000, which `datetime` cannot represent."""
+WallMs: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=TIME_MS_MAX)]
 CallResult: TypeAlias = bytes | tuple[bytes, ...]
 """Result of a replica's call to its environment: a signer, the block store or a dice key."""
 Overrides: TypeAlias = tuple[tuple[Uint, Uint], ...]
@@ -109,7 +112,7 @@ class Input(Record, frozen=True, tag=INPUT):
 
     kind: Annotated[int, msgspec.Meta(ge=0, le=InputKind.END.value)]
     mono_ms: Uint
-    wall_ms: Uint
+    wall_ms: WallMs
     arguments: tuple[tuple[Uint, bytes], ...]
     results: tuple[CallResult, ...]
     overrides: Overrides
@@ -125,7 +128,7 @@ class BareInput(Record, frozen=True, tag=BARE_INPUT):
 
     kind: Annotated[int, msgspec.Meta(ge=0, le=InputKind.END.value)]
     mono_ms: Uint
-    wall_ms: Uint
+    wall_ms: WallMs
     arguments: tuple[tuple[Uint, bytes], ...]
 
     def to_input(self) -> Input:

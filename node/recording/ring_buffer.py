@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 from struct import Struct
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import trio
-from msgspec import DecodeError, msgpack
+from msgspec import DecodeError, Meta, msgpack
 
 from node.recording.entries import RUN_REPORT, RUN_START, BareInput, Entry, RunReportEntry
 from node.recording.recorder import EntryValues
@@ -31,6 +31,12 @@ RING_BYTES_MAX = 64 << 20
 than one play session.
 """
 FILE_BYTES_MAX = 4 << 20
+READ_BYTES_MAX = 4 * FILE_BYTES_MAX
+"""Size limit for reading a file. A real one exceeds `FILE_BYTES_MAX` only by its last segment."""
+DAMAGED_SEGMENTS_MAX = 8
+"""Damaged segments after which a reader skips the rest of a file. Trying to repair one may hash the
+file many times.
+"""
 RUN_BYTES_MAX = RING_BYTES_MAX // 8
 """Size after which a new run starts: about 300 rolls. Replay begins at the start of a run, so this
 limits the time to reach any input to a few seconds.
@@ -52,7 +58,9 @@ _LONG_ARRAY = 0xDC
 """The msgpack prefix of an array with 16 or more items. Its header is two bytes longer, which moves
 the first entry's type tag.
 """
-_ENTRIES = msgpack.Decoder(tuple[Entry | BareInput | RunReportEntry, ...])
+_ENTRIES = msgpack.Decoder(
+    Annotated[tuple[Entry | BareInput | RunReportEntry, ...], Meta(max_length=SEGMENT_ENTRIES_MAX)]
+)
 
 
 class RecordingRing:
@@ -169,7 +177,7 @@ class RecordingRing:
 
 def ring_files(ring_dir: Path) -> list[Path]:
     """Return the recording files in a node's recording directory, oldest first."""
-    return sorted(ring_dir.glob("*.rec"))
+    return sorted(path for path in ring_dir.glob("[0-9]" * 8 + ".rec") if path.is_file())
 
 
 def _chain_hash(previous_hash: bytes, content: bytes) -> bytes:
@@ -268,9 +276,12 @@ class RingReader:
             try:
                 with path.open("rb") as file:
                     file.seek(self._offset if path == self._path else 0)
-                    data = file.read()
+                    data = file.read(READ_BYTES_MAX + 1)
             except FileNotFoundError:
                 continue  # A running node has just deleted this file.
+            if len(data) > READ_BYTES_MAX:
+                yield Gap(path.name, f"longer than the limit of {READ_BYTES_MAX:,} bytes")
+                continue
             if path != self._path:
                 if len(data) < HEADER_BYTES:
                     continue  # The node is creating this file, or crashed while creating it.
@@ -326,14 +337,15 @@ def _split_segments(data: bytes, previous_hash: bytes) -> Iterator[tuple[bytes, 
 
     `previous_hash` is the chain hash before the first segment.
     """
-    offset, is_intact = 0, True
-    while offset + _SEGMENT_HEADER.size <= len(data):
+    offset, is_intact, damaged = 0, True, 0
+    while offset + _SEGMENT_HEADER.size <= len(data) and damaged < DAMAGED_SEGMENTS_MAX:
         size, chain_hash = _SEGMENT_HEADER.unpack_from(data, offset)
         offset += _SEGMENT_HEADER.size
         was_intact, is_intact = (
             is_intact,
             _chain_hash(previous_hash, data[offset : offset + size]) == chain_hash,
         )
+        damaged += not is_intact
         # Try to repair only the first bad segment in a row. In a region zeroed by a power failure,
         # every attempt would fail slowly.
         if (

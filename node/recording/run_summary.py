@@ -8,7 +8,7 @@ for a while is stalled, and `node/views/diagnosis.py` gives the reason.
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import TypeAlias, TypeVar
+from typing import Annotated, TypeAlias, TypeVar, get_args
 
 import msgspec
 
@@ -25,7 +25,7 @@ from consensus.protocol.messages import (
     parse_vote,
 )
 from consensus.protocol.validators import ValidatorIndex
-from node.recording.entries import InputKind
+from node.recording.entries import TIME_MS_MAX, InputKind, WallMs
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted
 from node.replica.names import validate_name
 from node.replica.replica import Replica
@@ -50,8 +50,6 @@ SLOW_ROUND_TRIP_FACTOR = 3
 ROUND_TRIP_RESOLUTION_MS = 100
 """Resolution at which the round-trip times of slow validators are counted."""
 
-TIME_MS_MAX = 253_402_300_800_000
-"""Unix time of the year 10,000, which `datetime` cannot represent."""
 ROUND_BYTES_MAX = 4 << 20
 """Limit on the frames retained for one round. A peer can send a lot during a stall."""
 
@@ -59,6 +57,7 @@ _RECEIVE, _END = int(InputKind.RECEIVE), int(InputKind.END)
 _LINK_KINDS = frozenset(map(int, (InputKind.START, InputKind.PEER_UP, InputKind.PEER_DOWN)))
 _OBSERVED_EFFECTS = frozenset({Committed, BlockExecuted, PeerFault, Halt, StateSyncCompleted})
 _NEVER_MS = 1 << 63
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
 _Decoded = TypeVar("_Decoded")
 _Arrival: TypeAlias = tuple[int, Sequence[tuple[int, bytes]]]
 """A monotonic arrival time in ms, and the (sender, frame) pairs received at that time."""
@@ -161,13 +160,18 @@ class RunReport(msgspec.Struct, array_like=True):
     report: NodeReport
     same_process: bool
     """True if the previous report came from the same process."""
-    first: tuple[int, int]
-    last: tuple[int, int]
+    first: tuple[int, WallMs]
+    last: tuple[int, WallMs]
 
 
 def decode_reports(data: bytes, kind: type[_Decoded]) -> _Decoded:
     """Decode msgpack-encoded reports as type `kind`; raise `msgspec.DecodeError` if invalid."""
-    return msgspec.msgpack.decode(data, type=kind, dec_hook=lambda _, value: Counter(value))
+    return msgspec.msgpack.decode(data, type=kind, dec_hook=_decode_counter)
+
+
+def _decode_counter(kind: type, value: object) -> Counter[object]:
+    (key,) = get_args(kind)
+    return Counter(msgspec.convert(value, dict[key, _Count]))  # type: ignore[valid-type]
 
 
 def is_valid_report(report: NodeReport) -> bool:

@@ -33,8 +33,8 @@ SEAT_FILES = (
 )  # fmt: skip
 """The files that move with a seat. The key is first, so that a partial import is recognizable."""
 LOCAL_FILES = (
-    "store.db-shm", "control.sock", "lobby.txt", "guests.txt", "moved.txt", "recorder",
-    "node.log", "node.log.1", "node.log.2", "node.log.3",
+    "store.db-shm", "control.sock", "lobby.txt", "guests.txt", "guests.invite", "moved.txt",
+    "recorder", "node.log", "node.log.1", "node.log.2", "node.log.3",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
 

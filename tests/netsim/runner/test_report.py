@@ -106,3 +106,13 @@ def test_report_of_long_run_is_limited_in_messages_and_file_size(tmp_path: Path)
 def test_report_fails_for_directory_without_saved_run(tmp_path: Path) -> None:
     with pytest.raises(ReportError, match="does not contain a saved run"):
         write_report(tmp_path)
+
+
+@pytest.mark.simulation
+def test_report_replaces_a_link_instead_of_writing_through_it(tmp_path: Path) -> None:
+    scenario = parse_scenario('name = "short"\nduration = "100ms"\n[nodes]\ncount = 1\n')
+    directory = save_run(tmp_path, *simulate(scenario, 1, trace_limit=100))
+    (own := tmp_path / "notes.txt").write_text("my own file")
+    (directory / "report.html").symlink_to(own)
+    write_report(directory)
+    assert own.read_text() == "my own file"

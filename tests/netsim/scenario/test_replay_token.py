@@ -1,5 +1,8 @@
 """Parsing of replay tokens, which contain everything needed to repeat a run."""
 
+import base64
+import zlib
+
 import pytest
 
 from netsim.scenario.replay_token import TokenError, encode_scenario, parse_token
@@ -30,3 +33,9 @@ def test_replay_token_round_trips_scenario_seed_and_digest(scenario: Scenario) -
 def test_invalid_replay_token_is_rejected_with_reason(token: str, reason: str) -> None:
     with pytest.raises(TokenError, match=reason):
         parse_token(token)
+
+
+def test_token_that_expands_beyond_the_limit_is_rejected() -> None:
+    field = base64.urlsafe_b64encode(zlib.compress(b'name = "x"' + b" " * (5 << 20))).decode()
+    with pytest.raises(TokenError, match="exceeds 4,194,304 bytes"):
+        parse_token(f"netsim1:z.{field}:7:abc:3.11:00")

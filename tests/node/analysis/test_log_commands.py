@@ -163,6 +163,8 @@ def test_perfetto_export_has_a_bar_per_block_and_an_arrow_per_message(
     healthy_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     assert log("export", healthy_table, "--perfetto", tmp_path / "trace.json") == (0, "")
+    code, text = log("export", healthy_table, "--perfetto", tmp_path / "trace.json")
+    assert (code, "will not be overwritten" in text) == (2, True)
     events = json.loads((tmp_path / "trace.json").read_text())["traceEvents"]
     assert {event["args"]["name"] for event in events if event["ph"] == "M"} >= {
         "player 0",

@@ -1,6 +1,7 @@
 """A bundle is untrusted input: `bitcraps log` shows it safely or rejects it with a message."""
 
 import zipfile
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -10,9 +11,19 @@ from msgspec import to_builtins
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from node.analysis.bundle import write_bundle
+from node.analysis.run_summaries import slow_validators
 from node.analysis.sources import find_sources
-from node.recording.entries import RUN_REPORT, RunStart
-from node.recording.ring_buffer import RING_DIR, build_ring_files, read_entries
+from node.recording.entries import BARE_INPUT, RUN_REPORT, RunStart
+from node.recording.ring_buffer import (
+    DAMAGED_SEGMENTS_MAX,
+    READ_BYTES_MAX,
+    RING_DIR,
+    Gap,
+    build_ring_files,
+    read_entries,
+    ring_files,
+)
 from node.recording.run_summary import NodeReport, NodeRun, RunReport
 from tests.node.analysis.recordings import LogCommand
 
@@ -29,6 +40,8 @@ def report_segment(**fields: Any) -> bytes:
         report_segment(names=("\x1b[2Jann",)),
         report_segment(validators=(77,)),
         report_segment(runs=[NodeRun(10**18, 10**18, "\x1b[2J")]),
+        report_segment(late_ms={0: {300: "many"}}),
+        report_segment(late_ms={0: {300: 1 << 62}}),
         b"\x90",
         b"",
     ],
@@ -87,7 +100,50 @@ def test_corrupt_recording_bundle_is_rejected_with_an_error_message(
             content[:offset] + bytes((content[offset] ^ 0x55,)) + content[offset + 1 :]
         )
         code, text = log(damaged)
-        assert (code, "not a bundle of recordings, or it is corrupt" in text) in {
+        assert (code, "not a bundle of recordings" in text) in {
             (2, True),
             (0, False),
         }
+
+
+def test_forged_count_of_slow_blocks_is_not_expanded() -> None:
+    report = NodeReport(late_ms={0: Counter({300: 1 << 61, 500: 1 << 60})})
+    assert slow_validators([report]) == {0: (3 << 60, 300)}
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2])
+def test_compression_bomb_is_refused(method: int, log: LogCommand, tmp_path: Path) -> None:
+    with zipfile.ZipFile(tmp_path / "evil.zip", "w", method) as bundle:
+        bundle.writestr(f"0/{RING_DIR}/00000001.rec", bytes(1 << 20))
+    code, text = log(tmp_path / "evil.zip")
+    assert (code, "is not a bundle of recordings" in text) == (2, True)
+
+
+def test_bundle_of_a_highly_compressible_recording_can_be_opened(tmp_path: Path) -> None:
+    write_bundle(tmp_path / "flood.zip", [[bytes(1 << 20)]])
+    assert find_sources([tmp_path / "flood.zip"])
+
+
+def test_reader_gives_up_on_a_file_full_of_damaged_segments(tmp_path: Path) -> None:
+    ((name, content),) = build_ring_files([b"segment"] * 1_000)
+    (tmp_path / name).write_bytes(content.replace(b"segment", b"damaged"))
+    assert len(list(read_entries([tmp_path / name]))) == DAMAGED_SEGMENTS_MAX
+
+
+def test_oversized_recording_file_is_a_gap(tmp_path: Path) -> None:
+    with (path := tmp_path / "00000001.rec").open("wb") as file:
+        file.truncate(READ_BYTES_MAX + 1)
+    assert list(read_entries([path])) == [
+        Gap(path.name, "longer than the limit of 16,777,216 bytes")
+    ]
+
+
+def test_recorder_ignores_files_that_it_did_not_name(tmp_path: Path) -> None:
+    (tmp_path / "concert.rec").touch()
+    assert ring_files(tmp_path) == []
+
+
+def test_input_with_an_impossible_date_is_a_gap(tmp_path: Path) -> None:
+    ((name, content),) = build_ring_files([encode([(BARE_INPUT, 0, 1, 1 << 62, ())])])
+    (tmp_path / name).write_bytes(content)
+    assert [type(entry) for entry in read_entries([tmp_path / name])] == [Gap]
