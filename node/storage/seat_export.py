@@ -123,8 +123,9 @@ def _check_destination(data_dir: DataDir, seat: DataDir, file: Path) -> None:
 def _move_seat(seat: DataDir, data_dir: DataDir, table: Table, file: Path) -> None:
     write_file(data_dir.moved, bytes(file.absolute()), replace=True)
     for name in (*SEAT_FILES, f"{STORE_FILE}-shm"):
-        if (seat.root / name).exists():
-            (seat.root / name).replace(data_dir.root / name)
+        source = seat.root / name  # Verifying the store may have left an empty log and its index.
+        if name in SEAT_FILES and source.exists() and source.stat().st_size:
+            source.replace(data_dir.root / name)
         else:  # An old log must not be applied to the imported store.
             (data_dir.root / name).unlink(missing_ok=True)
     watermark = SigningWatermark(data_dir.root, table.chain_id)
