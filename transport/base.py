@@ -75,6 +75,8 @@ class PathInfo(NamedTuple):
     """Smoothed round-trip time in seconds."""
     loss: float = 0.0
     """Fraction of sent packets that were retransmitted or lost."""
+    datagram_limit: int = 0
+    """The UDP payload size in bytes, if the path is known to drop larger datagrams."""
 
 
 class Carrier(Protocol):

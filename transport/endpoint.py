@@ -6,6 +6,7 @@ unfinished handshakes, so unauthenticated clients cannot lock members out.
 
 import ipaddress
 import logging
+import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -34,6 +35,12 @@ HEAD_START_SECONDS = 0.25
 """Delay before a dial also tries TCP. The first transport to connect is used."""
 UDP_GRACE_SECONDS = 1
 """How long a dial keeps trying UDP after the TCP attempt has failed."""
+TCP_SEGMENT_BYTES_MAX = 512
+"""TCP segment size outside loopback. With headers, it fits into a packet of 576 bytes.
+
+TCP hangs on a path that silently drops its segments, and a program cannot make it probe for a
+smaller size. The listener announces this size, so it applies in both directions.
+"""
 NON_MEMBER_LINKS_MAX = 32
 """Maximum number of open links to non-members. Links to members do not count.
 
@@ -189,6 +196,11 @@ class LinkListener:
         """
         listeners = await trio.open_tcp_listeners(address.port, host=address.host)
         bound = [Address(*listener.socket.getsockname()[:2]) for listener in listeners]
+        for listener in () if address.is_loopback else listeners:
+            with suppress(OSError):  # Not every system has this option.
+                listener.socket.setsockopt(
+                    socket.IPPROTO_TCP, socket.TCP_MAXSEG, TCP_SEGMENT_BYTES_MAX
+                )
         async with trio.open_nursery() as nursery:
 
             def accept_udp(stream: DatagramStream, source: SocketAddress) -> None:

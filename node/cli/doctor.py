@@ -14,7 +14,7 @@ from node.cli.options import data_option, input_validation
 from node.cli.status import query_status
 from node.client.status_text import as_sentence
 from node.network.address_book import load_address_book
-from node.network.diagnostics import DiagnosticResult, run_diagnostics
+from node.network.diagnostics import DiagnosticResult, check_paths, run_diagnostics
 from node.storage.config import Config, DataDir, parse_config, read_config
 from node.storage.table_file import load_table
 from transport.base import parse_address
@@ -46,9 +46,15 @@ async def _run_checks(data_dir: DataDir, config: Config, as_json: bool) -> int:
         run_diagnostics(config, _listen_port(data_dir, config, live), observed_addresses)
     ) as results:
         async for result in results:
-            click.echo(json.dumps(asdict(result)) if as_json else _result_text(result))
+            _print_result(result, as_json)
             is_reachable |= result.is_sufficient and result.works
+    for result in check_paths(() if live is None else live["peers"]):
+        _print_result(result, as_json)
     return int(not is_reachable)
+
+
+def _print_result(result: DiagnosticResult, as_json: bool) -> None:
+    click.echo(json.dumps(asdict(result)) if as_json else _result_text(result))
 
 
 def _listen_port(data_dir: DataDir, config: Config, live: Mapping[str, Any] | None) -> int:

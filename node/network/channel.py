@@ -8,8 +8,8 @@ from dataclasses import dataclass
 import trio
 
 from node.network.relay import RELAY_FRAME
-from transport.base import LinkClosed
-from transport.link import Link
+from transport.base import LinkClosed, LinkFault
+from transport.link import IDLE_TIMEOUT_SECONDS, TIMEOUT_POLL_SECONDS, Link
 
 log = logging.getLogger(__name__)
 
@@ -109,6 +109,18 @@ class Channel:
         # queue cost of the last inline write, if the link did not accept all of it
         self.unfinished_bytes = 0
         self.send_needed = trio.Event()
+
+    def has_stalled(self, fault: LinkFault) -> bool:
+        """Return True if the link, which closed with `fault`, had stopped delivering data.
+
+        If only outgoing data is lost, it is the peer that times out and closes the link. Links
+        that stall from the start then last as long as the idle timeout.
+        """
+        lifetime = trio.current_time() - self._opened_at
+        return (
+            fault in {LinkFault.IDLE_TIMEOUT, LinkFault.STALLED}
+            or abs(lifetime - IDLE_TIMEOUT_SECONDS) <= 2 * TIMEOUT_POLL_SECONDS
+        )
 
     @property
     def is_idle(self) -> bool:

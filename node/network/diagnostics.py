@@ -2,12 +2,14 @@
 
 import importlib.util
 import socket
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 from node.network import mdns, upnp
 from node.network.upnp import find_router
 from node.storage.config import Config, current_addresses
+from node.views.diagnosis import stalling_text
 from transport.base import Address, parse_address
 
 
@@ -71,6 +73,19 @@ def _check_network(addresses: Sequence[Address], *, can_listen: bool) -> Diagnos
         message = f"players on this network can reach this node at {addresses[0].host}"
         return DiagnosticResult("network", True, message, is_sufficient=True)
     return DiagnosticResult("network", False, message, advice, is_sufficient=True)
+
+
+def check_paths(peers: Iterable[Mapping[str, Any]]) -> Iterator[DiagnosticResult]:
+    """Report each path of a running node that drops large packets, given its `PeerStatus` dicts."""
+    for peer in peers:
+        if peer["keeps_stalling"]:
+            yield DiagnosticResult("path", False, stalling_text(peer["name"]))
+        elif peer["datagram_limit"]:
+            message = (
+                f"the network between this computer and {peer['name']} drops large packets, so "
+                f"this node sends at most {peer['datagram_limit']:,} bytes in each and play works"
+            )
+            yield DiagnosticResult("path", True, message)
 
 
 def _check_port(listen: Address) -> Iterator[DiagnosticResult]:

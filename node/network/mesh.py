@@ -372,6 +372,8 @@ class Mesh:
             transport="punched" if channel is not None and channel.is_punched else path.name,
             round_trip_ms=round(path.round_trip * 1000),
             loss_percent=round(path.loss * 100),
+            datagram_limit=path.datagram_limit,
+            keeps_stalling=peer.keeps_stalling,
             queued_bytes=0 if channel is None else channel.queued_bytes,
             counters=peer.counters,
         )
@@ -586,6 +588,8 @@ class Mesh:
                     await peer.drained.wait()
         except LinkClosed as error:
             log.info("link down peer=%d name=%s reason=%s", peer.index, peer.name, error)
+            if peer.channel is not None and peer.channel.has_stalled(error.fault):
+                peer.stalled_at = (peer.stalled_at[1], trio.current_time())
 
     def _receive_fast_path(self, peer: PeerState, frames: Sequence[bytes]) -> bool:
         """Fast path: add frames to a peer's inbox if all are for the replica and there is room.

@@ -14,6 +14,12 @@ from transport.base import Address
 INBOX_FRAMES_MAX = 200
 INBOX_BYTES_MAX = 1 << 20
 """When a peer's inbox reaches this size, reading from that peer pauses until frames are taken."""
+STALL_MEMORY_SECONDS = 40
+"""A path counts as broken while two of its links have stalled within this time.
+
+A handshake succeeded between the two, so the peer is running. On a path that drops large packets,
+a link stalls about every 10 s, or every 15 s if only the second dialer can connect.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,6 +34,10 @@ class PeerStatus:
     round_trip_ms: int
     loss_percent: int
     """Packet loss: over the whole life of a TCP link, or over the recent past of a UDP link."""
+    datagram_limit: int
+    """The UDP payload size in bytes, if the path is known to drop larger datagrams, or 0."""
+    keeps_stalling: bool
+    """True if links to the peer open, but then stop delivering data."""
     queued_bytes: int
     counters: PeerCounters
 
@@ -75,7 +85,14 @@ class PeerState:
     probed_at: float = -math.inf
     must_dial_now: bool = False
     """True if this node's address changed, so that it must dial the peer without delay."""
+    stalled_at: tuple[float, float] = (-math.inf, -math.inf)
+    """When the last two links that stopped delivering data were closed, in order."""
     counters: PeerCounters = field(default_factory=PeerCounters)
+
+    @property
+    def keeps_stalling(self) -> bool:
+        """True if links to the peer open, but then stop delivering data."""
+        return trio.current_time() < self.stalled_at[0] + STALL_MEMORY_SECONDS
 
     @property
     def rank(self) -> PathRank:

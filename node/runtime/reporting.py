@@ -106,8 +106,10 @@ def _member_dicts(runtime: ProtocolRuntime) -> list[dict[str, object]]:
 
 def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
     """Return an explanation of what the table is waiting for."""
-    up = [peer.up for peer in runtime.mesh.statistics()]
-    return explain(runtime.replica.status(lambda slot: slot < len(up) and up[slot]))
+    peers = runtime.mesh.statistics()
+    status = runtime.replica.status(lambda slot: slot < len(peers) and peers[slot].up)
+    known = peers[: len(status.names)]
+    return explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
 
 
 def collect_statistics(runtime: ProtocolRuntime) -> RuntimeStatistics:

@@ -31,6 +31,7 @@ class Cause(enum.Enum):
     VOTING_DISABLED = "voting_disabled"
     NO_SIGNING_FLOOR = "no_signing_floor"
     BEHIND = "behind"
+    NETWORK = "network"
     VOTES = "votes"
     SHARES = "shares"
     DEALINGS = "dealings"
@@ -106,20 +107,36 @@ def clock_text(lead_ms: int) -> str:
     )
 
 
-def explain(status: ReplicaStatus) -> Diagnosis:
-    """Diagnose what a running node is waiting for, and name any proven Byzantine validators."""
-    return _with_offenders(
-        status,
-        _halted(status)
-        or _voting_disabled(status)
-        or _no_signing_floor(status)
-        or _behind(status)
+def stalling_text(names: str) -> str:
+    """Return what a player should know about a path on which links open and then stall."""
+    return (
+        f"the network between this computer and {names} connects but then loses the data, "
+        "probably because it drops large packets: allow UDP on both computers, turn off any VPN, "
+        "or use another network"
+    )
+
+
+def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
+    """Diagnose what a running node is waiting for, and name any proven Byzantine validators.
+
+    `stalling` holds the slots of the members whose links keep stalling.
+    """
+    waiting = (
+        _behind(status)
         or _missing_votes(status)
         or _missing_shares(status)
         or _no_quorum_connected(status)
         or _missing_dealings(status)
         or _consensus_in_progress(status)
-        or _waiting_for_player(status),
+        or _waiting_for_player(status)
+    )
+    return _with_offenders(
+        status,
+        _halted(status)
+        or _voting_disabled(status)
+        or _no_signing_floor(status)
+        or _broken_path(status, stalling, waiting)
+        or waiting,
     )
 
 
@@ -230,6 +247,22 @@ def _no_signing_floor(status: ReplicaStatus) -> Diagnosis | None:
             f"no signing floor: need Status from {2 * faults_tolerated(n) + 1} peers in "
             f"views up to {status.progress.view}, the highest view proven locally"
         ),
+    )
+
+
+def _broken_path(
+    status: ReplicaStatus, stalling: Sequence[int], waiting: Diagnosis
+) -> Diagnosis | None:
+    """Blame the network if it cuts this node off from a quorum or from a member that it awaits."""
+    reachable = sum(slot not in stalling for slot in status.validator_slots)
+    if reachable >= status.progress.q and not any(slot in stalling for slot in waiting.slots):
+        return None
+    names = _names(status, stalling)
+    return Diagnosis(
+        cause=Cause.NETWORK,
+        slots=tuple(stalling),
+        player=stalling_text(names),
+        developer=f"links to {names} keep stalling; {waiting.developer}",
     )
 
 

@@ -18,7 +18,7 @@ import trio
 
 from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address
 from transport.udp import sockets
-from transport.udp.congestion import DATAGRAM_BYTES_MAX
+from transport.udp.path_mtu import DATAGRAM_SIZES
 from transport.udp.reliability import ACK_DELAY_SECONDS, PREFIX_BYTES, ReliableStream
 from transport.udp.sockets import BATCH_DATAGRAMS, SocketAddress, UdpSocket
 
@@ -40,7 +40,10 @@ HELLO_ATTEMPTS_MAX = 10
 COOKIE_PERIOD_SECONDS = 60
 """A cookie is valid in the period of this length in which it was issued, and in the next."""
 ADDRESS_POLL_SECONDS = 0.5
-"""Interval at which a stream checks whether the local IP address has changed."""
+"""Interval at which a stream checks whether the local IP address has changed.
+
+Path MTU probes are sent at the same interval.
+"""
 LINGER_SECONDS = 5
 """A closed stream keeps sending its unacknowledged data for up to this long."""
 LINGERING_MAX = 64
@@ -95,8 +98,9 @@ class DatagramStream(trio.abc.AsyncResource):
 
     @property
     def path(self) -> PathInfo:
-        """The transport name, smoothed round-trip time and recent loss rate."""
-        return PathInfo("udp", self._reliable.congestion.smoothed_rtt, self._reliable.loss_rate)
+        """The transport name, smoothed round-trip time, recent loss rate and size limit."""
+        stream = self._reliable
+        return PathInfo("udp", stream.congestion.smoothed_rtt, stream.loss_rate, stream.mtu.limit)
 
     @property
     def idle_seconds(self) -> float:
@@ -196,6 +200,8 @@ class DatagramStream(trio.abc.AsyncResource):
             self.abort()
         elif kind == PATH_CHALLENGE:
             return PATH_RESPONSE + datagram[1:]
+        elif kind == PATH_RESPONSE and len(datagram) in DATAGRAM_SIZES:
+            self._reliable.mtu.on_echo(len(datagram))
         elif kind == PATH_RESPONSE and hmac.compare_digest(
             datagram[PREFIX_BYTES:], self._cookie(source)
         ):
@@ -256,6 +262,9 @@ class DatagramStream(trio.abc.AsyncResource):
                 if now >= poll_at or self._validated_remote is not None:
                     poll_at = now + ADDRESS_POLL_SECONDS
                     self._migrate(now)
+                    for size in self._reliable.mtu.probe_sizes(now):
+                        probe = (PATH_CHALLENGE + self._prefix[1:]).ljust(size, b"\0")
+                        self._socket.send(probe, self._remote)
                 wake_at = min(self._reliable.deadline, poll_at)
                 if self._reliable.is_unresponsive(now):
                     self._unresponsive.set()
@@ -317,8 +326,7 @@ async def connect(address: Address) -> DatagramStream:
     results = await trio.socket.getaddrinfo(address.host, address.port, type=trio.socket.SOCK_DGRAM)
     family, sockaddr = results[0][0], results[0][4]
     assert isinstance(sockaddr[0], str), "getaddrinfo returned an unsupported address family"
-    # Pad the HELLO to the maximum size, so that a path with a smaller MTU fails here.
-    hello = (HELLO + os.urandom(NONCE_BYTES)).ljust(DATAGRAM_BYTES_MAX, b"\0")
+    hello = (HELLO + os.urandom(NONCE_BYTES)).ljust(WELCOME_BYTES, b"\0")
     with closing(sockets.UdpSocket(family, remote=sockaddr)) as probe:
         udp_socket = sockets.UdpSocket(family)
         try:
@@ -406,8 +414,8 @@ class UdpListener:
         finally:
             self._socket.close()
 
-    async def probe(self, address: SocketAddress, size: int = WELCOME_BYTES) -> bytes:
-        """Send HELLO datagrams of `size` bytes to `address` for up to 1.5 s.
+    async def probe(self, address: SocketAddress) -> bytes:
+        """Send HELLO datagrams to `address` for up to 1.5 s.
 
         This also makes a NAT in front of this node accept incoming datagrams from `address`.
 
@@ -418,7 +426,7 @@ class UdpListener:
         pending = self._pending_hellos[nonce] = _PendingHello()
         try:
             for _ in range(HELLO_ATTEMPTS_MAX):
-                self._socket.send((HELLO + nonce).ljust(size, b"\0"), address)
+                self._socket.send((HELLO + nonce).ljust(WELCOME_BYTES, b"\0"), address)
                 with trio.move_on_after(HELLO_SECONDS):
                     await pending.answered.wait()
                     break
@@ -432,7 +440,7 @@ class UdpListener:
         Returns:
             The stream, or None if the peer does not respond or the stream cannot be created.
         """
-        welcome = await self.probe(address, DATAGRAM_BYTES_MAX)
+        welcome = await self.probe(address)
         return (
             self._create_stream(TO_SERVER + welcome[1:PREFIX_BYTES], address) if welcome else None
         )

@@ -15,13 +15,16 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from transport.udp.congestion import DATAGRAM_BYTES_MAX, RTO_SECONDS_MAX, CongestionController
+from transport.udp.path_mtu import DATAGRAM_BYTES_MIN, PathMtu
 from transport.udp.reassembly import ReassemblyBuffer
 
 PREFIX_BYTES = 17
 _HEADER = struct.Struct(">QQIBBQIQB")
 _ACK_RANGE = struct.Struct(">II")
 _FLAG_FIN, _FLAG_ACK_REQUEST = 1, 2
-DATA_BYTES_MAX = DATAGRAM_BYTES_MAX - PREFIX_BYTES - _HEADER.size
+_OVERHEAD_BYTES = PREFIX_BYTES + _HEADER.size
+DATA_BYTES_MAX = DATAGRAM_BYTES_MAX - _OVERHEAD_BYTES
+DATA_BYTES_MIN = DATAGRAM_BYTES_MIN - _OVERHEAD_BYTES
 ACK_DELAY_SECONDS = 0.01
 """An acknowledgment is delayed for up to this long, so that it can be sent with data."""
 ACK_THRESHOLD_BYTES = 2 * DATA_BYTES_MAX
@@ -84,6 +87,7 @@ class ReliableStream:
         """Create a stream whose datagrams start with `prefix` (type byte and connection ID)."""
         assert len(prefix) == PREFIX_BYTES, f"prefix has {len(prefix)} bytes"
         self.congestion = CongestionController(now)
+        self.mtu = PathMtu()
         self.loss_rate = 0.0
         """Fraction of recently sent datagrams that were lost, as reported by the peer."""
         self.has_timed_out = False
@@ -360,17 +364,21 @@ class ReliableStream:
             self._lost_segments.popleft()
         if self._lost_segments:
             segment = self._lost_segments[0]
-            return segment.start, max(
-                segment.end, min(segment.start + self._payload_capacity(), self._sent_offset)
-            )
+            start = max(segment.start, self._acked_offset)
+            return start, max(segment.end, min(start + self._payload_capacity(), self._sent_offset))
         written = self._acked_offset + len(self._send_buffer)
-        end = min(self._sent_offset + DATA_BYTES_MAX, written, self._peer_limit)
+        end = min(self._sent_offset + self._room(), written, self._peer_limit)
         if end <= self._sent_offset:
             return None
         return min(self._sent_offset, max(self._acked_offset, end - self._payload_capacity())), end
 
+    def _room(self) -> int:
+        """Return the number of bytes that a datagram has for ACK ranges and data."""
+        return self.mtu.datagram_bytes - _OVERHEAD_BYTES
+
     def _payload_capacity(self) -> int:
-        return DATA_BYTES_MAX - _ACK_RANGE.size * len(self._incoming.ranges)
+        ranges_bytes = _ACK_RANGE.size * len(self._incoming.ranges)
+        return max(self._room() - ranges_bytes, DATA_BYTES_MIN)
 
     def _send(self, start: int, end: int, now: float) -> bytes:
         datagram = self._pack(start, end, now)
@@ -381,7 +389,7 @@ class ReliableStream:
             self._sent_offset = end
         while (
             self._lost_segments
-            and start <= self._lost_segments[0].start
+            and start <= max(self._lost_segments[0].start, self._acked_offset)
             and self._lost_segments[0].end <= end
         ):
             segment = self._lost_segments.popleft()
@@ -406,7 +414,7 @@ class ReliableStream:
 
     def _redundant_copies(self) -> int:
         """Return how many redundant copies of the latest data to send before an ACK is due."""
-        fits_one_datagram = self._sent_offset - self._acked_offset <= DATA_BYTES_MAX
+        fits_one_datagram = self._sent_offset - self._acked_offset <= self._room()
         if self.loss_rate < LOSS_MIN or not fits_one_datagram or self.congestion.is_queueing:
             return 0
         return min(
@@ -416,14 +424,32 @@ class ReliableStream:
 
     def _retransmit(self, now: float) -> bytes:
         self._retransmits += 1
+        timeouts = self._retransmits - self._redundant_copies()
         if self._sent_offset == self._acked_offset:
             self.request_ack()
-        elif self._retransmits == self._redundant_copies() + PERSISTENT_CONGESTION_TIMEOUTS:
+        elif timeouts == PERSISTENT_CONGESTION_TIMEOUTS:
             self._mark_lost(self._segments, now)
             self.congestion.on_persistent_congestion()
+        if (
+            timeouts >= PERSISTENT_CONGESTION_TIMEOUTS
+            and min(self._sent_offset - self._acked_offset, self._room()) > DATA_BYTES_MIN
+        ):
+            self._use_smallest_datagrams(now)
         self._sent_at = now
         end = min(self._sent_offset, self._acked_offset + self._payload_capacity())
         return self._pack(self._acked_offset, end, now)
+
+    def _use_smallest_datagrams(self, now: float) -> None:
+        """Queue all unacknowledged data again in small segments, in case the path drops others."""
+        self.mtu.fall_back()
+        self._mark_lost(self._segments, now)
+        self._segments = deque(
+            _Segment(start, min(start + DATA_BYTES_MIN, segment.end), now, 0, is_lost=True)
+            for segment in self._segments
+            if not segment.is_acked
+            for start in range(max(segment.start, self._acked_offset), segment.end, DATA_BYTES_MIN)
+        )
+        self._lost_segments = self._segments.copy()
 
     def _pack(self, start: int, end: int, now: float) -> bytes:
         """Build a datagram with stream bytes `start` to `end` and as many ACK ranges as fit."""
@@ -433,8 +459,8 @@ class ReliableStream:
             self._send_times.popleft()
         incoming = self._incoming
         ranges = incoming.ranges
-        ack_ranges = ranges[: (DATA_BYTES_MAX - (end - start)) // _ACK_RANGE.size]
-        if len(ack_ranges) == len(ranges):
+        ack_ranges = ranges[: (self._room() - (end - start)) // _ACK_RANGE.size]
+        if len(ack_ranges) == len(ranges) or start == end:
             self._ack_at, self._bytes_since_ack = math.inf, 0
         self._advertised_limit = incoming.limit
         header = _HEADER.pack(

@@ -273,7 +273,7 @@ async def test_dialing_an_unresponsive_address_sends_a_limited_number_of_datagra
         ):
             await udp.connect(Address(*victim.getsockname()))
         for _ in range(HELLO_ATTEMPTS_MAX + 1):
-            assert len(await victim.recv(2 * DATAGRAM_BYTES_MAX)) == DATAGRAM_BYTES_MAX
+            assert len(await victim.recv(DATAGRAM_BYTES_MAX)) == WELCOME_BYTES
         with trio.move_on_after(0) as timeout:
             await victim.recv(1)
         assert timeout.cancelled_caught

@@ -46,6 +46,7 @@ class SimulatedPath:
         self.now = 0.0
         self.ends = (ReliableStream(PREFIX, 0.0), ReliableStream(PREFIX, 0.0))
         self.sent = [0, 0]
+        self.mtu = DATAGRAM_BYTES_MAX
         self.loss, self.duplication, self.jitter, self.rate = loss, duplication, jitter, rate
         self._link_free_at = [0.0, 0.0]
         self._rng = random.Random(seed)
@@ -61,7 +62,7 @@ class SimulatedPath:
             assert len(datagram) <= DATAGRAM_BYTES_MAX
             self.sent[end] += 1
             for _ in range(1 + (self._rng.random() < self.duplication)):
-                if self._rng.random() >= self.loss:
+                if self._rng.random() >= self.loss and len(datagram) <= self.mtu:
                     self._transmit(1 - end, datagram)
         if (deadline := self.ends[end].deadline) < math.inf:
             self.schedule(max(deadline, self.now + 0.0001), lambda: self._wake(end))
@@ -225,6 +226,22 @@ def test_lossier_path_needs_more_unanswered_probes_to_declare_the_peer_unrespons
     assert 6 <= lossless <= 9
     assert lossy >= 15
     assert few_samples > 2 * lossless
+
+
+@pytest.mark.parametrize("loss", [0.0, 0.2])
+def test_stream_delivers_all_bytes_when_the_path_starts_to_drop_large_datagrams(
+    loss: float,
+) -> None:
+    path = SimulatedPath(loss=loss, jitter=0.01)
+    data, received = random.Random(1).randbytes(60_000), (bytearray(), bytearray())
+    for end in (0, 1):
+        path.ends[end].write(data)
+        path.ends[end].finish()
+        path.flush(end)
+    path.run(seconds=0.07)
+    path.mtu = 256
+    path.run(lambda: all([read_all(path, end, received[end]) for end in (0, 1)]))  # noqa: C419  (both must read)
+    assert received == (data, data)
 
 
 def test_unacknowledged_sender_stays_within_the_initial_window_and_then_times_out() -> None:
