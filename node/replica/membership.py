@@ -611,6 +611,15 @@ def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
     }
 
 
+def validate_join_nickname(envelope: bytes) -> str | None:
+    """Return why the nickname in a well-formed join request is invalid, otherwise None."""
+    try:
+        join = decode_as(parse_envelope(envelope).payload, Join)
+    except DecodeError:
+        return None
+    return validate_name("your name", join.member.nickname)
+
+
 def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Member | None:
     """Verify a join request signed for this chain, and return the applicant's member record.
 

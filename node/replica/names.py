@@ -5,9 +5,15 @@ therefore use only the Unicode 3.2 tables, which every Python includes, and the 
 """
 
 import re
+from itertools import groupby
 from unicodedata import ucd_3_2_0 as frozen
 
 NAME_CHARS_MAX = 24
+STACKED_MARKS_MAX = 4
+"""Maximum number of combining marks on one character, as in Unicode Technical Standard 39, 5.4.
+
+This is enough for Burmese, Hebrew or Tibetan. A taller stack covers other text on the screen.
+"""
 
 _EMOJI = (
     "[\u203c\u2049\u2122-\u27bf\u2900-\u2bff\u3030-\u303d\u3297\u3299\U0001f000-\U0001faff]\ufe0f?"
@@ -19,14 +25,62 @@ _EMOJI_SEQUENCE = re.compile(
 _INVISIBLE = re.compile(
     "[\0-\x1f\x7f-\xa0\xad\u034f\u0600-\u0605\u061c\u070f\u115f\u1160\u1680\u17b4\u17b5\u180b-\u180f"
     "\u2000-\u200f\u2028-\u202f\u205f-\u206f\u2800\u3000\u3164\ud800-\uf8ff\ufe00-\ufe0f\ufeff\uffa0"
-    "\ufff0-\uffff\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U0010ffff]"
+    "\ufff0-\uffff\U00013430-\U00013442\U0001bca0-\U0001bca3\U0001d159\U0001d173-\U0001d17a"
+    "\U000e0000-\U0010ffff]"
 )
 """Matches control, invisible and text-direction characters, and all spaces except U+0020."""
+_NEWER_MARK_RANGES = """
+300-36f 483-489 591-5bd 5c4-5c5 5c7-5c9 610-61a 64b-65f 7eb-7f3 7fd 816-819 81b-823 825-827 829-82d
+859-85b 897-89f 8ca-8e1 8e3-902 93a 951-957 9fe a01-a02 a51 a75 ae2-ae3 afa-aff b41-b44 b53-b56
+b62-b63 c00 c04 c3c c62-c63 c81 cbc ce2-ce3 d00-d01 d3b-d3c d41-d44 d62-d63 d81 eb4-ebc ec8-ece
+f8d-f97 1032-1037 1039-103a 103d-103e 105e-1060 1071-1074 1082 1085-1086 108d 109d 135d-135f
+17b4-17b5 17dd 180f 1885-1886 1920-1922 1927-1928 1932 1939-193b 1a17-1a18 1a1b 1a56 1a58-1a5e 1a60
+1a62 1a65-1a6c 1a73-1a7c 1a7f 1ab0-1b03 1b34 1b36-1b3a 1b3c 1b42 1b6b-1b73 1b80-1b81 1ba2-1ba5
+1ba8-1ba9 1bab-1bad 1be6 1be8-1be9 1bed 1bef-1bf1 1c2c-1c33 1c36-1c37 1cd0-1cd2 1cd4-1ce0 1ce2-1ce8
+1ced 1cf4 1cf8-1cf9 1dc0-1dff 20d0-20ff 2cef-2cf1 2d7f 2de0-2dff a66f-a672 a674-a67d a69e-a69f
+a6f0-a6f1 a802 a806 a80b a825-a826 a82c a8c4-a8c5 a8e0-a8f1 a8ff a926-a92d a947-a951 a980-a982 a9b3
+a9b6-a9b9 a9bc-a9bd a9e5 aa29-aa2e aa31-aa32 aa35-aa36 aa43 aa4c aa7c aab0 aab2-aab4 aab7-aab8
+aabe-aabf aac1 aaec-aaed aaf6 abe5 abe8 abed fe20-fe2f 101fd 102e0 10376-1037a 10a01-10a03
+10a05-10a06 10a0c-10a0f 10a38-10a3a 10a3f 10ae5-10ae6 10d24-10d27 10d69-10d6d 10eab-10eac
+10ecb-10ecf 10ef0-10eff 10f46-10f50 10f82-10f85 11001 11038-11046 11070 11073-11074 1107f-11081
+110b3-110b6 110b9-110ba 110c2 11100-11102 11127-1112b 1112d-11134 11173 11180-11181 111b6-111be
+111c9-111cc 111cf 1122f-11231 11234 11236-11237 1123e 11241 112df 112e3-112ea 11300-11301
+1133b-1133c 11340 11366-1136c 11370-11374 113bb-113c0 113ce 113d0 113d2 113e1-113e2 11438-1143f
+11442-11444 11446 1145e 114b3-114b8 114ba 114bf-114c0 114c2-114c3 115b2-115b5 115bc-115bd
+115bf-115c0 115dc-115dd 11633-1163a 1163d 1163f-11640 116ab 116ad 116b0-116b5 116b7 1171d 1171f
+11722-11725 11727-1172b 1182f-11837 11839-1183a 1193b-1193c 1193e 11943 119d4-119d7 119da-119db
+119e0 11a01-11a0a 11a33-11a38 11a3b-11a3e 11a47 11a51-11a56 11a59-11a5b 11a8a-11a96 11a98-11a99
+11b60 11b62-11b64 11b66 11c30-11c36 11c38-11c3d 11c3f 11c92-11ca7 11caa-11cb0 11cb2-11cb3
+11cb5-11cb6 11d31-11d36 11d3a 11d3c-11d3d 11d3f-11d45 11d47 11d90-11d91 11d95 11d97 11df0
+11ef3-11ef4 11f00-11f01 11f36-11f3a 11f40 11f42 11f5a 13440 13447-13455 1611e-16129 1612d-1612f
+16af0-16af4 16b30-16b36 16f4f 16f8f-16f92 16fe4 1bc9d-1bc9e 1cf00-1cf2d 1cf30-1cf46 1d127-1d128
+1d242-1d244 1d25b-1d25c 1da00-1da36 1da3b-1da6c 1da75 1da84 1da9b-1da9f 1daa1-1daaf 1e000-1e006
+1e008-1e018 1e01b-1e021 1e023-1e024 1e026-1e02a 1e08f 1e130-1e136 1e2ae 1e2ec-1e2ef 1e4ec-1e4ef
+1e5ee-1e5ef 1e6e3 1e6e6 1e6ee-1e6ef 1e6f5 1e8d0-1e8d6 1e944-1e94a
+"""
+"""Nonspacing and enclosing marks of Unicode 18.0 that Unicode 3.2 lacks, in hexadecimal.
+
+The blocks that are reserved for combining marks are included in full.
+"""
+_NEWER_MARK = re.compile(
+    "[" + re.sub(r"(\w+)\s*", lambda code: chr(int(code[1], 16)), _NEWER_MARK_RANGES.strip()) + "]"
+)
+
+
+def _is_mark(char: str) -> bool:
+    """Return True if `char` has no width of its own and is drawn on the preceding character."""
+    return frozen.category(char) in {"Mn", "Me"} or _NEWER_MARK.match(char) is not None
 
 
 def normalize_name(text: str) -> str:
     """Normalize a typed name to NFC. For example, macOS may enter "ü" as two code points."""
-    return frozen.normalize("NFC", text)
+    # `frozen.normalize` reorders and composes newer characters by Python's current tables, so it
+    # gets only the characters of Unicode 3.2.
+    runs = groupby(text, lambda char: frozen.category(char) == "Cn")
+    return "".join(
+        "".join(run) if is_newer else frozen.normalize("NFC", "".join(run))
+        for is_newer, run in runs
+    )
 
 
 def name_key(name: str) -> str:
@@ -50,4 +104,16 @@ def validate_name(label: str, name: str) -> str | None:
         return f"{label} {name!r} is not in Unicode normal form (NFC)"
     if " ".join(name.split()) != name:
         return f"{label} {name!r} has leading, trailing or repeated spaces"
+    for word in name.split(" "):
+        if _is_mark(word[0]):
+            return (
+                f"{label} has the combining mark U+{ord(word[0]):04X} without a visible character "
+                "before it; start each word with a letter, digit or symbol"
+            )
+        marks = max((len([*run]) for is_mark, run in groupby(word, _is_mark) if is_mark), default=0)
+        if marks > STACKED_MARKS_MAX:
+            return (
+                f"{label} has {marks} combining marks on one character, but the limit is "
+                f"{STACKED_MARKS_MAX}; remove some accents"
+            )
     return None

@@ -26,7 +26,7 @@ from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.routes import BaseServer, OperationResult, error_response, json_response
 from node.errors import OperatorError
-from node.replica.membership import JOIN_BYTES_MAX, verify_join_request
+from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -177,6 +177,8 @@ class GuestServer(BaseServer):
     async def _join(self, request: Request) -> Response:
         """Check the guest invite, and pass a guest's join request on to the node."""
         join = request.body
+        if problem := validate_join_nickname(join):
+            return json_response([OperationResult(0, problem)])
         newcomer = verify_join_request(join, self.feed.chain_id, verify)
         # A member who is not a guest could vote, so that request needs a personal invite.
         if newcomer is None or not newcomer.guest or len(join) > JOIN_BYTES_MAX:

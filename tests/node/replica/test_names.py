@@ -22,6 +22,8 @@ ENGLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0065\U000e006e\U000e0067\U000e007
         "\u674e \u5c0f\u9f99",
         "\u0646\u0648\u0631",
         "O'Neill-Jones",
+        "Nguy\u1ec5n",
+        "\u1019\u103c\u103d\u102d\u102f\u1037",
     ],
 )
 def test_names_with_accents_emoji_and_non_latin_scripts_are_valid(name: str) -> None:
@@ -39,6 +41,7 @@ def test_names_with_accents_emoji_and_non_latin_scripts_are_valid(name: str) -> 
         "\u202eanna",
         "a\xa0b",
         "\u3164",
+        "\U0001d159",
         "\ud800",
     ],
 )
@@ -58,3 +61,23 @@ def test_name_validation_does_not_depend_on_pythons_unicode_version() -> None:
         char for char in map(chr, range(0x1FA70, 0x1FB00)) if unicodedata.category(char) == "Cn"
     )
     assert validate_name("nickname", unassigned_char) is None
+
+
+def test_newer_characters_are_not_reordered_or_composed_by_pythons_own_tables() -> None:
+    """A Python that does not know these characters would leave them unchanged."""
+    for name in ("x\u0301\u1dca", "\u1b05\u1b35"):
+        assert unicodedata.normalize("NFC", name) != name
+        assert validate_name("nickname", name) is None
+
+
+@pytest.mark.parametrize("name", ["\u0301", "\u0301" * 24, "\u1dc0", "anna \u20dd"])
+def test_combining_mark_without_a_visible_character_is_rejected(name: str) -> None:
+    assert "without a visible character" in (validate_name("nickname", name) or "")
+
+
+def test_every_combining_mark_that_python_knows_can_be_stacked_at_most_four_times() -> None:
+    assert validate_name("nickname", "x" + "\u0301" * 4 + "x" + "\u0301" * 4) is None
+    assert "5 combining marks" in (validate_name("nickname", "x" + "\u0301" * 5) or "")
+    for mark in map(chr, range(0x20000)):
+        if unicodedata.category(mark) in {"Mn", "Me"}:
+            assert validate_name("nickname", normalize_name("1" + mark * 5)), hex(ord(mark))

@@ -202,6 +202,13 @@ def state_root(page: Page) -> str:
     return str(page.evaluate(script))
 
 
+def test_page_refuses_a_name_of_combining_marks_in_words(visit: Visit, party: Party) -> None:
+    phone = visit(party.guest_url)
+    phone.locator("#name").fill("\u0301" * 24)
+    phone.get_by_role("button", name="Sit down").click()
+    expect(phone.locator(".toast")).to_contain_text("without a visible character before it")
+
+
 def test_four_browsers_on_one_node_play_and_verify_a_full_hand(visit: Visit, party: Party) -> None:
     host = visit(party.host)
     guests = {name: sit_down(visit, party.guest_url, name) for name in ("Ben", "Cleo", "Eve")}
