@@ -9,6 +9,7 @@ records.
 import contextlib
 import logging
 import os
+import struct
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -59,7 +60,8 @@ TIMEOUT_POLL_SECONDS = 1
 """Interval between checks of the idle and write timeouts, which may fire this much late."""
 REKEY_RECORDS = 1 << 20
 _PAYLOAD_VERSION = b"\x01"
-_PAYLOAD_BYTES = 1 + 32 + 64
+_PAYLOAD = struct.Struct(">c32s64s4H")
+"""Handshake payload: its format, the identity key, the signature and the software version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +76,8 @@ class Credentials:
     sign: Callable[[bytes], bytes]
     verify: Callable[[bytes, bytes, bytes], bool]
     """Returns True if the signature is valid: `verify(identity, handshake_hash, signature)`."""
+    version: tuple[int, ...]
+    """The node's software version as four 16-bit numbers. The link only passes it to the peer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +121,7 @@ async def open_link(
                 ephemeral=os.urandom(32),
                 prologue=prologue,
             )
-            peer = await _run_handshake(carrier, credentials, handshake, roster, initiator)
+            peer, version = await _run_handshake(carrier, credentials, handshake, roster, initiator)
     except trio.TooSlowError:
         raise await _refuse(carrier, counters, LinkRefused(LinkFault.HALF_OPEN)) from None
     except NoiseError as error:
@@ -132,7 +136,7 @@ async def open_link(
         raise
     counters.opened += 1
     sending, receiving = handshake.split()
-    return Link(carrier, peer, sending, receiving, counters)
+    return Link(carrier, peer, sending, receiving, counters, peer_version=version)
 
 
 async def _refuse(carrier: Carrier, counters: Counters, refusal: LinkRefused) -> LinkRefused:
@@ -149,22 +153,27 @@ async def _run_handshake(
     handshake: Handshake,
     roster: Callable[[bytes], bool],
     initiator: bool,
-) -> bytes:
-    def identity_payload(handshake_hash: bytes) -> bytes:
-        return _PAYLOAD_VERSION + credentials.identity + credentials.sign(handshake_hash)
+) -> tuple[bytes, tuple[int, ...]]:
+    """Return the peer's authenticated identity key and software version."""
 
-    def authenticate(message: bytes) -> bytes:
+    def identity_payload(handshake_hash: bytes) -> bytes:
+        signature = credentials.sign(handshake_hash)
+        return _PAYLOAD.pack(
+            _PAYLOAD_VERSION, credentials.identity, signature, *credentials.version
+        )
+
+    def authenticate(message: bytes) -> tuple[bytes, tuple[int, ...]]:
         payload, handshake_hash = handshake.read(message)
-        if len(payload) != _PAYLOAD_BYTES or payload[:1] != _PAYLOAD_VERSION:
+        if len(payload) != _PAYLOAD.size or payload[:1] != _PAYLOAD_VERSION:
             raise LinkRefused(LinkFault.IDENTITY, f"malformed payload of {len(payload)} bytes")
-        peer = payload[1:33]
-        if not credentials.verify(peer, handshake_hash, payload[33:]):
+        _, peer, signature, *version = _PAYLOAD.unpack(payload)
+        if not credentials.verify(peer, handshake_hash, signature):
             raise LinkRefused(LinkFault.IDENTITY)
         if peer == credentials.identity:
             raise LinkRefused(LinkFault.SELF)
         if not roster(peer):
             raise LinkRefused(LinkFault.NOT_ON_ROSTER, peer[:8].hex())
-        return peer
+        return peer, tuple(version)
 
     if initiator:
         await carrier.send_frames([handshake.write(lambda _: b"")])
@@ -219,10 +228,14 @@ class Link:
         sending: CipherState,
         receiving: CipherState,
         counters: Counters,
+        *,
+        peer_version: tuple[int, ...],
     ) -> None:
         """Wrap a carrier whose handshake is complete. Use `open_link` to create a link."""
         self.peer = peer
         """The peer's authenticated identity key."""
+        self.peer_version = peer_version
+        """The software version that the peer stated in the handshake."""
         self.has_received = False
         """True once a frame other than a ping has been received."""
         self._carrier = carrier

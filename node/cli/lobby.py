@@ -33,11 +33,12 @@ from node.cli.table_options import (
     table_options,
     validate_offered_params,
 )
+from node.client.status_text import as_sentence
 from node.client.terminal import fault_tolerance_text
 from node.errors import OperatorError
 from node.network.address_book import AddressBook, load_address_book
-from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, format_invite
-from node.network.join import Admitted, join as join_lobby, join_running_table
+from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, OtherRulesError, format_invite
+from node.network.join import Admitted, join as join_lobby, join_running_table, report_version
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import AwaitingApproval, LobbyView
 from node.network.mesh import LocalLinkFactory
@@ -193,7 +194,11 @@ def join(
         invite_in_argv = invite not in {(), ("-",)}
         should_discover = not invite and table is None
         nearby = discover_tables(config.listen, bluetooth=seat.bluetooth) if should_discover else ()
-        parsed = read_invite(invite, nearby) if invite_in_argv or table is None else None
+        try:
+            parsed = read_invite(invite, nearby) if invite_in_argv or table is None else None
+        except OtherRulesError as error:
+            trio.run(report_version, config.nickname, error.invite)
+            raise
         if parsed is not None:
             _check_invite(data_dir, table, parsed)
         keys = unlock(data_dir)
@@ -358,6 +363,7 @@ class _LobbyPrinter:
     ) -> None:
         self._invite_printed = False
         self._qr = qr
+        self._version_text = ""
         self._set_status = set_status
         self._admits_all = admits_all
         self._requests: tuple[str, ...] = ()
@@ -382,6 +388,9 @@ class _LobbyPrinter:
                 "Share this invite. Anyone who has it can join with `bitcraps join`.",
                 err=True,
             )
+        if lobby.version_text not in {"", self._version_text}:
+            self._version_text = lobby.version_text
+            click.echo(as_sentence(lobby.version_text), err=True)
         previous, self._requests = self._requests, lobby.awaiting_approval
         if lobby.invite and previous != lobby.awaiting_approval:
             self._show_requests([name for name in lobby.awaiting_approval if name not in previous])
@@ -400,12 +409,13 @@ class _LobbyPrinter:
         click.echo(f"{len(lobby.nicknames)} of {lobby.seats} seats taken: {names}", err=True)
         missing = lobby.seats - len(lobby.nicknames)
         needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
-        self._set_status(
+        status = (
             f"the table has not started: {needed} to `join` with the invite; joined so far: {names}"
             if missing
             else "the table is about to start: all seats are filled and the players are "
             "signing its rules"
         )
+        self._set_status(f"{status}; {lobby.version_text}" if lobby.version_text else status)
 
     def _show_requests(self, names: Sequence[str]) -> None:
         for name in names:

@@ -12,7 +12,7 @@ import trio
 
 from node.cli.bluetooth import scan_bluetooth_tables
 from node.errors import OperatorError
-from node.network.invite import INVITE_CHARS_MAX, Invite, parse_invite
+from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
 from node.storage.config import DataDir
 from node.storage.files import read_status_file
@@ -144,6 +144,8 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
             return parse_invite(line)  # A complete invite on one line overrides earlier input.
         try:
             return parse_invite(text)
+        except OtherRulesError:
+            raise
         except OperatorError as error:
             raise click.UsageError(str(error)) from None
 

@@ -64,19 +64,23 @@ def waiting_text(waits_for: int, away: Sequence[str]) -> str:
 
 
 def waiting_changes(before: TableView, after: TableView) -> list[str]:
-    """Return a message for each change in this node's voting, its clock, or the quorum."""
+    """Return a message for each change in this node's voting or clock, versions or quorum."""
     messages = []
     if after.no_vote_text != before.no_vote_text:
         messages.append(as_sentence(after.no_vote_text or "this node is voting again"))
     if after.clock_text != before.clock_text:
         messages.append(as_sentence(after.clock_text or "this computer's clock is correct again"))
-    if messages:
-        return messages
-    if (after.quorum_shortfall, after.offline) == (before.quorum_shortfall, before.offline):
-        return []
-    if after.quorum_shortfall:
-        return [waiting_text(after.quorum_shortfall, after.offline)]
-    return ["Enough players are back online. Play resumes."] if before.quorum_shortfall else []
+    if not messages and (after.quorum_shortfall, after.offline) != (
+        before.quorum_shortfall,
+        before.offline,
+    ):
+        if after.quorum_shortfall:
+            messages.append(waiting_text(after.quorum_shortfall, after.offline))
+        elif before.quorum_shortfall:
+            messages.append("Enough players are back online. Play resumes.")
+    if after.version_text not in {"", before.version_text}:
+        messages.append(as_sentence(after.version_text))
+    return messages
 
 
 def games_text(view: TableView) -> str:

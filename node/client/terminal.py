@@ -100,7 +100,8 @@ def fault_tolerance_text(members: int, tolerated: int, validators: int | None = 
 
 def member_notices(view: TableView) -> list[str]:
     """Return notices about players who do not vote, cheated, missed turns or want to join."""
-    texts = [as_sentence(text) for text in (view.no_vote_text, view.clock_text) if text]
+    warnings = view.no_vote_text, view.clock_text, view.version_text
+    texts = [as_sentence(text) for text in warnings if text]
     active = [player for player in view.players if not player.left]
     for names, predicates in (
         ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],

@@ -37,11 +37,12 @@ from node.network.lobby_messages import (
     lobby_frame,
 )
 from node.replica.execution import approvals_needed
-from node.replica.genesis import SECRET_BYTES, Join
+from node.replica.genesis import RULES_VERSION, SECRET_BYTES, Join
 from node.replica.membership import Membership, verify_join_request
 from node.replica.names import name_key, validate_name
 from node.storage.table_file import Table, validate_addresses, verify_join
 from node.views.table import JoinRequestView
+from node.views.versions import OTHER_RULES_REFUSAL, Version
 from transport.base import LinkClosed, parse_address
 from transport.link import Link
 
@@ -53,6 +54,8 @@ NEARBY_REQUESTS_MAX = 8
 """Maximum number of pending join requests that use the open invite for nearby players."""
 INVITE_SECONDS = 24 * 3600
 """Lifetime of an invite to a running table. Invites also expire when the node's process exits."""
+VERSION_NOTICE_SECONDS = 120
+"""How long players are told that an invited newcomer was refused because of its version."""
 
 
 DELEGATED_INVITE_FRAME = 130
@@ -79,6 +82,7 @@ class _ValidInvite:
     used_by: bytes = b""
     inviter: bytes = b""
     """The identity key of the member that delegated the invite; empty for a local invite."""
+    has_reported_version: bool = False
 
 
 @dataclass(slots=True)
@@ -123,6 +127,7 @@ class AdmissionServer:
         # the secret of the open invite that is advertised to nearby players
         self._nearby_secret = b""
         self._requests: dict[bytes, _JoinRequest] = {}
+        self._refused_version: tuple[dict[str, Version], float] = ({}, 0.0)  # with its expiry time
         self._membership: Membership | None = None
         self._genesis_members = {member.identity: None for member in table.descriptor.members}
         self._changed = trio.Event()
@@ -187,6 +192,11 @@ class AdmissionServer:
             (address,),
             EXPIRES_S_MAX,
         )
+
+    def refused_version(self) -> dict[str, Version]:
+        """Return the nickname and version of a newcomer just refused for its rules, if any."""
+        newcomer, expires_at = self._refused_version
+        return newcomer if newcomer and trio.current_time() < expires_at else {}
 
     def _is_closed(self) -> bool:
         return decode_params(self._table.descriptor.params).join_rule == JoinRule.CLOSED
@@ -353,6 +363,9 @@ class AdmissionServer:
             return f"the join request is malformed: {error}"
         if join.member.identity != link.peer:
             return "the join request does not match the identity of this connection"
+        if link.peer_version[0] != RULES_VERSION:
+            self._report_version(join, link.peer_version)
+            return OTHER_RULES_REFUSAL
         is_member = self._slot_of(link.peer) is not None
         if not is_member and (refusal := self._validate_request(frame[1:], join)):
             return refusal
@@ -363,6 +376,19 @@ class AdmissionServer:
             self._on_requests_changed()
         self._notify()
         return ""
+
+    def _report_version(self, join: Join, version: Version) -> None:
+        """Tell the player about a newcomer with other rules, once for each unused personal invite.
+
+        Anyone nearby has the open invite, so it causes no notice.
+        """
+        invite, name = self._invites.get(join.secret), join.member.nickname
+        if invite is None or invite.used_by or invite.has_reported_version:
+            return
+        if not validate_name("nickname", name):
+            invite.has_reported_version = True
+            self._refused_version = {name: version}, trio.current_time() + VERSION_NOTICE_SECONDS
+            self._on_requests_changed()
 
     def _store_request(self, request: _JoinRequest) -> None:
         self._requests[request.join.member.identity] = request

@@ -45,6 +45,15 @@ class Invite(Record, frozen=True):
     expires_s: Annotated[int, msgspec.Meta(ge=0, le=EXPIRES_S_MAX)]
 
 
+class OtherRulesError(OperatorError):
+    """The invite is intact, but it is for another rules version."""
+
+    def __init__(self, message: str, invite: Invite) -> None:
+        """Store the invite, with which the player can tell its sender about the mismatch."""
+        super().__init__(message)
+        self.invite = invite
+
+
 def format_invite(invite: Invite) -> str:
     """Return an invite as text: `INVITE_PREFIX`, then length, checksum and body in base64url."""
     body = encode(invite)
@@ -86,12 +95,21 @@ def parse_invite(text: str) -> Invite:
 
 def _decode_invite(version: int, text: str) -> Invite:
     """Decode and validate the invite at the start of `text`, ignoring anything after it."""
-    if version != RULES_VERSION:
-        advice = "ask the host to" if version < RULES_VERSION else "you need to"
-        raise OperatorError(
-            f"the invite is for rules version {version}, but this BitCraps uses version "
-            f"{RULES_VERSION}: {advice} update BitCraps"
-        )
+    if version == RULES_VERSION:
+        return _decode_fields(text)
+    advice = "ask the host to" if version < RULES_VERSION else "you need to"
+    message = (
+        f"the invite is for rules version {version}, but this BitCraps uses version "
+        f"{RULES_VERSION}: {advice} update BitCraps"
+    )
+    try:
+        invite = _decode_fields(text)
+    except OperatorError:
+        raise OperatorError(message) from None
+    raise OtherRulesError(message, invite)
+
+
+def _decode_fields(text: str) -> Invite:
     body = _decode_body(text)
     try:
         invite = convert_as(decode(body), Invite)

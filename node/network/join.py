@@ -7,6 +7,7 @@ before its receipt is confirmed.
 import contextlib
 import logging
 import math
+import os
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TypeAlias, TypeVar
@@ -34,6 +35,7 @@ from node.network.lobby_messages import (
 from node.network.mesh import LocalLinkFactory
 from node.network.upnp import are_private_addresses
 from node.replica.genesis import (
+    RULES_VERSION,
     Descriptor,
     Join,
     MemberKeys,
@@ -42,8 +44,9 @@ from node.replica.genesis import (
     validate_descriptor,
 )
 from node.replica.names import validate_name
-from node.storage.keystore import Keys, credentials_of
+from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import Table, member_of, sign_accept, sign_join
+from node.views.versions import versions_text
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, parse_address
 from transport.endpoint import dial
 from transport.link import Link
@@ -62,6 +65,8 @@ TABLE_REDIAL_SECONDS = 1.0
 MEMBER_TIMEOUT_SECONDS = 60.0
 """How long a newcomer that is waiting for approval redials a member whose node is offline."""
 CLOSE_TIMEOUT_SECONDS = 1
+REPORT_TIMEOUT_SECONDS = 3
+"""How long a joiner with other rules tries to tell the inviter, before it shows its own error."""
 
 T = TypeVar("T")
 MessageHandler: TypeAlias = Callable[[Link, int, bytes], Awaitable[T | None]]
@@ -198,6 +203,21 @@ async def join_running_table(
         await trio.sleep(TABLE_REDIAL_SECONDS)
 
 
+async def report_version(nickname: str, invite: Invite) -> None:
+    """Try to tell the sender of an invite for other rules why this player does not arrive.
+
+    The join request proves that the player has the invite. It is certain to be refused, so it uses
+    temporary keys, which need no passphrase.
+    """
+    keys = Keys(os.urandom(32))
+    envelope = sign_join(keys, invite.lobby_id, Join(invite.secret, member_of(keys, nickname), ()))
+    with trio.move_on_after(REPORT_TIMEOUT_SECONDS), contextlib.suppress(OperatorError, LinkClosed):
+        async with contextlib.aclosing(await _dial_inviter(keys, invite, None)) as link:
+            if link.peer_version[0] != RULES_VERSION:
+                await link.send([lobby_frame(LobbyFrameType.JOIN, envelope)])
+                await link.receive()
+
+
 async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory | None) -> Link:
     """Dial the invite's addresses in order, then try Bluetooth. Raises `OperatorError`."""
     failures, may_be_host = [], True
@@ -318,7 +338,9 @@ class _LobbyClient:
                 for name in room.nicknames:
                     if problem := validate_name("nickname", name):
                         raise OperatorError(f"the host sent an invalid player list: {problem}")
-                self.on_change(LobbyView("", room.seats, room.nicknames))
+                versions = {"the host": link.peer_version, self.own_keys.nickname: VERSION}
+                notice = versions_text(versions)
+                self.on_change(LobbyView("", room.seats, room.nicknames, version_text=notice))
             case LobbyFrameType.DESCRIPTOR:
                 descriptor = decode_as(body, Descriptor)
                 _check_descriptor(descriptor, self.own_keys, self.invite)

@@ -38,6 +38,7 @@ from node.network.mesh import LocalLinkFactory
 from node.replica.genesis import (
     MEMBERS_MAX,
     NONCE_BYTES,
+    RULES_VERSION,
     SECRET_BYTES,
     Descriptor,
     MemberKeys,
@@ -46,7 +47,7 @@ from node.replica.genesis import (
     validate_members,
 )
 from node.replica.names import name_key, normalize_name, validate_name
-from node.storage.keystore import Keys, credentials_of
+from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import (
     Table,
     is_accepted_by,
@@ -55,6 +56,7 @@ from node.storage.table_file import (
     validate_addresses,
     verify_join,
 )
+from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
 from transport.base import Address, Counters, LinkClosed
 from transport.endpoint import LinkListener
 from transport.link import Link
@@ -182,6 +184,8 @@ class _Host:
     """The link and validated nickname of each nearby player that is waiting for approval."""
     approved: set[bytes] = field(default_factory=set)
     joiners: dict[bytes, _Joiner] = field(default_factory=dict)
+    other_versions: dict[str, Version] = field(default_factory=dict)
+    """The versions of invited players that differ from the host's, for at most one per seat."""
     descriptor: Descriptor | None = None
     table: Table | None = None
     changed: trio.Event = field(default_factory=trio.Event)
@@ -401,6 +405,9 @@ class _Host:
             return "the invite's secret is wrong"
         if join.member.identity != link.peer:
             return "the join request does not match the identity of this connection"
+        self._report_version(join.member.nickname, link.peer_version)
+        if link.peer_version[0] != RULES_VERSION:
+            return OTHER_RULES_REFUSAL
         existing = self.joiners.get(link.peer)
         if self.table is not None:
             if existing is None or existing.member != join.member:
@@ -426,6 +433,15 @@ class _Host:
             self.joiners[link.peer] = _Joiner(join.member, join.addresses, link)
             self._room_changed()
         return ""
+
+    def _report_version(self, name: str, version: Version) -> None:
+        """Tell the host if a player who has the invite or an approval uses another version."""
+        is_new = name not in self.other_versions and len(self.other_versions) < self.seats
+        if version == VERSION:
+            self.other_versions.pop(name, None)  # The player may have updated.
+        elif is_new and not validate_name("nickname", name):
+            self.other_versions[name] = version
+            self._publish_view()
 
     def _handle_message(self, joiner: _Joiner, frame: bytes) -> None:
         """Handle one message from a seated joiner. Raises `DecodeError` if it is invalid."""
@@ -458,9 +474,9 @@ class _Host:
 
     def _publish_view(self) -> None:
         names = tuple(joiner.member.nickname for joiner in self.joiners.values())
-        self.on_change(
-            LobbyView(self.invite, self.seats, names, tuple(self.awaiting_approval.values()))
-        )
+        waiting = tuple(self.awaiting_approval.values())
+        notice = versions_text(self.other_versions | {self.own_keys.nickname: VERSION})
+        self.on_change(LobbyView(self.invite, self.seats, names, waiting, notice))
 
     def _notify(self) -> None:
         self.changed.set()

@@ -107,12 +107,14 @@ class LobbyView:
         nicknames: The seated players.
         awaiting_approval: Nearby players waiting for the host's approval. On a joiner's side it
             holds only the joiner itself, while it waits.
+        version_text: A notice that players use different versions of BitCraps, or "".
     """
 
     invite: str
     seats: int
     nicknames: tuple[str, ...]
     awaiting_approval: tuple[str, ...] = ()
+    version_text: str = ""
 
 
 def lobby_frame(frame_type: LobbyFrameType, body: Record | bytes) -> bytes:

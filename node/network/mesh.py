@@ -200,7 +200,9 @@ class Mesh:
             index = PeerId(contact.slot)
             peer = PeerState(index, contact.identity, contact.name, contact.left, contact.guest)
             self._peers[contact.slot] = peer
-            if contact.identity != self._credentials.identity and not contact.guest:
+            if contact.identity == self._credentials.identity:
+                peer.version = self._credentials.version
+            elif not contact.guest:
                 self.other_peers.append(peer)
                 self.peers_by_identity[contact.identity] = peer
                 self._new_peers.append(peer)
@@ -374,6 +376,7 @@ class Mesh:
             loss_percent=round(path.loss * 100),
             datagram_limit=path.datagram_limit,
             keeps_stalling=peer.keeps_stalling,
+            version=() if peer.left else peer.version,
             queued_bytes=0 if channel is None else channel.queued_bytes,
             counters=peer.counters,
         )
@@ -531,7 +534,7 @@ class Mesh:
             old.close("replaced by a newer link")
         if peer.is_removed:
             return
-        peer.channel = channel
+        peer.channel, peer.version = channel, link.peer_version
         for frame in self._book.announcements():
             channel.queue(frame)
         if channel.rank is not PathRank.DIRECT:

@@ -38,6 +38,8 @@ class PeerStatus:
     """The UDP payload size in bytes, if the path is known to drop larger datagrams, or 0."""
     keeps_stalling: bool
     """True if links to the peer open, but then stop delivering data."""
+    version: tuple[int, ...]
+    """The peer's software version on its latest link, or () if it has had none or has left."""
     queued_bytes: int
     counters: PeerCounters
 
@@ -83,6 +85,7 @@ class PeerState:
     addresses_received: trio.Event = field(default_factory=trio.Event)
     """Set when the peer has sent its observed addresses."""
     probed_at: float = -math.inf
+    version: tuple[int, ...] = ()
     must_dial_now: bool = False
     """True if this node's address changed, so that it must dial the peer without delay."""
     stalled_at: tuple[float, float] = (-math.inf, -math.inf)

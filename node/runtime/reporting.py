@@ -5,7 +5,7 @@ so they run between two steps of the event loop and see a consistent state.
 """
 
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 from consensus.crypto.signing import key_id
 from node.replica.effects import PeerId
@@ -17,6 +17,7 @@ from node.views.diagnosis import Diagnosis, explain
 from node.views.fairness import fairness_to_dict
 from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import TableView, build_view, games_of
+from node.views.versions import versions_text
 
 
 def table_view(
@@ -56,10 +57,17 @@ def table_view(
         offline=away,
         no_vote_text=runtime.health.no_vote_text,
         clock_text=runtime.health.clock_text,
+        version_text=_version_text(runtime),
         pending=() if member else runtime.replica.pending,
         guest_servers=tuple(_guest_servers(runtime)),
         clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
     )
+
+
+def _version_text(runtime: ProtocolRuntime) -> str:
+    """Return a notice if a member or an invited newcomer uses another version, otherwise ""."""
+    members = {peer.name: peer.version for peer in runtime.mesh.statistics() if peer.version}
+    return versions_text(runtime.admission.refused_version() | members)
 
 
 def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
@@ -109,7 +117,10 @@ def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
     peers = runtime.mesh.statistics()
     status = runtime.replica.status(lambda slot: slot < len(peers) and peers[slot].up)
     known = peers[: len(status.names)]
-    return explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
+    diagnosis = explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
+    if notice := _version_text(runtime):
+        return replace(diagnosis, player=f"{diagnosis.player}; {notice}")
+    return diagnosis
 
 
 def collect_statistics(runtime: ProtocolRuntime) -> RuntimeStatistics:

@@ -5,8 +5,10 @@ agreement from one protocol cannot be replayed in another.
 """
 
 import os
+import re
 import stat
 from dataclasses import dataclass, field
+from importlib import metadata
 from pathlib import Path
 from typing import Annotated
 
@@ -28,9 +30,12 @@ from consensus.crypto.signing import (
 )
 from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.errors import OperatorError
+from node.replica.genesis import RULES_VERSION
 from node.storage.files import read_checksummed, write_atomic
 from transport.link import Credentials
 
+VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", metadata.version("bitcraps"))[:3]))
+"""The rules version and the three release numbers, which a node states in each link handshake."""
 SECRET_BYTES = 32
 KEY_FILE_BYTES_MAX = 4096
 PASSPHRASE_CHARS_MAX = 1024
@@ -185,5 +190,5 @@ def _check_passphrase(passphrase: str) -> None:
 def credentials_of(keys: Keys) -> Credentials:
     """Return the credentials with which a node authenticates its links."""
     return Credentials(
-        keys.link_secret, keys.identity.public_key, keys.sign_link, verify_link_signature
+        keys.link_secret, keys.identity.public_key, keys.sign_link, verify_link_signature, VERSION
     )

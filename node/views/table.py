@@ -157,6 +157,7 @@ class TableView:
         offline: The names of the validators to which this node has no link.
         no_vote_text: The reason why this node is not voting although it is a validator, or "".
         clock_text: A warning that this computer's clock is wrong, or "".
+        version_text: A notice that players use different versions of BitCraps, or "".
         pending: The local player's bets that are not finalized yet, as terminal commands.
         guest_servers: The name and address of each member that admits browser guests.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
@@ -192,6 +193,7 @@ class TableView:
     offline: tuple[str, ...] = ()
     no_vote_text: str = ""
     clock_text: str = ""
+    version_text: str = ""
     pending: tuple[str, ...] = ()
     guest_servers: tuple[tuple[str, str], ...] = ()
     roll_allowed_ms: int = 0
@@ -244,6 +246,7 @@ def build_view(
     offline: Sequence[str] = (),
     no_vote_text: str = "",
     clock_text: str = "",
+    version_text: str = "",
     pending: Sequence[AnyOperation] = (),
     guest_servers: Sequence[tuple[str, str]] = (),
     clock_ms: int = 0,
@@ -282,6 +285,7 @@ def build_view(
         offline=tuple(offline),
         no_vote_text=no_vote_text,
         clock_text=clock_text,
+        version_text=version_text,
         pending=tuple(_bet_texts(pending, state)),
         guest_servers=tuple(guest_servers),
         clock_ms=clock_ms,

@@ -18,7 +18,11 @@ TABLE = b"the table's chain id"
 def credentials(keys: Keys) -> Credentials:
     """Return the credentials that a node with these keys presents in a link handshake."""
     return Credentials(
-        keys.link_secret, keys.identity.public_key, keys.sign_link, verify_link_signature
+        keys.link_secret,
+        keys.identity.public_key,
+        keys.sign_link,
+        verify_link_signature,
+        (0, 0, 0, 0),
     )
 
 

@@ -242,9 +242,9 @@ async def dial_raw(
 IDENTITY = A.identity.public_key
 PAYLOADS: dict[str, Callable[[bytes], bytes]] = {
     "empty": lambda _: b"",
-    "unknown version": lambda h: b"\x02" + IDENTITY + A.sign_link(h),
-    "too short": lambda h: b"\x01" + IDENTITY + A.sign_link(h)[:-1],
-    "too long": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + b"\0",
+    "unknown version": lambda h: b"\x02" + IDENTITY + A.sign_link(h) + bytes(8),
+    "too short": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + bytes(7),
+    "too long": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + bytes(9),
 }
 
 
@@ -269,7 +269,11 @@ async def test_records_sent_together_with_the_last_handshake_message_are_deliver
     other, carrier = memory_pair()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(
-            dial_raw, other, lambda h: b"\x01" + IDENTITY + A.sign_link(h), b"one", b"two"
+            dial_raw,
+            other,
+            lambda h: b"\x01" + IDENTITY + A.sign_link(h) + bytes(8),
+            b"one",
+            b"two",
         )
         link = await open_link(
             carrier, credentials(B), TABLE, lambda _: True, Counters(), initiator=False

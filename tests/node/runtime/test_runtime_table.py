@@ -48,6 +48,7 @@ class MemberNode:
         self.table, self.keys, self.index = table, keys[index], index
         self.address = Address(HOST, ports[index])
         self.clock_ahead_ms = 0
+        self.credentials = credentials_of(self.keys)
         self.local_links: LocalLinkProvider | None = None
         self._runtime: ProtocolRuntime | None = None
 
@@ -66,7 +67,7 @@ class MemberNode:
             setup = replica_setup(self.table, self.keys)
             replica = Replica(setup, journal.load(), journal.block)
             self._runtime = ProtocolRuntime(
-                replica, journal, self.table, credentials_of(self.keys),
+                replica, journal, self.table, self.credentials,
                 wall_ms=lambda: wall_clock_ms() + self.clock_ahead_ms,
             )  # fmt: skip
             self._runtime.mesh.local_links = self.local_links

@@ -241,7 +241,7 @@ def test_stream_delivers_all_bytes_when_the_path_starts_to_drop_large_datagrams(
     path.run(seconds=0.07)
     path.mtu = 256
     path.run(lambda: all([read_all(path, end, received[end]) for end in (0, 1)]))  # noqa: C419  (both must read)
-    assert received == (data, data)
+    assert received[0] == received[1] == data
 
 
 def test_unacknowledged_sender_stays_within_the_initial_window_and_then_times_out() -> None:

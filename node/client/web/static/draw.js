@@ -135,6 +135,8 @@ let lastRollAt = 0;
 
 /** Draw the stage. `onOpenRoll` is called with the number of a roll when it is tapped. */
 export function drawStage(game, onOpenRoll) {
+  $("versions").hidden = !game.versionNotice;
+  $("versions").textContent = `${game.versionNotice}.`.replace(/^./, (c) => c.toUpperCase());
   const [headline, hint, countdown] = statusTexts(game);
   // Screen readers must announce a new roll even if the text is unchanged.
   const isNewRoll = announcedRoll !== game.rolls;

@@ -85,6 +85,7 @@ export function buildGame({
         : players.find((player) => player.name === view.players[shooterIndex].name),
     isShooterTentative: view.shooter_tentative,
     players,
+    versionNotice: view.version_text,
     waitingFor: view.quorum_shortfall > 0 ? view.offline : [],
     connectionError,
     areas: new Map(areas.map((area) => [area.name, area])),

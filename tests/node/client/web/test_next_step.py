@@ -197,3 +197,16 @@ def test_button_is_briefly_disabled_when_its_action_changes_except_from_tap_to_r
     }
     cases = [[[before], [after], caused_by_tap] for before, after, caused_by_tap in changes]
     assert static_page.evaluate(TAP_GUARD_JS, cases) == list(changes.values())
+
+
+def test_page_shows_the_notice_about_different_versions_only_while_there_is_one(
+    static_page: Page,
+) -> None:
+    script = """async (state) => {
+      const { buildGame } = await import("/game.js");
+      const pageState = { displayedBets: {}, rollValidity: new Map() };
+      (await import("/draw.js")).drawStage({ ...buildGame(state), ...pageState }, () => {});
+    }"""
+    for text, shown in (("versions differ", "Versions differ."), ("", "")):
+        static_page.evaluate(script, page_state(replace(TABLE, version_text=text)))
+        assert "".join(static_page.locator("#versions:visible").all_inner_texts()) == shown
