@@ -225,7 +225,11 @@ class Dealer:
         )
 
     def _certify(self, pending: _PendingDealing, now: Now, records: list[LogRecord]) -> None:
-        """Build the certificate once all holders acknowledged or the ack timeout has expired."""
+        """Build the deal certificate once all share holders have acknowledged their shares.
+
+        After the ack timeout, a quorum of acks is enough, provided that the shares of the other
+        holders are few enough to be published in the certificate.
+        """
         n = self._context.validators.n
         ackers = sorted(pending.acks)
         missing = [j for j in range(n) if j not in pending.acks]

@@ -237,7 +237,11 @@ class RollReconstruction:
 
     @property
     def is_blocked(self) -> bool:
-        """True if some secret is blocked because a revealed share was invalid."""
+        """True if the shares of some secret did not match its commitment, and it is unresolved.
+
+        Either a holder revealed a false share or the dealer cheated. The secret is resolved once
+        enough shares arrive with Merkle proofs, which show which shares were really dealt.
+        """
         return any(secret.has_invalid_share and secret.opening is None for secret in self._secrets)
 
     def pop_invalid_reveals(self, *, is_settled: bool = False) -> list["InvalidReveal"]:

@@ -320,7 +320,11 @@ class Invariants:
                 )
 
     def _check_stored_with_vote(self, host: int) -> None:
-        """Check that a voting host has stored its last action and all blocks it reported (I7)."""
+        """Check what a host must have on disk by the time it stores a vote (invariant I7).
+
+        It must have stored the last player action that it sent, and every block that it has
+        reported as final.
+        """
         if host in self._unstored_action:
             raise InvariantViolationError(f"I7 host {host} voted without storing its last action")
         if self._reported[host] > self._stored[host]:

@@ -250,7 +250,8 @@ def _parse_number(name: str, text: str) -> int:
 def house_rules(game: str, assignments: Sequence[str]) -> GameRules:
     """Build a game's rules from `NAME=VALUE` strings, or raise `OperatorError`.
 
-    Strings that set a field of `GameParams` are accepted and ignored.
+    The strings may also include table settings (`GameParams`), such as the buy-in. Those are not
+    part of a game's rules, so they are skipped here.
     """
     by_name = _parse_rules(game, assignments)
     number, game_defaults = NUMBERS[game], _default_options(game)

@@ -329,7 +329,11 @@ class _ChainBuilder:
         return False
 
     def _can_place_later(self, board: Board, pending: tuple[Wager, ...]) -> bool:
-        """Return True if a pending wager is accepted on some reachable board with no bets up."""
+        """Return True if one of the `pending` wagers could be placed now or after further rolls.
+
+        A board is the public game state, such as the point. Each board that can follow `board` is
+        tried, assuming that the player has no other bets.
+        """
         keys = [key for key, _ in pending]
         start = self._rules.visible_board(board, keys)
         is_possible = self._can_place_cache.get((start, pending))

@@ -42,7 +42,10 @@ class PlaybackTape:
         self._results, self._overrides, self._call_count = deque(results), dict(overrides), 0
 
     def expect(self, default: int, _actual: int, /) -> int:
-        """Return the value recorded for this call, or `default` if none was recorded."""
+        """Return the result that this call had in the recorded run, ignoring the live `_actual`.
+
+        Calls are matched by their order. Only results that differed from `default` were recorded.
+        """
         self._call_count += 1
         return self._overrides.get(self._call_count, default) if self._overrides else default
 

@@ -75,7 +75,11 @@ class BatchWait:
         return self._until_ms if self._expected_seqs else 0
 
     def expire(self) -> None:
-        """Stop waiting for actions, and shorten the activity streak of each player who was late."""
+        """Stop waiting for actions, and reduce the streak of each player whose action is late.
+
+        A streak counts a player's large actions in a row. The leader no longer waits for a player
+        whose streak falls below `BUSY_STREAK`.
+        """
         for player in self._expected_seqs:
             height, count = self._streaks[player]
             self._streaks[player] = height, count - BUSY_STREAK

@@ -346,7 +346,10 @@ class Epoch:
         return (*(proof for _, proof in self.evidence.entries()), *self._detected_evidence())
 
     def accused(self) -> dict[int, OffenceKind]:
-        """Return the offence of each member whose evidence is not yet in a final block, by slot."""
+        """Map the slot (member number) of each accused member to that member's offence.
+
+        A member is accused while the evidence against them is not yet in a final block.
+        """
         validators, accused = self.execution.validators, {}
         for _, proof in self.evidence.entries():
             offender = find_offender(proof, self._membership, validators, self._chain_context)

@@ -305,7 +305,7 @@ def receipt_leaves(result: BlockResult) -> list[bytes]:
     """Return the leaves of a block's receipts tree.
 
     The leaves are the operation receipts in groups of up to 64 (`ActionReceipts`), then the result
-    of each roll, and in a seal the keys of the next validators.
+    of each roll. The last block of an epoch has one more leaf, with the next validators' keys.
     """
     leaves, index = [], 0
     for player, seq, receipts in result.actions:

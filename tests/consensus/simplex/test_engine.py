@@ -90,7 +90,7 @@ def test_leader_requests_missing_certificate_from_next_views_leader_then_from_ot
     assert len({recipient for recipient, _ in requests}) == len(requests) > 1
 
 
-def test_leader_proposes_with_all_nullifications_once_missing_certificate_arrives() -> None:
+def test_leader_waits_for_a_nullification_of_each_skipped_view_and_puts_them_in_its_block() -> None:
     harness = EngineHarness(leads_view=3)
     harness.add_action()
     harness.receive_certificate(harness.make_certificate(NULLIFY, 2))

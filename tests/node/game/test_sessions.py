@@ -103,7 +103,7 @@ def test_state_does_not_grow_after_a_thousand_finished_sessions() -> None:
     assert len(dict.fromkeys(serials)) == 1_000
 
 
-def test_session_with_seats_or_bets_cannot_be_finished() -> None:
+def test_game_session_cannot_be_finished_while_players_are_seated_or_have_bets() -> None:
     game = GameHarness().open_session(0, 1)
     game.bet(0, RIDE, 10)
     receipt = game.expect_refusal(0, Finish(0))

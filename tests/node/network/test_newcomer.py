@@ -237,7 +237,7 @@ async def test_newcomer_redials_and_starts_over_if_the_link_breaks_during_the_do
 
 
 @pytest.mark.slow
-async def test_newcomer_redials_a_refusing_member_for_a_minute_only_if_it_was_waiting() -> None:
+async def test_newcomer_redials_for_a_minute_if_told_to_await_approval_or_else_gives_up() -> None:
     waiting = lobby_frame(LobbyFrameType.WAITING, AwaitingApproval(0, 3))
     # Without a WAITING frame, the newcomer gives up at once.
     for frames, timeout in (

@@ -660,7 +660,7 @@ def expected_audit(intact_dir: Path) -> AuditResult | None:
 @pytest.mark.simulation
 @settings(max_examples=25, deadline=None)
 @given(choices=st.data())
-def test_mutated_store_record_never_changes_a_successful_audit_result(
+def test_audit_of_a_mutated_store_either_fails_or_gives_the_original_result(
     example: ProofSamples, expected_audit: AuditResult | None, choices: st.DataObject
 ) -> None:
     records = list(example.cluster.records)
