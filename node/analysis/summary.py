@@ -121,10 +121,11 @@ def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[
     )
     recorded_names = sorted({_name(names, report.me) for report in reports})
     validator_names = join_names([names[slot] for slot in newest.validators])
+    rolls = _count_rolls(reports)
     return (
         f"{since:%a %d %b %Y, %H:%M:%S} to {until:%H:%M:%S}, recorded by the "
         f"node{'s' * (len(recorded_names) > 1)} of {join_names(recorded_names)}",
-        f"{_count_rolls(reports):,} rolls, up to block {newest.height:,}; quorum is "
+        f"{rolls:,} roll{'s' * (rolls != 1)}, up to block {newest.height:,}; quorum is "
         f"{newest.quorum} of {len(newest.validators)} validators: {validator_names}",
     )
 

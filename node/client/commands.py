@@ -214,7 +214,7 @@ def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -
     """Return a "did you mean" or example suffix for an unknown-bet error, else ""."""
     vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *_COMMAND_NAMES]
     unknown_word = next(
-        (word for word in words if error.startswith(f"{word!r} is not a bet; `help`")), None
+        (word for word in words if error.startswith(f"{word!r} is not a bet; `help bets`")), None
     )
     if unknown_word is None or unknown_word in vocabulary:
         return ""

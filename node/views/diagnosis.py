@@ -474,7 +474,7 @@ def _idle_text(status: ReplicaStatus) -> str:
     behind = [status.names[status.validator_slots[index]] for index in status.progress.behind]
     return (
         f"idle in view {status.progress.view} at height {status.final.height}, nothing "
-        f"pending; not seen at the final view: {', '.join(behind) or 'nobody'}"
+        f"pending; validators that are behind: {', '.join(behind) or 'nobody'}"
     )
 
 

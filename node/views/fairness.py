@@ -231,7 +231,8 @@ def verdict_text(fairness: Fairness) -> str:
             "million"
         )
     return (
-        f"nothing unusual in {fairness.rolls:,} rolls (evidence of bias "
+        f"nothing unusual in {fairness.rolls:,} roll{'s' * (fairness.rolls != 1)} "
+        "(evidence of bias "
         f"{10**fairness.evidence_log10:.2g}, peak {10**fairness.peak_log10:.2g}, alarm at "
         f"10^{fairness.alarm_log10})"
     )

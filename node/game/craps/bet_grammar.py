@@ -162,5 +162,5 @@ def _unknown_word_message(word: str, bet: str, bets: Mapping[str, int]) -> str:
     return (
         f"{word!r} doesn't go with {bet!r}"
         if bet
-        else f"{word!r} is not a bet; `help` lists the bets"
+        else f"{word!r} is not a bet; `help bets` lists them"
     )

@@ -190,7 +190,10 @@ def bet_help(params: CrapsParams) -> tuple[tuple[str, str], ...]:
             rows += _help_rows(params, kind, keys)
     for word, parts in GROUPS.items():
         if all(params.allows(key) for key in parts):
-            rows.append((_SYNTAX[word], split_text(parts)))
+            text = split_text(parts)
+            if word == "hornhigh":
+                text = "a horn bet in five equal parts, two of them on the number"
+            rows.append((_SYNTAX[word], text))
     for word, numbers in SPREADS.items():
         if all(params.allows(bet_key(CrapsBet.PLACE, number)) for number in numbers):
             rows.append(
@@ -214,7 +217,7 @@ def _help_rows(
     description = _DESCRIPTIONS[kind]
     if kind == CrapsBet.HORN:
         return [
-            (f"{bet_name(key)} CHIPS", f"{pays_text(params, key)}; {key.number}, {description}")
+            (f"{bet_name(key)} CHIPS", f"{pays_text(params, key)}; {description} on {key.number}")
             for key in keys
         ]
     if kind in {CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS}:

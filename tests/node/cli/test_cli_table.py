@@ -144,7 +144,7 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     processes += restarted
     wait_until(lambda: is_node_running(anna) and is_node_running(ben))
     output, _ = run_checked("play", "--data", anna, stdin_text="roll\ndance 5\n")
-    assert "'dance' is not a bet; `help` lists the bets" in output
+    assert "'dance' is not a bet; `help bets` lists them" in output
     wait_until(lambda: json.loads(run_checked("status", "--data", ben, "--json")[0])["rolls"] == 1)
     status_json = json.loads(run_checked("status", "--data", ben, "--json")[0])
     assert status_json["me"] == "ben"

@@ -174,12 +174,12 @@ def test_documented_phrase_parses_like_its_equivalent_commands(
         (
             "dance 5",
             "0:",
-            "'dance' is not a bet; `help` lists the bets. You could type `pass 10`",
+            "'dance' is not a bet; `help bets` lists them. You could type `pass 10`",
         ),
         (
             "dance 5",
             "6:",
-            "'dance' is not a bet; `help` lists the bets. You could type `come 10`",
+            "'dance' is not a bet; `help bets` lists them. You could type `come 10`",
         ),
         ("rol", "0:", "Did you mean `roll`?"),
         ("place 6", "5:", "place 6 for how many chips? Type `place 6 12`"),

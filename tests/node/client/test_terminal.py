@@ -264,7 +264,7 @@ def test_local_commands_parse_without_an_operation(line: str, command: Command) 
         ("down place 8 ٣", "'٣' is not"),
         ("down place 8 " + "9" * 60, "is not an amount"),
         ("off hard 8", "you have no bet 'hard 8'"),
-        ("dance 5", "'dance' is not a bet; `help` lists the bets"),
+        ("dance 5", "'dance' is not a bet; `help bets` lists them"),
         ("open now", "can't understand 'open now': type `help open` to see how to use it"),
         ("ready 5", "can't understand 'ready 5': type `help ready`"),
         ("place 6 1e3", "'1e3' is not a valid amount (use a whole number, 1 or more)"),

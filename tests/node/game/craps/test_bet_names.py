@@ -70,8 +70,8 @@ def test_odds_command_picks_the_odds_bet_that_matches_the_players_flat_bet() -> 
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("", "'' is not a bet; `help` lists the bets"),
-        ("passs 10", "'passs' is not a bet; `help` lists the bets"),
+        ("", "'' is not a bet; `help bets` lists them"),
+        ("passs 10", "'passs' is not a bet; `help bets` lists them"),
         ("pass -5", "'-5' is not a valid amount (use a whole number, 1 or more)"),
         ("pass 1.5", "'1.5' is not a valid amount (use a whole number, 1 or more)"),
         ("pass ٣", "'٣' is not a valid amount (use a whole number, 1 or more)"),
@@ -136,7 +136,7 @@ def test_help_shows_the_payout_of_each_bet() -> None:
     assert rows["odds CHIPS"].startswith("2:1 on 4 10, 3:2 on 5 9, 6:5 on 6 8;")
     assert rows["odds NUMBER CHIPS"].startswith("2:1 on 4 10, 3:2 on 5 9, 6:5 on 6 8;")
     assert rows["fire CHIPS"].startswith("24:1 for 4, 249:1 for 5, 999:1 for 6;")
-    assert rows["yo CHIPS"].startswith("15:1; 11,")
+    assert rows["yo CHIPS"] == "15:1; one-roll bet on 11"
     triple = CrapsRules(CrapsParams(field_12=3))
     assert "3:1 on 12" in dict(triple.bet_help)["field CHIPS"]
 

@@ -214,7 +214,7 @@ def test_analyzer_follows_combined_bets_until_the_last_one_is_decided() -> None:
             "12 chips on place 5 will not pay in whole chips; make the total 10 or 15",
         ),
         (["pass:10", "odds:60"], "60 chips on odds: max odds on this flat bet are 30"),
-        (["dance:1"], "'dance' is not a bet; `help` lists the bets"),
+        (["dance:1"], "'dance' is not a bet; `help bets` lists them"),
         (["come:70000"], "70000 chips on come: the maximum is 10000"),
         (
             ["pass:10", "odds 6:10"],
