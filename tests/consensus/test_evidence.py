@@ -27,7 +27,7 @@ from consensus.evidence import (
 )
 from consensus.protocol.effects import Now
 from consensus.protocol.messages import FrameType, SystemItems, VoteKind, frame, vote_payload
-from consensus.protocol.validators import ValidatorIndex
+from consensus.protocol.validators import ValidatorIndex, Validators
 from consensus.vss.dealing import Dealing, ack_payload
 from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 from tests.consensus.beacon.harness import (
@@ -236,10 +236,15 @@ def test_evidence_is_valid_only_for_its_chain_and_epoch(proof: bytes) -> None:
     assert not isinstance(check_evidence(proof), str)
     assert isinstance(check_evidence(proof, epoch=0), str)
     assert isinstance(check_evidence(proof, chain=digest("chain", b"another")), str)
-    other_validators = make_context(7).validators
-    common_kids = [kid for kid in other_validators.kids if kid in VALIDATORS.kids]
-    if not common_kids:
-        assert isinstance(verify_evidence(proof, other_validators, CHAIN, 1, verify), str)
+
+
+@pytest.mark.parametrize("proof", PROOFS)
+def test_evidence_is_invalid_if_its_signer_is_not_in_the_validator_set(proof: bytes) -> None:
+    offence = check_evidence(proof)
+    assert not isinstance(offence, str)
+    keys = tuple(key for key in VALIDATORS.keys if key != VALIDATORS.keys[offence.offender])
+    others = Validators(keys, VALIDATORS.leader_seed)
+    assert verify_evidence(proof, others, CHAIN, 1, verify) == "evidence signer is not a validator"
 
 
 @pytest.mark.slow

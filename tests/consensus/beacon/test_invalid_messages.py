@@ -25,6 +25,7 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.validators import ValidatorIndex
 from consensus.vss.dealing import BATCH, ack_payload
+from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 from tests.consensus.beacon.harness import (
     CHAIN,
     BeaconTable,
@@ -456,7 +457,13 @@ def test_signed_share_reveal_with_arbitrary_fields_never_raises(
         if head[2] < b"\x80"
         else head[2]
     )
-    payload = encode((head[0], head[1], close_hash, shares))
+    state = ROLLING_TABLE.state
+    secrets = [
+        SecretId(at.dealer, at.batch, at.index, state.dealing_at(at).root)
+        for at in state.pending[0].positions
+    ]
+    reveal = RevealPayload(head[0], head[1], close_hash, secrets_digest(secrets), tuple(shares))
+    payload = encode(reveal)
     envelope = sign_envelope(ROLLING_TABLE.signers[sender], Domain.REVEAL, CHAIN, payload)
     ROLLING_TABLE.deliver(0, sender, frame(FrameType.REVEAL, envelope))
     record = RevealPaths(envelope, tuple(map(tuple, paths)))

@@ -438,6 +438,3 @@ def test_evidence_is_invalid_unless_one_signer_cast_two_conflicting_votes() -> N
         assert isinstance(verify_evidence(bad, harness.validators, CHAIN_ID, 0, verify), str)
     assert isinstance(verify_evidence(proof, harness.validators, digest("x", b""), 0, verify), str)
     assert isinstance(verify_evidence(proof, harness.validators, CHAIN_ID, 1, verify), str)
-    assert isinstance(
-        verify_evidence(proof, ValidatorKeys(5).validators, CHAIN_ID, 0, verify), str
-    ) or (harness.validators.kids[1] in ValidatorKeys(5).validators.kids)
