@@ -75,7 +75,7 @@ export const TEXT = {
     roll: ["Roll the dice", "Everyone is ready"],
     rollAnyway: ["Roll the dice", "Everyone has had time to bet"],
     rejoinCode: ["Rejoin code"],
-    restore: ["I have a code"],
+    restore: ["Restore my seat"],
     ready: ["I’m ready", "Done betting"],
     waiting: ["You’re ready", "Changed your mind? Just bet."],
     rollSoon: ["You roll next", "{wait}"],
@@ -270,7 +270,7 @@ export const TEXT = {
       "Get my rejoin code",
       "Your seat is saved in this browser only. This code restores your seat, chips and bets in any browser. Save it in case this phone or {host}’s computer goes down.",
       "Anyone with your code can bet your chips. Don’t share it, and only use it with the computer of someone you trust.",
-      "To use it, open an address below and tap “I have a code”.",
+      "To use it, open an address below and tap “Restore my seat”.",
       "{name}’s computer: ",
     ],
     withoutFailover:
@@ -280,7 +280,7 @@ export const TEXT = {
     failedOver:
       "{previous}’s computer went offline. You’re now playing through {name}’s. Don’t reload this page.",
   },
-  waitingToJoin: "{n} waiting to join",
+  waitingToJoin: "{n} waiting",
   byComputer: "From their own computer",
   byPhone: [
     "From a phone",

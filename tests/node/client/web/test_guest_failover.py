@@ -118,7 +118,7 @@ def bet_on_field(phone: Page, chips: int) -> None:
 
 def enter_code(phone: Page, code: str) -> None:
     phone.once("dialog", lambda dialog: dialog.accept(code))
-    phone.get_by_role("button", name="I have a code").click()
+    phone.get_by_role("button", name="Restore my seat").click()
 
 
 def test_guest_fails_over_when_serving_node_is_killed(
