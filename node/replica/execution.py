@@ -321,8 +321,8 @@ class _Transition:
         leader = self._validators.leader
         skipped_leaders = [*map(leader, range(parent_state.position.view + 1, view))]
         self.membership.count_turns(skipped_leaders, leader(view), time_ms)
+        self.game.begin_block(self.height, time_ms, can_close=False)
         self._stage = 0
-        self._began = False
         self._rolls: list[RollResult] = []
         self._roll_proofs: list[RollRecord] = []
         self._actions: list[tuple[int, int, tuple[Receipt, ...]]] = []
@@ -360,16 +360,8 @@ class _Transition:
             self.membership.convict(
                 self.membership.validator_slots[dealer], OffenceKind.FALSE_DEALING
             )
-        self._begin()
         self._settle(settled)
         return None
-
-    def _begin(self) -> None:
-        """Begin the game's part of the block, once, after the deal certificates are applied."""
-        if not self._began:
-            self._began = True
-            can_close = self.beacon.can_close() and not self._is_validator_change_due()
-            self.game.begin_block(self.height, self.time_ms, can_close)
 
     def _is_validator_change_due(self) -> bool:
         return is_validator_change_due(self.game, self.beacon, self.membership, self.time_ms)
@@ -382,8 +374,9 @@ class _Transition:
 
     def apply_actions(self, actions: Sequence[Action]) -> str | None:
         """Apply actions in order. Return an error message if they make the block invalid."""
-        self._begin()
         game = self.game
+        # Decide this after the last system item, because any settlement can remove a dealer.
+        game.can_close = self.beacon.can_close() and not self._is_validator_change_due()
         rank = {player: i for i, player in enumerate(rotation(len(game.seqs()), self.height))}
         last_rank = index = 0
         for action in actions:
@@ -475,7 +468,6 @@ class _Transition:
 
     def finish(self) -> ChainState:
         """Close betting, end the epoch if that is due, and return the resulting state."""
-        assert self._began, "finish() must follow apply_actions()"
         closed = self.game.end_block()
         if closed:
             self.closed[self.beacon.close(self.height)] = closed
