@@ -127,6 +127,7 @@ class Invariants:
         # for each finalized block, the parent (epoch, view) that its child must have
         self._child_parent_views: list[EpochView] = []
         self._last_notarized = b""  # the last finalized block that passed the notarization check
+        self._promotions: Counter[int] = Counter()  # times that each host became a validator
         self._heights: dict[bytes, int] = {}
         self._actions: dict[bytes, int] = {}
         self._reported: Counter[int] = Counter()  # reported final height, by host
@@ -562,6 +563,8 @@ class Invariants:
                 raise InvariantViolationError(
                     f"G4 the block time at height {height} is not later than its parent's"
                 )
+            if header.epoch != parent_header.epoch:
+                self._check_promotions(header)
         for action in body.actions:
             if action in self._actions:
                 raise InvariantViolationError(f"G8 action {action.hex()} was finalized twice")
@@ -576,6 +579,16 @@ class Invariants:
             raise InvariantViolationError(
                 f"G6 the state root at height {height} differs from the reference model's"
             )
+
+    def _check_promotions(self, header: Header) -> None:
+        """Check that no member joins the validators more than six times, plus once per hour."""
+        allowed = 6 + (header.time_ms - self._chain[0][1].time_ms) // 3_600_000
+        for host in self._hosts[header.epoch]:
+            self._promotions[host] += host not in self._hosts.get(header.epoch - 1, (host,))
+            if self._promotions[host] > allowed:
+                raise InvariantViolationError(
+                    f"G6 host {host} became a validator more than {allowed} times (PROTOCOL 13.2)"
+                )
 
     @property
     def actions(self) -> tuple[bytes, ...]:

@@ -77,6 +77,7 @@ class ReceiptCode(enum.IntEnum):
     VALIDATORS_CHANGING = 72
     STILL_SEATED = 73
     GUEST = 74
+    VOTE_REQUESTED_TOO_OFTEN = 75
     LOSS_LIMIT = 90
     """Codes from this one on are refusals by the player's own node, and never appear in a block."""
     TIME_LIMIT = 91
@@ -279,6 +280,10 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.GUEST: (
         "guests can't vote, because voting needs a computer that stays online: join with your own "
         "node to vote"
+    ),
+    ReceiptCode.VOTE_REQUESTED_TOO_OFTEN: (
+        "voting has been switched on too often at this table: keep playing, and ask again in {} "
+        "minutes"
     ),
     ReceiptCode.STILL_SEATED: "you still have a seat in game {}: leave it first",
     ReceiptCode.LOSS_LIMIT: (

@@ -435,7 +435,7 @@ class _Transition:
             case Retire() if (slot := self.game.seated_in(player)) is not None:
                 return Receipt(ReceiptCode.STILL_SEATED, (slot,))
             case NextKeys() | SetVote() | Retire():
-                return self.membership.apply(player, operation)
+                return self.membership.apply(player, operation, self.time_ms)
             case _:
                 raise AssertionError(f"{operation} is not a membership operation")
 

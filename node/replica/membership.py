@@ -7,7 +7,7 @@ one is replaced.
 """
 
 from collections.abc import Sequence
-from typing import Annotated, TypeAlias
+from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -53,6 +53,32 @@ one, so no validator can displace the requests of others.
 JOIN_BYTES_MAX = 1024
 NAME_BYTES_MAX = 96
 """Enough for 24 characters of any script in UTF-8."""
+
+
+class _RateLimit(NamedTuple):
+    """Allows `burst` requests at once, and then one per `interval_ms` of block time.
+
+    Its state is one number, `owed_ms`: the block time at which the full burst is available again.
+    """
+
+    burst: int
+    interval_ms: int
+
+    def free_ms(self, owed_ms: int) -> int:
+        return owed_ms - (self.burst - 1) * self.interval_ms
+
+    def charge(self, owed_ms: int, time_ms: int) -> int:
+        return max(owed_ms, time_ms) + self.interval_ms
+
+
+MEMBER_VOTE_REQUESTS = _RateLimit(burst=6, interval_ms=60 * 60_000)
+"""How often one member may ask to become a validator. Each request can cause two epochs, and each
+epoch makes every later proof longer. Six are enough for an evening on a bad connection.
+"""
+TABLE_VOTE_REQUESTS = _RateLimit(burst=TABLE_VALIDATORS_MAX, interval_ms=10 * 60_000)
+"""How often all members together may ask again, so that taking turns does not evade the limit.
+Every validator can return at once after an outage, and six members cannot use this limit up.
+"""
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Slot = Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
@@ -116,6 +142,7 @@ class Member(Record, frozen=True):
         retired: 1 if the member has left permanently. Its operations are then refused.
         guest: 1 if the member has no node. A guest never votes, because a phone that went offline
             could halt the table.
+        vote_owed_ms: The state of `MEMBER_VOTE_REQUESTS`, or 0 before the first request.
     """
 
     identity: Bytes32
@@ -131,6 +158,7 @@ class Member(Record, frozen=True):
     offence: Annotated[int, msgspec.Meta(ge=0, le=OffenceKind.FALSE_DEALING.value)] = 0
     retired: Bit = 0
     guest: Bit = 0
+    vote_owed_ms: Uint = 0
 
 
 def new_member(
@@ -165,13 +193,15 @@ class JoinRequest(Record, frozen=True):
 class _EpochLeaf(Record, frozen=True):
     """The last leaf of the members tree: the epoch, its validators and pending join requests.
 
-    `start_ms` is the block time at which the epoch started.
+    `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
+    `TABLE_VOTE_REQUESTS`.
     """
 
     epoch: Uint
     start_ms: Uint
     validator_slots: tuple[Slot, ...]
     join_requests: tuple[JoinRequest, ...]
+    vote_owed_ms: Uint
 
 
 class Membership:
@@ -184,6 +214,7 @@ class Membership:
         "_next_cache",
         "_root",
         "_slots_by_key_id",
+        "_vote_owed_ms",
         "epoch",
         "join_requests",
         "members",
@@ -200,6 +231,7 @@ class Membership:
         self.validator_slots = epoch_leaf.validator_slots
         """The slots of this epoch's validators, sorted by consensus key."""
         self.join_requests = epoch_leaf.join_requests
+        self._vote_owed_ms = epoch_leaf.vote_owed_ms
         self._root: Digest | None = None
         # Cache: the members it was computed from, the next validators, and whether they differ from
         # the current ones.
@@ -212,7 +244,7 @@ class Membership:
     def genesis(cls, members: Sequence[Member], validator_slots: Sequence[int]) -> "Membership":
         """Return the membership of epoch 0, with the given slots as validators."""
         ordered = sorted(validator_slots, key=lambda slot: members[slot].consensus_key)
-        return cls(members, _EpochLeaf(0, 0, tuple(ordered), ()))
+        return cls(members, _EpochLeaf(0, 0, tuple(ordered), (), 0))
 
     @classmethod
     def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
@@ -231,6 +263,7 @@ class Membership:
             self.join_requests,
         )
         clone.epoch, clone.start_ms = self.epoch, self.start_ms
+        clone._vote_owed_ms = self._vote_owed_ms
         clone._root, clone._next_cache, clone._slots_by_key_id = (
             self._root,
             self._next_cache,
@@ -240,7 +273,9 @@ class Membership:
 
     def leaves(self) -> tuple[bytes, ...]:
         """Return the leaves of the members tree: one per member, then the epoch leaf."""
-        epoch_leaf = _EpochLeaf(self.epoch, self.start_ms, self.validator_slots, self.join_requests)
+        epoch_leaf = _EpochLeaf(
+            self.epoch, self.start_ms, self.validator_slots, self.join_requests, self._vote_owed_ms
+        )
         return (*map(encode, self.members), encode(epoch_leaf))
 
     def root(self) -> Digest:
@@ -275,8 +310,8 @@ class Membership:
 
     # Membership operations.
 
-    def apply(self, slot: int, operation: MemberOperation) -> Receipt:
-        """Apply a membership operation by the member in `slot`, and return its receipt.
+    def apply(self, slot: int, operation: MemberOperation, time_ms: int) -> Receipt:
+        """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
         `Admit` operations must go through `approve` instead.
         """
@@ -286,14 +321,13 @@ class Membership:
                 return self._register_keys(slot, member, operation)
             case SetVote(1) if member.guest:
                 return Receipt(ReceiptCode.GUEST)
+            case SetVote(1) if member.offence:
+                return Receipt(ReceiptCode.CHEATED)
+            case SetVote(1) if slot not in self.validator_slots and not self._is_candidate(slot):
+                return self._request_vote(slot, time_ms)
             case SetVote(vote):
-                if vote and member.offence:
-                    return Receipt(ReceiptCode.CHEATED)
                 if not vote and self._is_indispensable(slot):
                     return Receipt(ReceiptCode.LAST_VALIDATOR)
-                # the operation shows that the member is back online
-                if slot not in self.validator_slots:
-                    member = msgspec.structs.replace(member, missed_turns=0, last_missed_ms=0)
                 self._replace(slot, msgspec.structs.replace(member, wants_vote=vote))
                 return DONE
             case Retire():
@@ -303,6 +337,31 @@ class Membership:
                 return DONE
             case Admit():
                 raise AssertionError("Admit must be verified by the caller and passed to approve()")
+
+    def _request_vote(self, slot: int, time_ms: int) -> Receipt:
+        """Make a follower a candidate for the next validator set, if the rate limits allow it."""
+        if (wait_ms := self.vote_request_ms(slot) - time_ms) > 0:
+            return Receipt(ReceiptCode.VOTE_REQUESTED_TOO_OFTEN, (-(-wait_ms // 60_000),))
+        member = self.members[slot]
+        if member.vote_owed_ms:
+            self._vote_owed_ms = TABLE_VOTE_REQUESTS.charge(self._vote_owed_ms, time_ms)
+        owed_ms = MEMBER_VOTE_REQUESTS.charge(member.vote_owed_ms, time_ms)
+        # The request shows that the member is back online.
+        member = msgspec.structs.replace(member, missed_turns=0, last_missed_ms=0)
+        self._replace(slot, msgspec.structs.replace(member, wants_vote=1, vote_owed_ms=owed_ms))
+        return DONE
+
+    def vote_request_ms(self, slot: int) -> int:
+        """Return the earliest block time at which a follower may ask to become a validator.
+
+        A member's first request is always allowed, so other members cannot lock a newcomer out.
+        """
+        owed_ms = self.members[slot].vote_owed_ms
+        if not owed_ms:
+            return 0
+        return max(
+            MEMBER_VOTE_REQUESTS.free_ms(owed_ms), TABLE_VOTE_REQUESTS.free_ms(self._vote_owed_ms)
+        )
 
     def _register_keys(self, slot: int, member: Member, keys: NextKeys) -> Receipt:
         if keys.epoch != self.epoch + 1:
@@ -479,14 +538,7 @@ class Membership:
 
     def _choose_validators(self) -> tuple[int, ...]:
         remaining = self._remaining_validators()
-        candidates = [
-            slot
-            for slot, member in enumerate(self.members)
-            if slot not in self.validator_slots
-            and member.wants_vote
-            and not self._is_barred(slot)
-            and not self.is_inactive(slot)
-        ]
+        candidates = [*filter(self._is_candidate, range(len(self.members)))]
         candidates.sort(key=lambda slot: (slot - self.epoch) % len(self.members))
         openings = min(
             max(1, faults_tolerated(len(remaining))), max(TABLE_VALIDATORS_MAX - len(remaining), 0)
@@ -495,6 +547,15 @@ class Membership:
             (*remaining, *candidates[:openings]) if remaining else self.validator_slots
         )
         return tuple(next_slots)
+
+    def _is_candidate(self, slot: int) -> bool:
+        """Return True if the member is a follower that is waiting to become a validator."""
+        return (
+            bool(self.members[slot].wants_vote)
+            and slot not in self.validator_slots
+            and not self._is_barred(slot)
+            and not self.is_inactive(slot)
+        )
 
     def _remaining_validators(self, without: int = -1) -> list[int]:
         """Return the current validators that stay in the next epoch if slot `without` leaves."""

@@ -435,7 +435,11 @@ class Replica:
             and operation is None
             and not self.engine.sign_guard.disabled_reason
         ):
-            operation = self._timers.request_vote_back(final.membership, self.player)
+            operation = self._timers.request_vote_back(
+                final.membership, self.player, self.engine.timing, now
+            )
+            if operation is not None and operation in self._outbox.pending:
+                operation = None  # The table is stalled, and one request is enough.
         if operation is not None:
             self._outbox.submit_internal(operation)
         has_more = True

@@ -12,6 +12,10 @@ from node.replica.state import NO_SESSION, ChainState
 
 SCAN_INTERVAL_MS = 50
 """The game timers are scanned within this time after a block, and at most once per interval."""
+VOTE_RETRY_MS = 60_000
+"""Interval between automatic requests to vote again. One can be refused, because the leader's clock
+differs or another member has used up the table's rate limit first.
+"""
 
 
 class TableTimers:
@@ -21,7 +25,7 @@ class TableTimers:
         """Start with no operation submitted and no timer known."""
         # the last operation and the final height at that time
         self._submitted: tuple[int, AnyOperation] | None = None
-        self._vote_request_epoch = -1  # the epoch in which this node last asked to vote again
+        self._next_vote_request_ms = 0
         # The next timer is cached per final state, because most steps do not change that state.
         self._final: ChainState | None = None
         self._due: tuple[int, int] | None = None
@@ -71,18 +75,27 @@ class TableTimers:
         self._submitted = (final.height, operation)
         return operation
 
-    def request_vote_back(self, membership: Membership, player: int | None) -> AnyOperation | None:
+    def request_vote_back(
+        self, membership: Membership, player: int | None, timing: Timing, now: Now
+    ) -> AnyOperation | None:
         """Return a request to become a validator again if `player` was removed for inactivity.
 
-        The operation is returned at most once per epoch.
+        The request waits until the rate limit allows it. Call this after `due_operation`.
         """
         if (
             player is None
-            or player in membership.validator_slots
             or not membership.is_inactive(player)
+            or not membership.members[player].wants_vote
+            or player in membership.validator_slots
         ):
             return None
-        if self._vote_request_epoch == membership.epoch:
+        wait_ms = max(
+            membership.vote_request_ms(player) - timing.table_clock(now),
+            self._next_vote_request_ms - now.mono_ms,
+        )
+        if wait_ms > 0:
+            self.deadline_ms = earliest(self.deadline_ms, now.mono_ms + wait_ms)
             return None
-        self._vote_request_epoch = membership.epoch
+        self._next_vote_request_ms = now.mono_ms + VOTE_RETRY_MS
+        self.deadline_ms = earliest(self.deadline_ms, self._next_vote_request_ms)
         return SetVote(1)

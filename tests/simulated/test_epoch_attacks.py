@@ -18,7 +18,13 @@ from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.effects import PeerId
-from node.replica.membership import EPOCH_MS_MIN, Retire, SetVote
+from node.replica.membership import (
+    EPOCH_MS_MIN,
+    MEMBER_VOTE_REQUESTS,
+    MISSED_TURN_INTERVAL_MS,
+    Retire,
+    SetVote,
+)
 
 
 @pytest.mark.slow
@@ -177,3 +183,26 @@ def test_no_session_closes_betting_while_validator_change_is_due() -> None:
     assert list(final.closed) == [pending_roll], (
         "the betting timer must not close the window either"
     )
+
+
+@pytest.mark.slow
+def test_member_at_its_vote_limit_causes_no_more_epochs_and_still_returns_after_an_absence() -> (
+    None
+):
+    table = CrapsCluster(5, seed=3)
+    network, (burst, interval_ms) = table.network, MEMBER_VOTE_REQUESTS
+    for vote in (0, 1) * burst:
+        table.change_vote(4, vote)
+    network.crash(4)
+    while 4 in table.validator_slots:
+        network.run(network.now_ms + MISSED_TURN_INTERVAL_MS)
+        for _ in range(5):
+            table.submit_and_wait(0, SetVote(1))
+    network.boot(4)
+    network.run(network.now_ms + 10_000)
+    assert table.submit_and_wait(4, SetVote(1)).code == ReceiptCode.VOTE_REQUESTED_TOO_OFTEN
+    height = table.replicas[0].final.height
+    network.run(interval_ms - 1_000)
+    assert (table.replicas[0].final.height, table.validator_slots) == (height, [0, 1, 2, 3])
+    network.run(interval_ms + 10_000)
+    assert table.replicas[4].is_validator

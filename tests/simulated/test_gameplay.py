@@ -53,6 +53,6 @@ def test_betting_timer_is_suspended_while_validator_change_waits_for_pending_rol
     assert second_session is not None
     assert state.next_due() == (second_session.since_ms + params.betting_max_ms, 1)
     membership = state.membership.fork()
-    assert membership.apply(3, SetVote(0)) == DONE
+    assert membership.apply(3, SetVote(0), 0) == DONE
     absence_deadline_ms = second_session.active_ms + params.absent_ms
     assert replace(state, membership=membership).next_due() == (absence_deadline_ms, 1)

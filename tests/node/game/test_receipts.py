@@ -21,6 +21,7 @@ VALUES: dict[ReceiptCode, tuple[int, ...]] = {
     ReceiptCode.LOSS_LIMIT: (500, 401, 100, 77),
     ReceiptCode.TIME_LIMIT: (60, 90),
     ReceiptCode.OTHER_DEVICE: (17,),
+    ReceiptCode.VOTE_REQUESTED_TOO_OFTEN: (42,),
     ReceiptCode.NOT_A_MEMBER: (9,),
     ReceiptCode.TOO_MANY_OPERATIONS: (4_096,),
     ReceiptCode.NO_GAME: (2,),

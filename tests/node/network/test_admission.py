@@ -289,7 +289,7 @@ async def test_inviting_requires_an_open_table_an_address_and_current_membership
     harness = AdmissionHarness()
     with pytest.raises(OperatorError, match="only members can invite"):
         harness.invite(None)
-    harness.membership.apply(0, Retire())
+    harness.membership.apply(0, Retire(), 0)
     with pytest.raises(OperatorError, match="only members can invite"):
         harness.invite()
 

@@ -23,9 +23,11 @@ from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import NO_INVITE, Join, MemberKeys as JoiningMember
 from node.replica.membership import (
     EPOCH_MS_MIN,
+    MEMBER_VOTE_REQUESTS,
     MISSED_TURN_INTERVAL_MS,
     MISSED_TURNS_MAX,
     REQUESTS_PER_VALIDATOR,
+    TABLE_VOTE_REQUESTS,
     Member,
     Membership,
     NextKeys,
@@ -99,20 +101,20 @@ def test_refused_membership_operation_does_not_change_the_state_root() -> None:
         (NextKeys(1, keys[0], membership.members[0].dealing_key), ReceiptCode.KEYS_IN_USE),
         (NextKeys(1, bytes(32), keys[1]), ReceiptCode.KEYS_IN_USE),
     ):
-        assert membership.apply(0, operation).code == code
+        assert membership.apply(0, operation, NOW_MS).code == code
         assert Membership.from_leaves(membership.leaves()).root() == root
 
 
 def test_member_can_stop_and_resume_being_a_validator_from_the_next_epoch() -> None:
     membership = make_membership(4)
     assert not is_changing(membership)
-    assert membership.apply(2, SetVote(0)) == DONE
+    assert membership.apply(2, SetVote(0), NOW_MS) == DONE
     assert is_changing(membership)
     membership.seal(NOW_MS)
     assert membership.epoch == 1
     assert sorted(membership.validator_slots) == [0, 1, 3]
     assert not is_changing(membership)
-    membership.apply(2, SetVote(1))
+    membership.apply(2, SetVote(1), NOW_MS)
     membership.seal(NOW_MS)
     assert sorted(membership.validator_slots) == [0, 1, 2, 3]
 
@@ -121,24 +123,24 @@ def test_new_keys_take_effect_at_epoch_end_and_the_old_key_is_kept_for_one_epoch
     membership = make_membership(4)
     old_key = membership.members[1].consensus_key
     consensus_key, dealing_key = key_of("1 in epoch 1"), digest("box", b"1 in epoch 1")
-    assert membership.apply(1, NextKeys(1, consensus_key, dealing_key)) == DONE
+    assert membership.apply(1, NextKeys(1, consensus_key, dealing_key), NOW_MS) == DONE
     for duplicate in (
         NextKeys(1, consensus_key, digest("box", b"x")),
         NextKeys(1, key_of("x"), dealing_key),
     ):
-        assert membership.apply(0, duplicate).code == ReceiptCode.KEYS_IN_USE
+        assert membership.apply(0, duplicate, NOW_MS).code == ReceiptCode.KEYS_IN_USE
     assert membership.members[1].consensus_key == old_key
     assert not is_changing(membership)
-    membership.apply(3, SetVote(0))
+    membership.apply(3, SetVote(0), NOW_MS)
     membership.seal(NOW_MS)
     assert membership.members[1].consensus_key == consensus_key
     assert membership.members[1].dealing_key == dealing_key
     assert old_key in previous_keys(membership)
     assert (
-        membership.apply(0, NextKeys(2, old_key, digest("box", b"x"))).code
+        membership.apply(0, NextKeys(2, old_key, digest("box", b"x")), NOW_MS).code
         == ReceiptCode.KEYS_IN_USE
     )
-    membership.apply(3, SetVote(1))
+    membership.apply(3, SetVote(1), NOW_MS)
     membership.seal(NOW_MS)
     assert old_key not in previous_keys(membership)
 
@@ -174,7 +176,7 @@ def test_inactive_validators_are_removed_only_if_that_improves_fault_tolerance(
         for _ in range(3):
             assert not is_changing(membership), "a removed validator must not return without asking"
             membership.seal(NOW_MS)
-        assert membership.apply(0, SetVote(1)) == DONE
+        assert membership.apply(0, SetVote(1), NOW_MS) == DONE
         assert 0 in membership.next_validators()
 
 
@@ -210,7 +212,7 @@ def test_convicted_validator_is_removed_permanently_even_if_fault_tolerance_drop
     assert membership.convict(2, OffenceKind.TWO_FINALIZE) == "member 2 is already convicted"
     membership.seal(NOW_MS)
     assert sorted(membership.validator_slots) == [0, 1, 3]
-    assert membership.apply(2, SetVote(1)).code == ReceiptCode.CHEATED
+    assert membership.apply(2, SetVote(1), NOW_MS).code == ReceiptCode.CHEATED
     assert not is_changing(membership)
 
 
@@ -248,7 +250,7 @@ def test_applicant_with_the_name_or_a_key_of_an_existing_member_is_refused(
     field: str, member_field: str
 ) -> None:
     membership = make_membership(3)
-    assert membership.apply(0, NextKeys(1, key_of("next"), digest("box", b"next"))) == DONE
+    assert membership.apply(0, NextKeys(1, key_of("next"), digest("box", b"next")), NOW_MS) == DONE
     member_value = getattr(membership.members[0], member_field)
     newcomer = replace(
         make_member("fresh"),
@@ -283,7 +285,7 @@ def test_approvals_count_only_from_current_validators_that_are_not_convicted() -
         assert membership.approve(slot, make_member("carla"), 4) == DONE
     assert membership.convict(0, OffenceKind.TWO_DEALINGS) is None
     assert membership.approve(3, make_member("carla"), 4) == DONE
-    membership.apply(1, SetVote(0))
+    membership.apply(1, SetVote(0), NOW_MS)
     membership.seal(NOW_MS)
     assert [request.approvers for request in membership.join_requests] == [(2, 3)]
     assert membership.approve(1, make_member("carla"), 3) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
@@ -294,7 +296,7 @@ def test_approvals_count_only_from_current_validators_that_are_not_convicted() -
 def test_approval_from_a_validator_that_has_since_retired_is_not_counted() -> None:
     membership = make_membership(5)
     assert membership.approve(0, make_member("carla"), 3) == DONE
-    assert membership.apply(0, Retire()) == DONE
+    assert membership.apply(0, Retire(), NOW_MS) == DONE
     assert membership.approve(1, make_member("carla"), 3) == DONE
     assert membership.approve(2, make_member("carla"), 3) == DONE
     assert membership.approve(3, make_member("carla"), 3) == 5
@@ -347,14 +349,14 @@ def test_guest_cannot_become_a_validator_even_by_running_a_node_with_its_key() -
         newcomer = verify_join_request(request, bytes(32), verify)
         assert newcomer is not None
         assert membership.approve(0, newcomer, 1) == 1
-        assert membership.apply(1, SetVote(1)).code == code
-        assert membership.apply(1, SetVote(0)) == DONE
+        assert membership.apply(1, SetVote(1), NOW_MS).code == code
+        assert membership.apply(1, SetVote(0), NOW_MS) == DONE
 
 
 def test_validator_change_waits_for_the_minimum_epoch_length_while_bets_are_in_play() -> None:
     membership = make_membership(5)
     membership.seal(NOW_MS)
-    membership.apply(4, SetVote(0))
+    membership.apply(4, SetVote(0), NOW_MS)
     assert membership.is_change_due(NOW_MS + 1, in_play=False)
     assert not membership.is_change_due(NOW_MS + EPOCH_MS_MIN - 1, in_play=True)
     assert membership.is_change_due(NOW_MS + EPOCH_MS_MIN, in_play=True)
@@ -362,23 +364,23 @@ def test_validator_change_waits_for_the_minimum_epoch_length_while_bets_are_in_p
 
 def test_validator_cannot_step_down_if_the_remaining_active_ones_could_not_continue() -> None:
     membership = make_membership(1, followers=1)
-    assert membership.apply(1, SetVote(1)) == DONE
+    assert membership.apply(1, SetVote(1), NOW_MS) == DONE
     # The new member does not count: it may be offline, and votes no earlier than the next epoch.
-    assert membership.apply(0, SetVote(0)) == Receipt(ReceiptCode.LAST_VALIDATOR)
+    assert membership.apply(0, SetVote(0), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
     membership.seal(NOW_MS)
-    assert membership.apply(0, SetVote(0)) == DONE
+    assert membership.apply(0, SetVote(0), NOW_MS) == DONE
     four_validators = make_membership(4)
     make_inactive(four_validators, 3)
-    assert four_validators.apply(0, SetVote(0)) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    assert four_validators.apply(3, SetVote(0)) == DONE
-    assert four_validators.apply(0, SetVote(0)) == DONE
+    assert four_validators.apply(0, SetVote(0), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
+    assert four_validators.apply(3, SetVote(0), NOW_MS) == DONE
+    assert four_validators.apply(0, SetVote(0), NOW_MS) == DONE
 
 
 def test_all_but_one_of_sixteen_validators_can_step_down_in_one_epoch() -> None:
     membership = make_membership(16, followers=3)
     for slot in (16, 17, 18):
-        assert membership.apply(slot, SetVote(1)) == DONE
-    receipts = [membership.apply(slot, SetVote(0)) for slot in range(16)]
+        assert membership.apply(slot, SetVote(1), NOW_MS) == DONE
+    receipts = [membership.apply(slot, SetVote(0), NOW_MS) for slot in range(16)]
     assert receipts == [*[DONE] * 15, Receipt(ReceiptCode.LAST_VALIDATOR)]
     # With one validator remaining, only one of the three candidates is added.
     assert membership.next_validators() == (15, 16)
@@ -387,28 +389,28 @@ def test_all_but_one_of_sixteen_validators_can_step_down_in_one_epoch() -> None:
 def test_stepping_down_and_back_up_does_not_reset_a_validators_missed_turns() -> None:
     membership = make_membership(5)
     make_inactive(membership, 0)
-    assert membership.apply(0, SetVote(1)) == DONE
-    assert membership.apply(0, SetVote(0)) == DONE
-    assert membership.apply(0, SetVote(1)) == DONE
+    assert membership.apply(0, SetVote(1), NOW_MS) == DONE
+    assert membership.apply(0, SetVote(0), NOW_MS) == DONE
+    assert membership.apply(0, SetVote(1), NOW_MS) == DONE
     assert is_changing(membership)
 
 
 def test_two_members_toggling_validator_status_cannot_starve_a_third_candidate() -> None:
     membership = make_membership(4, followers=3)
-    membership.apply(6, SetVote(1))
+    membership.apply(6, SetVote(1), NOW_MS)
     for turn in range(8):
         joining, leaving = (4, 5) if turn % 2 else (5, 4)
-        membership.apply(joining, SetVote(1))
-        membership.apply(leaving, SetVote(0))
+        membership.apply(joining, SetVote(1), NOW_MS)
+        membership.apply(leaving, SetVote(0), NOW_MS)
         membership.seal(NOW_MS)
     assert 6 in membership.validator_slots
 
 
 def test_last_validator_cannot_retire_or_step_down() -> None:
     membership = make_membership(2)
-    assert membership.apply(0, Retire()) == DONE
-    assert membership.apply(1, Retire()) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    assert membership.apply(1, SetVote(0)) == Receipt(ReceiptCode.LAST_VALIDATOR)
+    assert membership.apply(0, Retire(), NOW_MS) == DONE
+    assert membership.apply(1, Retire(), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
+    assert membership.apply(1, SetVote(0), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
     membership.seal(NOW_MS)
     assert membership.validator_slots == (1,)
 
@@ -416,8 +418,8 @@ def test_last_validator_cannot_retire_or_step_down() -> None:
 def test_non_voting_member_can_retire_even_while_most_validators_are_inactive() -> None:
     membership = make_membership(4, followers=1)
     make_inactive(membership, 0, 1, 2)
-    assert membership.apply(3, Retire()) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    assert membership.apply(4, Retire()) == DONE
+    assert membership.apply(3, Retire(), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
+    assert membership.apply(4, Retire(), NOW_MS) == DONE
 
 
 def test_membership_round_trips_through_its_merkle_leaves_and_copies_are_independent() -> None:
@@ -434,3 +436,45 @@ def test_membership_round_trips_through_its_merkle_leaves_and_copies_are_indepen
     assert rebuilt.root() == fork.root()
     with pytest.raises(DecodeError):
         Membership.from_leaves(())
+
+
+def toggle_vote(membership: Membership, slot: int, time_ms: int = NOW_MS) -> Receipt:
+    """Let a follower ask for a vote and then give it up. Return the receipt of the request."""
+    receipt = membership.apply(slot, SetVote(1), time_ms)
+    for _ in range(2):
+        if is_changing(membership):
+            membership.seal(time_ms)
+        assert membership.apply(slot, SetVote(0), time_ms) == DONE
+    return receipt
+
+
+def test_member_can_regain_its_vote_only_a_few_times_and_then_once_per_interval() -> None:
+    membership, (burst, interval_ms) = make_membership(4, followers=2), MEMBER_VOTE_REQUESTS
+    assert [toggle_vote(membership, 4) for _ in range(burst)] == [DONE] * burst
+    membership = Membership.from_leaves(membership.leaves())
+    root = membership.root()
+    assert toggle_vote(membership, 4) == Receipt(ReceiptCode.VOTE_REQUESTED_TOO_OFTEN, (60,))
+    assert toggle_vote(membership, 4, NOW_MS + interval_ms - 1).values == (1,)
+    assert (membership.epoch, membership.root()) == (2 * burst, root)
+    assert [toggle_vote(membership, 5) for _ in range(2)] == [DONE] * 2
+    assert toggle_vote(membership, 4, NOW_MS + interval_ms) == DONE
+    assert toggle_vote(membership, 4, NOW_MS + interval_ms) != DONE
+
+
+def test_members_who_take_turns_share_one_limit_that_does_not_stop_a_newcomer() -> None:
+    membership, (burst, interval_ms) = make_membership(1, followers=17), TABLE_VOTE_REQUESTS
+    for _ in range(MEMBER_VOTE_REQUESTS.burst):
+        for slot in range(1, 17):
+            toggle_vote(membership, slot)
+        membership = Membership.from_leaves(membership.leaves()).fork()
+    assert membership.epoch == 2 * (16 + burst)
+    assert toggle_vote(membership, 17) == DONE
+    assert toggle_vote(membership, 17).code == ReceiptCode.VOTE_REQUESTED_TOO_OFTEN
+    assert toggle_vote(membership, 17, NOW_MS + interval_ms) == DONE
+
+
+def test_repeated_request_of_a_candidate_or_validator_does_not_count_toward_the_limit() -> None:
+    membership = make_membership(4, followers=1)
+    for _ in range(2 * MEMBER_VOTE_REQUESTS.burst):
+        for slot, vote in ((4, 1), (0, 0), (0, 1)):
+            assert membership.apply(slot, SetVote(vote), NOW_MS) == DONE
