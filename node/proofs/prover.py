@@ -18,7 +18,7 @@ from node.game.rules import BetKey
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import MissingError, ReplayedBlock, StoredChain, finality_of, replay
-from node.proofs.verifier import MAGIC, Bundle, GamePart, RollPart
+from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, build_epoch_change, leaf_of, member_leaves
 from node.replica.execution import item_kind
 from node.replica.membership import Member, genesis_members
@@ -223,13 +223,19 @@ class _Prover:
         bundle = Bundle(
             table.descriptor,
             table.accepts,
-            tuple(self.epochs[:epochs]),
+            tuple(map(encode, self.epochs[:epochs])),
             () if bet is None else (bet[0],),
             0 if bet is None else bet[1],
             tuple(rolls),
             down,
         )
-        return MAGIC + encode(bundle)
+        data = MAGIC + encode(bundle)
+        if len(data) > BUNDLE_BYTES_MAX:
+            raise OperatorError(
+                f"after {epochs} changes of validators, this proof would have {len(data)} bytes, "
+                f"but the limit is {BUNDLE_BYTES_MAX}; verify the data directory instead"
+            )
+        return data
 
     def bet_part(self, block: ReplayedBlock, bet_id: BetId) -> tuple[OperationPart, PlaceBet]:
         """Return the proof of a bet's operation in this block, and the bet itself.

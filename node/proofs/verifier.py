@@ -43,7 +43,7 @@ from node.storage.table_file import Table
 
 MAGIC = b"bitcraps proof 4\n"
 BUNDLE_BYTES_MAX = 8 << 20
-EPOCHS_MAX = 4_096
+"""Limit on the size of a proof. It has room for about 16,000 epochs of four validators."""
 ROLLS_MAX = 64
 """Limit on the rolls in one bundle. Most bets need one roll, and a come bet needs two."""
 
@@ -92,7 +92,8 @@ class Bundle(Record, frozen=True):
     Attributes:
         descriptor: The table descriptor.
         accepts: The genesis members' signatures of the descriptor.
-        epochs: The epoch change proofs, in order from the first epoch.
+        epochs: The encoded epoch change proofs, in order from the first epoch. Each is decoded
+            separately, because together they can exceed the decoder's limit on items.
         bet: The operation that placed the bet. It is empty in the proof of a roll.
         part: The zero-based index of the bet, if the operation placed several.
         rolls: The rolls that affected the bet, or the single proved roll.
@@ -103,7 +104,7 @@ class Bundle(Record, frozen=True):
 
     descriptor: Descriptor
     accepts: tuple[bytes, ...]
-    epochs: Annotated[tuple[EpochChange, ...], msgspec.Meta(max_length=EPOCHS_MAX)]
+    epochs: tuple[bytes, ...]
     bet: Annotated[tuple[OperationPart, ...], msgspec.Meta(max_length=1)]
     part: Uint
     rolls: Annotated[tuple[RollPart, ...], msgspec.Meta(max_length=ROLLS_MAX)]
@@ -234,7 +235,8 @@ class _BundleVerifier:
         trusted = trust_genesis(self._chain_id, keys)
         assert isinstance(trusted, TrustedEpoch), "a valid table has validators"
         epochs = [trusted]
-        for change in self._bundle.epochs:
+        for encoded in self._bundle.epochs:
+            change = decode_as(encoded, EpochChange)
             next_epoch = verify_epoch_change(epochs[-1], change, self._verify)
             if isinstance(next_epoch, str):
                 raise RefutedError(next_epoch)

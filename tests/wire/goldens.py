@@ -235,7 +235,7 @@ class ExampleTable:
         game = GamePart(final, StateRoots(*path), leaf, (b"seat", b""))
         roll = RollPart(game, b"chain", leaf, final, leaf, leaf)
         bet = OperationPart(final, 4, 2, leaf, leaf, (members,))
-        change = decode_as(self.epoch_change(), EpochChange)
+        change = self.epoch_change()
         return Bundle(self.descriptor, self.table.accepts, (change,), (bet,), 3, (roll,), (game,))
 
     def chunk(self) -> StateChunk:

@@ -40,6 +40,7 @@ from node.proofs.replay import (
     finality_of,
 )
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
+from node.replica.epoch_change import EpochChange
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
@@ -198,8 +199,20 @@ def test_finality_is_provable_from_certificates_inside_child_blocks(
 @pytest.mark.simulation
 def test_validator_set_change_adds_at_most_500_bytes_to_a_proof(bundle: bytes) -> None:
     steps = decode_bundle(bundle).epochs
-    assert [len(step.tails) for step in steps] == [0, 0]
-    assert all(len(encode(step)) <= 500 for step in steps)
+    assert [len(decode_as(step, EpochChange).tails) for step in steps] == [0, 0]
+    assert all(len(step) <= 500 for step in steps)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_proof_with_thousands_of_epochs_is_valid(bundle: bytes) -> None:
+    """Playing them would take minutes, so the last one is repeated without valid signatures."""
+    steps = decode_bundle(bundle).epochs
+    last = decode_as(steps[-1], EpochChange)
+    heights = range(last.height + 2, last.height + 2 * 4_100, 2)
+    steps += tuple(encode(msgspec.structs.replace(last, height=height)) for height in heights)
+    proved = check_bundle(with_parts(bundle, epochs=steps), lambda *_signed: True)
+    assert proved.epochs == len(steps) + 1
 
 
 @pytest.mark.slow
@@ -244,7 +257,8 @@ def test_proof_with_missing_or_wrong_epoch_changes_is_refuted(bundle: bytes) -> 
     unsigned = "^invalid seal of epoch .* is not signed by 3 of the"
     assert_refuted(with_parts(bundle, epochs=epochs[1:]), unsigned)
     assert_refuted(with_parts(bundle, epochs=(epochs[0], epochs[0])), "is not above the seal at")
-    swapped = msgspec.structs.replace(epochs[1], validator_keys=epochs[0].validator_keys)
+    first, second = (decode_as(step, EpochChange) for step in epochs)
+    swapped = encode(msgspec.structs.replace(second, validator_keys=first.validator_keys))
     assert_refuted(with_parts(bundle, epochs=(epochs[0], swapped)), unsigned)
 
 
