@@ -29,6 +29,8 @@ from node.game.treasury import FIRST_RACK, LAYOUT, Payment, apportion
 
 INDEX_MAX = 0xFFFF
 """The highest operation index in a block; `ordinal` has 16 bits for it."""
+BANK_SHARES_MIN = 2
+"""A player who sits alone gets half of the bank, so that the next one to sit down can bet too."""
 
 # Enum member lookup is slow, and these members are read for every bet.
 _OPEN, _CLOSING, _CLOSED = Phase.OPEN, Phase.CLOSING, Phase.CLOSED
@@ -317,7 +319,7 @@ class GameState(SharedState):
     ) -> Receipt | None:
         """Return a refusal if the bet limit, the player's chips or the bank rules out a raise.
 
-        `share` is one player's share of the bank.
+        `share` is a lower bound of one player's share of the bank.
         """
         if change.bets and len(seat.bets) >= self.params.bets_per_seat:
             return Receipt(ReceiptCode.TOO_MANY_BETS, (self.params.bets_per_seat,))
@@ -371,15 +373,25 @@ class GameState(SharedState):
         player, key = seat.player, change.key
         before = 0 if change.bets else seat.bets[key].stake
         added_reserve = session.excess_prize(key, change.stake) - session.excess_prize(key, before)
-        players = len(self.accounts) - (self.params.bank_mode == BankMode.BANKER)
-        if not added_reserve or players == 1:
+        members = len(self.accounts) - (self.params.bank_mode == BankMode.BANKER)
+        if not added_reserve or members == 1:
             return None
         reserved = added_reserve + sum(
             other.reserved_by(other.seat_of[player])
             for other in self.sessions
             if other is not None and player in other.seat_of
         )
-        share = self.treasury.spare_capacity(0) // players
+        capacity = self.treasury.spare_capacity(0)
+        if reserved <= capacity // members:
+            return None  # It fits the smallest possible share, so the players need not be counted.
+        # Seats in a session without bets never expire, so their players may have gone home.
+        players = {
+            seated: None
+            for other in self.sessions
+            if other is not None and (other is session or other.layout)
+            for seated in other.seat_of
+        }
+        share = capacity // max(len(players), BANK_SHARES_MIN)
         return (
             Receipt(ReceiptCode.EXCEEDS_BANK_SHARE, (reserved, share)) if reserved > share else None
         )

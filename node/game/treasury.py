@@ -13,8 +13,8 @@ costs one addition per bet. While the bank holds that much, the worst cases are 
 
 Share. A player could tie up the bank at no cost with long-shot bets, and take them down before the
 roll. One player's bets, across all sessions, may therefore reserve at most the bank divided by the
-number of players. Only the part of a prize above the bet's stake counts, because the player has put
-up as many chips for the rest.
+number of seated players. Only the part of a prize above the bet's stake counts, because the player
+has put up as many chips for the rest.
 
 Shortfall. Only a roll can leave the bank short. Winning bets that stay up count as new bets, and
 the bank may not cover them after paying the roll. The newest of them that adds to the worst case is

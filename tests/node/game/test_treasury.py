@@ -202,7 +202,7 @@ def test_bank_counts_a_losing_contract_bet_toward_payouts_on_the_same_roll() -> 
 
 
 def test_players_share_of_the_bank_is_limited_across_all_sessions() -> None:
-    game = GameHarness(players=4, params=with_bank(400)).open_session(0, 1).open_session(0)
+    game = GameHarness(players=4, params=with_bank(400)).open_session(0, 1, 2, 3).open_session(0)
     game.bet(0, ACE, 20, slot=0)  # The prize of 80 exceeds the stake by 60.
     game.bet(0, ACE, 13, slot=1)
     refusal = game.expect_refusal(0, PlaceBet(1, ACE, 0, 1))
@@ -212,6 +212,17 @@ def test_players_share_of_the_bank_is_limited_across_all_sessions() -> None:
     game.bet(1, ACE, 33)
     game.expect_ok((0, TakeDown(0, ACE, 0)))
     game.bet(0, ACE, 20, slot=1)
+
+
+@pytest.mark.parametrize(("seated", "share"), [(1, 200), (2, 200), (4, 100)])
+def test_members_who_are_not_playing_take_no_share_of_the_bank(seated: int, share: int) -> None:
+    game = GameHarness(players=104, params=with_bank(400))
+    game.open_session(*range(seated)).open_session(50, 51)
+    game.bet(0, ACE, share // 3)  # The prize exceeds the stake by three times the stake.
+    refusal = game.expect_refusal(0, PlaceBet(0, ACE, 0, 1))
+    assert (refusal.code, refusal.values[1]) == (ReceiptCode.EXCEEDS_BANK_SHARE, share)
+    game.bet(50, RIDE, 1, slot=1)
+    assert game.expect_refusal(0, PlaceBet(0, ACE, 0, 1)).values[1] == 400 // (seated + 2)
 
 
 def test_bank_shortfall_refunds_the_bet_that_just_won_rather_than_newer_bets() -> None:
