@@ -57,7 +57,7 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
     mempool, epoch, engine = replica._mempool, replica._epoch, replica.engine
     validator_count, members = replica.validators.n, len(replica.final.membership.members)
     open_views = engine.view - engine.final.view
-    waiting = [len(actions) for actions in mempool._pending]
+    waiting = [len(actions) for actions in mempool._pending.values()]
     return [
         ("pending actions of one player", max(waiting, default=0), ACTIONS_MAX),
         ("actions in the mempool index", len(mempool._by_envelope), sum(waiting)),

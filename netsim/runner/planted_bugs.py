@@ -11,7 +11,7 @@ seeds must pass.
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
@@ -411,7 +411,7 @@ def _signature_unchecked(patcher: Patcher) -> None:
 def _set_order(patcher: Patcher) -> None:
     rotation = mempool.rotation
 
-    def by_hash(players: int, height: int) -> Any:
+    def by_hash(players: Iterable[int], height: int) -> Any:
         players_by_key = {str((player, height)): player for player in rotation(players, height)}
         # The order differs between processes.
         return tuple(players_by_key[name] for name in set(players_by_key))

@@ -377,7 +377,8 @@ class _Transition:
         game = self.game
         # Decide this after the last system item, because any settlement can remove a dealer.
         game.can_close = self.beacon.can_close() and not self._is_validator_change_due()
-        rank = {player: i for i, player in enumerate(rotation(len(game.seqs()), self.height))}
+        players = {action.player: None for action in actions}
+        rank = {player: i for i, player in enumerate(rotation(players, self.height))}
         last_rank = index = 0
         for action in actions:
             if rank[action.player] < last_rank:

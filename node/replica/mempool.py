@@ -4,7 +4,7 @@ Each action is decoded and its signature verified once, whether it arrives by go
 block. All limits are per player, so one player's flood cannot displace another player's actions.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Annotated, Protocol, TypeAlias
 
 import msgspec
@@ -97,7 +97,7 @@ class Mempool:
         """Create an empty mempool. Call `prune` with the final state before adding actions."""
         self._chain_id = chain_id
         self._verify = verify
-        self._pending: list[dict[int, Action]] = []
+        self._pending: dict[int, dict[int, Action]] = {}  # only players with pending actions
         self._by_envelope: dict[bytes, Action] = {}
         self._final_seqs: tuple[int, ...] = ()
         self.changes = 0
@@ -106,7 +106,7 @@ class Mempool:
         """
 
     def __len__(self) -> int:
-        return sum(map(len, self._pending))
+        return sum(map(len, self._pending.values()))
 
     def verify_and_add(
         self, envelope: bytes, roster: Roster, *, trusted: bool = False
@@ -167,7 +167,7 @@ class Mempool:
 
     def add(self, action: Action) -> None:
         """Keep a verified action until a final block has consumed its sequence number."""
-        pending = self._pending[action.player]
+        pending = self._pending.setdefault(action.player, {})
         if action.seq in pending:  # this node's action lost in a crash, or another device's
             del self._by_envelope[pending[action.seq].envelope]
         pending[action.seq] = action
@@ -176,26 +176,24 @@ class Mempool:
 
     def has(self, player: int, seq: int) -> bool:
         """Return True if the mempool has the player's action with this sequence number."""
-        return player < len(self._pending) and seq in self._pending[player]
+        return seq in self._pending.get(player, ())
 
     def prune(self, final_seqs: Sequence[int]) -> None:
         """Remove finalized actions, given each player's last final sequence number."""
         self._final_seqs = tuple(final_seqs)
-        while len(self._pending) < len(final_seqs):
-            self._pending.append({})
-        for pending, final_seq in zip(self._pending, final_seqs, strict=True):
-            if pending:
-                for seq in [seq for seq in pending if seq <= final_seq]:
-                    del self._by_envelope[pending.pop(seq).envelope]
+        for player, pending in [*self._pending.items()]:
+            for seq in [seq for seq in pending if seq <= final_seqs[player]]:
+                del self._by_envelope[pending.pop(seq).envelope]
+            if not pending:
+                del self._pending[player]
 
     def _is_new(self, action: Action) -> bool:
         """Return True if the action's sequence number is unused and in the accepted window."""
         if action.player >= len(self._final_seqs):
             return False  # this node has not finalized the player's admission yet
         final = self._final_seqs[action.player]
-        return (
-            final < action.seq <= final + ACTIONS_AHEAD_MAX
-            and action.seq not in self._pending[action.player]
+        return final < action.seq <= final + ACTIONS_AHEAD_MAX and not self.has(
+            action.player, action.seq
         )
 
     def _decode(self, parsed: Envelope, envelope: bytes, roster: Roster) -> Action | str:
@@ -223,9 +221,9 @@ class Mempool:
         if not self._by_envelope:
             return None
         free_ms = [
-            account.free_ms
-            for pending, account in zip(self._pending, accounts, strict=False)
-            if account.seq + 1 in pending
+            accounts[player].free_ms
+            for player, pending in self._pending.items()
+            if player < len(accounts) and accounts[player].seq + 1 in pending
         ]
         return min(free_ms) if free_ms else None
 
@@ -254,11 +252,11 @@ class Mempool:
         """
         ready_players = [
             player
-            for player in rotation(len(seqs), height)
-            if player < len(self._pending) and seqs[player] + 1 in self._pending[player]
+            for player, pending in self._pending.items()
+            if player < len(seqs) and seqs[player] + 1 in pending and is_eligible(player)
         ]
         selected: dict[int, list[Action]] = {
-            player: [] for player in ready_players if is_eligible(player)
+            player: [] for player in rotation(ready_players, height)
         }
         # An action costs the larger of its fractions of the byte limit and the operation limit,
         # scaled to an integer.
@@ -276,7 +274,8 @@ class Mempool:
                     spent[player] += cost
                     remaining -= cost
                     seq += 1
-        return [action for actions in selected.values() for action in actions]
+        included = [player for player, actions in selected.items() if actions]
+        return [action for player in rotation(included, height) for action in selected[player]]
 
     def envelopes_after(self, seqs: Sequence[int], bytes_max: int) -> Iterator[bytes]:
         """Yield up to `bytes_max` bytes of signed actions with sequence numbers after `seqs`.
@@ -284,18 +283,20 @@ class Mempool:
         Every player's next action comes first, so that a player with many actions cannot crowd out
         the others.
         """
+        players = sorted(player for player in self._pending if player < len(seqs))
         for ahead in range(1, ACTIONS_AHEAD_MAX + 1):
-            for pending, seq in zip(self._pending, seqs, strict=False):
-                action = pending.get(seq + ahead) if pending else None
+            for player in players:
+                action = self._pending[player].get(seqs[player] + ahead)
                 if action is not None and len(action.envelope) <= bytes_max:
                     bytes_max -= len(action.envelope)
                     yield action.envelope
 
 
-def rotation(players: int, height: int) -> Sequence[int]:
-    """Return the player slots in block order. The first position rotates with the height."""
-    start = height % players
-    return (*range(start, players), *range(start))
+def rotation(players: Iterable[int], height: int) -> Sequence[int]:
+    """Return distinct player slots in block order. The first position rotates with the height."""
+    ordered = sorted(players)
+    start = height % max(len(ordered), 1)
+    return (*ordered[start:], *ordered[:start])
 
 
 def sign_action(

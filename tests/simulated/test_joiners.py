@@ -76,7 +76,8 @@ def test_attacker_gains_nothing_by_registering_another_members_next_keys_first()
 
     def intercept_keys(sender: int, _to: int, data: bytes) -> bool:
         if sender != 0 or data[0] != FrameType.ACTION:
-            return False
+            # Drop the victim's proposals too, so that the attacker is first in any block order.
+            return sender == 0 and bool(intercepted)
         body = decode_as(parse_envelope(data[1:]).payload, ActionBody)
         intercepted.extend(
             operation for operation in body.operations if isinstance(operation, NextKeys)

@@ -159,9 +159,23 @@ def test_next_actions_rotates_players_by_height_and_stops_at_sequence_gaps(
     ]
     expected = {0: [(0, 1), (0, 2)], 1: [(1, 1)], 2: [], 3: [(3, 4), (3, 5)]}
     assert selected == [
-        player_seq for player in rotation(4, height) for player_seq in expected[player]
+        player_seq for player in rotation((0, 1, 3), height) for player_seq in expected[player]
     ]
-    assert next(iter(rotation(4, height))) == height % 4
+    assert selected[0][0] == (0, 1, 3)[height % 3]
+
+
+def test_players_take_equal_turns_to_be_first_however_many_members_are_absent() -> None:
+    pool, _ = make_pool()
+    seqs = [0] * 104
+    pool.prune(seqs)
+    for player in range(4):
+        admit(pool, action(player, 1).envelope)
+    for bytes_max in (10, 1 << 20):
+        firsts = [
+            pool.next_actions(seqs, height, bytes_max, is_eligible=always_eligible)[0].player
+            for height in range(8)
+        ]
+        assert firsts == [0, 1, 2, 3] * 2
 
 
 def test_next_actions_respects_block_limits_but_returns_at_least_one_action() -> None:
@@ -205,7 +219,7 @@ def test_player_with_many_actions_leaves_room_in_each_block_for_other_players() 
         assert sizes == {0: 6_000, 1: 300, 2: 300, 3: 0}, height
         assert [(entry.player, entry.seq) for entry in selected] == [
             (player, seq)
-            for player in rotation(4, height)
+            for player in rotation(range(3), height)
             for seq in range(1, {0: 3, 1: 4, 2: 4, 3: 1}[player])
         ]
     eligible_only = pool.next_actions([0] * 4, 0, 1 << 20, is_eligible=lambda player: player == 1)
