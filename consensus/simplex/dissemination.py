@@ -65,7 +65,7 @@ class Dissemination:
         self._me = me
         self._chain = chain
         self._views = views
-        self.peers = Peers(peer_count, me)
+        self.peers = Peers(peer_count, self._validators.n, me)
         self.timing = Timing(self._validators, me)
         self.fetcher = Fetcher(chain, self.peers)
         self.sends: list[Send[ValidatorIndex]] = []
@@ -75,7 +75,7 @@ class Dissemination:
         self._relay_all_ms: int | None = None
         self._relay_progress = self._relay_all_progress = (0, 0)
         self._expected_progress = (0, 0)  # the progress that every peer has had time to reach
-        self._status_ms = 0
+        self._status_ms = self._round_ms = 0
         self._request_ms = 0
 
     @property
@@ -87,9 +87,9 @@ class Dissemination:
 
     def start(self, now: Now) -> None:
         """Send a `Status` to all peers, and retransmit any votes restored from the journal."""
-        self._status_ms = now.mono_ms + STATUS_IDLE_MS
+        self._status_ms = self._round_ms = now.mono_ms + STATUS_IDLE_MS
         self._expected_progress = self._progress()
-        if not self.peers.others:
+        if len(self.peers) == 1:
             return
         if self._views.has_own_votes():
             self._retransmit(now)
@@ -100,7 +100,7 @@ class Dissemination:
         """Handle a new link: reset the peer's tracked progress and request its `Status`."""
         peer_state = self.peers[peer]
         peer_state.view = peer_state.final_view = 0
-        peer_state.is_unresponsive = False
+        self.peers.mark_present(peer_state)
         peer_state.votes_echoed = False
         peer_state.next_catch_up_ms = 0
         self._request_status(peer, now)
@@ -224,7 +224,7 @@ class Dissemination:
             unsettled: A view whose certificate must be requested, or None.
         """
         now_ms, view = now.mono_ms, self._views.view
-        if not self.peers.others:
+        if len(self.peers) == 1:
             return
         if self._relay_ms is not None or self._relay_all_ms is not None:
             self._cancel_relay_if_caught_up()
@@ -247,15 +247,21 @@ class Dissemination:
                 self._send(request[0], FrameType.GET_BLOCKS, request[1])
         if unsettled is not None and now_ms >= self._request_ms:
             self._request_certificate(unsettled, now)
+        if now_ms >= self._round_ms:
+            self._round_ms = now_ms + STATUS_IDLE_MS
+            self.peers.expire()
+            if self._me >= self._validators.n:  # Without votes, only this shows that it is present.
+                self._request_status(None, now)
         if now_ms >= self._status_ms:
             self._request_status(self.peers.next_round_robin(), now)
 
     def deadline_ms(self, *, active: bool, needs_certificate: bool) -> int | None:
         """Return the monotonic time at which to call `send_due`, or None without peers."""
-        if not self.peers.others:
+        if len(self.peers) == 1:
             return None
         return earliest(
             self._status_ms,
+            self._round_ms if self._me >= self._validators.n else None,
             self._retry_ms if active else None,
             self._request_ms if needs_certificate else None,
             self._relay_ms,

@@ -189,7 +189,7 @@ class Engine:
         self._now = now
         dissemination = self._dissemination
         peer = dissemination.peers[sender]
-        peer.is_unresponsive = False
+        dissemination.peers.mark_present(peer)
         match message:
             case Envelope() if frame_type is _VOTE:
                 self._on_vote(sender, peer, message)
@@ -809,7 +809,7 @@ class Engine:
             assert block is not None, "a leader votes for its own block"
             proposal = Proposal(block.header_bytes, block.body_bytes, envelope)
             data = view_state.proposal_frame = frame(FrameType.PROPOSAL, proposal)
-        if self._dissemination.peers.others:
+        if len(self._dissemination.peers) > 1:
             self._effects.append(Send(None, data))
         self._views.count_own(kind, view, block_digest, vote_envelope)
 

@@ -7,6 +7,8 @@ misreports its progress harms only itself, because it may then miss certificates
 from consensus.protocol.messages import VoteKind
 from consensus.protocol.validators import ValidatorIndex
 
+SILENT_ROUNDS_MAX = 3
+"""Rounds without a message after which a follower is absent. It sends a `Status` in every round."""
 _FINALIZE = VoteKind.FINALIZE
 
 
@@ -15,16 +17,20 @@ class Peer:
 
     __slots__ = (
         "final_view",
+        "is_present",
         "is_unresponsive",
         "next_catch_up_ms",
         "reported_view",
         "sent_status",
+        "silent_rounds",
         "view",
         "votes_echoed",
     )
 
     def __init__(self) -> None:
         """Start with no known progress."""
+        self.is_present = False  # it is in `Peers.others`
+        self.silent_rounds = 0  # calls of `Peers.expire` since its last message
         self.view = 0
         self.final_view = 0
         self.votes_echoed = True  # its own votes were sent back to it on the current link
@@ -43,21 +49,49 @@ class Peer:
 
 
 class Peers(list[Peer]):
-    """The state of all peers by index: validators first, then followers."""
+    """The state of all peers by index: validators first, then followers.
 
-    def __init__(self, peer_count: int, me: ValidatorIndex) -> None:
+    A follower is present from its first message until it falls silent. Only validators and present
+    followers are sent certificates or requests, so members who have gone home cost nothing.
+    """
+
+    def __init__(self, peer_count: int, validator_count: int, me: ValidatorIndex) -> None:
         """Create `peer_count` entries, including one for this node."""
+        self._validator_count = validator_count
         self.me = me
         self._turn = me
         self.others: tuple[tuple[ValidatorIndex, Peer], ...] = ()
-        """The index and state of every peer other than this node, in index order."""
+        """The index and state of the other validators and the present followers, in index order."""
         self.grow(peer_count)
+        for peer in self[:validator_count]:
+            peer.is_present = True
+        self._list_others()
 
     def grow(self, peer_count: int) -> None:
         """Append entries for new non-voting members until there are `peer_count` entries."""
         self.extend([Peer() for _ in range(peer_count - len(self))])
+
+    def mark_present(self, peer: Peer) -> None:
+        """Record that a peer has connected or sent a message."""
+        peer.silent_rounds = 0
+        peer.is_unresponsive = False
+        if not peer.is_present:
+            peer.is_present = True
+            self._list_others()
+
+    def expire(self) -> None:
+        """End a round of `STATUS_IDLE_MS`, and mark the followers that stayed silent as absent."""
+        for index, peer in self.others:
+            peer.silent_rounds += 1
+            if index >= self._validator_count and peer.silent_rounds >= SILENT_ROUNDS_MAX:
+                peer.is_present = False
+        self._list_others()
+
+    def _list_others(self) -> None:
         self.others = tuple(
-            (ValidatorIndex(index), peer) for index, peer in enumerate(self) if index != self.me
+            (ValidatorIndex(index), peer)
+            for index, peer in enumerate(self)
+            if peer.is_present and index != self.me
         )
 
     def next_round_robin(self) -> ValidatorIndex:
@@ -66,6 +100,8 @@ class Peers(list[Peer]):
         return self._turn
 
     def after(self, index: int) -> ValidatorIndex:
-        """Return the peer after `index`, wrapping around and skipping this node."""
+        """Return the peer in `others` after `index`, wrapping around, or any if it is empty."""
+        if self.others:
+            return next((other for other, _ in self.others if other > index), self.others[0][0])
         following = (index + 1) % len(self)
         return ValidatorIndex(following if following != self.me else (following + 1) % len(self))

@@ -60,7 +60,7 @@ class FetchHarness:
         """Start to fetch the last of `blocks`. The fetching node has the first `have` blocks."""
         self.blocks = blocks
         self.chain = make_final_chain(blocks[:have])
-        self.fetcher = Fetcher(self.chain, Peers(4, ValidatorIndex(0)))
+        self.fetcher = Fetcher(self.chain, Peers(4, 4, ValidatorIndex(0)))
         self.source = make_final_chain(blocks)
         self.now_ms = 1_000
         self.set_target(blocks[-1], final=final)
@@ -253,7 +253,7 @@ def test_fetch_reports_conflict_for_finalized_fork_of_the_final_chain() -> None:
     blocks, rival = make_blocks(6), make_blocks(6, size=3)
     sync = FetchHarness(rival)
     sync.chain = make_final_chain(blocks[:3])
-    sync.fetcher = Fetcher(sync.chain, Peers(4, ValidatorIndex(0)))
+    sync.fetcher = Fetcher(sync.chain, Peers(4, 4, ValidatorIndex(0)))
     sync.set_target(rival[-1])
     while not sync.fetcher.conflict:
         sync.step()

@@ -1,0 +1,53 @@
+"""Members who have gone home cause no work for the nodes that still play (PROTOCOL 8)."""
+
+from collections import Counter
+from collections.abc import Callable
+
+import pytest
+
+from consensus.protocol.effects import Send
+from consensus.protocol.validators import ValidatorIndex
+from consensus.simplex.dissemination import STATUS_IDLE_MS
+from consensus.simplex.peers import SILENT_ROUNDS_MAX, Peers
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.cluster.event_loop import Network
+from netsim.model.host import Disk, SimulatedNode
+from node.game.params import GameParams, JoinRule
+
+
+@pytest.mark.slow
+def test_certificates_are_forwarded_only_to_followers_that_are_present() -> None:
+    online, gone, never_connected = 4, 5, 6
+    recipients: Counter[int | None] = Counter()
+
+    def make_network(
+        hosts: int,
+        boot: Callable[[int, Disk], SimulatedNode],
+        observe: Callable[[int, object], None],
+    ) -> Network:
+        def count_frame(host: int, effect: object) -> None:
+            if isinstance(effect, Send) and host < online:
+                recipients[effect.to] += 1
+            observe(host, effect)
+
+        return Network(1, hosts, boot, observe=count_frame)
+
+    params = GameParams(join_rule=JoinRule.ANY_VOTER)
+    table = CrapsCluster(4, seed=1, params=params, newcomers=3, make_network=make_network)
+    table.join(online)
+    table.join(gone)
+    table.submit_and_wait(0, table.admission_of(never_connected))
+    table.network.crash(gone)
+    table.network.run(table.network.now_ms + (SILENT_ROUNDS_MAX + 2) * STATUS_IDLE_MS)
+    recipients.clear()
+    while not table.rolls:
+        table.play_turn(400, players=range(4))
+    assert recipients[online] > 0
+    assert recipients[gone] == recipients[never_connected] == 0
+
+
+def test_requests_rotate_only_among_validators_and_present_followers() -> None:
+    """Each request to an absent member would cost a timeout, which doubles in block sync."""
+    peers = Peers(104, 4, ValidatorIndex(1))
+    peers.mark_present(peers[50])
+    assert [peers.next_round_robin() for _ in range(8)] == [2, 3, 50, 0] * 2
