@@ -169,6 +169,8 @@ class Mesh:
         self._peers: dict[int, PeerState] = {}
         self.other_peers: list[PeerState] = []
         self.peers_by_identity: dict[bytes, PeerState] = {}
+        # Peers with a link or with unread frames. Each step visits only these.
+        self._active_peers: list[PeerState] = []
         self._new_peers: list[PeerState] = []
         self._tasks_pending = trio.Event()
         self._unflushed: list[Channel] = []
@@ -214,6 +216,7 @@ class Mesh:
         peer.relayed.set()
         if peer in self.other_peers:
             self.other_peers.remove(peer)
+            self._active_peers = [other for other in self._active_peers if other is not peer]
             del self.peers_by_identity[peer.identity]
         if peer.channel is not None:
             peer.channel.close("its slot belongs to a different member")
@@ -254,7 +257,7 @@ class Mesh:
     @property
     def has_input(self) -> bool:
         """True if `take` or `take_changes` has something to return."""
-        for peer in self.other_peers:
+        for peer in self._active_peers:
             if peer.inbox and peer.index not in self._throttled:
                 return True
         return bool(self.changes)
@@ -271,7 +274,7 @@ class Mesh:
         """Return up to `limit` received frames, round-robin across peers and in order per peer."""
         batch: list[tuple[PeerId, bytes]] = []
         rotation = [
-            peer for peer in self.other_peers if peer.inbox and peer.index not in self._throttled
+            peer for peer in self._active_peers if peer.inbox and peer.index not in self._throttled
         ]
         if len(rotation) > 1:
             self._turn = (self._turn + 1) % len(rotation)
@@ -289,14 +292,14 @@ class Mesh:
         return batch
 
     def send(self, to: PeerId | None, frame: bytes) -> None:
-        """Queue a frame for one peer, or for all peers if `to` is None.
+        """Queue a frame for one peer, or for all connected peers if `to` is None.
 
         The frame is sent by the next `flush`. It is dropped and counted if the peer has no link or
         its send queue is full.
         """
         assert 0 < len(frame) <= MESSAGE_BYTES_MAX, f"invalid frame size: {len(frame)} bytes"
         cost = len(frame) + FRAME_COST_BYTES
-        recipients = self.other_peers if to is None else filter(None, (self._peers.get(to),))
+        recipients = self._active_peers if to is None else filter(None, (self._peers.get(to),))
         for peer in recipients:
             channel = peer.channel
             if channel is None:
@@ -360,6 +363,13 @@ class Mesh:
                 peer.must_dial_now = True
                 channel.close("the local address changed")
 
+    def is_up(self, slot: int) -> bool:
+        """Return True if the member in `slot` has a link or is this node itself."""
+        peer = self._peers.get(slot)
+        return peer is not None and (
+            peer.channel is not None or peer.identity == self._credentials.identity
+        )
+
     def statistics(self) -> tuple[PeerStatus, ...]:
         """Return the link status of every member in slot order, including this node itself."""
         return tuple(self._status(peer) for _, peer in sorted(self._peers.items()))
@@ -369,7 +379,7 @@ class Mesh:
         path = PathInfo("") if channel is None else channel.link.path
         return PeerStatus(
             name=peer.name,
-            up=peer.identity == self._credentials.identity or channel is not None,
+            up=self.is_up(peer.index),
             remote="" if channel is None else channel.link.remote,
             transport="punched" if channel is not None and channel.is_punched else path.name,
             round_trip_ms=round(path.round_trip * 1000),
@@ -674,5 +684,6 @@ class Mesh:
             peer.address_added.set()
 
     def _record_link_change(self, peer: PeerState, *, up: bool) -> None:
+        self._active_peers = [other for other in self.other_peers if other.channel or other.inbox]
         self.changes.append((peer.index, up))
         self._wake()

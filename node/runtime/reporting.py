@@ -61,6 +61,7 @@ def table_view(
         pending=() if member else runtime.replica.pending,
         guest_servers=tuple(_guest_servers(runtime)),
         clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
+        player_views=runtime.player_views,
     )
 
 
@@ -79,9 +80,10 @@ def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
 
 def _absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
     """Return how many more validators a quorum needs, and the names of the disconnected ones."""
-    members = runtime.mesh.statistics()
-    validators = [members[slot] for slot in runtime.replica.final.membership.validator_slots]
-    offline = tuple(sorted(validator.name for validator in validators if not validator.up))
+    membership = runtime.replica.final.membership
+    validators = membership.validator_slots
+    absent = (slot for slot in validators if not runtime.mesh.is_up(slot))
+    offline = tuple(sorted(membership.members[slot].nickname for slot in absent))
     missing = runtime.replica.validators.q - (len(validators) - len(offline))
     return max(0, missing), offline
 

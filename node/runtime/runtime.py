@@ -62,6 +62,7 @@ from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs
 from node.storage.table_file import Table
+from node.views.table import PlayerViews
 from transport.base import Address
 from transport.link import Credentials
 from transport.wakeup import Wakeup
@@ -180,6 +181,7 @@ class ProtocolRuntime:
             table, lambda: self.replica, self.admission, self.submit, self._publish_join_requests
         )
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
+        self.player_views = PlayerViews()
         self._scope = trio.CancelScope()
         self._is_traced = log.isEnabledFor(logging.DEBUG)
         self._last_membership: tuple[object, ...] = (None, None, None)

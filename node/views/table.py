@@ -6,6 +6,8 @@ It has everything that a UI or a strategy needs; no client reads the replicated 
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import compress, count
+from operator import is_not
 
 import msgspec
 
@@ -230,6 +232,46 @@ def parse_view(data: object) -> TableView:
     return msgspec.convert(data, TableView, strict=True)
 
 
+class PlayerViews:
+    """Builds the players of successive views, and reuses those that have not changed.
+
+    A view thus costs little more at a table with many former members (`bench.former_members`).
+    """
+
+    def __init__(self) -> None:
+        """Start with nothing to reuse."""
+        self._members: object = None
+        self._accounts: Sequence[Account] = ()
+        self._unseated: list[PlayerView] = []
+
+    def build(
+        self,
+        state: GameState,
+        session: GameSession | None,
+        names: Sequence[str],
+        membership: Membership | None,
+    ) -> tuple[PlayerView, ...]:
+        """Return every member of a finalized state, with their seats in `session`."""
+
+        def unseated(slot: int) -> PlayerView:
+            account = state.accounts[slot]
+            player = PlayerView(name=names[slot], rack=account.chips, seq=account.seq)
+            return player if membership is None else _with_vote(player, slot, membership)
+
+        # Finalized states share their unchanged records, and a new epoch replaces `members`.
+        if membership is None or membership.members is not self._members:
+            self._members = membership and membership.members
+            self._unseated = [*map(unseated, range(len(names)))]
+        else:
+            for slot in compress(count(), map(is_not, state.accounts, self._accounts)):
+                self._unseated[slot] = unseated(slot)
+        self._accounts, players = state.accounts, self._unseated.copy()
+        if session is not None:
+            for seat in filter(None, session.seats):
+                players[seat.player] = _with_seat(players[seat.player], seat, session.rules)
+        return tuple(players)
+
+
 def build_view(
     state: GameState,
     rolls: Sequence[RollResult],
@@ -250,30 +292,27 @@ def build_view(
     pending: Sequence[AnyOperation] = (),
     guest_servers: Sequence[tuple[str, str]] = (),
     clock_ms: int = 0,
+    player_views: PlayerViews | None = None,
 ) -> TableView:
     """Build the view of player `me` from a finalized game state.
 
     The displayed game is `shown` if it is open, else the first in which `me` has a seat, else the
     first open one. `rolls` holds the recent settled rolls of all games, oldest first. The view
     includes the displayed game's last six, or all after roll `since` up to a limit of 64. Without
-    `membership`, every player counts as a validator.
+    `membership`, every player counts as a validator. Pass the same `player_views` for all views of
+    a table to speed them up.
     """
     is_open = shown is not None and state.rules_of(shown) is not None
     slot = shown if shown is not None and is_open else _session_of(state, me)
     session, rules = None if slot < 0 else state.sessions[slot], state.rules_of(slot)
-    players = tuple(
-        _player(name, account, _seat_of(session, index), rules)
-        for index, (name, account) in enumerate(zip(names, state.accounts, strict=True))
-    )
-    if membership is not None:
-        players = tuple(_with_vote(p, index, membership) for index, p in enumerate(players))
+    players = (player_views or PlayerViews()).build(state, session, names, membership)
     base = TableView(
         table=table,
         height=state.height,
         state_root=state_root.hex(),
         me=me,
         seq=state.accounts[me].seq if me >= 0 else 0,
-        tolerated=faults_tolerated(sum(player.votes for player in players)),
+        tolerated=faults_tolerated(len(membership.validator_slots if membership else players)),
         players=players,
         bank=state.bank,
         layout=state.treasury.layout,
@@ -324,10 +363,10 @@ def _with_game(view: TableView, state: GameState, session: GameSession) -> Table
 
 def _shooter_may_change(session: GameSession) -> bool:
     """Return True if another player could still become the shooter by betting (R2)."""
-    holder, count = session.shooter_seat(), len(session.seats)
+    holder, size = session.shooter_seat(), len(session.seats)
     if holder == NOBODY:
         return False
-    order = [(session.dice + step) % count for step in range(count)]
+    order = [(session.dice + step) % size for step in range(size)]
     if session.can_shoot(holder) or (session.held and holder == session.dice):
         order = order[: order.index(holder)]
     seats = (session.seats[index] for index in order if index != holder)
@@ -377,10 +416,7 @@ def _seat_of(session: GameSession | None, player: int) -> Seat | None:
     return None if session is None or index is None else session.seats[index]
 
 
-def _player(name: str, account: Account, seat: Seat | None, rules: GameRules | None) -> PlayerView:
-    player = PlayerView(name=name, rack=account.chips, seq=account.seq)
-    if seat is None or rules is None:
-        return player
+def _with_seat(player: PlayerView, seat: Seat, rules: GameRules) -> PlayerView:
     bets = tuple(
         BetView(
             kind=key.kind,

@@ -484,13 +484,13 @@ async def test_send_queue_limit_counts_a_fixed_overhead_for_each_frame() -> None
         assert peers[0].mesh.statistics()[1].counters.dropped_queue_full == 5
 
 
-async def test_frames_for_a_disconnected_peer_are_dropped_and_counted() -> None:
+async def test_frame_for_a_disconnected_peer_is_counted_as_dropped_and_broadcasts_skip_it() -> None:
     table, keys, ports = make_table(2)
     peer = MeshPeer(table, keys[0], 0, ports[0])
     peer.send(None, b"x")
     peer.send(1, b"x")
     status = peer.mesh.statistics()[1]
-    assert (status.counters.dropped_no_link, status.queued_bytes, status.up) == (2, 0, False)
+    assert (status.counters.dropped_no_link, status.queued_bytes, status.up) == (1, 0, False)
 
 
 async def test_banned_peer_is_refused_until_the_ban_expires(

@@ -12,7 +12,9 @@ from node.game.params import GameParams
 from node.game.receipts import BetResult, ReturnedBet, RollResult
 from node.game.session import GameSession
 from node.game.state import GameState
-from node.views.table import PayoutView, build_view
+from node.replica.membership import SetVote
+from node.views.table import PayoutView, PlayerViews, build_view
+from tests.node.replica.test_membership import make_membership
 
 NAMES = ("anna", "ben")
 
@@ -125,3 +127,18 @@ def test_view_includes_the_rolls_since_the_last_view_up_to_a_limit() -> None:
             state, rolls, table="t", names=NAMES, me=0, state_root=Digest(bytes(32)), since=since
         )
         assert [roll.number for roll in view.recent_rolls] == [*range(first, 101)], since
+
+
+def test_view_rebuilds_only_the_players_whose_records_have_changed() -> None:
+    membership, state = make_membership(4, followers=4), GameState.genesis(GameParams(), 8)
+    names, cache = [member.nickname for member in membership.members], PlayerViews()
+    before = cache.build(state, None, names, membership)
+    state = state.fork()
+    state.next_seq(2)
+    after = cache.build(state, None, names, membership)
+    assert [slot for slot in range(8) if after[slot] is not before[slot]] == [2]
+    assert after[2].seq == 1
+    membership.apply(3, SetVote(0), 0)
+    assert cache.build(state, None, names, membership)[3].votes
+    membership.seal(0)
+    assert not cache.build(state, None, names, membership)[3].votes
