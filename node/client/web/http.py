@@ -2,7 +2,8 @@
 
 Each connection handles one request at a time. The reply is a complete response or a stream of
 server-sent events. This module limits the size, duration and rate of requests and the number of
-connections, so handlers need no such limits.
+connections, so handlers need no such limits. At a connection limit, a new connection evicts an old
+one, so a handler may be cancelled at any time.
 """
 
 import logging
@@ -23,8 +24,10 @@ HEAD_BYTES_MAX = 16 << 10
 """Maximum size of the request line and headers."""
 BODY_BYTES_MAX = 64 << 10
 CONNECTIONS_MAX = 128
-CONNECTIONS_PER_ADDRESS = 48
-"""A browser opens up to six connections per page, and eight people may share an IP address."""
+CONNECTIONS_PER_BROWSER = 6
+"""The number of connections that a browser opens to one server."""
+CONNECTIONS_PER_ADDRESS = 8 * CONNECTIONS_PER_BROWSER
+"""Eight people may share an IP address."""
 REQUEST_TIMEOUT_SECONDS = 10
 """Time allowed from a request's first byte to its last, so slow clients cannot hold connections."""
 IDLE_TIMEOUT_SECONDS = 60
@@ -95,32 +98,54 @@ class HttpServer:
         """Create the server. `handler` must not raise; `now_ms` is a monotonic clock."""
         self._handler = handler
         self._now_ms = now_ms
-        self._connection_counts: Counter[str] = Counter()
+        self._connections: list[_Connection] = []  # Oldest first.
         self._rates: dict[str, TokenBucket] = {}
 
     async def handle(self, stream: trio.SocketStream) -> None:
-        """Serve one connection until it closes, or close it if a connection limit is reached."""
-        try:
-            address = str(stream.socket.getpeername()[0])
-        except OSError:
-            return  # The client has already disconnected.
+        """Serve one connection until it closes or a newer one evicts it."""
         async with stream:
-            if self._connection_counts.total() >= CONNECTIONS_MAX or (
-                self._connection_counts[address] >= CONNECTIONS_PER_ADDRESS
-            ):
-                return
-            self._connection_counts[address] += 1
             try:
-                await _Connection(stream, self._handler, self._bucket(address), self._now_ms).run()
+                address = str(stream.socket.getpeername()[0])
+            except OSError:
+                return  # The client has already disconnected.
+            self._make_room_for(address)
+            rate = self._bucket(address)
+            connection = _Connection(stream, address, self._handler, rate, self._now_ms)
+            self._connections.append(connection)
+            try:
+                with connection.scope:
+                    await connection.run()
             except (trio.BrokenResourceError, trio.ClosedResourceError):
                 pass  # The client disconnected.
             except Exception:
                 # A failed request must not crash the node.
                 log.exception("web request failed")
             finally:
-                self._connection_counts[address] -= 1
-                if not self._connection_counts[address]:
-                    del self._connection_counts[address]
+                if not connection.scope.cancel_called:
+                    self._connections.remove(connection)
+
+    def _make_room_for(self, address: str) -> None:
+        """Evict one connection if a new one from `address` would exceed a limit.
+
+        The victim comes from `address` if that is at its limit, and otherwise from the address with
+        the most connections. If no address has more than a browser needs, it comes from any.
+
+        It is the oldest idle connection, unless most are busy. Event streams and slow requests
+        could otherwise fill the server, and leave a browser's new connections to evict each other.
+        """
+        counts = Counter(connection.address for connection in self._connections)
+        candidates = self._connections
+        if counts[address] < CONNECTIONS_PER_ADDRESS:
+            if len(candidates) < CONNECTIONS_MAX:
+                return
+            ((address, _),) = counts.most_common(1)
+        if counts[address] > CONNECTIONS_PER_BROWSER:
+            candidates = [connection for connection in candidates if connection.address == address]
+        idle = [connection for connection in candidates if connection.is_idle]
+        busy = [connection for connection in candidates if not connection.is_idle]
+        victim = max(idle, busy, key=len)[0]
+        self._connections.remove(victim)
+        victim.scope.cancel()
 
     def _bucket(self, address: str) -> TokenBucket:
         bucket = self._rates.pop(address, None) or TokenBucket(REQUESTS_PER_SECOND, REQUESTS_BURST)
@@ -136,14 +161,20 @@ class _Connection:
     def __init__(
         self,
         stream: trio.SocketStream,
+        address: str,
         handler: Handler,
         rate: TokenBucket,
         now_ms: Callable[[], int],
     ) -> None:
+        self.address = address
+        self.scope = trio.CancelScope()
+        self.is_idle = True
+        """True unless the handler has a request. A partly received request counts as idle."""
         self._stream = stream
         self._handler = handler
         self._rate = rate
         self._now_ms = now_ms
+        self._omits_body = False
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
 
     async def run(self) -> None:
@@ -166,14 +197,17 @@ class _Connection:
             elif isinstance(request, Response):
                 response = request
             else:
+                self.is_idle = False
                 response = await self._handler(request)
             if isinstance(response, EventStream):
                 await self._stream_events(response)
                 return
+            self.is_idle = True
             await self._send_response(response)
             if self._http.our_state is not h11.DONE or self._http.their_state is not h11.DONE:
                 return
             self._http.start_next_cycle()
+            self._omits_body = False
 
     async def _next_request(self) -> Request | Response | None:
         """Return the next request, a 413 response if it is too large, or None to disconnect."""
@@ -181,6 +215,7 @@ class _Connection:
             head = await self._next_event(timeout)
             if not isinstance(head, h11.Request):
                 return None
+            self._omits_body = head.method == b"HEAD"
             body = bytearray()
             while isinstance(data := await self._next_event(timeout), h11.Data):
                 body += data.data
@@ -218,7 +253,7 @@ class _Connection:
         ]
         head = h11.Response(status_code=response.status, headers=headers)
         parts = [self._http.send(head)]
-        if response.body:
+        if response.body and not self._omits_body:
             parts.append(self._http.send(h11.Data(data=response.body)))
         parts.append(self._http.send(h11.EndOfMessage()))
         await self._send(b"".join(part or b"" for part in parts))

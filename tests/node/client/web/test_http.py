@@ -1,21 +1,28 @@
 """Tests of the HTTP server's limits: a bad client must not affect other clients."""
 
+import os
+import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 import pytest
 import trio
+import trio.testing
 
 from node.client.web import http
 from node.client.web.http import EventStream, HttpServer, Request, Response
 
 GET = b"GET /x?y=1 HTTP/1.1\r\nHost: a\r\n\r\n"
+EVENTS = GET.replace(b"/x?y=1", b"/events")
+LAST_GET = GET.replace(b"Host", b"Connection: close\r\nHost")
 
 
 async def echo(request: Request) -> Response | EventStream:
     if request.path == "/events":
         return EventStream(ticks())
+    if request.path == "/hang":
+        await trio.sleep_forever()
     return Response(
         200, f"{request.method} {request.path} {request.query} ".encode() + request.body
     )
@@ -27,7 +34,7 @@ async def ticks() -> AsyncGenerator[bytes, None]:
     await trio.sleep_forever()
 
 
-Connect = Callable[[], Awaitable[trio.SocketStream]]
+Connect = Callable[..., Awaitable[trio.SocketStream]]
 
 
 @asynccontextmanager
@@ -85,7 +92,7 @@ async def test_malformed_request_is_rejected_and_server_keeps_serving(
     async with running_server() as connect:
         response = await exchange(connect, raw_request)
         assert response.startswith(b"HTTP/1.1 " + status)
-        assert b"200" in await exchange(connect, GET.replace(b"Host", b"Connection: close\r\nHost"))
+        assert b"200" in await exchange(connect, LAST_GET)
 
 
 async def test_websocket_upgrade_request_gets_plain_http_response(
@@ -96,7 +103,7 @@ async def test_websocket_upgrade_request_gets_plain_http_response(
         assert (await exchange(connect, b"GET / HTTP/1.1\r\nHost: a\r\n" + upgrade)).count(
             b"200"
         ) == 1
-        assert b"200" in await exchange(connect, GET.replace(b"Host", b"Connection: close\r\nHost"))
+        assert b"200" in await exchange(connect, LAST_GET)
 
 
 async def test_slow_and_idle_connections_time_out(
@@ -115,19 +122,75 @@ async def test_slow_and_idle_connections_time_out(
         assert trio.current_time() - started >= http.IDLE_TIMEOUT_SECONDS
 
 
+async def hold(
+    stack: AsyncExitStack, connect: Connect, address: str, data: bytes = b""
+) -> trio.SocketStream:
+    """Connect from `address`, send `data`, and let the server process it."""
+    stream = await stack.enter_async_context(await connect(local_address=address))
+    await stream.send_all(data)
+    await trio.testing.wait_all_tasks_blocked()
+    return stream
+
+
+def is_open(stream: trio.SocketStream) -> bool:
+    """Discard what the server has sent, and return False if it has closed the connection."""
+    with socket.socket(fileno=os.dup(stream.socket.fileno())) as duplicate:
+        try:
+            while duplicate.recv(1 << 16, socket.MSG_DONTWAIT):
+                pass
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+    return False
+
+
 @pytest.mark.slow
-async def test_connections_per_address_are_limited() -> None:
+@pytest.mark.parametrize("addresses", [1, 4, http.CONNECTIONS_MAX])
+@pytest.mark.parametrize(
+    "data",
+    [b"", GET[:9], GET.replace(b"/x", b"/hang"), EVENTS],
+    ids=["idle", "partial request", "slow request", "event stream"],
+)
+async def test_browser_is_served_while_strangers_hold_every_connection(
+    data: bytes, addresses: int
+) -> None:
+    async with running_server() as connect, AsyncExitStack() as stack:
+        strangers = [
+            await hold(stack, connect, f"127.0.1.{1 + number % addresses}", data)
+            for number in range(http.CONNECTIONS_MAX)
+        ]
+        browser = [
+            await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1")
+            for _ in range(http.CONNECTIONS_PER_BROWSER)
+        ]
+        limit = min(http.CONNECTIONS_MAX, addresses * http.CONNECTIONS_PER_ADDRESS)
+        assert sum(map(is_open, strangers + browser)) == limit
+        assert all(map(is_open, browser))
+        for stream in browser:
+            await stream.send_all(LAST_GET)
+            assert (await read_all(stream)).startswith(b"HTTP/1.1 200")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("data", "addresses"), [(b"", 1), (b"", 200), (EVENTS, 4)])
+async def test_flood_of_connections_does_not_evict_a_players_event_stream(
+    data: bytes, addresses: int
+) -> None:
+    async with running_server() as connect, AsyncExitStack() as stack:
+        player = await hold(stack, connect, "127.0.1.1" if addresses == 1 else "127.0.0.1", EVENTS)
+        strangers = [
+            await hold(stack, connect, f"127.0.1.{1 + number % addresses}", data)
+            for number in range(http.CONNECTIONS_MAX + 10)
+        ]
+        assert [is_open(stream) for stream in (player, strangers[0], strangers[-1])] == [
+            True, False, True,
+        ]  # fmt: skip
+
+
+async def test_head_request_gets_headers_without_a_body() -> None:
     async with running_server() as connect:
-        streams = [await connect() for _ in range(http.CONNECTIONS_PER_ADDRESS)]
-        for stream in streams:
-            await stream.send_all(GET)
-            assert await stream.receive_some(1)
-        assert await exchange(connect, GET) == b""
-        await streams[0].aclose()
-        while not await exchange(connect, GET.replace(b"Host", b"Connection: close\r\nHost")):  # noqa: ASYNC110
-            await trio.sleep(0.01)  # Wait for the server to notice the closed connection.
-        for stream in streams:
-            await stream.aclose()
+        response = await exchange(connect, LAST_GET.replace(b"GET", b"HEAD"))
+    assert response.startswith(b"HTTP/1.1 200")
+    assert response.endswith(b"\r\n\r\n")
 
 
 async def test_requests_over_rate_limit_get_429_with_retry_after() -> None:
@@ -141,7 +204,7 @@ async def test_requests_over_rate_limit_get_429_with_retry_after() -> None:
 async def test_event_stream_ends_when_client_disconnects() -> None:
     async with running_server() as connect:
         stream = await connect()
-        await stream.send_all(GET.replace(b"/x?y=1", b"/events"))
+        await stream.send_all(EVENTS)
         data = b""
         while b"data: 2" not in data:
             data += await stream.receive_some(1 << 12)
