@@ -17,7 +17,7 @@ from node.cli.bluetooth import bluetooth_option, open_bluetooth
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import data_option, input_validation, require_table, unlock
 from node.cli.standby import fork_standby
-from node.cli.web import guests_option, page_option, serve_web_ui
+from node.cli.web import guests_option, page_options, serve_web_ui
 from node.client.commands import LINE_CHARS_MAX
 from node.client.play import AutoApprover, Bot, Terminal
 from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
@@ -63,7 +63,7 @@ class SeatOptions:
         pace: Seconds between the bot's bets and its roll.
         exit_on_eof: Stop the node when standard input closes.
         admit_all: Approve every request to join. Always true for a bot.
-        page: Serve the web UI.
+        page_port: Serve the web UI on this loopback port, or on any free one if it is 0.
         guests: The number of seats for players who have only a browser.
         bluetooth: Also connect to nearby peers over Bluetooth.
         json_log: Write `node.log` as JSON lines.
@@ -75,7 +75,7 @@ class SeatOptions:
     pace: float
     exit_on_eof: bool
     admit_all: bool
-    page: bool = False
+    page_port: int | None = None
     guests: int | None = None
     bluetooth: bool = False
     json_log: bool = False
@@ -111,7 +111,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         pace: float,
         exit_on_eof: bool,
         admit_all: bool,
-        page: bool,
+        page_port: int | None,
         guests: int | None,
         bluetooth: bool,
         log_format: str,
@@ -125,14 +125,13 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         seat = SeatOptions(
             bot=bot, rolls=rolls, pace=pace, exit_on_eof=exit_on_eof,
             admit_all=admit_all or bot is not None,
-            page=page, guests=guests, bluetooth=bluetooth,
+            page_port=page_port, guests=guests, bluetooth=bluetooth,
             json_log=log_format == "json", metrics=metrics,
         )  # fmt: skip
         return command(*args, seat=seat, **rest)
 
     for option in (
         guests_option,
-        page_option,
         bluetooth_option,
         *_MONITORING_OPTIONS,
         click.option(
@@ -167,7 +166,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         ),
     ):
         with_seat = option(with_seat)
-    return with_seat
+    return page_options(with_seat)
 
 
 @click.command()
@@ -206,10 +205,12 @@ def run(data_dir: DataDir, seat: SeatOptions, standby: bool) -> int | None:
 
 @click.command()
 @data_option
-@page_option
+@page_options
 @guests_option
 @bluetooth_option
-def play(data_dir: DataDir, *, page: bool, guests: int | None, bluetooth: bool) -> int | None:
+def play(
+    data_dir: DataDir, *, page_port: int | None, guests: int | None, bluetooth: bool
+) -> int | None:
     """Play in the terminal, starting your node if necessary.
 
     With --page or --guests, the table also opens in your browser. Commands can come from a pipe;
@@ -231,10 +232,10 @@ def play(data_dir: DataDir, *, page: bool, guests: int | None, bluetooth: bool) 
         return 0
 
     async def attach_with_page() -> int:
-        async with serve_web_ui(data_dir, rules, guests):
+        async with serve_web_ui(data_dir, rules, guests, page_port):
             return await attach()
 
-    return run_until_ended(attach_with_page if page or guests else attach)
+    return run_until_ended(attach_with_page if page_port is not None or guests else attach)
 
 
 DEFAULT_SEAT = SeatOptions(bot=None, rolls=None, pace=0, exit_on_eof=False, admit_all=False)
@@ -300,8 +301,8 @@ async def run_seat(
             nursery.start_soon(_advertise, runtime, config.nickname)
         if seat.metrics is not None:
             nursery.start_soon(_serve_metrics, runtime, seat.metrics)
-        if seat.page or seat.guests is not None:
-            nursery.start_soon(_serve_page, data_dir, rules, seat.guests, runtime)
+        if seat.page_port is not None or seat.guests is not None:
+            nursery.start_soon(_serve_page, data_dir, rules, seat, runtime)
         if seat.admit_all:
             nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
         if seat.bot:
@@ -353,9 +354,9 @@ async def _serve_metrics(runtime: ProtocolRuntime, port: int) -> None:
 
 
 async def _serve_page(
-    data_dir: DataDir, rules: GameRules, guests: int | None, runtime: ProtocolRuntime
+    data_dir: DataDir, rules: GameRules, seat: SeatOptions, runtime: ProtocolRuntime
 ) -> None:
-    async with serve_web_ui(data_dir, rules, guests):
+    async with serve_web_ui(data_dir, rules, seat.guests, seat.page_port):
         await runtime.ended.wait()
 
 

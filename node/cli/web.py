@@ -4,7 +4,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from functools import partial
+from functools import partial, wraps
 from io import StringIO
 from typing import TypeVar
 
@@ -22,13 +22,25 @@ GUEST_SEATS_MAX = 64
 """A guest who has gone home keeps their seat, so this is well above the size of one party."""
 
 C = TypeVar("C", bound=Callable[..., object])
+R = TypeVar("R")
 
 
-def page_option(command: C) -> C:
-    """Add the `--page` flag to a command."""
-    return click.option("--page", is_flag=True, help="Also show the table in your browser.")(
-        command
-    )
+def page_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add `--page` and `--page-port` to a command, combined in the parameter `page_port`.
+
+    It is None if neither option is given, and 0 if any free port will do.
+    """
+
+    @click.option("--page", is_flag=True, help="Also show the table in your browser.")
+    @click.option(
+        "--page-port", type=click.IntRange(1, 65_535), metavar="PORT",
+        help="Like --page, but on this loopback port, for example to forward it with `ssh -L`.",
+    )  # fmt: skip
+    @wraps(command)
+    def with_page_port(*args: object, page: bool, page_port: int | None, **rest: object) -> R:
+        return command(*args, page_port=page_port or (0 if page else None), **rest)
+
+    return with_page_port
 
 
 def guests_option(command: C) -> C:
@@ -41,11 +53,12 @@ def guests_option(command: C) -> C:
 
 @asynccontextmanager
 async def serve_web_ui(
-    data_dir: DataDir, rules: GameRules, guests: int | None
+    data_dir: DataDir, rules: GameRules, guests: int | None, port: int | None = None
 ) -> AsyncIterator[None]:
     """Serve the web UI for the node in `data_dir` and print the player's private link.
 
-    If `guests` is not None, also admit that many browser guests and print their link.
+    If `guests` is not None, also admit that many browser guests and print their link. The
+    player's page is served on `port`, or on any free port.
     """
     # Imported here so that a node without the web UI starts faster.
     import webbrowser
@@ -67,7 +80,7 @@ async def serve_web_ui(
         feed(), GuestServer(feed(), _lan_host, data_dir.guest_port, notify, load_invite)
     )
     async with trio.open_nursery() as nursery:
-        address = await nursery.start(server.run)
+        address = await nursery.start(server.run, port or 0)
         click.echo(f"Your private link:\n  {address}", err=True)
         if guests is not None:
             guest_address = await server.start_guest_server(guests)

@@ -13,7 +13,6 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 2.48 accept addresses.
 """
 
-import ipaddress
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -115,14 +114,6 @@ class GuestServer(BaseServer):
             listener = await _listen((self._port,))
         server = HttpServer(self.handle_request, now_ms=lambda: round(trio.current_time() * 1000))
         await trio.serve_listeners(server.handle, [listener])
-
-    def is_valid_host(self, host: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Accept any IP address with this server's port. DNS rebinding requires a host name."""
-        name, _, port = host.rpartition(":")
-        try:
-            return port == str(self._port) and bool(ipaddress.ip_address(name.strip("[]")))
-        except ValueError:
-            return False
 
     async def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Accept pages from any member's guest server, so that their guests can fail over."""

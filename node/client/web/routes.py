@@ -4,6 +4,8 @@ Every request must have an accepted Host header, which prevents DNS rebinding. I
 same-origin or come from an allowed origin, which keeps out other sites' scripts.
 """
 
+import ipaddress
+import re
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -29,6 +31,11 @@ from node.replica.effects import SubmissionResult
 API = "/api/v1"
 PROOFS_KEPT = 32
 """Number of proof responses that are cached."""
+_WRONG_HOST = (
+    b"BitCraps does not answer under this name, because a web site could use such a name to reach "
+    b"your table. Open the page with the computer's IP address, its name ending in .local, or "
+    b"localhost.\n"
+)
 _CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
@@ -69,10 +76,6 @@ class BaseServer(ABC):
         self._proof_cache: dict[str, Response] = {}
 
     @abstractmethod
-    def is_valid_host(self, host: str) -> bool:
-        """Return True if `host`, the value of a Host header, refers to this server."""
-
-    @abstractmethod
     def viewer_key(self, request: Request) -> bytes | None:
         """Return the viewer's key (`b""` for the owner), or None if unauthorized."""
 
@@ -82,15 +85,17 @@ class BaseServer(ABC):
 
     async def handle_request(self, request: Request) -> Response | EventStream:
         """Check the Host and Origin headers, then serve a file or an API route. Never raises."""
-        host = request.headers["host"]
-        if not self.is_valid_host(host):
-            return Response(421, b"the Host header does not match this server\n")
+        host = request.headers.get("host", "")  # HTTP/1.0 does not require the header.
+        if not _is_local_host(host):
+            return Response(421, _WRONG_HOST)
         is_api = request.path.startswith(f"{API}/")
         origin = request.headers.get("origin", "")
         if origin in {"", f"http://{host}"}:
             return await self._handle_api(request) if is_api else self._serve_file(request)
         if not (is_api and await self.allows_origin(origin)):
-            return Response(403, b"requests from this origin are not allowed\n")
+            return Response(
+                403, b"Other web sites may not use this table. Open its link directly.\n"
+            )
         response = await self._handle_api(request)
         return replace(response, headers=(("Access-Control-Allow-Origin", origin),))
 
@@ -187,6 +192,20 @@ class BaseServer(ABC):
             figures = entry_statistics(rules, offer)
             self._odds_cache[name] = OddsReply(name, _percent(figures.edge), _percent(figures.win))
         return json_response(self._odds_cache[name])
+
+
+def _is_local_host(host: str) -> bool:
+    """Return True if no web site can be served under `host`, the value of a Host header.
+
+    DNS rebinding needs a name in the public DNS, so IP addresses, `localhost` and mDNS names are
+    safe. The port is ignored, because a forwarded port differs from the one that is bound.
+    """
+    name = re.sub(r"\.?(:\d+)?$", "", host.lower(), count=1)
+    try:
+        ipaddress.ip_address(name.strip("[]"))
+    except ValueError:
+        return name == "localhost" or name.endswith(".local")
+    return True
 
 
 def _query_parameter(request: Request, name: str) -> str:

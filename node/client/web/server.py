@@ -19,6 +19,7 @@ from node.client.web.feed import TableFeed
 from node.client.web.guests import GuestServer
 from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.routes import BaseServer, error_response, json_response
+from node.errors import OperatorError
 from node.replica.mempool import AnyOperation
 from node.runtime.control import InviteReply
 
@@ -51,15 +52,25 @@ class OwnerServer(BaseServer):
         """
         super().__init__(feed)
         self._secret = secrets.token_urlsafe(16)
-        self._hosts: frozenset[str] = frozenset()
         self._guest_server = guest_server
         self._nursery: trio.Nursery | None = None
 
-    async def run(self, task_status: "trio.TaskStatus[str]" = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled. Reports the page's URL, with its token, to `task_status`."""
-        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async def run(
+        self, port: int, task_status: "trio.TaskStatus[str]" = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        """Serve until cancelled. Reports the page's URL, with its token, to `task_status`.
+
+        Raises:
+            OperatorError: `port` is not available. Port 0 selects a free one.
+        """
+        try:
+            (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
+        except OSError as error:
+            raise OperatorError(
+                f"cannot serve the page on port {port}: {error.strerror}; "
+                "choose another with --page-port"
+            ) from None
         port = listener.socket.getsockname()[1]
-        self._hosts = frozenset({f"127.0.0.1:{port}", f"localhost:{port}"})
         server = HttpServer(self.handle_request, now_ms=lambda: round(trio.current_time() * 1000))
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
@@ -77,10 +88,6 @@ class OwnerServer(BaseServer):
         self.feed.set_guest_address(await self._guest_server.open(seats, self._nursery))
         self.feed.guest_invite = self._guest_server.feed.guest_invite
         return self.feed.guest_address
-
-    def is_valid_host(self, host: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Accept only `127.0.0.1` and `localhost` with this server's port."""
-        return host in self._hosts
 
     async def allows_origin(self, _origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Reject all cross-origin requests: no other site may use the owner's seat."""

@@ -101,9 +101,15 @@ def roll_count(address: str) -> int:
 
 
 @pytest.fixture(scope="module")
-def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def data_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The data directory of the node that serves `address`."""
+    return tmp_path_factory.mktemp("page") / "anna"
+
+
+@pytest.fixture(scope="module")
+def address(data_dir: Path) -> Iterator[str]:
     """The URL of Anna's page at a new table that the tests of one module share."""
-    with single_node_table(tmp_path_factory.mktemp("page") / "anna") as (address, _):
+    with single_node_table(data_dir) as (address, _):
         yield address
 
 

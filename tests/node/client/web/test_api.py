@@ -7,11 +7,13 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 from urllib.error import HTTPError
+from urllib.parse import urlsplit
 from urllib.request import Request, urlopen
 
 import pytest
 
 from node.client.web.openapi import openapi
+from tests.node.client.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS
 
 DOCS = Path(__file__).parents[4] / "docs"
 
@@ -53,6 +55,15 @@ def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None)
     [
         ("", {}, None, 200),
         ("", {"Host": "bank.example"}, None, 421),  # DNS rebinding
+        ("", {"Host": "localhost.bank.example"}, None, 421),
+        ("", {"Host": "anna.local.example:80"}, None, 421),
+        ("", {"Host": "127.0.0.1.example"}, None, 421),
+        ("", {"Host": "[::1]:8000"}, None, 200),
+        ("", {"Host": "192.168.1.20"}, None, 200),
+        ("api/v1/table", {"Host": "localhost:9", "Origin": "http://localhost:9"}, None, 200),
+        ("api/v1/table", {"Host": "localhost:9", "Origin": "http://localhost:8"}, None, 403),
+        ("api/v1/table", {"Host": "Annas-Laptop.local.:7777"}, None, 200),
+        ("api/v1/table", {"Host": "anna.local", "Authorization": ""}, None, 401),
         ("", {"Origin": "http://bank.example"}, None, 403),
         ("nowhere.js", {}, None, 404),
         ("../server.py", {}, None, 404),
@@ -73,3 +84,19 @@ def test_unauthorized_and_invalid_requests_get_error_status(
     base, _, secret = address.partition("#")
     all_headers = {"Authorization": f"Bearer {secret}", **headers}
     assert http_status(base + path, all_headers, data) == status
+
+
+@pytest.mark.process
+def test_page_port_that_is_in_use_is_reported_in_one_line(address: str, data_dir: Path) -> None:
+    port = urlsplit(address).port
+    result = subprocess.run(
+        [*BITCRAPS, "play", "--data", data_dir, "--page-port", str(port)],
+        cwd=ROOT,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_SECONDS,
+        check=False,
+    )
+    assert result.returncode == 1
+    assert re.fullmatch(f"bitcraps: cannot serve the page on port {port}: .*\n", result.stderr)

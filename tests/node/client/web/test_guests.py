@@ -129,7 +129,10 @@ def test_guest_server_rejects_owner_routes_and_foreign_origins(party: Party) -> 
             == 404
         )
     assert fetch(f"{guest_url}api/v1/join", b"x")[0] == 400
-    assert fetch(guest_url + "api/v1/table", Host="bank.example")[0] == 421
+    status, text = fetch(guest_url, Host="bank.example")
+    assert (status, b"Open the page with the computer's IP address" in text) == (421, True)
+    for host in ("anna.local:7777", "localhost:8000", "192.168.1.20:8000"):
+        assert fetch(guest_url + "api/v1/table", Host=host, Origin=f"http://{host}")[0] == 200
     assert fetch(guest_url + "api/v1/table", Origin="http://bank.example")[0] == 403
     [[_, guest_address]] = fetch(guest_url + "api/v1/table")[1]["view"]["guest_servers"]
     for path, origin, status in (
