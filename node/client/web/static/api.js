@@ -1,5 +1,7 @@
 /** @file Client for the node's HTTP API and event stream (docs/api.md), with guest failover. */
 
+import { sessionStorage } from "./storage.js";
+
 const API = "/api/v1/";
 const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
 const FIRST_EVENT_TIMEOUT_MS = 5_000;
@@ -104,22 +106,54 @@ let clockOffsetMs = 0; // The table's clock minus `performance.now()`.
 /** Return the milliseconds until the table's clock reaches `timeMs`; negative if it has passed. */
 export const msUntil = (timeMs) => timeMs - clockOffsetMs - performance.now();
 
+let controller; // Aborts the event stream.
+
+/** Open a new event stream, for example because the viewer's identity has changed. */
+export const reconnect = () => controller.abort();
+
+/** Tell this browser's other tabs that this one takes over, and call `onReplaced` when one does. */
+function claimSeat(onReplaced) {
+  try {
+    const tabs = new BroadcastChannel("seat");
+    tabs.postMessage("taken");
+    tabs.onmessage = onReplaced;
+  } catch {
+    // Some browsers block the channel along with site data. Hidden tabs still disconnect.
+  }
+}
+
 /**
  * Subscribe to the table's state, and reconnect indefinitely.
  *
- * @param {string} identity The guest's public key in hexadecimal, or "" for the owner.
+ * Only the newest tab stays connected, and only while it is visible. A browser opens at most six
+ * connections to a server, so six event streams would block every other request. Two tabs that sign
+ * with one key would also reuse sequence numbers.
+ *
+ * @param {function(): string} identity Returns the guest's public key in hexadecimal, or "".
  * @param {function(object)} onState Called with the complete state after each update.
  * @param {function(string)} onDisconnect Called with the node's error message, which may be "".
+ * @param {function()} onReplaced Called when a newer tab takes over.
  */
-export async function subscribe(identity, onState, onDisconnect) {
+export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   let wake = () => {};
   let chain = ""; // A fallback address may belong to a different table by now.
+  let isReplaced = false;
+  const isInactive = () => chain && (isReplaced || document.hidden); // Every tab gets one state.
+  const disconnectIfInactive = () => isInactive() && controller.abort();
+  claimSeat(() => {
+    isReplaced = true;
+    disconnectIfInactive();
+    onReplaced();
+  });
   // After a phone has slept, its connection can look open although it is dead.
-  document.addEventListener("visibilitychange", () => document.hidden || wake());
+  document.addEventListener("visibilitychange", () =>
+    document.hidden ? disconnectIfInactive() : wake(),
+  );
   addEventListener("pageshow", () => wake());
   addEventListener("online", () => wake());
   for (;;) {
-    const controller = new AbortController();
+    while (isInactive()) await new Promise((resolve) => (wake = resolve));
+    controller = new AbortController();
     let idleTimer;
     let hasState = false;
     const abortAfter = (ms) => {
@@ -133,7 +167,7 @@ export async function subscribe(identity, onState, onDisconnect) {
         headers: { ...authHeaders(), Accept: "text/event-stream" },
         signal: controller.signal,
       };
-      const response = await apiFetch(`table?as=${identity}`, options);
+      const response = await apiFetch(`table?as=${identity()}`, options);
       if (!response.ok) throw new Error((await response.json()).error);
       const onData = () => abortAfter(hasState ? IDLE_TIMEOUT_MS : FIRST_EVENT_TIMEOUT_MS);
       await readEvents(response.body, onData, (state) => {
@@ -144,14 +178,15 @@ export async function subscribe(identity, onState, onDisconnect) {
         updateFallbacks(state);
         if (state.proof) storePushedProof(state.proof);
         onState(state);
+        disconnectIfInactive();
       });
       onDisconnect("");
     } catch (error) {
-      onDisconnect(error.name === "Error" ? error.message : "");
+      if (!isInactive()) onDisconnect(error.name === "Error" ? error.message : "");
     }
     clearTimeout(idleTimer);
     controller.abort();
-    if (!hasState && !tryNextServer()) continue;
+    if (isInactive() || (!hasState && !tryNextServer())) continue;
     await new Promise((resolve) => {
       wake = resolve;
       setTimeout(resolve, RETRY_MS);

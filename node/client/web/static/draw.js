@@ -15,6 +15,7 @@ import {
   isTurnedAway,
   statusTexts,
 } from "./next_step.js";
+import { localStorage } from "./storage.js";
 import { TEXT, fill } from "./texts.js";
 
 export const CHIPS = [1, 5, 25, 100, 500];
@@ -318,8 +319,9 @@ export function drawFelt(game, pending, onMoreBets) {
     const warning =
       game.takenName &&
       h("p.warning", { role: "alert" }, fill(TEXT.nameTaken, { name: game.takenName }));
+    const notSaved = localStorage.isTemporary && h("p.warning", TEXT.seat.notSaved);
     const fields = [
-      warning || h("p", TEXT.hint.firstBet),
+      warning || notSaved || h("p", TEXT.hint.firstBet),
       h("label", TEXT.name, h("input", input)),
     ];
     const form = !isTurnedAway(game) && fields;

@@ -11,6 +11,7 @@ import { encode } from "./cbor.js";
 import { publicKey, sign } from "./ed25519.js";
 import { digest, fromHex, toHex } from "./proof.js";
 import { sha256 } from "./sha2.js";
+import { localStorage } from "./storage.js";
 import { TEXT } from "./texts.js";
 
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
@@ -40,9 +41,12 @@ export async function loadSeat(onError) {
     onError(reply.error);
     await retryDelay();
   }
-  seed =
-    localStorage.getItem(`seat ${chain}`) ??
-    toHex(crypto.getRandomValues(new Uint8Array(SEED_BYTES)));
+  const stored = localStorage.getItem(`seat ${chain}`);
+  useSeed(stored ?? toHex(crypto.getRandomValues(new Uint8Array(SEED_BYTES))));
+}
+
+function useSeed(value) {
+  seed = value;
   secret = fromHex(seed);
   key = publicKey(secret);
   identity = toHex(key);
@@ -51,7 +55,7 @@ export async function loadSeat(onError) {
 /** Return the code that restores this seat in any browser. */
 export const rejoinCode = () => seed;
 
-/** Store the seat of a rejoin code for the next page load. Resolves to an error message, or "". */
+/** Switch to the seat of a rejoin code. Resolves to an error message, or "". */
 export async function restoreSeat(code) {
   const restored = code.replace(/\s/g, "").toLowerCase();
   if (toHex(fromHex(restored)) !== restored || restored.length !== 2 * SEED_BYTES)
@@ -61,22 +65,13 @@ export async function restoreSeat(code) {
   // Otherwise a code from another table would become the key for this one too.
   if (view.me < 0) return TEXT.seat.unknownCode;
   saveSeed(restored);
+  useSeed(restored);
   return "";
 }
 
 /** Return true if the guest has viewed the rejoin code. Until then, the page offers it. */
 export const hasSeenRejoinCode = () => localStorage.getItem(`code seen ${chain}`) === identity;
 export const markRejoinCodeSeen = () => localStorage.setItem(`code seen ${chain}`, identity);
-
-/**
- * Make this the active tab, and call `onReplaced` when a newer tab takes over. Two tabs that sign
- * with one key would reuse sequence numbers.
- */
-export function claimSeat(onReplaced) {
-  const tabs = new BroadcastChannel("seat");
-  tabs.postMessage("taken");
-  tabs.onmessage = onReplaced;
-}
 
 /** Return the signed envelope of a payload for one domain at this table (docs/protocol.md 3). */
 function signEnvelope(domain, payload) {

@@ -1,6 +1,6 @@
 /** @file Entry point of the web UI: input handling, the rail, dialogs and state updates. */
 
-import { hasFailedOver, isOwner, msUntil, request, subscribe } from "./api.js";
+import { hasFailedOver, isOwner, msUntil, reconnect, request, subscribe } from "./api.js";
 import {
   $,
   CHIPS,
@@ -29,6 +29,7 @@ import {
   updateTapGuard,
 } from "./next_step.js";
 import { fairnessSection, payoutSection } from "./roll_details.js";
+import { localStorage } from "./storage.js";
 import { TEXT, fill } from "./texts.js";
 import { verifyAccepted, verifyRoll } from "./verify.js";
 
@@ -75,7 +76,7 @@ function drawBar() {
       h("span", { class: waiting ? "waiting" : null }, invite),
     ),
     // The online count is stale while the page is disconnected, so hide it.
-    (!game.connectionError || game.verificationFailed) &&
+    (!(game.connectionError || game.isInOtherTab) || game.verificationFailed) &&
       h(
         "button",
         { class: `trust ${level}`, onclick: () => openSheet("trust") },
@@ -227,20 +228,20 @@ async function join() {
 async function requestSeat(name) {
   isJoining = true;
   draw();
-  const refusal = await guest.join(name, () => game.isMember);
+  const refusal = await guest.join(name, () => game.isMember || isInOtherTab);
   if (!refusal) return undefined;
   isJoining = false;
   draw();
   return toast(refusal);
 }
 
-/** Ask for a rejoin code, and reload the page with that seat. */
+/** Ask for a rejoin code, and show that seat. A reload would lose it if site data is blocked. */
 async function restoreSeat() {
   const code = prompt(TEXT.seat.enterCode);
   if (!code) return;
   const error = await guest.restoreSeat(code);
   if (error) toast(error);
-  else location.reload();
+  else reconnect();
 }
 
 /* ---- Operations: sent immediately, or batched while a request is in flight ---- */
@@ -516,7 +517,7 @@ function rejoinSheet() {
   const intro = fill(canFailOver ? text : TEXT.seat.withoutFailover, { host: game.host });
   return [
     title,
-    h("p", intro),
+    localStorage.isTemporary ? h("p.warning", TEXT.seat.notSaved) : h("p", intro),
     h("p.line", h("code", { id: "rejoin-code" }, guest.rejoinCode())),
     h("button.secondary", { onclick: () => copyText("rejoin-code") }, TEXT.copy[0]),
     h("p", warning),
@@ -779,20 +780,11 @@ let failoverNotice = ""; // Shown while the page uses another member's guest ser
 addEventListener("beforeunload", (event) => hasFailedOver() && event.preventDefault());
 
 let isInOtherTab = false;
-if (!isOwner) {
-  guest.claimSeat(() => {
-    isInOtherTab = true;
-    if (game) {
-      game.isInOtherTab = true;
-      draw();
-    }
-  });
-}
 
 if (!isOwner) await guest.loadSeat((message) => message && ($("hint").textContent = message));
 
 subscribe(
-  guest.identity,
+  () => guest.identity,
   (state) => {
     // A different table now uses this address.
     if (state.chain !== (game?.chain || guest.chain || state.chain)) return location.reload();
@@ -837,5 +829,12 @@ subscribe(
       game.disconnectedAt ??= performance.now();
       draw();
     } else if (message) $("hint").textContent = message;
+  },
+  () => {
+    isInOtherTab = true;
+    if (game) {
+      game.isInOtherTab = true;
+      draw();
+    }
   },
 );

@@ -275,6 +275,8 @@ export const TEXT = {
     ],
     withoutFailover:
       "Your seat is saved in this browser only. This code restores your seat, chips and bets in any browser. Save it in case this phone goes down. It works while {host}’s computer is running.",
+    notSaved:
+      "This browser blocks site data, so it forgets your seat when you reload. Allow site data for this page, or save your rejoin code.",
     enterCode: "Paste your rejoin code to get your seat back.",
     unknownCode: "No seat at this table has that code. Check that you copied all of it.",
     failedOver:

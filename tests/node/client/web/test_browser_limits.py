@@ -1,0 +1,79 @@
+"""The page must work, or say why not, in a browser with blocked features or many tabs."""
+
+import json
+from contextlib import closing
+from pathlib import Path
+
+from playwright.sync_api import Browser, Page, expect
+
+from bench.browser import CHROMIUM, CHROMIUM_ARGS
+from node.client.web.http import CONNECTIONS_PER_BROWSER
+from tests.node.client.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
+
+SET_HIDDEN_JS = """(value) => {
+  Object.defineProperty(document, "hidden", { value, configurable: true });
+  document.dispatchEvent(new Event("visibilitychange"));
+}"""
+"""A headless browser never hides a tab by itself."""
+
+
+def qr_link(party: Party) -> str:
+    return f"{party.guest_url}#invite={GUEST_INVITES[party.guest_url]}"
+
+
+def join(page: Page, name: str) -> None:
+    page.locator("#name").fill(name)
+    page.get_by_role("button", name="Sit down").click()
+    expect(page.locator("#players .me")).to_contain_text("You")
+
+
+def test_page_works_and_warns_when_site_data_is_blocked(
+    browser: Browser, party: Party, tmp_path: Path
+) -> None:
+    (tmp_path / "Default").mkdir()
+    block_site_data = {"profile": {"default_content_setting_values": {"cookies": 2}}}
+    (tmp_path / "Default" / "Preferences").write_text(json.dumps(block_site_data))
+    launch = browser.browser_type.launch_persistent_context
+    with closing(launch(tmp_path, executable_path=CHROMIUM, args=CHROMIUM_ARGS)) as context:
+        context.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        (page,) = context.pages
+        page.goto(qr_link(party))
+        expect(page.locator("#felt")).to_contain_text("This browser blocks site data")
+        join(page, "Bo")
+        page.get_by_role("button", name="Rejoin code").click()
+        code = page.locator("#rejoin-code").inner_text()
+        page.reload()
+        page.once("dialog", lambda dialog: dialog.accept(code))
+        page.get_by_role("button", name="I have a code").click()
+        expect(page.locator("#players .me")).to_contain_text("You")
+        page.goto(party.host)
+        expect(page.locator(".trust")).to_contain_text("Anna is the house")
+
+
+def test_page_without_javascript_says_what_to_do(browser: Browser, party: Party) -> None:
+    with browser.new_context(java_script_enabled=False) as context:
+        page = context.new_page()
+        page.goto(party.guest_url)
+        expect(page.get_by_text("turn on JavaScript")).to_be_visible()
+
+
+def test_guest_sits_down_with_six_tabs_open(visit: Visit, party: Party) -> None:
+    page = visit(qr_link(party))
+    for _ in range(CONNECTIONS_PER_BROWSER - 1):
+        page = page.context.new_page()
+        page.goto(qr_link(party))
+        page.locator("#primary").wait_for()
+    join(page, "Tabitha")
+
+
+def test_owner_tab_closes_its_event_stream_while_hidden_or_replaced(
+    visit: Visit, party: Party
+) -> None:
+    page = visit(party.host)
+    with page.expect_event("requestfailed", lambda request: "/table" in request.url):
+        page.evaluate(SET_HIDDEN_JS, arg=True)
+    with page.expect_response("**/api/v1/table*"):
+        page.evaluate(SET_HIDDEN_JS, arg=False)
+    with page.expect_event("requestfailed", lambda request: "/table" in request.url):
+        page.context.new_page().goto(party.host)
+    expect(page.locator("#headline")).to_have_text("You’re playing in another tab.")
