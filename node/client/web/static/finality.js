@@ -136,11 +136,14 @@ const [RECEIPT_FIELDS, ROLL_FIELDS] = [5, 15];
  *
  * @param {object} validators The validator set of the block's epoch.
  * @param {Array} block [finality proof, leaf proofs under the block's receipts root].
+ * @param {number} expectedHeight The height of the block that was requested.
  * @returns {object} {height, rolls, accepted}. Each roll has its dice, its seed and each player's
  *   net win in `chips`. `accepted` counts the successful operations of each player.
  */
-export function readBlock(validators, [proof, leaves]) {
+export function readBlock(validators, [proof, leaves], expectedHeight) {
   const { height, receipts } = verifyFinality(validators, proof);
+  ensure(height === expectedHeight, `proof is for block ${height}, not ${expectedHeight}`);
+  ensure(new Set(leaves.map(([, index]) => index)).size === leaves.length, "a leaf is repeated");
   const [rolls, accepted] = [[], {}];
   for (const leaf of leaves) {
     ensure(bytesEqual(merkleRoot(leaf), receipts), "leaf is not under the receipts root");

@@ -248,6 +248,7 @@ async function restoreSeat() {
 
 let outbox = [];
 let isSending = false;
+let lastResultHeight = 0; // The newest block that accepted an operation from this page.
 
 /** Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0. */
 function submit(operations) {
@@ -263,6 +264,7 @@ async function flushOutbox() {
     const batch = outbox;
     outbox = [];
     const operations = batch.flatMap((entry) => entry.operations);
+    const heightBefore = Math.max(game.height, lastResultHeight);
     const reply = isOwner
       ? await request("POST", "operations", operations)
       : await guest.submit(() => game, operations);
@@ -273,9 +275,11 @@ async function flushOutbox() {
         : [{ refused: reply.error || TEXT.blocked.disconnected }];
       const refusal = results.map((result) => result.refused).find(Boolean);
       if (refusal) toast(refusal);
-      resolve(refusal ? 0 : Math.max(...results.map((result) => result.height)));
+      const height = refusal ? 0 : Math.max(...results.map((result) => result.height));
+      lastResultHeight = Math.max(lastResultHeight, height);
+      resolve(height);
     }
-    if (Array.isArray(reply)) verifyResults(reply);
+    if (Array.isArray(reply)) verifyResults(reply, heightBefore);
   }
   isSending = false;
 }
@@ -618,13 +622,18 @@ function reportVerificationFailure() {
   toast(TEXT.trust.failed.join(" "));
 }
 
-/** Verify that the blocks named in the node's results really accepted the viewer's operations. */
-async function verifyResults(results) {
+/**
+ * Verify that the blocks named in the node's results really accepted the viewer's operations.
+ *
+ * Blocks up to `heightBefore` were final before the operations were sent, so they prove nothing.
+ */
+async function verifyResults(results, heightBefore) {
   const countByHeight = new Map();
   for (const { height, refused } of results)
     if (!refused) countByHeight.set(height, (countByHeight.get(height) ?? 0) + 1);
   for (const [height, count] of countByHeight) {
-    const isAccepted = await verifyAccepted(game.chain, height, game.myIndex, count);
+    const isAccepted =
+      height > heightBefore && (await verifyAccepted(game.chain, height, game.myIndex, count));
     if (isAccepted === false) reportVerificationFailure();
     if (receipt?.height === height) receipt.isVerified = isAccepted;
   }
@@ -647,7 +656,7 @@ function trustSheet() {
     h("p", text),
     guestSection,
     game.rolls
-      ? fairnessSection(game, game.rolls, level === "house", refreshSheet)
+      ? fairnessSection(game, game.rolls, refreshSheet)
       : h("p", TEXT.fairness.noRolls),
     receipt && [
       h("h3", TEXT.trust.receiptTitle),
@@ -681,7 +690,7 @@ function rollSheet() {
   return [
     title,
     payouts,
-    fairnessSection(game, selectedRoll, game.validators.length === 1, refreshSheet),
+    fairnessSection(game, selectedRoll, refreshSheet),
     h("div.row", navButton("earlier", -1), navButton("later", 1)),
   ];
 }

@@ -32,7 +32,7 @@ function loadProof(serial, number, refresh) {
 }
 
 /** Return the elements that list a roll's secrets, with a button that verifies the dice. */
-export function fairnessSection(game, number, hasOneValidator, refresh) {
+export function fairnessSection(game, number, refresh) {
   const { serial, game: gameName } = game.recentRolls.at(-1);
   const entry = loadProof(serial, number, refresh);
   const dice = game.recentRolls.find((roll) => roll.number === number)?.dice ?? entry.dice;
@@ -67,7 +67,7 @@ export function fairnessSection(game, number, hasOneValidator, refresh) {
     h("h3", TEXT.fairness.title),
     h(
       "p",
-      hasOneValidator
+      game.validators.length === 1
         ? fill(TEXT.fairness.house, { name: game.validators[0] })
         : TEXT.fairness.shared,
     ),

@@ -22,7 +22,7 @@ async function verifyBlock(chain, height) {
   if (reply.error !== undefined) return reply;
   return new Promise((resolve) => {
     resolvers.set(++lastRequestId, resolve);
-    worker.postMessage([lastRequestId, chain, reply]);
+    worker.postMessage([lastRequestId, chain, height, reply]);
   });
 }
 
@@ -67,6 +67,8 @@ function matchesBlock(reported, proof, { rolls }) {
     roll?.seed === toHex(digest("roll", proof)) &&
     String(roll.dice) === String(dice) &&
     String(diceFromProof(proof, reported)) === String(dice) &&
-    Object.entries(chips).every(([player, net]) => (roll.chips[player] ?? 0) === net)
+    Object.keys({ ...chips, ...roll.chips }).every(
+      (player) => (roll.chips[player] ?? 0) === (chips[player] ?? 0),
+    )
   );
 }

@@ -7,7 +7,7 @@ import { fromHex, toHex } from "./proof.js";
 const epochs = []; // The verified validator set of each epoch.
 
 /** Verify a `BlockReply`. The root of trust is `chain`, the table id: the descriptor's hash. */
-function verifyBlock(chain, { descriptor, epoch_steps: steps, block }) {
+function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
   if (!epochs.length) {
     const genesis = genesisValidators(fromHex(descriptor));
     if (toHex(genesis.table) !== chain) throw new Error("the descriptor belongs to another table");
@@ -16,12 +16,12 @@ function verifyBlock(chain, { descriptor, epoch_steps: steps, block }) {
   while (epochs.length <= steps.length)
     epochs.push(nextValidators(epochs.at(-1), fromHex(steps[epochs.length - 1])));
   const proof = decode(fromHex(block));
-  return readBlock(epochs[decode(proof[0][0])[2]], proof);
+  return readBlock(epochs[decode(proof[0][0])[2]], proof, height);
 }
 
-onmessage = ({ data: [id, chain, reply] }) => {
+onmessage = ({ data: [id, chain, height, reply] }) => {
   try {
-    postMessage([id, verifyBlock(chain, reply)]);
+    postMessage([id, verifyBlock(chain, height, reply)]);
   } catch (error) {
     postMessage([id, { invalid: error.message }]);
   }

@@ -35,7 +35,12 @@ VERIFY_JS = """async ([descriptor, steps, blocks, forgedSteps]) => {
     }
   };
   return [
-    blocks.map(([epoch, data]) => orNull(() => readBlock(epochs[epoch], decode(fromHex(data))))),
+    blocks.map(([epoch, data, requested]) =>
+      orNull(() => {
+        const block = decode(fromHex(data));
+        return readBlock(epochs[epoch], block, requested ?? decode(block[0][0])[4]);
+      }),
+    ),
     forgedSteps.map((data) => orNull(() => nextValidators(epochs[0], fromHex(data)))),
   ];
 }"""
@@ -142,7 +147,7 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
     with_actions = [block for block in blocks if block.state.result.actions]
     honest = [with_rolls[0], with_rolls[-1], with_actions[0], seal]
     assert {block.header.epoch for block in honest} == {0, 1}
-    forged = [
+    forged: list[tuple[object, ...]] = [
         (block.header.epoch, data)
         for block in (with_rolls[-1], with_actions[0])
         for data in mutations(encode([*block_proof(chain, block)]))
@@ -152,6 +157,8 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
     # Checked against the wrong epoch's validators.
     forged.append((1, encode([proof, leaves]).hex()))
     forged.append((0, encode([notarized_header(blocks), []]).hex()))
+    forged.append((0, encode([proof, leaves]).hex(), with_rolls[0].header.height + 1))
+    forged.append((0, encode([proof, [*leaves, leaves[0]]]).hex()))
     bad_index = msgspec.structs.replace(leaves[0], index=len(leaves))
     long_path = msgspec.structs.replace(leaves[0], path=(*leaves[0].path, bytes(32)))
     forged += [(0, encode([proof, [leaf]]).hex()) for leaf in (bad_index, long_path)]
@@ -161,7 +168,7 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
 
     cases = [(block.header.epoch, encode([*block_proof(chain, block)]).hex()) for block in honest]
     results, steps = page.evaluate(
-        VERIFY_JS, [encode(descriptor).hex(), [step.hex()], cases + forged, mutations(step)]
+        VERIFY_JS, [encode(descriptor).hex(), [step.hex()], [*cases, *forged], mutations(step)]
     )
     assert results[: len(honest)] == [expected_result(block) for block in honest]
     assert results[len(honest) :] == [None] * len(forged)

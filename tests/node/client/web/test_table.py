@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from playwright.sync_api import Page, Route, expect
 
 from node.game.craps.rules import load_rules
@@ -83,7 +84,7 @@ def test_owner_page_reports_expired_link_when_server_stays_unreachable(page: Pag
     expect(page.locator(".trust")).to_have_count(0)
 
 
-def test_tampered_block_proof_shows_verification_failure(page: Page) -> None:
+def test_tampered_block_proof_shows_verification_failure(page: Page, address: str) -> None:
     def tamper(route: Route) -> None:
         response = route.fetch()
         reply = response.json()
@@ -91,12 +92,55 @@ def test_tampered_block_proof_shows_verification_failure(page: Page) -> None:
         route.fulfill(response=response, json={**reply, "block": f"{reply['block'][:-1]}{last:x}"})
 
     sit(page)
+    play_one_roll(address, page)
     expect(page.locator(".trust")).to_contain_text("Anna is the house here")
     page.route("**/api/v1/blocks/*", tamper)
     page.locator("#bet-field").click()
     expect(page.locator(".trust")).to_contain_text("Verification failed")
     page.locator(".trust").click()
     expect(page.locator("#sheet")).to_contain_text("Stop playing.")
+    expect(page.locator("#sheet")).to_contain_text("Anna’s computer rolled the dice alone")
+
+
+@pytest.mark.parametrize("blocks_later", [0, 1_000])
+def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
+    page: Page, blocks_later: int
+) -> None:
+    sit(page)
+    with page.expect_response("**/api/v1/operations") as result:
+        page.locator("#bet-field").click()
+    height = result.value.json()[0]["height"]
+    earlier_proof = page.evaluate(
+        "async (path) => (await import('/api.js')).request('GET', path)", f"blocks/{height}"
+    )
+    claimed = height + blocks_later
+    page.route(f"**/api/v1/blocks/{claimed}", lambda route: route.fulfill(json=earlier_proof))
+    page.route(
+        "**/api/v1/operations",
+        lambda route: route.fulfill(json=[{"height": claimed, "refused": ""}]),
+    )
+    expect(page.locator(".trust")).to_contain_text("Anna is the house here")
+    page.locator("#bet-field").click()
+    expect(page.locator(".trust")).to_contain_text("Verification failed")
+
+
+def test_roll_reported_without_its_payouts_fails_verification(page: Page, address: str) -> None:
+    sit(page)
+    script = """async () => {
+      const { request } = await import("/api.js");
+      const { verifyRoll } = await import("/verify.js");
+      const { chain, view, game } = await request("GET", "table");
+      const roll = view.recent_rolls.findLast(
+        ({ payouts }) => payouts.reduce((net, { chips }) => net + chips, 0),
+      );
+      if (!roll) return null;
+      const check = async (payouts) =>
+        (await verifyRoll(chain, { ...roll, game, payouts }, view.height)).isValid;
+      return [await check(roll.payouts), await check([])];
+    }"""
+    while (verdicts := page.evaluate(script)) is None:
+        play_one_roll(address, page)  # No roll has won or lost chips yet.
+    assert verdicts == [True, False]
 
 
 def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address: str) -> None:
