@@ -90,7 +90,7 @@ class _SectionedGroup(BrokenPipeGroup):
 )
 @click.version_option(package_name="bitcraps", message="BitCraps %(version)s")
 def commands() -> None:
-    """Play craps with friends, peer to peer, with no house and no server.
+    """Play craps with friends, peer to peer, with no central server.
 
     New here? Try `bitcraps demo`. Run `bitcraps COMMAND --help` for details.
     """

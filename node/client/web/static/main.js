@@ -647,7 +647,7 @@ function trustSheet() {
   const [level, values] = trustLevel(game);
   const [title, text] = TEXT.trust[level].map((template) => fill(template, values));
   const guestSection = !isOwner && [
-    h("p", fill(TEXT.trust.guest, { name: game.host })),
+    h("p", fill(TEXT.trust.guest, { name: game.host, pageHost })),
     failoverNotice && h("p.warning", failoverNotice),
     h("button.secondary", { onclick: () => openSheet("rejoin") }, TEXT.seat.rejoin[0]),
   ];
@@ -784,6 +784,7 @@ wideScreen.addEventListener("change", () => game && draw());
 [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
 $("felt").setAttribute("aria-label", TEXT.felt);
 
+let pageHost = ""; // The player whose computer served this page.
 let failoverNotice = ""; // Shown while the page uses another member's guest server.
 // After a failover the original server is down, so a reload would fail. Ask for confirmation.
 addEventListener("beforeunload", (event) => hasFailedOver() && event.preventDefault());
@@ -804,6 +805,7 @@ subscribe(
       verificationFailed: before?.verificationFailed,
       takenName,
     };
+    pageHost ||= game.host;
     game.shooterChange = detectShooterChange(game, before);
     dropConfirmedChanges();
     if (before && before.host !== game.host) {

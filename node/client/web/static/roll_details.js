@@ -63,14 +63,12 @@ export function fairnessSection(game, number, refresh) {
     }
     refresh();
   };
+  // The validators may have changed since the roll, so its own secrets decide once they have loaded.
+  const isSolo = (entry.secrets.length || game.validators.length) === 1;
+  const source = !isSolo ? "shared" : game.validators.length === 1 ? "house" : "formerHouse";
   return [
     h("h3", TEXT.fairness.title),
-    h(
-      "p",
-      game.validators.length === 1
-        ? fill(TEXT.fairness.house, { name: game.validators[0] })
-        : TEXT.fairness.shared,
-    ),
+    h("p", fill(TEXT.fairness[source], { name: game.validators[0] })),
     dice &&
       h(
         "div.secrets",

@@ -224,15 +224,15 @@ export const TEXT = {
   trust: {
     quorum: [
       "No one is the house.",
-      "{count} computers each keep a ledger of the chips and bets. A bet or payout counts only when enough of them get the same result. Right now {online} of {count} are online.",
+      "{count} computers each keep a ledger of the chips and bets. A bet or payout counts only when enough of them get the same result. The game is fair as long as fewer than a third of them cheat. Right now {online} of {count} are online.",
     ],
     unanimous: [
       "No one is the house.",
-      "{count} computers each keep a ledger of the chips and bets, and all of them must agree. The game pauses if one goes offline.",
+      "{count} computers each keep a ledger of the chips and bets, and all of them must agree. The game is fair as long as one of them is honest. Any one of them can stop the game, even after seeing a roll.",
     ],
     house: [
       "{name} is the house here.",
-      "Only {name}’s computer keeps the ledger and rolls the dice. With four or more computers, you don’t have to trust any one of them.",
+      "Only {name}’s computer keeps the ledger and rolls the dice. {name} could choose the dice, and the rolls would still pass verification. With a second voting computer, no one can do that alone.",
     ],
     paused: [
       "Waiting for {name}.",
@@ -243,7 +243,7 @@ export const TEXT = {
       "What this page received doesn’t match what the table’s computers signed. Tell the other players, and check the table on another computer.",
     ],
     guest:
-      "You’re playing as {name}’s guest, so their computer shows you the table. Only this browser can bet your chips. It signs each of your bets and verifies that the table signed each roll.",
+      "You’re playing as {name}’s guest, so their computer shows you the table. This browser signs your bets and checks that the table signed each roll. But this page came from {pageHost}’s computer, unencrypted. {pageHost}, or someone who tampers with this Wi-Fi, could change it to bet your chips or fake these checks.",
     receiptTitle: "Receipt for your last bet",
     receipt: "{n} on {bet}, placed before roll {roll}.",
     receiptVerified: "✓ Verified on this device: the table signed it.",
@@ -251,8 +251,9 @@ export const TEXT = {
   fairness: {
     title: "Where these dice came from",
     shared:
-      "Each computer locked in a secret number before betting closed. Together, those secrets determine the dice. No one could know the roll in advance or change it afterward.",
+      "Each computer below locked in a secret number before betting closed. Together, those secrets determine the dice. No computer could know or choose the roll on its own.",
     house: "{name}’s computer rolled the dice alone. You’re trusting that computer.",
+    formerHouse: "One computer rolled these dice alone. You’re trusting that computer.",
     verify: "Verify this roll",
     verifying: "Verifying…",
     valid: "✓ This device also gets {dice}. The roll checks out.",

@@ -147,6 +147,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
     expect(phone.locator("#history li").last).to_have_class(re.compile("verified"))
     phone.locator(".trust").click()
     expect(phone.locator("#sheet")).to_contain_text("You’re playing as Carl’s guest")
+    expect(phone.locator("#sheet")).to_contain_text("this page came from Anna’s computer")
     phone.get_by_role("button", name="Get my rejoin code").click()
     expect(phone.locator("#sheet")).to_contain_text(
         "in case this phone or Carl’s computer goes down"

@@ -227,6 +227,8 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(visit: Visit, par
         expect(page.locator("#history li").last).to_have_class(re.compile("verified"))
     guests["Ben"].locator(".trust").click()
     expect(guests["Ben"].locator("#sheet")).to_contain_text("Anna is the house here.")
+    for warning in ("Anna could choose the dice", "could change it to bet your chips"):
+        expect(guests["Ben"].locator("#sheet")).to_contain_text(warning)
     guests["Ben"].get_by_role("button", name="Verify this roll").click()
     expect(guests["Ben"].locator(".verify-result")).to_contain_text("The roll checks out.")
 
