@@ -13,10 +13,11 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 2.48 accept addresses.
 """
 
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from urllib.parse import parse_qs
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -65,7 +66,8 @@ class GuestServer(BaseServer):
         self._notify = notify
         self._load_invite = load_invite
         self._port = 0
-        self._slow_request_limiter = trio.CapacityLimiter(1)
+        self._slow_request_lock = trio.Lock()
+        self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
 
     async def open(self, seats: int, nursery: trio.Nursery) -> str:
         """Start serving in `nursery` if necessary, and admit guests until the table has `seats`.
@@ -157,13 +159,24 @@ class GuestServer(BaseServer):
             case "GET", ["table"]:
                 return await super().route(request, path, viewer_key)
             case _:
-                # These requests can take a second of CPU each. Run one at a time and then pause for
-                # equally long, which leaves half of the time to the node.
-                async with self._slow_request_limiter:
-                    started = trio.current_time()
-                    response = await super().route(request, path, viewer_key)
+                async with self._slow_request_turn(request.address):
+                    return await super().route(request, path, viewer_key)
+
+    @asynccontextmanager
+    async def _slow_request_turn(self, address: str) -> AsyncIterator[None]:
+        """Wait for a turn to run a request that can take a second of CPU.
+
+        One such request runs at a time and is followed by an equally long pause, which leaves half
+        of the time to the node. Addresses take turns, so one client cannot make the others wait for
+        its whole backlog.
+        """
+        async with self._address_locks.setdefault(address, trio.Lock()), self._slow_request_lock:
+            started = trio.current_time()
+            try:
+                yield
+            finally:
+                with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
                     await trio.sleep(trio.current_time() - started)
-                    return response
 
     async def _join(self, request: Request) -> Response:
         """Check the guest invite, and pass a guest's join request on to the node."""

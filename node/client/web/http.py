@@ -63,6 +63,8 @@ Headers: TypeAlias = tuple[tuple[str, str], ...]
 class Request:
     """An HTTP request. Header names are lowercase; `query` is the part after the `?`."""
 
+    address: str
+    """The client's IP address."""
     method: str
     path: str
     query: str
@@ -229,7 +231,7 @@ class _Connection:
             }
             return Request(
                 method=head.method.decode("ascii"), path=path, query=query, headers=headers,
-                body=bytes(body),
+                body=bytes(body), address=self.address,
             )  # fmt: skip
         return None
 

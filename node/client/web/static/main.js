@@ -248,6 +248,7 @@ async function restoreSeat() {
 
 let outbox = [];
 let isSending = false;
+let resultChecks = Promise.resolve();
 let lastResultHeight = 0; // The newest block that accepted an operation from this page.
 
 /** Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0. */
@@ -279,7 +280,9 @@ async function flushOutbox() {
       lastResultHeight = Math.max(lastResultHeight, height);
       resolve(height);
     }
-    if (Array.isArray(reply)) verifyResults(reply, heightBefore);
+    // One at a time, or slow proofs would use up the browser's connections and block the next bet.
+    if (Array.isArray(reply))
+      resultChecks = resultChecks.finally(() => verifyResults(reply, heightBefore));
   }
   isSending = false;
 }

@@ -16,6 +16,7 @@ from playwright.sync_api import Page, expect
 from consensus.crypto.signing import SigningKey
 from node.client.web.feed import TableFeed
 from node.client.web.guests import GuestServer
+from node.client.web.http import Request
 from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
@@ -99,6 +100,32 @@ async def test_guest_server_saves_its_port_and_waits_if_it_is_in_use(tmp_path: P
                     break
                 await trio.sleep(0.1)
             nursery.cancel_scope.cancel()
+
+
+async def test_backlog_of_slow_requests_delays_another_address_by_one_turn(
+    tmp_path: Path, autojump_clock: trio.abc.Clock
+) -> None:
+    def no_store(*_args: object) -> NoReturn:
+        raise OperatorError("no node is running")
+
+    feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
+    server = GuestServer(feed, lambda: "127.0.0.1", tmp_path / "guests.txt", print, str)
+    answered: list[str] = []
+
+    async def request_future_block(address: str) -> None:
+        request = Request(
+            address=address, method="GET", path="/api/v1/blocks/9", query="",
+            headers={"host": "localhost"}, body=b"",
+        )  # fmt: skip
+        await server.handle_request(request)
+        answered.append(address)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(20):
+            nursery.start_soon(request_future_block, "10.0.0.66")
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.start_soon(request_future_block, "10.0.0.2")
+    assert answered.index("10.0.0.2") == 1
 
 
 def run_cli(*args: object) -> bytes:
