@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from node.analysis.bundle import write_bundle
 from node.analysis.run_summaries import slow_validators
 from node.analysis.sources import find_sources
-from node.recording.entries import BARE_INPUT, RUN_REPORT, RunStart
+from node.recording.entries import BARE_INPUT, RUN_REPORT, RUN_START, RunStart
 from node.recording.ring_buffer import (
     DAMAGED_SEGMENTS_MAX,
     READ_BYTES_MAX,
@@ -49,7 +49,8 @@ def report_segment(**fields: Any) -> bytes:
 def test_forged_report_in_a_recording_causes_no_crash_and_no_terminal_escapes(
     segment: bytes, log: LogCommand, tmp_path: Path
 ) -> None:
-    code, text = log(bundle_of([segment], tmp_path))
+    # A saved report is used only if its run begins with a run start.
+    code, text = log(bundle_of([encode([(RUN_START, b"forged")]), segment], tmp_path))
     assert code in {0, 1, 2}
     assert "\x1b" not in text
 
