@@ -44,7 +44,7 @@ def test_page_works_and_warns_when_site_data_is_blocked(
         code = page.locator("#rejoin-code").inner_text()
         page.reload()
         page.once("dialog", lambda dialog: dialog.accept(code))
-        page.get_by_role("button", name="I have a code").click()
+        page.get_by_role("button", name="Restore my seat").click()
         expect(page.locator("#players .me")).to_contain_text("You")
         page.goto(party.host)
         expect(page.locator(".trust")).to_contain_text("Anna is the house")
