@@ -435,6 +435,14 @@ class VirtualUdpSocket:
         if self in self._network.bound.get(self._address, []):
             self._network.send_datagram(datagram, self._address, self.remote or to)
 
+    def receive_calls(self) -> list[tuple[bytes, SocketAddress, str]]:
+        """Like `receive`. The called address is "", because a simulated host has only one."""
+        return [(datagram, source, "") for datagram, source in self.receive()]
+
+    def reply(self, datagram: bytes, to: SocketAddress, _called_host: str) -> None:
+        """Send a datagram from the host's only address."""
+        self.send(datagram, to)
+
     def close(self) -> None:
         """Release the port and wake any waiting task."""
         sockets = self._network.bound.get(self._address, [])

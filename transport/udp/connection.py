@@ -68,7 +68,8 @@ class DatagramStream(trio.abc.AsyncResource):
         udp_socket: UdpSocket,
         local: SocketAddress | None = None,
         on_closed: Callable[[], None] = lambda: None,
-        on_stray: Callable[[bytes, SocketAddress], None] = lambda *_: None,
+        on_stray: Callable[[bytes, SocketAddress, str], None] = lambda *_: None,
+        called_host: str = "",
     ) -> None:
         """Create the stream and start its background task.
 
@@ -80,6 +81,8 @@ class DatagramStream(trio.abc.AsyncResource):
             local: The listener's address, if the stream shares the listener's port.
             on_closed: Called when the background task ends.
             on_stray: Called with received datagrams that have a different connection ID.
+            called_host: The local IP address that the peer called and to which `udp_socket` is
+                bound, or "" if the kernel chooses the source address.
         """
         self._prefix, self._family, self._socket = prefix, family, udp_socket
         self._incoming_kind = TO_CLIENT if prefix[:1] == TO_SERVER else TO_SERVER
@@ -87,6 +90,7 @@ class DatagramStream(trio.abc.AsyncResource):
         self._local, self._on_closed, self._on_stray = local, on_closed, on_stray
         self._reliable = ReliableStream(prefix, trio.current_time())
         self._local_host = sockets.local_address_for(family, remote)
+        self._called_host = called_host
         self._secret = os.urandom(16)
         self._is_closed = self._is_broken = self._is_reader_waiting = False
         self._linger_until = 0.0
@@ -209,13 +213,15 @@ class DatagramStream(trio.abc.AsyncResource):
             self._wake_tasks()
         return b""
 
-    def receive_forwarded(self, datagram: bytes, source: SocketAddress) -> bytes:
-        """Process a datagram that arrived on another socket, and wake this stream's tasks.
+    def receive_forwarded(self, datagram: bytes, source: SocketAddress, called_host: str) -> bytes:
+        """Process a datagram that the listener received at `called_host`, and wake the tasks.
 
         Returns:
             The reply, or empty bytes for none.
         """
         reply = self.process_datagram(datagram, source)
+        if source == self._validated_remote != self._remote:
+            self._called_host = called_host
         self._wake_tasks()
         return reply
 
@@ -226,7 +232,7 @@ class DatagramStream(trio.abc.AsyncResource):
         """Process the datagrams queued on the socket, and send any that are now due."""
         for datagram, source in self._socket.receive():
             if datagram[1:PREFIX_BYTES] != self._prefix[1:]:
-                self._on_stray(datagram, source)
+                self._on_stray(datagram, source, self._called_host)
             elif reply := self.process_datagram(datagram, source):
                 self._socket.send(reply, source)
         now = trio.current_time()
@@ -299,16 +305,25 @@ class DatagramStream(trio.abc.AsyncResource):
         # A client falls back to the address that it dialed, which is reachable from other networks.
         fallback = self._first_remote if self._local is None else self._remote
         local_host = sockets.local_address_for(self._family, fallback)
-        if self._validated_remote in {None, self._remote} and local_host in {"", self._local_host}:
+        has_peer_moved = self._validated_remote not in {None, self._remote}
+        is_called_host_gone = (
+            local_host
+            and self._called_host not in {"", local_host}
+            and not sockets.is_own_address(self._family, self._called_host)
+        )
+        if not (has_peer_moved or is_called_host_gone) and local_host in {"", self._local_host}:
             self._validated_remote = None
             return
+        if not has_peer_moved:
+            self._called_host = ""
         self._remote, self._validated_remote = self._validated_remote or fallback, None
         self._local_host = local_host or self._local_host
         if self._local is not None:
             # A connected socket keeps its original addresses, so replace it.
             self._socket.close()
+            local = self._called_host or self._local[0], self._local[1]
             try:
-                self._socket = sockets.UdpSocket(self._family, self._local, self._remote)
+                self._socket = sockets.UdpSocket(self._family, local, self._remote)
             except OSError:  # The listener was bound to the old local address only.
                 self._is_broken = True
         log.info("link migrated remote=%s local=%s", self._remote[:2], self._local_host)
@@ -392,7 +407,7 @@ class UdpListener:
         Raises:
             OSError: The port cannot be bound.
         """
-        self.family = trio.socket.AF_INET6 if ":" in bound.host else trio.socket.AF_INET
+        self.family = bound.family
         self._local: SocketAddress = (bound.host, bound.port)
         self._socket = sockets.UdpSocket(self.family, self._local)
         self._on_accept = on_accept
@@ -406,9 +421,9 @@ class UdpListener:
             while True:
                 await self._socket.wait_readable()
                 started_at = trio.current_time()
-                datagrams = self._socket.receive()
-                for datagram, source in datagrams:
-                    self._handle_datagram(datagram, source)
+                datagrams = self._socket.receive_calls()
+                for datagram, source, called_host in datagrams:
+                    self._handle_datagram(datagram, source, called_host)
                 if len(datagrams) == BATCH_DATAGRAMS:
                     await trio.sleep(FLOOD_PAUSE_FACTOR * (trio.current_time() - started_at))
         finally:
@@ -445,11 +460,13 @@ class UdpListener:
             self._create_stream(TO_SERVER + welcome[1:PREFIX_BYTES], address) if welcome else None
         )
 
-    def _handle_datagram(self, datagram: bytes, source: SocketAddress) -> None:
-        if reply := self._process_datagram(datagram, source):
-            self._socket.send(reply, source)
+    def _handle_datagram(self, datagram: bytes, source: SocketAddress, called_host: str) -> None:
+        if reply := self._process_datagram(datagram, source, called_host):
+            self._socket.reply(reply, source, called_host)
 
-    def _process_datagram(self, datagram: bytes, source: SocketAddress) -> bytes:
+    def _process_datagram(
+        self, datagram: bytes, source: SocketAddress, called_host: str = ""
+    ) -> bytes:
         """Process a datagram and return the reply, or empty bytes for none.
 
         A reply is never longer than the request, which prevents amplification attacks.
@@ -463,30 +480,31 @@ class UdpListener:
             self._pending_hellos[nonce].answered.set()
             return b""
         if (stream := self._streams.get(connection_id)) is not None:
-            return stream.receive_forwarded(datagram, source)
+            return stream.receive_forwarded(datagram, source, called_host)
         if kind != TO_SERVER or len(connection_id) < NONCE_BYTES + COOKIE_BYTES:
             return b""
         cookie = connection_id[NONCE_BYTES:]
         if not any(hmac.compare_digest(cookie, self._cookie(nonce, source, age)) for age in (0, 1)):
             return RESET + connection_id
-        self._accept(datagram, source)
+        self._accept(datagram, source, called_host)
         return b""
 
     def _cookie(self, nonce: bytes, source: SocketAddress, age: int) -> bytes:
         period = int(trio.current_time() // COOKIE_PERIOD_SECONDS) - age
         return address_cookie(self._secret, nonce + period.to_bytes(8, "big", signed=True), source)
 
-    def _accept(self, datagram: bytes, source: SocketAddress) -> None:
+    def _accept(self, datagram: bytes, source: SocketAddress, called_host: str) -> None:
         lingering = [candidate for candidate in self._streams.values() if candidate.is_lingering]
         if len(lingering) >= LINGERING_MAX:
             lingering[0].abort()
-        if (
-            stream := self._create_stream(TO_CLIENT + datagram[1:PREFIX_BYTES], source)
-        ) is not None:
-            stream.receive_forwarded(datagram, source)
+        stream = self._create_stream(TO_CLIENT + datagram[1:PREFIX_BYTES], source, called_host)
+        if stream is not None:
+            stream.receive_forwarded(datagram, source, called_host)
             self._on_accept(stream, source)
 
-    def _create_stream(self, prefix: bytes, remote: SocketAddress) -> DatagramStream | None:
+    def _create_stream(
+        self, prefix: bytes, remote: SocketAddress, called_host: str = ""
+    ) -> DatagramStream | None:
         """Create a stream to `remote` with its own connected socket on the listening port.
 
         Returns:
@@ -497,8 +515,9 @@ class UdpListener:
         connection_id = prefix[1:]
         if connection_id in self._streams:
             return None
+        local = called_host or self._local[0], self._local[1]
         try:
-            udp_socket = sockets.UdpSocket(self.family, self._local, remote)
+            udp_socket = sockets.UdpSocket(self.family, local, remote)
         except OSError as error:
             log.warning(
                 "cannot open a socket for a UDP stream remote=%s reason=%s",
@@ -511,8 +530,9 @@ class UdpListener:
             del self._streams[connection_id]
 
         stream = self._streams[connection_id] = DatagramStream(
-            prefix, self.family, remote, udp_socket, self._local, unregister, self._handle_datagram
-        )
+            prefix, self.family, remote, udp_socket, self._local,
+            unregister, self._handle_datagram, called_host,
+        )  # fmt: skip
         return stream
 
 
