@@ -2,6 +2,7 @@
 
 import enum
 import ipaddress
+import socket
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -162,6 +163,28 @@ class Address(NamedTuple):
             return ipaddress.ip_address(self.host).is_loopback
         except ValueError:
             return self.host == "localhost"
+
+    @property
+    def is_wildcard(self) -> bool:
+        """True if the host is 0.0.0.0 or ::. Either stands for all IPv4 and IPv6 addresses."""
+        try:
+            return ipaddress.ip_address(self.host).is_unspecified
+        except ValueError:
+            return False
+
+    @property
+    def family(self) -> socket.AddressFamily:
+        """The address family of the host. A host name counts as IPv4."""
+        return socket.AF_INET6 if ":" in self.host else socket.AF_INET
+
+    @property
+    def is_public(self) -> bool:
+        """True if remote players can be expected to reach this address.
+
+        A routable IPv6 address is not enough. Most home computers have one, but their routers block
+        incoming connections to it, and many remote players have no IPv6.
+        """
+        return self.is_routable and self.family == socket.AF_INET
 
     @property
     def is_routable(self) -> bool:

@@ -4,6 +4,7 @@
 unfinished handshakes, so unauthenticated clients cannot lock members out.
 """
 
+import errno
 import ipaddress
 import logging
 import socket
@@ -11,6 +12,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import TypeVar
 
 import trio
 
@@ -29,8 +31,11 @@ from transport.udp.connection import DatagramStream, UdpListener, connect
 from transport.udp.sockets import SocketAddress
 
 log = logging.getLogger(__name__)
+T = TypeVar("T")
 
 DIAL_TIMEOUT_SECONDS = 5
+NEXT_ADDRESS_SECONDS = 0.5
+"""Delay before a peer's next address is dialed too. It is enough for a handshake on a LAN."""
 HEAD_START_SECONDS = 0.25
 """Delay before a dial also tries TCP. The first transport to connect is used."""
 UDP_GRACE_SECONDS = 1
@@ -72,6 +77,43 @@ async def dial(
     """
     carrier = await _connect_fastest(address)
     return await open_link(carrier, credentials, prologue, roster, counters, initiator=True)
+
+
+async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[Link]]) -> Link:
+    """Dial several addresses of one peer, and return the first link that opens.
+
+    The attempts overlap, as in RFC 8305, because some of a computer's addresses are silent from
+    any given network. Each starts when the previous one fails or has had `NEXT_ADDRESS_SECONDS`.
+
+    Raises:
+        LinkRefused: All attempts failed. This is the error of the last one to fail.
+    """
+    links: list[Link] = []
+    refusal = LinkRefused(LinkFault.BROKEN, "no address was given")
+
+    async def attempt(address: T, failed: trio.Event) -> None:
+        nonlocal refusal
+        try:
+            links.append(await dial_one(address))
+            attempts.cancel_scope.cancel()
+        except LinkRefused as error:
+            refusal = error
+            failed.set()
+
+    try:
+        async with trio.open_nursery() as attempts:
+            for address in addresses:
+                failed = trio.Event()
+                attempts.start_soon(attempt, address, failed)
+                with trio.move_on_after(NEXT_ADDRESS_SECONDS):
+                    await failed.wait()
+        if not links:
+            raise refusal
+        return links.pop(0)
+    finally:
+        with trio.CancelScope(shield=True):
+            for redundant in links:
+                await redundant.aclose()
 
 
 async def _connect_fastest(address: Address) -> StreamCarrier:
@@ -135,6 +177,24 @@ async def _connect_fastest(address: Address) -> StreamCarrier:
     raise LinkRefused(LinkFault.BROKEN, f"{address}: {reason}")
 
 
+async def _open_tcp_listeners(address: Address) -> list[trio.SocketListener]:
+    """Listen on `address`. A wildcard covers IPv4 and, if available, IPv6 on the same port.
+
+    Raises:
+        OSError: The port cannot be bound.
+    """
+    if not address.is_wildcard:
+        return await trio.open_tcp_listeners(address.port, host=address.host)
+    (ipv4,) = await trio.open_tcp_listeners(address.port, host="0.0.0.0")  # noqa: S104  (a wildcard was requested)
+    try:
+        return [ipv4, *await trio.open_tcp_listeners(ipv4.socket.getsockname()[1], host="::")]
+    except BaseException as error:
+        if isinstance(error, OSError) and error.errno != errno.EADDRINUSE:
+            return [ipv4]  # This computer has no IPv6.
+        ipv4.socket.close()
+        raise
+
+
 @dataclass(frozen=True, slots=True)
 class _HalfOpen:
     """Incoming connection whose handshake has not completed."""
@@ -194,7 +254,7 @@ class LinkListener:
         Raises:
             OSError: The TCP port cannot be bound.
         """
-        listeners = await trio.open_tcp_listeners(address.port, host=address.host)
+        listeners = await _open_tcp_listeners(address)
         bound = [Address(*listener.socket.getsockname()[:2]) for listener in listeners]
         for listener in () if address.is_loopback else listeners:
             with suppress(OSError):  # Not every system has this option.

@@ -37,6 +37,7 @@ from node.client.status_text import as_sentence
 from node.client.terminal import fault_tolerance_text
 from node.errors import OperatorError
 from node.network.address_book import AddressBook, load_address_book
+from node.network.interfaces import announced_addresses
 from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, OtherRulesError, format_invite
 from node.network.join import Admitted, join as join_lobby, join_running_table, report_version
 from node.network.lobby import host as host_lobby
@@ -50,7 +51,6 @@ from node.runtime.startup import store_new_table
 from node.storage.config import (
     Config,
     DataDir,
-    announced_addresses,
     parse_listen,
     parse_public,
     read_config,

@@ -13,10 +13,10 @@ import trio
 
 from node.errors import OperatorError
 from node.game.rules import GameRules
-from node.storage.config import DataDir, current_addresses
+from node.network.interfaces import ADDRESS_POLL_SECONDS, local_addresses
+from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
 from node.storage.table_file import load_table
-from transport.base import Address
 
 GUEST_SEATS_MAX = 64
 """A guest who has gone home keeps their seat, so this is well above the size of one party."""
@@ -79,8 +79,19 @@ async def serve_web_ui(
     server = OwnerServer(
         feed(), GuestServer(feed(), _lan_host, data_dir.guest_port, notify, load_invite)
     )
+
+    async def follow_address() -> None:
+        while True:
+            await trio.sleep(ADDRESS_POLL_SECONDS)
+            if await server.refresh_guest_address():
+                notify("This computer's address has changed, so guests need the new QR code.")
+                if guests is not None:
+                    link = server.feed.guest_address, server.feed.guest_invite
+                    notify(_guest_invitation(*link, guests))
+
     async with trio.open_nursery() as nursery:
         address = await nursery.start(server.run, port or 0)
+        nursery.start_soon(follow_address)
         click.echo(f"Your private link:\n  {address}", err=True)
         if guests is not None:
             guest_address = await server.start_guest_server(guests)
@@ -92,13 +103,14 @@ async def serve_web_ui(
 
 
 def _lan_host() -> str:
-    """Return this computer's address on the local network, or raise `OperatorError`."""
-    addresses = current_addresses(Address("0.0.0.0", 0), ())  # noqa: S104  (nothing listens there)
+    """Return this computer's best address as the host of a URL, or raise `OperatorError`."""
+    addresses = local_addresses()
     if not addresses:
         raise OperatorError(
             "this computer is not connected to a network, so guests cannot reach it"
         )
-    return addresses[0].host
+    ip = addresses[0].ip
+    return f"[{ip}]" if ip.version == 6 else str(ip)
 
 
 def _guest_invitation(address: str, invite: str, seats: int) -> str:

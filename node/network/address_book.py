@@ -34,6 +34,7 @@ from node.replica.genesis import ADDRESSES_MAX, Addresses
 from node.replica.names import validate_name
 from node.storage.files import read_checksummed, write_atomic
 from node.storage.table_file import Table, validate_addresses
+from transport.base import Address
 
 BOOK_BYTES_MAX = 4 << 20
 """Size limit of the address book file; fits eight signed addresses for every member slot."""
@@ -48,8 +49,8 @@ ANNOUNCEMENT_BURST = 3
 
 A starting node may announce its addresses first and its guest server right afterwards.
 """
-GUEST_ADDRESS_CHARS_MAX = 21
-"""Maximum length of a guest server address, which is an IPv4 address with a port."""
+GUEST_ADDRESS_CHARS_MAX = 47
+"""Maximum length of a guest server address: an IPv6 address in brackets, with a port."""
 _BOOK_TAG = "address-book"
 
 
@@ -303,13 +304,13 @@ def _validate_announcement(
 
 
 def is_guest_address(text: str) -> bool:
-    """Return True if `text` is a valid guest server address: canonical IPv4 address and port."""
+    """Return True if `text` is a valid guest server address: canonical IP address and port."""
     host, _, port = text.rpartition(":")
     try:
-        address = f"{ipaddress.IPv4Address(host)}:{int(port)}"
+        address = str(Address(str(ipaddress.ip_address(host.strip("[]"))), int(port)))
     except ValueError:
         return False
-    return address == text and 0 < int(port) < 1 << 16
+    return address == text and "%" not in host and 0 < int(port) < 1 << 16
 
 
 def validate_address_entry(chain_id: bytes, entry: AddressEntry) -> str:

@@ -155,7 +155,7 @@ class AdmissionServer:
         self._add_invite(secret, b"", INVITES_MAX)
         expires_s = wall_ms // 1000 + INVITE_SECONDS
         host = self._identity
-        if not any(parse_address(text).is_routable for text in addresses):
+        if not any(parse_address(text).is_public for text in addresses):
             for member, address in self._public_peers():
                 if self._send_now(member, bytes((DELEGATED_INVITE_FRAME,)) + secret):
                     host, addresses = member, (address,)

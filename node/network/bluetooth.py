@@ -11,10 +11,10 @@ import trio
 
 from consensus.encoding import digest
 from node.network.channel import PathRank
+from node.network.interfaces import announced_addresses
 from node.network.invite import Invite, format_invite
 from node.network.mdns import DiscoveredTable, parse_advertisement
 from node.network.mesh import Mesh
-from node.storage.config import announced_addresses
 from transport.base import Address, Counters, LinkFault, LinkRefused
 from transport.ble.adapter import (
     SERVICE_UUID_PREFIX,

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.network import mdns, upnp
+from node.network.interfaces import LocalAddress, current_addresses, local_addresses
 from node.network.upnp import find_router
-from node.storage.config import Config, current_addresses
+from node.storage.config import Config
 from node.views.diagnosis import stalling_text
 from transport.base import Address, parse_address
 
@@ -49,16 +50,20 @@ async def run_diagnostics(
         for result in _check_port(listen):
             can_listen |= result.works
             yield result
-    addresses = current_addresses(listen, config.public)
-    network = _check_network(addresses, can_listen=can_listen)
+    addresses, local = current_addresses(listen, config.public), local_addresses()
+    network = _check_network(addresses, local, can_listen=can_listen)
     yield network
+    if local:
+        yield _check_guests(local[0])
     if network.works:
-        yield await _check_internet(addresses[0], observed_addresses)
+        yield await _check_internet(addresses, local, observed_addresses)
         yield _check_mdns()
     yield await _check_bluetooth()
 
 
-def _check_network(addresses: Sequence[Address], *, can_listen: bool) -> DiagnosticResult:
+def _check_network(
+    addresses: Sequence[Address], local: Sequence[LocalAddress], *, can_listen: bool
+) -> DiagnosticResult:
     if not addresses:
         message, advice = (
             "this computer is not connected to a network",
@@ -70,7 +75,16 @@ def _check_network(addresses: Sequence[Address], *, can_listen: bool) -> Diagnos
     elif not can_listen:
         message, advice = "this node is unreachable because it cannot listen on its port", ""
     else:
-        message = f"players on this network can reach this node at {addresses[0].host}"
+        tunnel_hosts = {str(address.ip) for address in local if address.is_tunnel}
+        hosts = [address.host for address in addresses]
+        message = "; ".join(
+            f"players on {network} can reach this node at {' or '.join(reachable)}"
+            for network, reachable in (
+                ("this network", [host for host in hosts if host not in tunnel_hosts]),
+                ("your VPN", [host for host in hosts if host in tunnel_hosts]),
+            )
+            if reachable
+        )
         return DiagnosticResult("network", True, message, is_sufficient=True)
     return DiagnosticResult("network", False, message, advice, is_sufficient=True)
 
@@ -88,12 +102,20 @@ def check_paths(peers: Iterable[Mapping[str, Any]]) -> Iterator[DiagnosticResult
             yield DiagnosticResult("path", True, message)
 
 
+def _check_guests(address: LocalAddress) -> DiagnosticResult:
+    """Report the address that the guests' QR code holds."""
+    if address.is_tunnel:
+        message = f"only phones on your VPN can reach this computer, at {address.ip}"
+        return DiagnosticResult("guests", False, message, "connect to the guests' Wi-Fi")
+    message = f"the QR code for guests leads to {address.ip} on {address.interface}"
+    return DiagnosticResult("guests", True, message)
+
+
 def _check_port(listen: Address) -> Iterator[DiagnosticResult]:
     """Try to bind the node's address for TCP and for UDP. Port 0 selects any free port."""
     port_text = f"port {listen.port}" if listen.port else "a free port"
-    family = socket.AF_INET6 if ":" in listen.host else socket.AF_INET
     for protocol, kind in (("TCP", socket.SOCK_STREAM), ("UDP", socket.SOCK_DGRAM)):
-        with socket.socket(family, kind) as probe:
+        with socket.socket(listen.family, kind) as probe:
             if kind == socket.SOCK_STREAM:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
@@ -109,22 +131,42 @@ def _check_port(listen: Address) -> Iterator[DiagnosticResult]:
 
 
 async def _check_internet(
-    address: Address, observed_addresses: Sequence[str] | None
+    addresses: Sequence[Address],
+    local: Sequence[LocalAddress],
+    observed_addresses: Sequence[str] | None,
 ) -> DiagnosticResult:
     """Check whether players outside the local network can reach this node."""
-    if public := [text for text in observed_addresses or () if parse_address(text).is_routable]:
+    if public := [text for text in observed_addresses or () if parse_address(text).is_public]:
         message = f"remote players see this node at {' or '.join(public)}"
         return DiagnosticResult("internet", True, message)
-    if address.is_routable:
+    outbound = [address for address in local if address.has_default_route]
+    if not outbound:
+        message = "this computer has no route to the internet"
+        return DiagnosticResult("internet", False, message, "this is fine if everyone is nearby")
+    if public := [address.host for address in addresses if address.is_public]:
         message = (
-            f"{address.host} is a public address; remote players can reach it unless a firewall "
+            f"{public[0]} is a public address; remote players can reach it unless a firewall "
             "blocks them"
         )
         return DiagnosticResult("internet", True, message)
+    if tunnels := [address.interface for address in outbound if address.is_tunnel]:
+        return DiagnosticResult(
+            "internet", False,
+            f"your VPN ({tunnels[0]}) carries all internet traffic, so remote players outside it "
+            "cannot connect",
+            "this is fine if everyone can reach at least one other player. Otherwise, turn it off",
+        )  # fmt: skip
+    address = Address(str(outbound[0].ip), addresses[0].port)
+    port = f"port {address.port} (TCP and UDP)" if address.port else "the node's port (TCP and UDP)"
+    if outbound[0].ip.version == 6:
+        return DiagnosticResult(
+            "internet", False,
+            "this network has only IPv6, so remote players without IPv6 cannot connect",
+            f"for those who have it, allow {port} in your router's firewall",
+        )  # fmt: skip
     if (router := await find_router()) is not None:
         message = f"the router at {router} supports automatic port forwarding (UPnP)"
         return DiagnosticResult("internet", True, message)
-    port = f"port {address.port} (TCP and UDP)" if address.port else "the node's port (TCP and UDP)"
     upnp_hint = (
         ""
         if upnp.is_installed()

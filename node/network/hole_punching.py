@@ -71,5 +71,5 @@ def _is_unicast(address: Address) -> bool:
 
 
 def public_first(addresses: Sequence[Address]) -> list[Address]:
-    """Return the addresses sorted so that publicly routable ones come first."""
-    return sorted(addresses, key=lambda address: not address.is_routable)
+    """Return the addresses sorted so that public ones come first."""
+    return sorted(addresses, key=lambda address: not address.is_public)

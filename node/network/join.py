@@ -9,6 +9,7 @@ import logging
 import math
 import os
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TypeAlias, TypeVar
 
@@ -48,7 +49,7 @@ from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import Table, member_of, sign_accept, sign_join
 from node.views.versions import versions_text
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, parse_address
-from transport.endpoint import dial
+from transport.endpoint import dial, dial_first
 from transport.link import Link
 
 log = logging.getLogger(__name__)
@@ -219,9 +220,11 @@ async def report_version(nickname: str, invite: Invite) -> None:
 
 
 async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory | None) -> Link:
-    """Dial the invite's addresses in order, then try Bluetooth. Raises `OperatorError`."""
+    """Dial the invite's addresses, then try Bluetooth. Raises `OperatorError`."""
     failures, may_be_host = [], True
-    for text in invite.addresses:
+
+    async def dial_one(text: str) -> Link:
+        nonlocal may_be_host
         try:
             return await dial(
                 parse_address(text),
@@ -233,6 +236,10 @@ async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory 
         except LinkRefused as error:
             failures.append(f"{text}: {error.fault}")
             may_be_host = may_be_host and error.fault is not LinkFault.HANDSHAKE
+            raise
+
+    with suppress(LinkRefused):
+        return await dial_first(invite.addresses, dial_one)
     if bluetooth is not None:
         try:
             return await bluetooth(invite.lobby_id).dial(invite.host)

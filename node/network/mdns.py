@@ -9,6 +9,7 @@ import ipaddress
 import logging
 import os
 import socket
+import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -19,17 +20,17 @@ from typing import TYPE_CHECKING
 import trio
 
 from node.errors import OperatorError
+from node.network.interfaces import local_addresses
 from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.names import validate_name
-from node.storage.config import current_addresses
 from transport.base import Address
 
 if TYPE_CHECKING:
-    from zeroconf import ServiceInfo
+    from zeroconf import ServiceInfo, Zeroconf
 
 log = logging.getLogger(__name__)
 
-GROUP, PORT = "224.0.0.251", 5353  # RFC 6762, section 3
+GROUP, IPV6_GROUP, PORT = "224.0.0.251", "ff02::fb", 5353  # RFC 6762, section 3
 SERVICE = "_bitcraps._udp.local."
 BROWSE_SECONDS = 2.0
 """How long to collect mDNS responses.
@@ -39,7 +40,7 @@ A responder that has just answered waits 1.2 s, and a lost query has to be retra
 TABLES_MAX = 16
 """Maximum number of advertisements read in one search, which bounds the cost of a flood."""
 LOOPBACK_TIMEOUT_SECONDS = 0.5
-ADDRESS_POLL_SECONDS = 5
+LAN_POLL_SECONDS = 5
 """Interval between checks whether this computer's LAN address has changed."""
 
 
@@ -82,22 +83,36 @@ async def advertise_table(
                     _register_service, address, DiscoveredTable(name, member, open_invite)
                 )
             while lan_address(listen) == address:  # noqa: ASYNC110  (no change notification)
-                await trio.sleep(ADDRESS_POLL_SECONDS)
+                await trio.sleep(LAN_POLL_SECONDS)
             nursery.cancel_scope.cancel()
 
 
 def lan_address(listen: Address) -> Address | None:
-    """Return the node's private LAN address, or None if it has none."""
-    for candidate in current_addresses(listen, ()):
+    """Return the node's address on a LAN, or None if it has none.
+
+    An IPv4 address must be private. An IPv6 address is usually routable even on a home network.
+    """
+    hosts = [listen.host]
+    if listen.is_wildcard:
+        hosts = [str(address.ip) for address in local_addresses() if not address.is_tunnel][:1]
+    for host in hosts:
         with suppress(ValueError):  # a host name instead of an IP address
-            address = ipaddress.ip_address(candidate.host)
-            if address.is_private and not address.is_loopback:
-                return candidate
+            ip = ipaddress.ip_address(host)
+            if (ip.is_private or ip.version == 6) and not ip.is_loopback:
+                return Address(host, listen.port)
     return None
 
 
+def _open_zeroconf() -> "Zeroconf":
+    """Start mDNS on all interfaces: over IPv4, or over IPv6 if that is all the LAN has."""
+    from zeroconf import IPVersion, Zeroconf
+
+    is_ipv6 = any(address.ip.version == 6 for address in local_addresses()[:1])
+    return Zeroconf(ip_version=IPVersion.V6Only if is_ipv6 else IPVersion.V4Only)
+
+
 async def _register_service(address: Address, table: DiscoveredTable) -> None:
-    from zeroconf import Error, ServiceInfo, Zeroconf
+    from zeroconf import Error, ServiceInfo
 
     label = os.urandom(6).hex()
     try:
@@ -111,7 +126,7 @@ async def _register_service(address: Address, table: DiscoveredTable) -> None:
             parsed_addresses=[address.host],
             server=f"{label}.local.",
         )  # fmt: skip
-        responder = Zeroconf()
+        responder = _open_zeroconf()
     except OSError as error:  # no network, or an address that DNS cannot represent
         log.warning("mDNS advertisement failed reason=%s", error)
         return
@@ -140,20 +155,20 @@ async def browse_tables() -> tuple[DiscoveredTable, ...]:
 
 
 def _browse() -> tuple[DiscoveredTable, ...]:
-    from zeroconf import DNSQuestionType, Error, ServiceBrowser, ServiceStateChange, Zeroconf
+    from zeroconf import DNSQuestionType, Error, ServiceBrowser, ServiceStateChange
 
     labels = dict[str, None]()
     infos: list[ServiceInfo | None] = []
 
     def on_service_changed(
-        zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange
+        zeroconf: "Zeroconf", service_type: str, name: str, state_change: ServiceStateChange
     ) -> None:
         del zeroconf, service_type
         if state_change is not ServiceStateChange.Removed and len(labels) < TABLES_MAX:
             labels[name] = None
 
     try:
-        client = Zeroconf()
+        client = _open_zeroconf()
     except OSError as error:
         raise OperatorError(
             f"this computer is not connected to a network ({error.strerror})"
@@ -201,18 +216,30 @@ def parse_advertisement(invite: str, name: str, member: str) -> Iterator[Discove
 
 
 def multicast_works() -> bool:
-    """Return True if a multicast datagram loops back to this computer despite any firewall."""
+    """Return True if a multicast datagram on the LAN loops back despite any local firewall."""
+    if not (addresses := local_addresses()):
+        return False
+    lan = addresses[0]
     query = os.urandom(2) + bytes(10)  # a DNS message with no questions
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+    family = socket.AF_INET if lan.ip.version == 4 else socket.AF_INET6
+    with socket.socket(family, socket.SOCK_DGRAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         probe.settimeout(LOOPBACK_TIMEOUT_SECONDS)
         deadline = time.monotonic() + LOOPBACK_TIMEOUT_SECONDS
         with suppress(OSError):
             probe.bind(("", PORT))
-            group = socket.inet_aton(GROUP) + socket.inet_aton("0.0.0.0")  # noqa: S104  (any interface)
-            probe.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, group)
-            probe.sendto(query, (GROUP, PORT))
+            # Name the interface, because the default route may be missing or lead into a VPN.
+            if family == socket.AF_INET:
+                membership = socket.inet_aton(GROUP) + lan.ip.packed
+                probe.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+                probe.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, lan.ip.packed)
+                probe.sendto(query, (GROUP, PORT))
+            else:
+                index = socket.if_nametoindex(lan.interface)
+                membership = socket.inet_pton(family, IPV6_GROUP) + struct.pack("@I", index)
+                probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, membership)
+                probe.sendto(query, (IPV6_GROUP, PORT, 0, index))
             while time.monotonic() < deadline:
                 if probe.recv(64) == query:
                     return True

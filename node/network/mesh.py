@@ -440,7 +440,7 @@ class Mesh:
     def _is_hidden_from(self, peer: PeerState) -> bool:
         """Return True if the peer has a public address and this node has none for it to dial."""
         is_local_public, is_peer_public = (
-            any(parse_address(text).is_routable for text in self._book.addresses_of(identity))
+            any(parse_address(text).is_public for text in self._book.addresses_of(identity))
             for identity in (self._credentials.identity, peer.identity)
         )
         return is_peer_public and not is_local_public

@@ -103,7 +103,7 @@ class NatTraversal:
         """
         channel.is_punched = channel.link.remote in map(str, peer.observed_addresses)
         channel.is_listen_address = dialed or channel.is_punched
-        has_public_address = any(address.is_routable for address in self.observed_addresses)
+        has_public_address = any(address.is_public for address in self.observed_addresses)
         if channel.is_listen_address and not has_public_address:
             self._mesh.spawn(self.discover_addresses)
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from node.network.mdns import ADDRESS_POLL_SECONDS, lan_address
+from node.network.mdns import LAN_POLL_SECONDS, lan_address
 from transport.base import Address
 
 log = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ def is_installed() -> bool:
 
 def are_private_addresses(addresses: Sequence[Address]) -> bool:
     """Return True if all addresses are LAN addresses: none is public and none is loopback."""
-    if any(address.is_routable for address in addresses):
+    if any(address.is_public for address in addresses):
         return False
     return not any(address.is_loopback for address in addresses)
 
@@ -43,6 +43,11 @@ def unreachable_warning(addresses: Sequence[Address], alternative: str) -> str:
     if not are_private_addresses(addresses):
         return ""
     address = addresses[0]
+    if address.is_routable:
+        return (
+            f"Remote players can reach you only over IPv6, and only if your router allows port "
+            f"{address.port} (TCP and UDP); otherwise have a reachable player {alternative}."
+        )
     advice = (
         f"forward port {address.port} (TCP and UDP) to {address.host} on your router and pass "
         "its public address with --public"
@@ -68,7 +73,7 @@ async def maintain_port_mapping(
         on_change(None if address is None else await add_port_mapping(address.port))
         renew_at = trio.current_time() + LEASE_SECONDS / 2
         while lan_address(listen) == address and trio.current_time() < renew_at:  # noqa: ASYNC110
-            await trio.sleep(ADDRESS_POLL_SECONDS)
+            await trio.sleep(LAN_POLL_SECONDS)
 
 
 async def add_port_mapping(port: int, interface: str = "") -> Address | None:

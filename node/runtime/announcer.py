@@ -6,16 +6,19 @@ from collections.abc import Sequence
 import trio
 
 from consensus.crypto.signing import Signer
-from node.network.address_book import AddressBook
+from node.network.address_book import ANNOUNCEMENT_BURST, ANNOUNCEMENT_INTERVAL_SECONDS, AddressBook
+from node.network.interfaces import ADDRESS_POLL_SECONDS, current_addresses
 from node.network.mesh import Mesh
 from node.runtime.clock import wall_clock_ms
-from node.storage.config import current_addresses, outbound_host
 from transport.base import Address
 
 log = logging.getLogger(__name__)
 
-ADDRESS_POLL_SECONDS = 1
-"""Interval between checks of the local address, which changes when a laptop switches networks."""
+BURST_SECONDS = (ANNOUNCEMENT_BURST - 1) * ANNOUNCEMENT_INTERVAL_SECONDS - 1
+"""How far announcements may run ahead of the rate that peers accept, with 1 s to spare for delays.
+
+A peer drops an announcement that comes too early, and would then keep the outdated addresses.
+"""
 
 
 class AddressAnnouncer:
@@ -42,22 +45,28 @@ class AddressAnnouncer:
     async def run(self, signer: Signer, listen: Address, public: Sequence[str]) -> None:
         """Broadcast an announcement whenever this node's addresses change, until cancelled.
 
-        TCP links are redialed when the local IP address changes.
+        TCP links are redialed when the local IP addresses change.
 
         Args:
             signer: This node's identity key.
             listen: The address on which this node listens.
             public: The configured public hosts.
         """
-        previous_host = outbound_host(listen.host)
+        previous = set(current_addresses(listen, ()))
+        budget_used_until = trio.current_time()
         while True:
-            current_host = outbound_host(listen.host) or previous_host
-            if current_host != previous_host:
-                previous_host = current_host
+            local = current_addresses(listen, ())
+            if local and set(local) != previous:
+                previous = set(local)
                 self._mesh.redial_all()
             external = (self._external_address,) if self._external_address is not None else ()
-            addresses = tuple(map(str, (*current_addresses(listen, public), *external)))
-            if frame := self._book.update_own_addresses(signer, addresses, wall_clock_ms()):
+            own = current_addresses(listen, public) if public else local
+            addresses = tuple(map(str, (*own, *external)))
+            now = trio.current_time()
+            if budget_used_until <= now + BURST_SECONDS and (
+                frame := self._book.update_own_addresses(signer, addresses, wall_clock_ms())
+            ):
+                budget_used_until = max(budget_used_until, now) + ANNOUNCEMENT_INTERVAL_SECONDS
                 log.info(
                     "addresses changed addresses=%s guest_address=%s",
                     ",".join(addresses),

@@ -340,7 +340,7 @@ class Control(NodeAccess):
                 return InviteReply(runtime.invite())
             case SetGuestAddress(address=address):
                 if not is_guest_address(address):
-                    raise OperatorError(f"{address[:40]!r} is not an IPv4 address with a port")
+                    raise OperatorError(f"{address[:40]!r} is not an IP address with a port")
                 runtime.announcer.set_guest_address(address)
                 return GuestAddressReply(address)
             case Stop():

@@ -4,7 +4,6 @@ Users may edit `bitcraps.toml`. All other files in the directory are written onl
 """
 
 import difflib
-import ipaddress
 import os
 import random
 import socket
@@ -197,7 +196,7 @@ def parse_public(hosts: Sequence[str]) -> tuple[str, ...]:
             raise OperatorError(
                 f"public host {host[:80]!r} is not a host name or IP address"
             ) from None
-        if _is_wildcard(host):
+        if Address(host, 0).is_wildcard:
             raise OperatorError(
                 f"public host {host!r} is a wildcard address, which peers cannot connect to"
             )
@@ -209,7 +208,7 @@ def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN)
     text = (
         "# Settings for this node only. Table rules are set when the table is created.\n"
         f"nickname = {_quoted(nickname)}\n"
-        "# The address to listen on. 0.0.0.0 means all network interfaces.\n"
+        "# The address to listen on. 0.0.0.0 means all network interfaces, IPv4 and IPv6.\n"
         "# With port 0, the node picks a free port once and keeps using it.\n"
         f"listen = {_quoted(listen)}\n"
         "# Host names or IP addresses at which other players can reach this node.\n"
@@ -221,29 +220,6 @@ def write_config(data_dir: DataDir, nickname: str, listen: str = DEFAULT_LISTEN)
 def _quoted(text: str) -> str:
     """Quote `text` as a TOML basic string. It must not contain control characters."""
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
-
-
-def announced_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
-    """Return the addresses that this node announces to its peers.
-
-    These are the `public` hosts if there are any, and otherwise the listening address. A wildcard
-    is replaced by this machine's outbound address, or by loopback if it is offline.
-    """
-    if public:
-        return tuple(Address(host, listen.port) for host in public)
-    if _is_wildcard(listen.host):
-        loopback = "::1" if _family(listen.host) == socket.AF_INET6 else "127.0.0.1"
-        return (Address(outbound_host(listen.host) or loopback, listen.port),)
-    return (listen,)
-
-
-def current_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
-    """Return the addresses to announce now, or none if they depend on a network that is down.
-
-    Unlike `announced_addresses`, this never substitutes loopback for a wildcard.
-    """
-    is_known = public or not _is_wildcard(listen.host) or outbound_host(listen.host)
-    return announced_addresses(listen, public) if is_known else ()
 
 
 @contextmanager
@@ -264,7 +240,7 @@ def reserve_port(listen: Address) -> Iterator[Address]:
     for _ in range(PORT_ATTEMPTS):
         # Binding without SO_REUSEADDR reserves the port. The socket does not listen, so incoming
         # connections are refused.
-        with socket.socket(_family(listen.host)) as reservation:
+        with socket.socket(listen.family) as reservation:
             try:
                 reservation.bind((listen.host, rng.choice(PORTS)))
             except OSError as error:
@@ -273,29 +249,3 @@ def reserve_port(listen: Address) -> Iterator[Address]:
             yield Address(listen.host, int(reservation.getsockname()[1]))
             return
     raise OperatorError(f"cannot listen on {listen}: {reason}")
-
-
-def _family(host: str) -> socket.AddressFamily:
-    return socket.AF_INET6 if ":" in host else socket.AF_INET
-
-
-def _is_wildcard(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_unspecified
-    except ValueError:
-        return False
-
-
-def outbound_host(wildcard: str) -> str:
-    """Return this machine's local IP address for outgoing traffic, or "" if there is no route.
-
-    `wildcard` selects IPv4 or IPv6. No packet is sent.
-    """
-    family = _family(wildcard)
-    example_host = "2001:db8::1" if family == socket.AF_INET6 else "192.0.2.1"  # RFC 3849, 5737
-    with socket.socket(family, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect((example_host, 9))
-            return str(probe.getsockname()[0])
-        except OSError:
-            return ""

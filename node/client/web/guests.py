@@ -10,9 +10,10 @@ down, the page stays loaded and sends its requests to another guest server. No o
 ever get access to the key. A document's Content Security Policy is fixed at load time, so the page
 sends these requests from an iframe, which it reloads when the addresses change. The iframe's policy
 lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox 157 and WebKitGTK
-2.48 accept addresses.
+2.48 accept IPv4 addresses.
 """
 
+from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -34,6 +35,10 @@ because browser storage is tied to the origin and open pages reconnect to that p
 """
 RETRY_SECONDS = 1
 """Delay between attempts to bind the saved port while it is in use."""
+KNOWN_ADDRESSES_MAX = 4
+"""How many guest addresses of one member are remembered. An open page keeps its origin when its
+host's address changes, and that is just when it needs to fail over.
+"""
 KEY_BYTES = 32
 ANONYMOUS = bytes(KEY_BYTES)
 """Viewer key for a request without a valid key. No member can have this key."""
@@ -55,7 +60,8 @@ class GuestServer(BaseServer):
         Args:
             feed: A feed used only for guests, so that they cannot block the owner's connection to
                 the node.
-            find_host: Returns the IP address at which guests can reach this computer.
+            find_host: Returns the IP address at which guests can reach this computer, with
+                brackets if it is IPv6.
             port_file: The file in which the port is saved across restarts.
             notify: Displays a message to the owner.
             load_invite: Returns the guest invite, which must stay the same across restarts.
@@ -68,6 +74,9 @@ class GuestServer(BaseServer):
         self._port = 0
         self._slow_request_lock = trio.Lock()
         self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
+        self._known_addresses: defaultdict[str, deque[str]] = defaultdict(
+            lambda: deque(maxlen=KNOWN_ADDRESSES_MAX)
+        )
 
     async def open(self, seats: int, nursery: trio.Nursery) -> str:
         """Start serving in `nursery` if necessary, and admit guests until the table has `seats`.
@@ -82,9 +91,9 @@ class GuestServer(BaseServer):
         host = self._find_host()
         if not self._port:
             saved_port = self._saved_port()
-            listener = await _listen((saved_port,) if saved_port else PORTS)
-            if listener is not None:
-                self._port = listener.socket.getsockname()[1]
+            listeners = await _listen((saved_port,) if saved_port else PORTS)
+            if listeners:
+                self._port = listeners[0].socket.getsockname()[1]
                 self._port_file.write_text(f"{self._port}\n")
             elif saved_port:
                 self._port = saved_port
@@ -93,9 +102,20 @@ class GuestServer(BaseServer):
                     f"cannot listen for guests on any port from {PORTS[0]} to {PORTS[-1]}"
                 )
             nursery.start_soon(self.feed.run)
-            nursery.start_soon(self._serve, listener)
+            nursery.start_soon(self._serve, listeners)
         await self.feed.announce_guest_address(f"{host}:{self._port}")
         return self.feed.guest_address
+
+    async def refresh_addresses(self) -> None:
+        """Announce this server's address if it has changed, and note those of the other members.
+
+        Raises:
+            OperatorError: This computer has no network address, or the node is unreachable.
+        """
+        address = f"{self._find_host()}:{self._port}"
+        if address != self.feed.guest_address:
+            await self.feed.announce_guest_address(address)
+        await self._guest_addresses()
 
     def _saved_port(self) -> int:
         """Return the port saved by an earlier run, or 0 if there is none."""
@@ -104,31 +124,40 @@ class GuestServer(BaseServer):
             return port if 0 < port < 1 << 16 else 0
         return 0
 
-    async def _serve(self, listener: trio.SocketListener | None) -> None:
-        """Serve guests. If `listener` is None, first wait until the saved port is free."""
-        if listener is None:
+    async def _serve(self, listeners: list[trio.SocketListener]) -> None:
+        """Serve guests. Without `listeners`, first wait until the saved port is free."""
+        if not listeners:
             self._notify(
                 f"Port {self._port} is in use by another program. Your guests' phones "
                 "connect to that port, so they can join as soon as it is free."
             )
-        while listener is None:
+        while not listeners:
             await trio.sleep(RETRY_SECONDS)
-            listener = await _listen((self._port,))
+            listeners = await _listen((self._port,))
         server = HttpServer(self.handle_request, now_ms=lambda: round(trio.current_time() * 1000))
-        await trio.serve_listeners(server.handle, [listener])
+        await trio.serve_listeners(server.handle, listeners)
 
     async def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Accept pages from any member's guest server, so that their guests can fail over."""
-        try:
-            return origin in await self._guest_origins()
-        except OperatorError:
-            return False
-
-    async def _guest_origins(self) -> tuple[str, ...]:
-        """Return the origins of the table's guest servers. Raises `OperatorError` on failure."""
-        return tuple(
-            f"http://{address}" for _, address in (await self.feed.node.view()).guest_servers
+        with suppress(OperatorError):
+            await self._guest_addresses()
+        return any(
+            origin == f"http://{address}"
+            for addresses in self._known_addresses.values()
+            for address in addresses
         )
+
+    async def _guest_addresses(self) -> list[str]:
+        """Return the addresses of the table's guest servers, and add them to the known ones.
+
+        Raises:
+            OperatorError: The node is unreachable.
+        """
+        servers = (await self.feed.node.view()).guest_servers
+        for name, address in servers:
+            if address not in self._known_addresses[name]:
+                self._known_addresses[name].append(address)
+        return [address for _, address in servers]
 
     def viewer_key(self, request: Request) -> bytes | None:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return the key in the `as` parameter, or `ANONYMOUS`; never the owner's empty key.
@@ -151,9 +180,8 @@ class GuestServer(BaseServer):
             case "POST", ["actions"]:
                 return self.results_response(await self.feed.node.relay(request.body))
             case "GET", ["failover-frame"]:
-                policy = (
-                    f"default-src 'none'; connect-src {' '.join(await self._guest_origins())}; "
-                )
+                sources = " ".join(map(_csp_source, await self._guest_addresses()))
+                policy = f"default-src 'none'; connect-src {sources}; "
                 csp_header = ("Content-Security-Policy", f"{policy}frame-ancestors 'self'")
                 return Response(200, content_type="text/html; charset=utf-8", headers=(csp_header,))
             case "GET", ["table"]:
@@ -193,10 +221,14 @@ class GuestServer(BaseServer):
         return json_response([OperationResult(reply.height, reply.refusal)])
 
 
-async def _listen(ports: Sequence[int]) -> trio.SocketListener | None:
-    """Listen on all interfaces at the first free port. Return None if none is free."""
+def _csp_source(address: str) -> str:
+    """Return a CSP source that matches `address`. For IPv6, CSP can only restrict the port."""
+    return f"http://*:{address.rpartition(':')[2]}" if "[" in address else f"http://{address}"
+
+
+async def _listen(ports: Sequence[int]) -> list[trio.SocketListener]:
+    """Listen on all interfaces at the first free port. Return no listeners if none is free."""
     for port in ports:
         with suppress(OSError):
-            (listener,) = await trio.open_tcp_listeners(port, host="0.0.0.0")  # noqa: S104  (guests connect from the LAN)
-            return listener
-    return None
+            return await trio.open_tcp_listeners(port)  # IPv4 and IPv6
+    return []

@@ -8,6 +8,7 @@ lists the routes.
 
 import secrets
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated
@@ -88,6 +89,17 @@ class OwnerServer(BaseServer):
         self.feed.set_guest_address(await self._guest_server.open(seats, self._nursery))
         self.feed.guest_invite = self._guest_server.feed.guest_invite
         return self.feed.guest_address
+
+    async def refresh_guest_address(self) -> bool:
+        """Follow a change of this computer's address. Return True if guests now need a new link."""
+        if not self.feed.guest_address:
+            return False
+        with suppress(OperatorError):  # The network or the node is down; the next call retries.
+            await self._guest_server.refresh_addresses()
+        address = self._guest_server.feed.guest_address
+        if has_changed := address != self.feed.guest_address:
+            self.feed.set_guest_address(address)
+        return has_changed
 
     async def allows_origin(self, _origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Reject all cross-origin requests: no other site may use the owner's seat."""

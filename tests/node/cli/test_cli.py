@@ -12,9 +12,9 @@ import click
 import pytest
 
 from node.errors import OperatorError
+from node.network.interfaces import announced_addresses
 from node.storage.config import (
     DataDir,
-    announced_addresses,
     parse_config,
     read_config,
     reserve_port,
@@ -239,7 +239,7 @@ def test_announced_addresses_replace_a_wildcard_with_reachable_hosts() -> None:
         ("a.example", 7),
         ("::1", 7),
     )
-    (guess,) = announced_addresses(Address("0.0.0.0", 7), ())
+    guess, *_ = announced_addresses(Address("0.0.0.0", 7), ())
     assert guess.port == 7
     assert guess.host != "0.0.0.0"
 

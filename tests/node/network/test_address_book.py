@@ -164,9 +164,10 @@ def test_guest_server_address_is_announced_and_withdrawn_after_a_restart(tmp_pat
 @pytest.mark.parametrize(
     "guest_address",
     ["192.0.2.7", "192.0.2.7:0", "192.0.2.7:65536", "192.0.2.7:07", "192.0.2.07:7", "a.test:7777",
-     "1.2.3.4:7 http://a", " 1.2.3.4:7"],
+     "1.2.3.4:7 http://a", " 1.2.3.4:7", "fd00::1:7", "[fd00::01]:7", "[1.2.3.4]:7",
+     "[fe80::1%a b;]:7"],
 )  # fmt: skip
-def test_announced_guest_server_address_must_be_canonical_ipv4_and_port(guest_address: str) -> None:
+def test_announced_guest_server_address_must_be_canonical_ip_and_port(guest_address: str) -> None:
     """Any other form could be used to direct a guest's browser to an unintended site."""
     assert "invalid guest server address" in str(
         make_book().receive_announcement(make_announcement(guest_address=guest_address), now=0.0)

@@ -1,5 +1,6 @@
 """The lobby joiner: malicious hosts and broken links (PROTOCOL 15)."""
 
+import socket
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeAlias
@@ -11,8 +12,8 @@ import trio
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from node.errors import OperatorError
-from node.network.invite import Invite, format_invite
-from node.network.join import HOST_TIMEOUT_SECONDS, SHORT_LINK_SECONDS, join
+from node.network.invite import Invite, format_invite, parse_invite
+from node.network.join import HOST_TIMEOUT_SECONDS, SHORT_LINK_SECONDS, _dial_inviter, join
 from node.network.lobby_messages import (
     HANDOVER_TIMEOUT_SECONDS,
     JOIN_TIMEOUT_SECONDS,
@@ -38,12 +39,14 @@ from tests.node.network.lobbies import (
     PARAMS,
     frame,
     listening,
+    lobby,
     receive_next,
     receive_until_closed,
     run_in_virtual_time,
     timed_outcome,
 )
 from transport.base import Address
+from transport.endpoint import DIAL_TIMEOUT_SECONDS
 from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS, Link
 
 pytestmark = pytest.mark.trio(
@@ -354,3 +357,17 @@ async def test_joiner_refuses_a_host_whose_key_differs_from_the_invite() -> None
     async with listening(KEYS[3], host.lobby_id, host.serve) as host.address:
         with pytest.raises(OperatorError, match="not on the roster"):
             await host.join()
+
+
+async def test_silent_address_in_an_invite_does_not_hold_up_the_next_one() -> None:
+    async with lobby(2) as harness:
+        invite = parse_invite(harness.invite)
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            addresses = (str(Address(*silent.getsockname())), *invite.addresses)
+            started = trio.current_time()
+            link = await _dial_inviter(
+                KEYS[1], msgspec.structs.replace(invite, addresses=addresses), None
+            )
+            assert trio.current_time() - started < DIAL_TIMEOUT_SECONDS
+        await link.aclose()
+        await harness.join_as(1)

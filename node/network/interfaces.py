@@ -1,0 +1,111 @@
+"""List this computer's IP addresses, and choose the ones to give to other players (PROTOCOL 14).
+
+The route to the internet is only a tie-breaker. A VPN takes that route away from the LAN, and a
+computer that is itself the hotspot has none.
+"""
+
+import ipaddress
+import re
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from node.replica.genesis import ADDRESSES_MAX
+from transport.base import Address
+from transport.udp.sockets import local_address_for
+
+ADDRESS_POLL_SECONDS = 1
+"""Interval between checks of the local addresses, which change when a laptop switches networks."""
+INTERFACE_ADDRESSES_MAX = ADDRESSES_MAX - 1
+"""Most interface addresses in an invite or announcement. One place is left for the UPnP address."""
+_TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|vpn")
+"""VPN interfaces, for those that emulate Ethernet and so lack the point-to-point flag."""
+_HOST_ONLY_NAME = re.compile(r"docker|br-[0-9a-f]{12}|virbr|vboxnet|vmnet|lx[cd]br|podman|cni")
+"""Bridges to local containers and virtual machines, which no other computer can reach."""
+_EXAMPLE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # RFC 3849, 5737
+
+
+@dataclass(frozen=True, slots=True)
+class LocalAddress:
+    """An IP address of this computer that another computer may be able to reach.
+
+    Attributes:
+        ip: The address.
+        interface: The name of its network interface.
+        is_tunnel: True if the interface belongs to a VPN or another point-to-point link.
+        has_default_route: True if traffic to the internet is sent from this address.
+    """
+
+    ip: ipaddress.IPv4Address | ipaddress.IPv6Address
+    interface: str
+    is_tunnel: bool
+    has_default_route: bool
+
+
+def local_addresses() -> tuple[LocalAddress, ...]:
+    """Return the usable addresses, starting with the best one for a player in the same room.
+
+    A LAN comes before a tunnel, an assigned address before a self-assigned one, IPv4 before IPv6
+    because it is easier to type, and a private address before a public one.
+    """
+    ranked = sorted(
+        _usable_addresses(),
+        key=lambda address: (
+            address.is_tunnel,
+            address.ip.is_link_local,
+            address.ip.version,
+            not address.ip.is_private,
+            not address.has_default_route,
+        ),
+    )
+    # An interface can have a week's worth of temporary IPv6 addresses in one /64 (RFC 8981).
+    distinct: dict[bytes, LocalAddress] = {}
+    for address in ranked:
+        distinct.setdefault(address.ip.packed[:8], address)
+    return tuple(distinct.values())[:INTERFACE_ADDRESSES_MAX]
+
+
+def _usable_addresses() -> Iterator[LocalAddress]:
+    """Yield the addresses of connected interfaces, in the order of the operating system.
+
+    Link-local IPv6 addresses are left out. They work only together with the name of an interface of
+    the calling computer, and browsers do not accept them.
+    """
+    import psutil  # Imported here so that commands without a network start faster.
+
+    outbound = {local_address_for(family, (host, 9)) for family, host in _EXAMPLE_HOSTS.items()}
+    states = {}
+    with suppress(OSError):  # Some sandboxes hide the states but not the addresses.
+        states = psutil.net_if_stats()
+    for label, entries in psutil.net_if_addrs().items():
+        name = label.partition(":")[0]  # Linux labels an alias of eth0 as eth0:1.
+        flags = states[name].flags.split(",") if name in states else ["running"]
+        is_tunnel = "pointopoint" in flags or bool(_TUNNEL_NAME.match(name))
+        is_connected = "running" in flags and "loopback" not in flags
+        for entry in entries:
+            if entry.family not in _EXAMPLE_HOSTS:
+                continue
+            ip = ipaddress.ip_address(entry.address)
+            if ip.is_loopback or (ip.version == 6 and ip.is_link_local):
+                continue
+            if entry.address in outbound or (is_connected and not _HOST_ONLY_NAME.match(name)):
+                yield LocalAddress(ip, name, is_tunnel, entry.address in outbound)
+
+
+def current_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
+    """Return the addresses to announce now, or none if they depend on a network that is down.
+
+    These are the `public` hosts if there are any, and otherwise the listening address. A wildcard
+    is replaced by all of `local_addresses`.
+    """
+    if public:
+        return tuple(Address(host, listen.port) for host in public)
+    if listen.is_wildcard:
+        return tuple(Address(str(address.ip), listen.port) for address in local_addresses())
+    return (listen,)
+
+
+def announced_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:
+    """Return `current_addresses`, or the loopback address if this computer is offline."""
+    return current_addresses(listen, public) or (Address("127.0.0.1", listen.port),)

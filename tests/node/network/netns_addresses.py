@@ -1,0 +1,225 @@
+"""Child script: a laptop on the kinds of network that people have, and a friend on its Wi-Fi.
+
+Run `python -m tests.node.network.netns_addresses CHECK DIR` in a new network namespace, which
+becomes the laptop. `CHECK` names a function in `CHECKS`. A failed assertion exits with an error.
+"""
+
+import ctypes
+import json
+import os
+import re
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO, Any
+
+import trio
+
+from node.network import upnp
+from node.network.diagnostics import run_diagnostics
+from node.network.interfaces import INTERFACE_ADDRESSES_MAX, announced_addresses
+from node.storage.config import Config, DataDir, write_config
+from node.storage.keystore import create_keys
+from tests.node.network.netns_nat import new_namespace, run_in_namespace
+from tests.node.processes import start
+from tests.transport.links import TABLE, A, B, accept_any, credentials
+from tests.transport.udp.roaming import echo
+from transport.base import Address, Counters
+from transport.endpoint import LinkListener
+from transport.link import open_link
+from transport.stream_carrier import StreamCarrier
+from transport.udp.connection import HELLO, NONCE_BYTES, WELCOME_BYTES, DatagramStream, _send_hello
+from transport.udp.sockets import UdpSocket
+
+PORT = 7700
+WILDCARD = Address("0.0.0.0", PORT)
+TIMEOUT_SECONDS = 20
+
+
+def ip(*commands: str, pid: int = 0) -> None:
+    run_in_namespace(pid, "ip -batch -", "\n".join(commands))
+
+
+def connect_wifi(friend: int, *friend_addresses: str) -> None:
+    """Connect the laptop's `wlan0`, which has no address yet, to the friend's namespace."""
+    ip(f"link add wlan0 type veth peer name wlan0 netns {friend}")
+    for pid in (0, friend):
+        run_in_namespace(pid, "sysctl -qw net.ipv6.conf.wlan0.accept_dad=0")
+        ip("link set lo up", "link set wlan0 up", pid=pid)
+    ip(*(f"addr add {address} dev wlan0" for address in friend_addresses), pid=friend)
+
+
+@contextmanager
+def as_friend(friend: int) -> Iterator[None]:
+    """Create sockets and processes in the friend's namespace within this context."""
+    setns = ctypes.CDLL(None).setns  # os.setns is 3.12
+    with Path("/proc/self/ns/net").open() as own, Path(f"/proc/{friend}/ns/net").open() as other:
+        assert setns(other.fileno(), 0) == 0
+        try:
+            yield
+        finally:
+            assert setns(own.fileno(), 0) == 0
+
+
+def assert_reported(hosts: list[str], **expected: tuple[bool, str]) -> None:
+    """Check the hosts of an invite, and the result and a part of the message of `doctor` checks."""
+
+    async def diagnose() -> dict[str, tuple[bool, str]]:
+        checks = run_diagnostics(Config(nickname="anna", listen=WILDCARD), 0, None)
+        return {check.name: (check.works, check.message) async for check in checks}
+
+    announced = [address.host for address in announced_addresses(WILDCARD, ())]
+    assert announced == hosts, announced
+    results = trio.run(diagnose)
+    for name, (works, text) in expected.items():
+        assert results[name][0] == works, results
+        assert text in results[name][1], results
+
+
+def check_choice(friend: int, _root: Path) -> None:
+    """Reconfigure the laptop step by step, and check its addresses and `doctor` each time."""
+    upnp.DISCOVERY_TIMEOUT_MS = 1  # There is no router to wait for.
+    found = (True, "can be found")
+    connect_wifi(friend)
+    ip(
+        "link add docker0 type veth peer name container", "addr add 172.17.0.1/16 dev docker0",
+        "link set docker0 up", "link set container up",
+        "link add eth0 type veth peer name unplugged", "addr add 10.1.1.1/24 dev eth0",
+        "link set eth0 up",
+    )  # fmt: skip
+    assert_reported(["127.0.0.1"], network=(False, "not connected"))
+
+    ip("addr add 10.42.0.1/24 dev wlan0")  # The laptop is the hotspot.
+    assert_reported(
+        ["10.42.0.1"], network=(True, "at 10.42.0.1"), guests=(True, "10.42.0.1 on wlan0"),
+        internet=(False, "no route to the internet"), discovery=found,
+    )  # fmt: skip
+
+    ip("addr del 10.42.0.1/24 dev wlan0", "addr add 2a00::20/64 dev wlan0")
+    ip("route add ::/0 via 2a00::1", "addr add 2a00::21/64 dev wlan0 preferred_lft 0")
+    assert_reported(
+        ["2a00::20"], network=(True, "at 2a00::20"), guests=(True, "2a00::20"),
+        internet=(False, "only IPv6"), discovery=found,
+    )  # fmt: skip
+
+    ip("addr add 192.168.1.20/24 dev wlan0", "route add default via 192.168.1.1")
+    assert_reported(["192.168.1.20", "2a00::20"], internet=(False, "NAT"))
+    assert upnp.unreachable_warning(announced_addresses(WILDCARD, ()), "host")
+
+    ip(
+        "tuntap add work mode tun", "addr add 10.8.0.2/24 dev work", "link set work up",
+        "route add 0.0.0.0/1 dev work", "route add 128.0.0.0/1 dev work",
+    )  # fmt: skip
+    assert_reported(
+        ["192.168.1.20", "2a00::20", "10.8.0.2"],
+        network=(True, "2a00::20; players on your VPN can reach this node at 10.8.0.2"),
+        guests=(True, "192.168.1.20 on wlan0"), internet=(False, "VPN (work)"), discovery=found,
+    )  # fmt: skip
+
+    ip("addr flush dev wlan0")
+    assert_reported(["10.8.0.2"], guests=(False, "only phones on your VPN"))
+
+    ip(*(f"addr add 10.5.{number}.1/24 dev wlan0" for number in range(20)))
+    assert len(announced_addresses(WILDCARD, ())) == INTERFACE_ADDRESSES_MAX
+
+
+def check_udp_source(friend: int, _root: Path) -> None:
+    """Call each of the laptop's addresses, and check where the WELCOME and the data come from."""
+    hosts = ("192.168.1.20", "192.168.1.21", "fd00::20", "fd00::21")
+    connect_wifi(friend, "192.168.1.9/24", "fd00::9/64")
+    ip(*(f"addr add {host}/{64 if ':' in host else 24} dev wlan0" for host in hosts))
+
+    async def call(address: Address) -> None:
+        with as_friend(friend):
+            # Like a NAT, a connected socket accepts datagrams only from the called address.
+            udp_socket = UdpSocket(address.family, remote=address)
+        hello = (HELLO + os.urandom(NONCE_BYTES)).ljust(WELCOME_BYTES, b"\0")
+        while (prefix := await _send_hello(udp_socket, hello, address)) is None:
+            pass
+        stream = DatagramStream(prefix, address.family, address, udp_socket)
+        link = await open_link(
+            StreamCarrier(stream, str(address)),
+            credentials(A), TABLE, accept_any, Counters(), initiator=True,
+        )  # fmt: skip
+        await link.send([b"ping"])
+        assert await link.receive() == [b"ping"]
+
+    async def call_each() -> None:
+        listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
+        with trio.fail_after(TIMEOUT_SECONDS):
+            async with trio.open_nursery() as nursery:
+                await nursery.start(listener.serve, WILDCARD)
+                for host in hosts:
+                    await call(Address(host, PORT))
+                nursery.cancel_scope.cancel()
+
+    trio.run(call_each)
+
+
+def read_until(stream: IO[str] | None, pattern: str) -> str:
+    """Read lines until one matches `pattern`, and return its first group."""
+    lines = []
+    for line in stream or ():
+        if match := re.search(pattern, line):
+            return match[1]
+        lines.append(line)
+    raise AssertionError(f"expected {pattern!r} in {''.join(lines)}")
+
+
+def check_play(friend: int, root: Path) -> None:
+    """Open a table on a LAN with only IPv6 and no router, then change the laptop's address."""
+    connect_wifi(friend, "fd00::9/64")
+    ip("addr add fd00::20/64 dev wlan0")
+    for name in ("anna", "ben"):
+        write_config(DataDir(root / name), name)
+        create_keys(DataDir(root / name).identity)
+    options = ("--guests", "2", "--exit-on-eof", "--data")
+
+    def get(address: str, path: str, **headers: str) -> Any:
+        request = urllib.request.Request(f"http://{address}/api/v1/{path}", headers=headers)
+        with as_friend(friend):
+            return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request)
+
+    def wait_for_guest_servers(asked: str, *expected: str) -> None:
+        while True:
+            with suppress(urllib.error.HTTPError), get(asked, "table") as response:
+                servers = json.load(response)["view"]["guest_servers"]
+                if {address for _, address in servers} == set(expected):
+                    return
+            time.sleep(0.1)
+
+    link_pattern = r"phone: http://([^/\s]+)"
+    with start("host", "--name", "friday", "--seats", "2", *options, root / "anna") as anna:
+        invite = read_until(anna.stdout, r"(bitcraps\d+:\S+)")
+        with as_friend(friend):
+            ben = start("join", invite, *options, root / "ben")
+        with ben:
+            old, bens = (read_until(node.stderr, link_pattern) for node in (anna, ben))
+            assert (old, bens) == ("[fd00::20]:7777", "[fd00::9]:7777")
+            wait_for_guest_servers(old, old, bens)
+            wait_for_guest_servers(bens, old, bens)
+            with get(bens, "failover-frame") as response:
+                assert "connect-src http://*:7777" in response.headers["Content-Security-Policy"]
+
+            ip("addr del fd00::20/64 dev wlan0", "addr add fd00::21/64 dev wlan0")
+            new = read_until(anna.stderr, link_pattern)
+            assert new == "[fd00::21]:7777"
+            wait_for_guest_servers(bens, new, bens)
+            with get(new, "table") as response:
+                assert json.load(response)["guest_address"] == new
+            # A page that was loaded from the old address can still fail over.
+            get(bens, "table", Origin=f"http://{old}").close()
+            for node in (anna, ben):
+                assert node.stdin is not None
+                node.stdin.close()
+
+
+CHECKS = {"choice": check_choice, "udp-source": check_udp_source, "play": check_play}
+
+if __name__ == "__main__":
+    with new_namespace() as friend_pid:
+        CHECKS[sys.argv[1]](friend_pid, Path(sys.argv[2]))
