@@ -127,7 +127,7 @@ def main() -> None:
     """Run the benchmark from the command line, and print one JSON object."""
     parser = argparse.ArgumentParser(prog="python -m bench.former_members", description=__doc__)
     parser.add_argument("--former", type=int, default=100, help="members who are offline")
-    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--rounds", type=int, default=30)
     parser.add_argument("--rolls", type=int, default=10, help="rolls per table and round")
     parser.add_argument("--idle-seconds", type=float, default=20)
     arguments = parser.parse_args()

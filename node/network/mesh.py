@@ -88,6 +88,7 @@ class Contact:
     name: str
     left: bool = False
     guest: bool = False
+    is_follower: bool = False
 
 
 class AdmissionHandler(Protocol):
@@ -175,6 +176,7 @@ class Mesh:
         self._tasks_pending = trio.Event()
         self._unflushed: list[Channel] = []
         self._turn = 0
+        self._follower_dials = backoff.Pacer(backoff.FOLLOWER_DIAL_SECONDS)
         self._throttled: Collection[int] = ()
         self._backlog_since: dict[int, float] = {}
         # tasks for `run` to start
@@ -198,9 +200,11 @@ class Mesh:
                 if contact.left and not existing.left and existing.channel is not None:
                     existing.channel.scope.deadline = trio.current_time() + DEPARTED_LINK_SECONDS
                 existing.name, existing.left = contact.name, contact.left
+                existing.is_follower = contact.is_follower
                 continue
             index = PeerId(contact.slot)
             peer = PeerState(index, contact.identity, contact.name, contact.left, contact.guest)
+            peer.is_follower = contact.is_follower
             self._peers[contact.slot] = peer
             if contact.identity == self._credentials.identity:
                 peer.version = self._credentials.version
@@ -363,6 +367,11 @@ class Mesh:
                 peer.must_dial_now = True
                 channel.close("the local address changed")
 
+    def versions(self) -> dict[str, tuple[int, ...]]:
+        """Return the known software versions by name, of this node and all that have not left."""
+        peers = self._peers.values()
+        return {peer.name: peer.version for peer in peers if peer.version and not peer.left}
+
     def is_up(self, slot: int) -> bool:
         """Return True if the member in `slot` has a link or is this node itself."""
         peer = self._peers.get(slot)
@@ -436,6 +445,8 @@ class Mesh:
                 delay = backoff.SECONDS_MIN
             await trio.sleep(backoff.jittered(delay))
             delay = min(2 * delay, backoff.SECONDS_MAX)
+            if peer.is_follower and peer.channel is None:
+                await self._follower_dials.wait_turn()
 
     def _is_hidden_from(self, peer: PeerState) -> bool:
         """Return True if the peer has a public address and this node has none for it to dial."""

@@ -87,6 +87,7 @@ class NatTraversal:
         self.observed_addresses: tuple[Address, ...] = ()
         """The addresses at which peers last saw this node's UDP port, public ones first."""
         self._mesh = mesh
+        self._follower_relays = backoff.Pacer(backoff.FOLLOWER_RELAY_SECONDS)
         self._listener = listener
         self._credentials = credentials
         self._chain_id = chain_id
@@ -134,6 +135,8 @@ class NatTraversal:
                         delay = backoff.SECONDS_MIN
             await trio.sleep(backoff.jittered(delay))
             delay = min(2 * delay, RELAY_BACKOFF_SECONDS_MAX)
+            if peer.is_follower and peer.channel is None:
+                await self._follower_relays.wait_turn()
 
     async def _link_via_relay(
         self, peer: PeerState, carrier: RelayedCarrier, *, initiator: bool

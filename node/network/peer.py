@@ -60,6 +60,7 @@ class PeerState:
     name: str
     left: bool
     guest: bool
+    is_follower: bool = False
     is_removed: bool = False
     channel: Channel | None = None
     inbox: deque[bytes] = field(default_factory=deque)

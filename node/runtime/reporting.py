@@ -67,8 +67,7 @@ def table_view(
 
 def _version_text(runtime: ProtocolRuntime) -> str:
     """Return a notice if a member or an invited newcomer uses another version, otherwise ""."""
-    members = {peer.name: peer.version for peer in runtime.mesh.statistics() if peer.version}
-    return versions_text(runtime.admission.refused_version() | members)
+    return versions_text(runtime.admission.refused_version() | runtime.mesh.versions())
 
 
 def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:

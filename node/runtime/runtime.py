@@ -302,6 +302,7 @@ class ProtocolRuntime:
                 member.nickname,
                 left=bool(member.retired) and slot not in membership.validator_slots,
                 guest=bool(member.guest),
+                is_follower=slot not in membership.validator_slots,
             )
             for slot, member in enumerate(membership.members)
         ]

@@ -638,3 +638,18 @@ async def test_departed_member_is_disconnected_after_a_delay_and_not_redialed(
         with trio.move_on_after(5 * mesh_module.DEPARTED_LINK_SECONDS):
             await remaining.until(lambda: remaining.is_up(departed.index))
         assert remaining.mesh.statistics()[departed.index].counters.links == links
+
+
+async def test_absent_followers_share_one_rate_of_repeated_dials(
+    caplog: pytest.LogCaptureFixture, autojump_clock: MockClock
+) -> None:
+    caplog.set_level("DEBUG", mesh_module.__name__)
+    autojump_clock.autojump_threshold = 0.002
+    table, keys, _ = make_table(16)
+    me = min(range(16), key=lambda index: keys[index].identity.public_key)  # It dials at once.
+    mesh, seconds = make_mesh(table, keys[me], lambda: None), 10
+    mesh.update([replace(contact, is_follower=True) for contact in contacts_of(table)])
+    with trio.move_on_after(seconds):
+        await mesh.run(Address(HOST, 0))
+    dialed = [record for record in caplog.records if record.msg.startswith("dial failed")]
+    assert 15 <= len(dialed) <= 15 + seconds / backoff.FOLLOWER_DIAL_SECONDS
