@@ -27,7 +27,7 @@ from transport.base import (
 )
 from transport.link import Credentials, Link, open_link
 from transport.stream_carrier import StreamCarrier
-from transport.udp.connection import DatagramStream, UdpListener, connect
+from transport.udp.connection import HELLO_ATTEMPTS_MAX, DatagramStream, UdpListener, connect
 from transport.udp.sockets import SocketAddress
 
 log = logging.getLogger(__name__)
@@ -36,6 +36,9 @@ T = TypeVar("T")
 DIAL_TIMEOUT_SECONDS = 5
 NEXT_ADDRESS_SECONDS = 0.5
 """Delay before a peer's next address is dialed too. It is enough for a handshake on a LAN."""
+UNVERIFIED_TIMEOUT_SECONDS = 3
+UNVERIFIED_HELLOS = 2
+"""Limits for dialing an unverified address, which then receives at most 3 HELLOs and 3 TCP SYNs."""
 HEAD_START_SECONDS = 0.25
 """Delay before a dial also tries TCP. The first transport to connect is used."""
 UDP_GRACE_SECONDS = 1
@@ -67,15 +70,19 @@ async def dial(
     prologue: bytes,
     roster: Callable[[bytes], bool],
     counters: Counters,
+    *,
+    is_verified: bool = True,
 ) -> Link:
     """Connect to `address` and return an authenticated link.
 
-    Connecting and the handshake each time out after 5 s. The other arguments are as in `open_link`.
+    Connecting and the handshake each time out after 5 s. If `is_verified` is False, the address may
+    belong to an uninvolved host, so the attempt sends fewer packets and ends sooner. The other
+    arguments are as in `open_link`.
 
     Raises:
         LinkRefused: The connection attempt or the handshake failed.
     """
-    carrier = await _connect_fastest(address)
+    carrier = await _connect_fastest(address, is_verified=is_verified)
     return await open_link(carrier, credentials, prologue, roster, counters, initiator=True)
 
 
@@ -116,7 +123,7 @@ async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[L
                 await redundant.aclose()
 
 
-async def _connect_fastest(address: Address) -> StreamCarrier:
+async def _connect_fastest(address: Address, *, is_verified: bool) -> StreamCarrier:
     """Race a UDP and a TCP connection attempt, and return the first that succeeds.
 
     UDP gets a head start, because it copes better with packet loss and address changes. Neither
@@ -129,6 +136,7 @@ async def _connect_fastest(address: Address) -> StreamCarrier:
     tcp_errors: list[Exception] = []
     tcp_failed, udp_failed = trio.Event(), trio.Event()
     tcp_first = address.is_loopback
+    timeout = DIAL_TIMEOUT_SECONDS if is_verified else UNVERIFIED_TIMEOUT_SECONDS
 
     async def try_tcp() -> None:
         if not tcp_first:
@@ -145,7 +153,9 @@ async def _connect_fastest(address: Address) -> StreamCarrier:
         if tcp_first:
             await tcp_failed.wait()  # Loopback loses no packets, so TCP fails quickly.
         try:
-            stream = await connect(address)
+            stream = await connect(
+                address, HELLO_ATTEMPTS_MAX if is_verified else UNVERIFIED_HELLOS
+            )
         except (OSError, UnicodeError):
             udp_failed.set()
             return
@@ -161,7 +171,7 @@ async def _connect_fastest(address: Address) -> StreamCarrier:
         attempts.cancel_scope.cancel()
 
     try:
-        with trio.move_on_after(DIAL_TIMEOUT_SECONDS):
+        with trio.move_on_after(timeout):
             async with trio.open_nursery() as attempts:
                 attempts.start_soon(try_tcp)
                 attempts.start_soon(try_udp)
@@ -173,7 +183,7 @@ async def _connect_fastest(address: Address) -> StreamCarrier:
         await redundant.aclose()
     if carriers:
         return carriers[0]
-    reason = tcp_errors[0] if tcp_errors else f"no response within {DIAL_TIMEOUT_SECONDS} s"
+    reason = tcp_errors[0] if tcp_errors else f"no response within {timeout} s"
     raise LinkRefused(LinkFault.BROKEN, f"{address}: {reason}")
 
 
@@ -381,7 +391,7 @@ class LinkListener:
 
     async def _handshake(self, carrier: StreamCarrier, host: str) -> Link | None:
         """Run the responder's handshake. Return None if a newer connection evicted this one."""
-        network = host if host in self._member_hosts.values() else _network_prefix(host)
+        network = host if host in self._member_hosts.values() else network_prefix(host)
         self._evict_half_open(network)
         with trio.CancelScope() as scope:
             self._half_open[carrier] = _HalfOpen(carrier, network, scope)
@@ -445,7 +455,7 @@ class LinkListener:
                 self._non_member_links.pop(link, None)
 
 
-def _network_prefix(host: str) -> str:
+def network_prefix(host: str) -> str:
     """Return the /24 or /64 prefix of `host`, since one attacker may control a whole prefix."""
     if host == BLUETOOTH_NETWORK:
         return host

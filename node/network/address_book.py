@@ -3,7 +3,8 @@
 The table file lists the addresses that the genesis members had at the start. A member that joins
 later or changes its address signs an announcement with its identity key. Peers store and forward
 the latest announcement of each member, so a node can dial members that it has never been connected
-to. A wrong address only causes a failed dial.
+to. The book also records at which address each member last answered, because all others may belong
+to an uninvolved host (see `dial_schedule.py`).
 """
 
 import ipaddress
@@ -34,7 +35,7 @@ from node.replica.genesis import ADDRESSES_MAX, Addresses
 from node.replica.names import validate_name
 from node.storage.files import read_checksummed, write_atomic
 from node.storage.table_file import Table, validate_addresses
-from transport.base import Address
+from transport.base import Address, parse_address
 
 BOOK_BYTES_MAX = 4 << 20
 """Size limit of the address book file; fits eight signed addresses for every member slot."""
@@ -86,6 +87,7 @@ class _BookFile(Record, frozen=True):
 
     version: Annotated[int, msgspec.Meta(ge=1, le=1)]
     entries: Annotated[tuple[AddressEntry, ...], msgspec.Meta(max_length=PLAYERS_MAX)]
+    verified: tuple[tuple[Bytes32, str], ...]
 
 
 @dataclass(slots=True)
@@ -104,9 +106,17 @@ class AddressBook:
     """Maps each member's identity key to its addresses, and each slot to its member."""
 
     def __init__(
-        self, chain_id: bytes, entries: Sequence[AddressEntry], path: Path | None = None
+        self,
+        chain_id: bytes,
+        entries: Sequence[AddressEntry],
+        path: Path | None = None,
+        verified: Iterable[tuple[bytes, str]] = (),
     ) -> None:
-        """Load `entries`, which are in slot order. If `path` is set, save every change there."""
+        """Load `entries`, which are in slot order. If `path` is set, save every change there.
+
+        `verified` pairs identity keys with the addresses at which those members last answered.
+        """
+        self._verified = dict(verified)
         self._chain_id = chain_id
         self._path = path
         self._entries: dict[bytes, _Entry] = {}
@@ -143,6 +153,20 @@ class AddressBook:
         """Return a member's addresses, the one most likely to work first."""
         entry = self._entries.get(identity)
         return entry.addresses if entry is not None else ()
+
+    def verified_address_of(self, identity: bytes) -> str:
+        """Return the address at which a member last answered a dial, or "" if not listed."""
+        address = self._verified.get(identity, "")
+        return address if address in self.addresses_of(identity) else ""
+
+    def mark_verified(self, identity: bytes, remote: str) -> None:
+        """Record that a member has authenticated at `remote`, if that is one of its addresses."""
+        for address in self.addresses_of(identity):
+            if str(parse_address(address)) == remote:
+                if address != self._verified.get(identity):
+                    self._verified[identity] = address
+                    self.save()
+                return
 
     def guest_address_of(self, identity: bytes) -> str:
         """Return the address of a member's guest server, or "" if it has announced none."""
@@ -274,7 +298,7 @@ class AddressBook:
     def save(self) -> None:
         """Write the address book atomically. Raises `OperatorError` if the write fails."""
         if self._path is not None:
-            record = _BookFile(1, self.entries())
+            record = _BookFile(1, self.entries(), tuple(self._verified.items()))
             write_atomic(self._path, _BOOK_TAG, encode(record), replace=True)
 
 
@@ -344,6 +368,6 @@ def load_address_book(path: Path, table: Table) -> AddressBook:
         return AddressBook(table.chain_id, genesis_entries(table), path)
     try:
         record = decode_as(read_checksummed(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
-        return AddressBook(table.chain_id, record.entries, path)
+        return AddressBook(table.chain_id, record.entries, path, record.verified)
     except DecodeError as error:
         raise OperatorError(f"{path} is not a valid address book: {error}") from None

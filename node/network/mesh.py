@@ -362,6 +362,7 @@ class Mesh:
         UDP links migrate to the new address without reconnecting.
         """
         for peer in self.other_peers:
+            peer.dial_schedule.reset()
             channel = peer.channel
             if channel is not None and channel.link.path.name == "tcp":
                 peer.must_dial_now = True
@@ -422,7 +423,6 @@ class Mesh:
         """
         dials_first = self._credentials.identity < peer.identity
         delay = backoff.SECONDS_MIN
-        last_address: str = ""
         while not peer.is_removed:
             await peer.wait_unlinked(direct=True)
             with trio.move_on_after(backoff.DIRECT_RETRY_SECONDS):
@@ -440,8 +440,7 @@ class Mesh:
                 if peer.is_direct:
                     continue
             peer.unreachable_since = min(peer.unreachable_since, trio.current_time())
-            lifetime, last_address = await self._dial_all(peer, last_address)
-            if lifetime >= backoff.SECONDS_MAX:
+            if await self._dial_all(peer) >= backoff.SECONDS_MAX:
                 delay = backoff.SECONDS_MIN
             await trio.sleep(backoff.jittered(delay))
             delay = min(2 * delay, backoff.SECONDS_MAX)
@@ -456,23 +455,29 @@ class Mesh:
         )
         return is_peer_public and not is_local_public
 
-    async def _dial_all(self, peer: PeerState, last_address: str) -> tuple[float, str]:
-        """Dial a peer's addresses in turn until one connects, starting with `last_address`.
+    async def _dial_all(self, peer: PeerState) -> float:
+        """Dial a peer's verified address, and then those of its other addresses that are due.
 
         Returns:
-            The lifetime of the link in seconds, and the address that last worked.
+            The lifetime in seconds of the first link that opens, or 0 if none does.
         """
-        addresses = self._book.addresses_of(peer.identity)
-        for text in sorted(addresses, key=lambda address: address != last_address):
+        verified = self._book.verified_address_of(peer.identity)
+        others = peer.dial_schedule.take_due(
+            [text for text in self._book.addresses_of(peer.identity) if text != verified],
+            trio.current_time(),
+            are_announced=self._book.has_announced(peer.identity),
+        )
+        for text in [verified, *others] if verified else others:
             if peer.is_removed:
                 break
-            address = parse_address(text)
-            is_expected = partial(operator.eq, peer.identity)
-            attempt = dial(address, self._credentials, self._chain_id, is_expected, self.counters)
+            attempt = dial(
+                parse_address(text), self._credentials, self._chain_id,
+                partial(operator.eq, peer.identity), self.counters, is_verified=text == verified,
+            )  # fmt: skip
             lifetime = await self.run_link_attempt(peer, attempt, dialed=True)
             if lifetime or peer.is_direct:
-                return lifetime, text
-        return 0.0, last_address
+                return lifetime
+        return 0.0
 
     def spawn(self, task: Callable[[], Awaitable[object]]) -> None:
         """Run `task` in the background, independently of any link."""
@@ -513,6 +518,8 @@ class Mesh:
             link = await opening
             opened_at = trio.current_time()
             try:
+                if dialed:
+                    self._book.mark_verified(peer.identity, link.remote)
                 await self._run_link(peer, link, dialed=dialed)
             finally:
                 await link.aclose()
@@ -556,6 +563,7 @@ class Mesh:
         if peer.is_removed:
             return
         peer.channel, peer.version = channel, link.peer_version
+        peer.dial_schedule.reset()
         for frame in self._book.announcements():
             channel.queue(frame)
         if channel.rank is not PathRank.DIRECT:
@@ -692,6 +700,7 @@ class Mesh:
     def dial_soon(self, identity: bytes) -> None:
         """Wake the dial task of a member, because a new address for it has arrived."""
         if (peer := self.peers_by_identity.get(identity)) is not None:
+            peer.dial_schedule.on_announcement()
             peer.address_added.set()
 
     def _record_link_change(self, peer: PeerState, *, up: bool) -> None:

@@ -210,9 +210,9 @@ class NatTraversal:
             )
             with trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
                 await peer.addresses_received.wait()
-            attempt = self._listener.dial_through_nat(
-                peer.observed_addresses, partial(operator.eq, peer.identity)
-            )
+            # Each round of probes must be paid for by a padded frame from the peer.
+            targets = peer.observed_addresses if peer.addresses_received.is_set() else ()
+            attempt = self._listener.dial_through_nat(targets, partial(operator.eq, peer.identity))
             if await self._mesh.run_link_attempt(peer, attempt, dialed=True) >= backoff.SECONDS_MAX:
                 delay = backoff.DIRECT_RETRY_SECONDS
             else:

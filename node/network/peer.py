@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import trio
 
 from node.network.channel import Channel, PathRank, PeerCounters
+from node.network.dial_schedule import DialSchedule
 from node.replica.effects import PeerId
 from transport.base import Address
 
@@ -78,6 +79,7 @@ class PeerState:
     """Cost in bytes of this peer's relay traffic since reading from it was last paused."""
     address_added: trio.Event = field(default_factory=trio.Event)
     """Set when a new address for this peer arrives, to wake its dial task."""
+    dial_schedule: DialSchedule = field(default_factory=DialSchedule)
     banned_until: float = 0.0
     relayed: trio.Event = field(default_factory=trio.Event)
     """Set when a relayed link to this peer is established."""

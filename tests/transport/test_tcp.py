@@ -452,10 +452,10 @@ async def test_listener_accepts_ipv6_and_groups_addresses_by_64_bit_prefix() -> 
             assert await link.receive() == [b"x"]
             await link.aclose()
             nursery.cancel_scope.cancel()
-    assert endpoint._network_prefix("2001:db8::1") == endpoint._network_prefix("2001:db8::ffff:2")
-    assert endpoint._network_prefix("2001:db8::1") != endpoint._network_prefix("2001:db8:0:1::1")
-    assert endpoint._network_prefix("10.0.0.1") == endpoint._network_prefix("10.0.0.254")
-    assert endpoint._network_prefix("fe80::1%eth0") == endpoint._network_prefix("fe80::2")
+    assert endpoint.network_prefix("2001:db8::1") == endpoint.network_prefix("2001:db8::ffff:2")
+    assert endpoint.network_prefix("2001:db8::1") != endpoint.network_prefix("2001:db8:0:1::1")
+    assert endpoint.network_prefix("10.0.0.1") == endpoint.network_prefix("10.0.0.254")
+    assert endpoint.network_prefix("fe80::1%eth0") == endpoint.network_prefix("fe80::2")
 
 
 async def test_frames_buffered_by_send_nowait_precede_those_of_the_next_send() -> None:

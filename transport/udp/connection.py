@@ -330,10 +330,10 @@ class DatagramStream(trio.abc.AsyncResource):
         self._reliable.reset_path(now)
 
 
-async def connect(address: Address) -> DatagramStream:
+async def connect(address: Address, hellos: int = HELLO_ATTEMPTS_MAX) -> DatagramStream:
     """Open a UDP stream to `address`.
 
-    HELLO is retransmitted for only 1.5 s, because the address may belong to a third party.
+    It waits 1.5 s and sends HELLO `hellos` times, plus once to detect a closed port.
 
     Raises:
         OSError: The host name does not resolve, the port is closed, or there is no response.
@@ -347,10 +347,12 @@ async def connect(address: Address) -> DatagramStream:
         try:
             probe.send(hello, sockaddr)  # Only a connected socket receives ICMP port unreachable.
             probe.receive()
-            for _ in range(HELLO_ATTEMPTS_MAX):
+            for attempt in range(HELLO_ATTEMPTS_MAX):
                 if probe.refused:
                     break
-                if (prefix := await _send_hello(udp_socket, hello, sockaddr)) is not None:
+                if attempt < hellos:
+                    udp_socket.send(hello, sockaddr)
+                if (prefix := await _receive_welcome(udp_socket, hello)) is not None:
                     return DatagramStream(prefix, family, sockaddr, udp_socket)
                 probe.receive()
         except trio.Cancelled:
@@ -362,13 +364,12 @@ async def connect(address: Address) -> DatagramStream:
         raise TimeoutError(errno.ETIMEDOUT, "no response to UDP handshake")
 
 
-async def _send_hello(udp_socket: UdpSocket, hello: bytes, sockaddr: SocketAddress) -> bytes | None:
-    """Send one HELLO and wait for the WELCOME.
+async def _receive_welcome(udp_socket: UdpSocket, hello: bytes) -> bytes | None:
+    """Wait `HELLO_SECONDS` for the WELCOME that answers `hello`.
 
     Returns:
         The prefix for the new stream's datagrams, or None on timeout.
     """
-    udp_socket.send(hello, sockaddr)
     with trio.move_on_after(HELLO_SECONDS):
         while True:
             await udp_socket.wait_readable()

@@ -32,7 +32,13 @@ from transport.base import Address, Counters
 from transport.endpoint import LinkListener
 from transport.link import open_link
 from transport.stream_carrier import StreamCarrier
-from transport.udp.connection import HELLO, NONCE_BYTES, WELCOME_BYTES, DatagramStream, _send_hello
+from transport.udp.connection import (
+    HELLO,
+    NONCE_BYTES,
+    WELCOME_BYTES,
+    DatagramStream,
+    _receive_welcome,
+)
 from transport.udp.sockets import UdpSocket
 
 PORT = 7700
@@ -138,8 +144,9 @@ def check_udp_source(friend: int, _root: Path) -> None:
             # Like a NAT, a connected socket accepts datagrams only from the called address.
             udp_socket = UdpSocket(address.family, remote=address)
         hello = (HELLO + os.urandom(NONCE_BYTES)).ljust(WELCOME_BYTES, b"\0")
-        while (prefix := await _send_hello(udp_socket, hello, address)) is None:
-            pass
+        udp_socket.send(hello, address)
+        while (prefix := await _receive_welcome(udp_socket, hello)) is None:
+            udp_socket.send(hello, address)
         stream = DatagramStream(prefix, address.family, address, udp_socket)
         link = await open_link(
             StreamCarrier(stream, str(address)),

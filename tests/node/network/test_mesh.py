@@ -197,7 +197,7 @@ async def test_addresses_are_tried_in_turn_and_the_working_one_is_dialed_first_n
     caplog.set_level("DEBUG", "node.network.mesh")
     async with running_meshes(2, start=[]) as (peers, nursery):
         first, second = in_dial_order(*peers)
-        dead = [f"{HOST}:{port}" for port in make_table(3)[2]]
+        dead = [f"127.0.{network}.1:{second.address.port}" for network in (1, 2, 3)]
         first.set_addresses(second, *dead[:2], str(second.address), dead[2])
         await nursery.start(second.run)
         await nursery.start(first.run)
@@ -549,12 +549,13 @@ async def test_dial_backoff_doubles_from_100_ms_to_5_s_with_jitter(
     first, second = in_dial_order(*(MeshPeer(table, keys[i], i, ports[i]) for i in range(2)))
     times: list[float] = []
 
-    async def refuse(*_args: object) -> Link:
+    async def refuse(*_args: object, **_options: object) -> Link:
         times.append(trio.current_time())
         await trio.lowlevel.checkpoint()
         raise LinkRefused(LinkFault.BROKEN, "connection refused")
 
     monkeypatch.setattr(mesh_module, "dial", refuse)
+    first.mesh._book.mark_verified(second.keys.identity.public_key, str(second.address))
     with trio.move_on_after(100):
         await first.mesh._keep_linked(first.mesh._peers[second.index])
     # Round, because floating-point error could push a wait at the limit slightly over it.
