@@ -71,18 +71,18 @@ async def dial(
     roster: Callable[[bytes], bool],
     counters: Counters,
     *,
-    is_verified: bool = True,
+    is_trusted: bool = True,
 ) -> Link:
     """Connect to `address` and return an authenticated link.
 
-    Connecting and the handshake each time out after 5 s. If `is_verified` is False, the address may
+    Connecting and the handshake each time out after 5 s. If `is_trusted` is False, the address may
     belong to an uninvolved host, so the attempt sends fewer packets and ends sooner. The other
     arguments are as in `open_link`.
 
     Raises:
         LinkRefused: The connection attempt or the handshake failed.
     """
-    carrier = await _connect_fastest(address, is_verified=is_verified)
+    carrier = await _connect_fastest(address, is_trusted=is_trusted)
     return await open_link(carrier, credentials, prologue, roster, counters, initiator=True)
 
 
@@ -123,7 +123,7 @@ async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[L
                 await redundant.aclose()
 
 
-async def _connect_fastest(address: Address, *, is_verified: bool) -> StreamCarrier:
+async def _connect_fastest(address: Address, *, is_trusted: bool) -> StreamCarrier:
     """Race a UDP and a TCP connection attempt, and return the first that succeeds.
 
     UDP gets a head start, because it copes better with packet loss and address changes. Neither
@@ -136,7 +136,7 @@ async def _connect_fastest(address: Address, *, is_verified: bool) -> StreamCarr
     tcp_errors: list[Exception] = []
     tcp_failed, udp_failed = trio.Event(), trio.Event()
     tcp_first = address.is_loopback
-    timeout = DIAL_TIMEOUT_SECONDS if is_verified else UNVERIFIED_TIMEOUT_SECONDS
+    timeout = DIAL_TIMEOUT_SECONDS if is_trusted else UNVERIFIED_TIMEOUT_SECONDS
 
     async def try_tcp() -> None:
         if not tcp_first:
@@ -153,9 +153,7 @@ async def _connect_fastest(address: Address, *, is_verified: bool) -> StreamCarr
         if tcp_first:
             await tcp_failed.wait()  # Loopback loses no packets, so TCP fails quickly.
         try:
-            stream = await connect(
-                address, HELLO_ATTEMPTS_MAX if is_verified else UNVERIFIED_HELLOS
-            )
+            stream = await connect(address, HELLO_ATTEMPTS_MAX if is_trusted else UNVERIFIED_HELLOS)
         except (OSError, UnicodeError):
             udp_failed.set()
             return

@@ -38,7 +38,7 @@ from transport.base import (
     PathInfo,
     parse_address,
 )
-from transport.endpoint import LinkListener, dial
+from transport.endpoint import LinkListener, dial, dial_first
 from transport.link import MESSAGE_BYTES_MAX, Credentials, DirectReader, Link
 from transport.wakeup import Wakeup
 
@@ -462,22 +462,29 @@ class Mesh:
             The lifetime in seconds of the first link that opens, or 0 if none does.
         """
         verified = self._book.verified_address_of(peer.identity)
+        are_announced = self._book.has_announced(peer.identity)
         others = peer.dial_schedule.take_due(
             [text for text in self._book.addresses_of(peer.identity) if text != verified],
             trio.current_time(),
-            are_announced=self._book.has_announced(peer.identity),
+            are_announced=are_announced,
         )
-        for text in [verified, *others] if verified else others:
-            if peer.is_removed:
-                break
-            attempt = dial(
-                parse_address(text), self._credentials, self._chain_id,
-                partial(operator.eq, peer.identity), self.counters, is_verified=text == verified,
-            )  # fmt: skip
-            lifetime = await self.run_link_attempt(peer, attempt, dialed=True)
-            if lifetime or peer.is_direct:
-                return lifetime
-        return 0.0
+        addresses = [verified, *others] if verified else others
+        if peer.is_removed or not addresses:
+            return 0.0
+
+        async def dial_one(text: str) -> Link:
+            # Addresses from a join request were approved, and a lossy path needs the full attempt.
+            is_trusted = text == verified or not are_announced
+            try:
+                return await dial(
+                    parse_address(text), self._credentials, self._chain_id,
+                    partial(operator.eq, peer.identity), self.counters, is_trusted=is_trusted,
+                )  # fmt: skip
+            except LinkRefused as error:
+                log.debug("dial failed peer=%d address=%s reason=%s", peer.index, text, error)
+                raise
+
+        return await self.run_link_attempt(peer, dial_first(addresses, dial_one), dialed=True)
 
     def spawn(self, task: Callable[[], Awaitable[object]]) -> None:
         """Run `task` in the background, independently of any link."""

@@ -15,6 +15,7 @@ from tests.node.network.test_mesh import MeshPeer, in_dial_order
 from tests.node.tables import make_table
 from tests.simulated.test_failover import UdpMesh, run_in_virtual_time
 from transport.base import Address
+from transport.endpoint import NEXT_ADDRESS_SECONDS
 from transport.udp.connection import HELLO_ATTEMPTS_MAX
 from transport.udp.sockets import SocketAddress
 
@@ -108,6 +109,24 @@ def test_member_that_returns_to_its_verified_address_is_redialed_within_seconds(
             nursery.cancel_scope.cancel()
 
     run_in_virtual_time(1, 0, restart_after_two_minutes, size=2)
+
+
+def test_silent_address_of_a_member_does_not_delay_dialing_its_next_address() -> None:
+    async def restart_dialer(mesh: UdpMesh) -> None:
+        dialer, listener = in_dial_order(*mesh.peers)
+        dialer.scope.cancel()
+        await trio.sleep(120)
+        restarted = MeshPeer(dialer.table, dialer.keys, dialer.index, PORT + 1)
+        restarted.address = Address(dialer.address.host, PORT + 1)
+        restarted.set_addresses(listener, "192.0.2.1:1", f"{address_of(listener.index)}:{PORT}")
+        HOST.set(dialer.index)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(restarted.run)
+            with trio.fail_after(2 * NEXT_ADDRESS_SECONDS):
+                await restarted.until_up(listener.index)
+            nursery.cancel_scope.cancel()
+
+    run_in_virtual_time(1, 0, restart_dialer, size=2)
 
 
 def test_round_has_one_address_per_network_and_the_others_take_turns() -> None:

@@ -203,6 +203,7 @@ async def test_addresses_are_tried_in_turn_and_the_working_one_is_dialed_first_n
         await nursery.start(first.run)
         for count in (1, 2):
             await second.until_up(first.index)
+            await first.until_up(second.index)
             assert first.mesh.counters.opened == count
             assert caplog.text.count("dial failed") == 2
             channel_of(first, second.index).close("closed by the test")
