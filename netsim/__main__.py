@@ -205,6 +205,9 @@ def replay(  # noqa: PLR0917  (one parameter per option)
                 "--record does not apply to tier process; `netsim run` saves its nodes' recordings"
             )
         _prepare_directory(record, "--record")
+        # The nodes would resume from the stores in it, and delete its old recordings.
+        if any(record.iterdir()):
+            raise _UsageError(f"{record} is not empty; --record needs a new or empty directory")
         if parsed.scenario.tier == "core":
             record_table(parsed.scenario, parsed.seed, table, record, until_ms)
     trace_limit = TABLE_TRACE_MAX if node is not None else 0

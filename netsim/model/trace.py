@@ -12,7 +12,10 @@ from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
 
+import msgspec
+
 from consensus.protocol.messages import FrameType
+from node.storage.files import open_regular
 
 DIGEST_BYTES = 16
 CHECKPOINT_EVENTS = 10_000
@@ -20,6 +23,7 @@ CHECKPOINT_EVENTS = 10_000
 _HEAD = Struct(">QHHI")
 _UNHASHED_BYTES_MAX = 1 << 16
 """Events are hashed in batches of about this size, which is faster than hashing each one."""
+_EVENT_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str])
 FRAME_NAMES = {frame_type.value: frame_type.name.lower() for frame_type in FrameType}
 
 
@@ -126,8 +130,11 @@ def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> int:
 
 
 def read_events(path: Path) -> Iterator[tuple[int, TraceEvent]]:
-    """Yield the (table, event) pairs from a file that `write_events` wrote."""
-    with path.open(encoding="utf-8") as file:
+    """Yield the (table, event) pairs from a file that `write_events` wrote.
+
+    Raises `OSError`, or `ValueError` for a malformed line.
+    """
+    with open_regular(path) as file:
         for line in file:
-            table, *fields = json.loads(line)
-            yield table, TraceEvent(*fields)
+            row = _EVENT_LINE.decode(line)
+            yield row[0], TraceEvent(*row[1:])

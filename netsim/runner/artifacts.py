@@ -20,15 +20,26 @@ _SCHEMA = (
 )
 
 
+def clear_results(directory: Path) -> None:
+    """Create a directory for results, or delete the earlier results in it. Raises `OSError`.
+
+    Its name is predictable, so a link in it or in its place must not redirect the new files.
+    """
+    if directory.is_symlink():
+        raise OSError(f"{directory} is a link, but must be a directory")
+    directory.mkdir(parents=True, exist_ok=True)
+    for name in (SCENARIO_FILE, RESULT_FILE, EVENTS_FILE, DATABASE_FILE):
+        (directory / name).unlink(missing_ok=True)
+
+
 def save_run(root: Path, outcome: Outcome, run: Run) -> Path:
     """Save a run in its own directory, or else in a new one under `root`; return the path."""
     directory = run.directory or root / f"{outcome.name}-{outcome.seed}-{outcome.digest[:8]}"
-    directory.mkdir(parents=True, exist_ok=True)
+    clear_results(directory)
     (directory / SCENARIO_FILE).write_text(format_scenario(run.resolved), encoding="utf-8")
     result = json.dumps(outcome.to_dict(), indent=1)
     (directory / RESULT_FILE).write_text(result + "\n", encoding="utf-8")
     write_events(directory / EVENTS_FILE, run.traces)
-    (directory / DATABASE_FILE).unlink(missing_ok=True)
     with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
         _write_database(db, outcome, run)
     return directory

@@ -8,11 +8,14 @@ from importlib import resources
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from netsim.model.trace import TraceEvent, read_events
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE
 from netsim.scenario import schema as s
+from netsim.tiers.outcome import Outcome
 from node.errors import OperatorError
-from node.storage.files import write_file
+from node.storage.files import open_regular, write_file
 
 MESSAGES_MAX = 10_000
 """Limit on message arrows per report, so that a browser can draw them without delay."""
@@ -86,12 +89,16 @@ def write_report(directory: Path) -> Path:
         ReportError: A file of the run is missing or unreadable, or the report cannot be written.
     """
     try:
-        result = json.loads((directory / RESULT_FILE).read_text(encoding="utf-8"))
-        scenario = s.parse_scenario((directory / SCENARIO_FILE).read_text(encoding="utf-8"))
+        with open_regular(directory / RESULT_FILE) as file:
+            result = json.load(file)
+        # The run may be someone else's, and the report's script inserts numbers without escaping.
+        msgspec.convert(result, Outcome)
+        with open_regular(directory / SCENARIO_FILE) as file:
+            scenario = s.parse_scenario(file.read(s.SCENARIO_CHARS_MAX + 1).decode())
         traces: dict[int, list[TraceEvent]] = {}
         for table, item in read_events(directory / EVENTS_FILE):
             traces.setdefault(table, []).append(item)
-    except (OSError, ValueError, TypeError) as error:
+    except (OSError, ValueError, RecursionError, s.ScenarioError) as error:
         raise ReportError(f"{directory} does not contain a saved run: {error}") from None
     violation_times = {item["table"]: item["at_ms"] for item in reversed(result["violations"])}
     tables = [table for table in traces if table in violation_times] or list(traces)[:1]
@@ -116,8 +123,8 @@ def write_report(directory: Path) -> Path:
     }
     template = resources.files("netsim").joinpath("runner", REPORT_FILE).read_text(encoding="utf-8")
     title = f"{result['name']}, seed {result['seed']}: {result['verdict']}"
-    # "</" would end the script that holds the data.
-    text = json.dumps(data, separators=(",", ":")).replace("</", "<\\/")
+    # "</script" and "<!--" would change where the script that holds the data ends.
+    text = json.dumps(data, separators=(",", ":")).replace("<", "\\u003c")
     path = directory / REPORT_FILE
     html = template.replace("__TITLE__", escape(title)).replace("__DATA__", text)
     try:

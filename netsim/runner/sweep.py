@@ -26,6 +26,7 @@ from netsim.checkers.house_edge import (
     estimate_edge,
     validate_edges,
 )
+from netsim.runner.artifacts import DATABASE_FILE, RESULT_FILE, SCENARIO_FILE, clear_results
 from netsim.runner.simulate import simulate
 from netsim.runner.workers import Worker
 from netsim.scenario.schema import Scenario, format_scenario, parse_scenario
@@ -332,11 +333,10 @@ def parse_seeds(text: str) -> range:
 def save_sweep(root: Path, sweep: Sweep, seeds: Sequence[int]) -> Path:
     """Save a sweep's scenario and results in a directory under `root`, and return its path."""
     directory = root / f"sweep-{sweep.scenario.name}-{seeds[0]}-{seeds[-1]}"
-    directory.mkdir(parents=True, exist_ok=True)
-    (directory / "scenario.toml").write_text(format_scenario(sweep.scenario), encoding="utf-8")
-    (directory / "result.json").write_text(json.dumps(sweep.to_dict(), indent=1), encoding="utf-8")
-    (directory / "results.sqlite").unlink(missing_ok=True)
-    with closing(sqlite3.connect(directory / "results.sqlite")) as db, db:
+    clear_results(directory)
+    (directory / SCENARIO_FILE).write_text(format_scenario(sweep.scenario), encoding="utf-8")
+    (directory / RESULT_FILE).write_text(json.dumps(sweep.to_dict(), indent=1), encoding="utf-8")
+    with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
         for statement in _SCHEMA:
             db.execute(statement)
         for seed, result in sorted(sweep.results.items()):

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from netsim.scenario.schema import (
     SCENARIO_CHARS_MAX,
+    SEED_MAX,
     Scenario,
     ScenarioError,
     format_scenario,
@@ -66,7 +67,7 @@ def parse_token(text: str) -> Token:
             f"{text[:40]!r} is not a token; expected netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
         )
     _, scenario_field, seed, commit, python, digest = parts
-    if not seed.isdecimal():
+    if not seed.isdecimal() or len(seed) > len(str(SEED_MAX)):
         raise TokenError(f"{seed[:20]!r} is not a seed")
     return Token(
         scenario=_decode_scenario(scenario_field),

@@ -455,7 +455,7 @@ class ExpectSection(_Section, frozen=True):
 class Scenario(_Section, frozen=True):
     """A complete scenario file. `seed`, if set, is the default seed for `netsim run`."""
 
-    name: Annotated[str, msgspec.Meta(pattern="^[^/]{1,60}$")]
+    name: Annotated[str, msgspec.Meta(pattern=r"^[^/\x00-\x1f\x7f-\x9f]{1,60}$")]
     """Also used in the names of the directories in which runs are saved."""
     format: Literal[1] = 1
     description: Annotated[str, msgspec.Meta(max_length=300)] = ""

@@ -1,0 +1,91 @@
+"""`netsim` leaves the user's own files alone, and survives files that someone else has made."""
+
+import os
+from functools import partial
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from netsim.__main__ import EXIT_USAGE, cli
+from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, save_run
+from netsim.runner.report import ReportError, write_report
+from netsim.runner.simulate import simulate
+from netsim.runner.sweep import Sweep, save_sweep
+from netsim.scenario.replay_token import TokenError, parse_token
+from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.tiers.outcome import Outcome, Run
+
+pytestmark = pytest.mark.simulation
+
+
+@pytest.fixture(scope="module")
+def finished() -> tuple[Outcome, Run]:
+    scenario = parse_scenario('name = "short"\ndescription = "<!--<script>"\n')
+    return simulate(scenario, 1, trace_limit=10, until_ms=50)
+
+
+def test_saving_results_follows_no_link(finished: tuple[Outcome, Run], tmp_path: Path) -> None:
+    sweep = Sweep(finished[1].scenario, 1)
+    (own := tmp_path / RESULT_FILE).write_text("my own file")
+    for save in (partial(save_run, tmp_path, *finished), partial(save_sweep, tmp_path, sweep, [1])):
+        directory = save()
+        for path in list(directory.iterdir()):
+            path.unlink()
+            path.symlink_to(own)
+        save()
+        directory.rename(directory.with_suffix(".old"))
+        directory.symlink_to(tmp_path)
+        with pytest.raises(OSError, match="is a link"):
+            save()
+    assert own.read_text() == "my own file"
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new"),
+    [
+        (RESULT_FILE, '"events": ', '"events": "<img src=x onerror=alert(1)>", "x": '),
+        (RESULT_FILE, '"violations"', '"other"'),
+        (RESULT_FILE, "{", "[" * 100_000),
+        (SCENARIO_FILE, "=", ""),
+        (EVENTS_FILE, "[0,", '["<img src=x onerror=alert(1)>",'),
+    ],
+    ids=["markup", "missing", "nested", "scenario", "event"],
+)
+def test_report_of_a_forged_run_is_refused(
+    name: str, old: str, new: str, finished: tuple[Outcome, Run], tmp_path: Path
+) -> None:
+    path = save_run(tmp_path, *finished) / name
+    path.write_text(path.read_text().replace(old, new, 1))
+    with pytest.raises(ReportError, match="does not contain a saved run"):
+        write_report(path.parent)
+
+
+def test_report_reads_no_device_and_embeds_no_markup(
+    finished: tuple[Outcome, Run], tmp_path: Path
+) -> None:
+    directory = save_run(tmp_path, *finished)
+    assert "<!--<script>" not in write_report(directory).read_text()
+    (directory / EVENTS_FILE).unlink()
+    (directory / EVENTS_FILE).symlink_to(os.devnull)
+    with pytest.raises(ReportError, match="not a regular file"):
+        write_report(directory)
+
+
+def test_replay_does_not_record_into_a_used_directory(
+    finished: tuple[Outcome, Run], tmp_path: Path
+) -> None:
+    (tmp_path / "node-0").mkdir()
+    arguments = ["replay", finished[0].token, "--until", "50ms", "--record", str(tmp_path)]
+    assert CliRunner().invoke(cli, arguments).exit_code == EXIT_USAGE
+
+
+@pytest.mark.parametrize("character", ["\\u0000", "\\u001b"])
+def test_scenario_name_with_a_control_character_is_refused(character: str) -> None:
+    with pytest.raises(ScenarioError, match="name"):
+        parse_scenario(f'name = "a{character}"')
+
+
+def test_token_with_an_overlong_seed_is_refused(finished: tuple[Outcome, Run]) -> None:
+    with pytest.raises(TokenError, match="is not a seed"):
+        parse_token(finished[0].token.replace(":1:", f":{'9' * 5_000}:"))
