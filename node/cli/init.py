@@ -3,7 +3,14 @@
 import click
 
 from node.cli.options import ask_new_passphrase, data_option, input_validation
-from node.storage.config import DEFAULT_LISTEN, DataDir, parse_config, require_unused, write_config
+from node.storage.config import (
+    DEFAULT_LISTEN,
+    DataDir,
+    parse_config,
+    read_config,
+    require_unused,
+    write_config,
+)
 from node.storage.keystore import create_keys
 
 
@@ -31,6 +38,8 @@ def init(data_dir: DataDir, nickname: str, listen: str, encrypted: bool) -> None
     with input_validation():
         parse_config({"nickname": nickname, "listen": listen})
         require_unused(data_dir, ignore=data_dir.config)
+        if data_dir.config.exists():
+            read_config(data_dir)  # Replace only settings, not another file with that name.
         passphrase = ask_new_passphrase() if encrypted else ""
     # Write the key last: `init` can be repeated as long as no key exists.
     write_config(data_dir, nickname, listen)

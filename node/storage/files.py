@@ -19,6 +19,8 @@ from consensus.encoding import DIGEST_BYTES, digest
 from node.errors import OperatorError
 
 LOCK_FILE = "store.lock"
+LOCK_BYTES_MAX = 20
+"""The lock file holds one process id. A longer file with its name is the user's own."""
 LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
 """Retries for taking the lock. A process that checks whether a node is running holds the lock
 briefly, and that must not prevent a node from starting.
@@ -29,6 +31,12 @@ def require_absent(path: Path) -> None:
     """Raise `OperatorError` if `path` exists, even as a dangling symbolic link."""
     if os.path.lexists(path):
         raise OperatorError(f"{path} already exists and will not be overwritten")
+
+
+def require_regular(path: Path) -> None:
+    """Raise `OperatorError` if `path` exists and is a symbolic link or not a regular file."""
+    if path.is_symlink() or (path.exists() and not path.is_file()):
+        raise OperatorError(f"{path} is a link or a special file, but must be a regular file")
 
 
 @contextmanager
@@ -140,14 +148,18 @@ def lock_data_dir(data_dir: Path) -> IO[str]:
     path = data_dir / LOCK_FILE
     try:
         data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        require_regular(path)
         lock = path.open("a+", encoding="ascii")
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
+    if os.fstat(lock.fileno()).st_size > LOCK_BYTES_MAX:
+        lock.close()
+        raise OperatorError(f"{path} is not a lock file and will not be overwritten: rename it")
     try:
         _lock_exclusive(lock)
     except BlockingIOError:
         lock.seek(0)
-        process = lock.read(20).strip() or "unknown"
+        process = lock.read(LOCK_BYTES_MAX).strip() or "unknown"
         lock.close()
         raise OperatorError(
             f"another node is already running in {data_dir} (process {process})"
@@ -181,7 +193,7 @@ def _lock_exclusive(lock: IO[str]) -> None:
 def is_locked(data_dir: Path) -> bool:
     """Return True if a process currently holds the lock on the data directory."""
     try:
-        with (data_dir / LOCK_FILE).open(encoding="ascii") as lock:
+        with open_regular(data_dir / LOCK_FILE) as lock:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         return True

@@ -27,7 +27,7 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body
 from node.errors import OperatorError
-from node.storage.files import LOCK_FILE, is_locked
+from node.storage.files import LOCK_FILE, is_locked, require_regular
 from node.storage.store import STORE_FILE, VIEWS_KEPT, NodeStore, Store
 from node.storage.wal import WAL_FILE, WriteAheadLog, has_wal, read_entries
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark, newest_vote
@@ -191,7 +191,7 @@ def _decode_entry(entry: bytes) -> list[LogRecord]:
     ]
 
 
-_RECOVERY_FILES = (
+RECOVERY_FILES = (
     *(f"{STORE_FILE}{suffix}" for suffix in ("", "-wal", "-shm", "-journal")),
     WAL_FILE, WATERMARK_FILE, LOCK_FILE,
 )  # fmt: skip
@@ -206,9 +206,8 @@ def open_for_reading(data_dir: Path) -> Store:
         OperatorError: The store is missing, or the store or the log is corrupted.
     """
     # The directory may be someone else's, and recovery would write through a link.
-    for path in (data_dir / name for name in _RECOVERY_FILES):
-        if path.is_symlink() or (path.exists() and not path.is_file()):
-            raise OperatorError(f"{path} is a link or a special file, but must be a regular file")
+    for name in RECOVERY_FILES:
+        require_regular(data_dir / name)
     store = Store(data_dir)
     try:
         if (

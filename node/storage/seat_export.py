@@ -12,14 +12,16 @@ from tempfile import TemporaryDirectory
 
 from node.errors import OperatorError
 from node.storage.archive import ArchiveError, extract
-from node.storage.config import SEAT_FILES, DataDir, read_config, require_unused
+from node.storage.config import LOCAL_FILES, SEAT_FILES, DataDir, read_config, require_unused
 from node.storage.files import (
     atomic_file,
     lock_data_dir,
     require_absent,
+    require_regular,
     sync_directory,
     write_file,
 )
+from node.storage.journal import RECOVERY_FILES
 from node.storage.keystore import is_encrypted
 from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import Table, load_table
@@ -35,6 +37,13 @@ def export_seat(data_dir: DataDir, file: Path) -> None:
     """
     require_absent(file)
     load_table(data_dir.table)  # Do not create a lock file in somebody's unrelated directory.
+    if file.name in (*SEAT_FILES, *LOCAL_FILES, *RECOVERY_FILES):
+        raise OperatorError(f"a node uses the name {file.name} itself: choose another file name")
+    # A link could put any of the user's files into the archive, unless the content is verified.
+    verified = {data_dir.identity, data_dir.config, data_dir.table}
+    for path in (data_dir.root / name for name in (*SEAT_FILES, *RECOVERY_FILES)):
+        if path not in verified:
+            require_regular(path)
     with lock_data_dir(data_dir.root):
         _check_seat(data_dir)  # Do not disable the directory for an archive that `import` refuses.
         with atomic_file(file, replace=False) as stream:
@@ -76,7 +85,8 @@ def import_seat(data_dir: DataDir, file: Path) -> str:
     except (OSError, ArchiveError) as error:
         raise OperatorError(f"cannot import the seat from {file}: {error}") from None
     try:
-        file.unlink()
+        file.resolve().unlink()  # Deleting only a link to it would leave a second copy of the keys.
+        file.unlink(missing_ok=True)
     except OSError as error:
         raise OperatorError(
             f"the seat was imported, but {file} cannot be deleted ({error.strerror}): delete it "

@@ -175,3 +175,45 @@ def test_reading_a_data_directory_follows_no_link(name: str, tmp_path: Path) -> 
     (root / name).symlink_to(tmp_path / "target")
     with pytest.raises(OperatorError, match="is a link"), closing(open_for_reading(root)):
         pass
+
+
+@pytest.mark.parametrize("name", ["store.lock", "steps.bin", "limits.json", "peers.bin"])
+def test_export_neither_packs_nor_changes_the_target_of_a_link(name: str, tmp_path: Path) -> None:
+    data_dir = new_seat(tmp_path / "anna")
+    (own := tmp_path / "target").write_text("my own file")
+    (data_dir.root / name).unlink(missing_ok=True)
+    (data_dir.root / name).symlink_to(own)
+    with pytest.raises(OperatorError, match="is a link"):
+        export_seat(data_dir, tmp_path / "seat")
+    assert own.read_text() == "my own file"
+
+
+def test_export_to_the_name_of_its_marker_keeps_the_directory_enabled(tmp_path: Path) -> None:
+    data_dir = new_seat(tmp_path / "anna")
+    with pytest.raises(OperatorError):
+        export_seat(data_dir, data_dir.moved)
+    assert not data_dir.moved.exists()
+
+
+@pytest.mark.parametrize(
+    ("link", "text"), [(Path.symlink_to, "short"), (Path.hardlink_to, "my own file" * 2)]
+)
+def test_lock_does_not_truncate_another_file(
+    link: Callable[[Path, Path], None], text: str, seat_file: Path, tmp_path: Path
+) -> None:
+    (own := tmp_path / "target").write_text(text)
+    link(tmp_path / LOCK_FILE, own)
+    assert_refused_without_change(tmp_path, tmp_path, seat_file, LOCK_FILE)
+
+
+def test_import_through_a_link_deletes_the_archive(seat_file: Path, tmp_path: Path) -> None:
+    (link := tmp_path / "link").symlink_to(seat_file)
+    import_seat(DataDir(tmp_path / "new"), link)
+    assert not seat_file.exists()
+    assert not link.is_symlink()
+
+
+def test_init_keeps_another_file_with_the_name_of_its_settings(tmp_path: Path) -> None:
+    (own := DataDir(tmp_path).config).write_text("my own file")
+    assert run_command(["init", "--data", str(tmp_path), "--nickname", "anna"]) == 2
+    assert own.read_text() == "my own file"
