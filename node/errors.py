@@ -5,6 +5,16 @@ class OperatorError(Exception):
     """An error in the configuration, files or environment. Its message is shown to the user."""
 
 
+FORGED_DATA_ERRORS = (
+    ArithmeticError, AssertionError, LookupError, RecursionError, TypeError, ValueError
+)  # fmt: skip
+"""Exceptions that code raises on well-formed data that no real node can have written.
+
+The checksums of a recording or a store detect only accidents, and the creator of a fake table can
+sign any state. Commands that inspect such files report these exceptions as a damaged file.
+"""
+
+
 class LeftTableError(OperatorError):
     """Raised when a node exits normally because its member has left the table."""
 
@@ -25,3 +35,8 @@ class NodeEndedError(OperatorError):
     def __init__(self) -> None:
         """Use a fixed message that refers to the node's terminal and log."""
         super().__init__(NODE_ENDED)
+
+
+def printable(text: str) -> str:
+    """Replace the terminal control characters in text that may come from a peer or a file."""
+    return "".join(c if c.isprintable() or c == "\n" else "\N{REPLACEMENT CHARACTER}" for c in text)

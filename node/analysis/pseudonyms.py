@@ -13,6 +13,7 @@ from functools import cached_property, partial
 from hashlib import blake2b, sha256
 from typing import NamedTuple
 
+from msgspec import DecodeError
 from msgspec.msgpack import decode, encode
 
 from consensus.crypto.signing import SigningKey
@@ -75,7 +76,10 @@ class Pseudonyms:
         return encode(entries)
 
     def _rewrite_reports(self, encoded_reports: bytes) -> bytes | None:
-        run_reports = decode_reports(encoded_reports, list[RunReport])
+        try:
+            run_reports = decode_reports(encoded_reports, list[RunReport])
+        except DecodeError:  # Written by another version.
+            return None
         for report in (run_report.report for run_report in run_reports):
             mentions_names = (
                 has_names for stall in report.stalls for _, has_names in stall.reasons

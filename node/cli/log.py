@@ -28,8 +28,9 @@ from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, form
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
 from node.cli.proofs import CheckUsageError, to_bet_id
-from node.errors import OperatorError
+from node.errors import FORGED_DATA_ERRORS, OperatorError, printable
 from node.proofs.bet_outcome import BetId
+from node.recording.entries import describe_error
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
@@ -52,13 +53,15 @@ def _inconclusive_on_error() -> Iterator[None]:
         yield
     except (OperatorError, DivergenceError, DecodeError) as error:
         raise InconclusiveError(str(error)) from None
+    except FORGED_DATA_ERRORS as error:
+        raise InconclusiveError(
+            f"the recording is damaged or from another version ({describe_error(error)})"
+        ) from None
 
 
 def _print_sanitized(text: str) -> None:
     """Print text that may come from peers, replacing terminal control characters."""
-    click.echo(
-        "".join(c if c.isprintable() or c == "\n" else "\N{REPLACEMENT CHARACTER}" for c in text)
-    )
+    click.echo(printable(text))
 
 
 class _LogGroup(BrokenPipeGroup):
@@ -111,6 +114,7 @@ def _sources(paths: tuple[Path, ...], data_dir: DataDir) -> list[Recording]:
     help="Replay the recordings instead of using the summaries that the nodes saved.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+@_inconclusive_on_error()
 def summary(
     paths: tuple[Path, ...],
     data_dir: DataDir,
@@ -121,8 +125,7 @@ def summary(
     as_json: bool,
 ) -> int:
     """Summarize the last play session."""
-    with _inconclusive_on_error():
-        sources = _sources(paths, data_dir)
+    sources = _sources(paths, data_dir)
     span = span_of(sources)
     since_ms, until_ms = _to_ms(since, span.last_ms), _to_ms(until, span.last_ms)
     _check_times(since_ms, until_ms)

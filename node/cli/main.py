@@ -16,7 +16,7 @@ import click
 
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.lifecycle import EXIT_INTERRUPTED, EXIT_USAGE
-from node.errors import LeftTableError, OperatorError
+from node.errors import LeftTableError, OperatorError, printable
 
 _CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
@@ -125,4 +125,4 @@ def run_command(arguments: Sequence[str]) -> int:
 
 
 def _one_line(text: str) -> str:
-    return " ".join(text.split())
+    return printable(" ".join(text.split()))

@@ -148,3 +148,32 @@ def test_input_with_an_impossible_date_is_a_gap(tmp_path: Path) -> None:
     ((name, content),) = build_ring_files([encode([(BARE_INPUT, 0, 1, 1 << 62, ())])])
     (tmp_path / name).write_bytes(content)
     assert [type(entry) for entry in read_entries([tmp_path / name])] == [Gap]
+
+
+def start_segment(version: str, *inputs: object) -> bytes:
+    """Return a segment with a well-formed run start that cannot be replayed, and `inputs`."""
+    key = bytes(32)
+    return encode(
+        [RunStart(version, 0, key, (), (), b"", (key,) * 3, 0, (), (), (), (), ""), *inputs]
+    )
+
+
+def test_error_message_has_no_terminal_escapes_from_a_recording(
+    log: LogCommand, tmp_path: Path
+) -> None:
+    segment = start_segment("\x1b]0;title\x07", (BARE_INPUT, 0, 1, 1_000, ()))
+    code, text = log(bundle_of([segment], tmp_path))
+    assert (code, "]0;title" in text, "\x1b" in text) == (2, True, False)
+
+
+def test_bundle_omits_a_report_from_another_version(log: LogCommand, tmp_path: Path) -> None:
+    segments = [start_segment("0.0"), encode([(RUN_REPORT, encode([["other", "fields"]]))])]
+    assert log("bundle", tmp_path / "new.zip", bundle_of(segments, tmp_path))[0] == 0
+
+
+@pytest.mark.parametrize("command", ["step", "bundle"])
+def test_forged_recording_is_inconclusive(command: str, log: LogCommand, tmp_path: Path) -> None:
+    segment = start_segment("0.0", (BARE_INPUT, 0, 1, 1_000, ()) if command == "step" else None)
+    output = [tmp_path / "new.zip"] if command == "bundle" else []
+    code, text = log(command, *output, bundle_of([segment], tmp_path))
+    assert (code, text.startswith("bitcraps: "), text.count("\n")) == (2, True, 1)
