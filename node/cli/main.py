@@ -118,6 +118,12 @@ def run_command(arguments: Sequence[str]) -> int:
     except OperatorError as error:
         click.echo(f"bitcraps: {_one_line(str(error))}", err=True)
         return 1
+    except OSError as error:
+        if error.filename is None:
+            raise
+        # Even `Path.exists` raises, for a name that is too long or in another user's directory.
+        click.echo(_one_line(f"bitcraps: cannot use {error.filename}: {error.strerror}"), err=True)
+        return 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1
     except (click.Abort, KeyboardInterrupt):
         click.echo(err=True)
         return EXIT_INTERRUPTED

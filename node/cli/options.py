@@ -28,7 +28,10 @@ R = TypeVar("R")
 
 
 def _to_data_dir(_context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
-    path = Path(value).expanduser()
+    try:
+        path = Path(value).expanduser()
+    except RuntimeError:
+        raise click.BadParameter(f"the home directory in {value!r} does not exist") from None
     if not value or (path.exists() and not path.is_dir()):
         raise click.BadParameter(f"{value!r} is not a directory")
     return DataDir(path)

@@ -196,7 +196,7 @@ def _save_plot(plt: ModuleType, path: Path, plan: SimulationPlan, result: Result
     try:
         with atomic_file(path, replace=False) as stream:
             figure.savefig(stream, format=path.suffix[1:] or "png")
-    except ValueError as error:
+    except (ValueError, RuntimeError) as error:  # An unknown format, or one that needs LaTeX.
         raise OperatorError(f"cannot save the plot to {path}: {error}") from None
     finally:
         plt.close(figure)

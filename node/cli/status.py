@@ -14,7 +14,7 @@ from node.cli.options import data_option, input_validation, require_table
 from node.cli.table_options import describe_params
 from node.client.status_text import as_sentence, waiting_text
 from node.client.terminal import fault_tolerance_text
-from node.errors import OperatorError
+from node.errors import OperatorError, printable
 from node.network.address_book import load_address_book
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import (
@@ -96,7 +96,7 @@ def _last_chips_text(legacy: LastChips) -> str:
             f"missing payouts of the last {legacy.rolls_unknown} rolls: check another "
             "player's data directory"
         )
-    return "\n".join(lines)
+    return printable("\n".join(lines))
 
 
 def roll_to_dict(roll: SettledRoll) -> dict[str, object]:

@@ -14,8 +14,9 @@ from typing import TypeVar
 import msgspec
 
 from consensus.encoding import DecodeError, decode
-from node.errors import OperatorError
-from node.storage.files import read_checksummed
+from node.errors import FORGED_DATA_ERRORS, OperatorError
+from node.storage.files import read_checksummed, require_regular
+from node.storage.journal import RECOVERY_FILES
 from node.storage.table_file import TABLE_BYTES_MAX, TABLE_TAG, rules_version
 
 VERSION = 1
@@ -129,10 +130,15 @@ def read_last_chips(data_dir: Path) -> LastChips | None:
         if rules_version(data) != VERSION:
             return None
         descriptor = _decode_prefix(data, _TableFile).descriptor
+        for name in (*RECOVERY_FILES, "statistics.json"):
+            require_regular(data_dir / name)
         uri = f"{(data_dir / 'store.db').absolute().as_uri()}?mode=ro"
         with closing(sqlite3.connect(uri, uri=True)) as store:
+            # A view in a table's place could run forever.
+            if store.execute("SELECT 1 FROM sqlite_schema WHERE type = 'view'").fetchone():
+                raise DecodeError("the store has an unexpected schema")
             return _compute_balances(descriptor, store, data_dir / "statistics.json")
-    except (OSError, DecodeError, msgspec.MsgspecError, sqlite3.Error) as error:
+    except (OSError, sqlite3.Error, *FORGED_DATA_ERRORS) as error:
         raise OperatorError(f"cannot read the chip balances in {data_dir}: {error}") from None
 
 

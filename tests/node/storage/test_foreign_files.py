@@ -217,3 +217,20 @@ def test_init_keeps_another_file_with_the_name_of_its_settings(tmp_path: Path) -
     (own := DataDir(tmp_path).config).write_text("my own file")
     assert run_command(["init", "--data", str(tmp_path), "--nickname", "anna"]) == 2
     assert own.read_text() == "my own file"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code"),
+    [
+        (["status", "--data", "~no-such-user/anna"], 2),
+        (["status", "--data", "x" * 300], 1),
+        (["demo", "--keep", "x" * 300], 1),
+        (["verify", "x" * 300], 2),
+        (["log", "x" * 300], 2),
+    ],
+)
+def test_unusable_path_is_reported_in_one_line(
+    arguments: list[str], code: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run_command(arguments) == code
+    assert capsys.readouterr().err.count("\n") == 1
