@@ -1,7 +1,8 @@
 """`bitcraps status`: report a node's state without changing anything."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 import click
@@ -14,7 +15,7 @@ from node.cli.options import data_option, input_validation, require_table
 from node.cli.table_options import describe_params
 from node.client.status_text import as_sentence, waiting_text
 from node.client.terminal import fault_tolerance_text
-from node.errors import OperatorError, printable
+from node.errors import FORGED_DATA_ERRORS, OperatorError, printable
 from node.network.address_book import load_address_book
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import (
@@ -34,6 +35,17 @@ from node.views.diagnosis import diagnosis_to_dict
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 
 
+@contextmanager
+def _reporting_forged_data() -> Iterator[None]:
+    """Convert the errors from a store with valid checksums but impossible content."""
+    try:
+        yield
+    except FORGED_DATA_ERRORS as error:
+        raise OperatorError(
+            f"the data directory is damaged ({type(error).__name__}): run `bitcraps verify` on it"
+        ) from None
+
+
 @click.command()
 @data_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
@@ -50,6 +62,7 @@ from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
     help="With --roll: the serial number of the game. Default: the newest game.",
 )
 @click.option("--why", is_flag=True, help="Explain what the table is waiting for.")
+@_reporting_forged_data()
 def status(
     data_dir: DataDir, *, as_json: bool, roll: int | None, session: int | None, why: bool
 ) -> None:

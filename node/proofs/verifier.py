@@ -214,9 +214,9 @@ class _BundleVerifier:
         self._epochs = self._prove_epochs()
         rolls = tuple(self._check_roll(part) for part in bundle.rolls)
         bet = self._check_bet(bundle.bet[0], rolls) if bundle.bet else None
-        if bet is None and (len(rolls) != 1 or bundle.down):
+        if bet is None and (len(rolls) != 1 or bundle.down or bundle.part):
             raise RefutedError(
-                "a proof without a bet must contain exactly one roll and no other layout"
+                "a proof without a bet must contain exactly one roll and nothing else"
             )
         return VerifiedBundle(
             table=table,

@@ -30,6 +30,7 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Header
 from netsim.cluster.genesis import build_signed_table
+from node.cli.main import run_command
 from node.game.params import decode_params
 from node.game.receipts import BetResult, Receipt, ReceiptCode, RollResult
 from node.game.rules import BetKey
@@ -150,6 +151,10 @@ UNSIGNED_FORGERIES: dict[str, tuple[BundleForge, str]] = {
     ),
     "no roll and no bet": (
         lambda s: with_fields(s.bundle, bet=(), rolls=()),
+        "without a bet must contain exactly one roll",
+    ),
+    "bet index without a bet": (
+        lambda s: with_fields(s.bundle, bet=(), rolls=(s.roll,), part=1),
         "without a bet must contain exactly one roll",
     ),
     "takedown layout without a bet": (
@@ -787,3 +792,18 @@ def test_proof_file_over_the_size_limit_is_rejected_before_parsing(tmp_path: Pat
     path.write_bytes(MAGIC + bytes(BUNDLE_BYTES_MAX - len(MAGIC)))
     with pytest.raises(MissingError, match="truncated or corrupt"):
         audit_file(path, None)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_status_of_a_store_with_forged_blocks_fails_in_one_line(
+    example: ProofSamples, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    records = [
+        with_fields(record, body=b"\x80") if isinstance(record, BlockLogged) else record
+        for record in example.cluster.records
+        if isinstance(record, BlockLogged | FinalLogged)
+    ]
+    root = example.cluster.write(tmp_path / "node", records)
+    assert run_command(["status", "--data", str(root)]) == 1
+    assert "the data directory is damaged" in capsys.readouterr().err
