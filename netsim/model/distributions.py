@@ -28,10 +28,10 @@ def parse_duration(text: str) -> int:
     parsed = _DURATION_PATTERN.fullmatch(text.strip())
     if parsed is None:
         raise ValueError(f"{text!r} is not a duration: use a form like 250us, 20ms, 1.5s, 2m or 1h")
-    duration_us = round(float(parsed[1]) * _UNITS[parsed[2]])
+    duration_us = float(parsed[1]) * _UNITS[parsed[2]]  # This may be infinite.
     if abs(duration_us) > DURATION_US_MAX:
         raise ValueError(f"{text!r} exceeds the maximum duration of 400 days")
-    return duration_us
+    return round(duration_us)
 
 
 def format_duration(duration_us: int) -> str:

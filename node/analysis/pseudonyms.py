@@ -20,6 +20,8 @@ from consensus.crypto.signing import SigningKey
 from consensus.encoding import encode as encode_value
 from node.analysis.run_cache import RecordedRun, map_runs_cached
 from node.analysis.sources import replay_entries
+from node.errors import OperatorError
+from node.game.params import PLAYERS_MAX
 from node.recording.entries import INPUT, RUN_REPORT, RUN_START
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
 from node.recording.ring_buffer import Gap, RingSegment
@@ -35,6 +37,8 @@ contain spaces.
 """
 ERROR_CHARS_MAX = 2_000
 """Errors are cut to this length first, because `_PATH_OR_ADDRESS` takes quadratic time."""
+PLAYER_RECORDS_MAX = 4 * PLAYERS_MAX
+"""Limit on distinct member records and join requests. Each costs a pass over the recordings."""
 _FIRST_EMOTICON = 0x1F600
 """First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
@@ -182,7 +186,13 @@ def generate_pseudonyms(contents: Iterable[bytes], report_names: Iterable[str] =
     replacements: dict[bytes, bytes] = {}
     names: dict[str, str] = {}
     numbers: dict[str, int] = {}
-    for player in {candidate: None for content in contents for candidate in _players_in(content)}:
+    players = {candidate: None for content in contents for candidate in _players_in(content)}
+    if len(players) > PLAYER_RECORDS_MAX:
+        raise OperatorError(
+            f"the recordings have {len(players):,} player records, but the limit for pseudonyms is "
+            f"{PLAYER_RECORDS_MAX:,}: use --names to keep the real names"
+        )
+    for player in players:
         number = numbers.setdefault(player.name.casefold(), len(numbers))
         replacement = names[player.name] = _pseudonym(number, len(player.name.encode()))
         # A join request stores the name after a different key than a member record does.

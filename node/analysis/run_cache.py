@@ -122,7 +122,9 @@ def map_runs_cached(
             # Not cached, corrupt, or evicted by another process in the meantime.
             if result is None:
                 result = compute(run) if is_cached else next(computed)
-                _store(path, result)
+                # A tiny run replays faster than a file syncs, and a bundle can hold thousands.
+                if run.size >= DISK_BLOCK_BYTES:
+                    _store(path, result)
             yield result
 
 

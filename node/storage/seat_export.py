@@ -25,6 +25,7 @@ from node.storage.journal import RECOVERY_FILES
 from node.storage.keystore import is_encrypted
 from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import Table, load_table
+from node.storage.wal import read_entries
 from node.storage.watermark import SigningWatermark
 
 
@@ -105,6 +106,7 @@ def _check_seat(seat: DataDir) -> Table:
             if store.chain_id != table.chain_id:
                 raise OperatorError(f"{store.path} belongs to another table")
             store.check()
+            list(read_entries(seat.root, store.position))  # This verifies the write-ahead log.
     return table
 
 

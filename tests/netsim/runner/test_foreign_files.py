@@ -89,3 +89,8 @@ def test_scenario_name_with_a_control_character_is_refused(character: str) -> No
 def test_token_with_an_overlong_seed_is_refused(finished: tuple[Outcome, Run]) -> None:
     with pytest.raises(TokenError, match="is not a seed"):
         parse_token(finished[0].token.replace(":1:", f":{'9' * 5_000}:"))
+
+
+def test_duration_beyond_the_range_of_a_float_is_refused() -> None:
+    with pytest.raises(ScenarioError, match="exceeds the maximum"):
+        parse_scenario(f'name = "a"\nduration = "{"9" * 400}s"')

@@ -97,6 +97,7 @@ def test_import_does_not_replace_another_exported_seat(seat_file: Path, tmp_path
     [
         (lambda files: files.pop("identity.key"), "identity.key does not exist"),
         (lambda files: files.update({"store.db": b"x" * 4_096}), "store.db is damaged"),
+        (lambda files: files.update({"steps.bin": b"x" * 4_096}), "steps.bin is damaged"),
         (lambda files: files.update({"bitcraps.toml": b"["}), "not valid TOML"),
         (lambda files: files.update({"taxes.db": b""}), "unexpected file 'taxes.db'"),
         (lambda files: files.update({"../table.bin": b""}), "unexpected file"),
