@@ -26,6 +26,7 @@ from consensus.protocol.messages import (
     Certificate,
     Header,
     VoteKind,
+    block_hash,
 )
 from consensus.simplex.chain import genesis, parse_block
 from node.replica.execution import Execution
@@ -247,7 +248,8 @@ def _finality_of_seal(
     wanted_hash = decode_as(certificate, Certificate).digest
     while wanted_hash != seal.hash:
         stored_block = chain.block(wanted_hash)
-        if stored_block is None:
+        # A forged store could file a block under its own parent hash, which would never end.
+        if stored_block is None or block_hash(stored_block[0]) != wanted_hash:
             return None
         tail = decode_as(stored_block[0], Header)
         if tail.height <= header.height:

@@ -28,21 +28,22 @@ from consensus.protocol.effects import (
     SnapshotLogged,
     VoteLogged,
 )
-from consensus.protocol.messages import Header
+from consensus.protocol.messages import BlockFlag, Certificate, Header
 from netsim.cluster.genesis import build_signed_table
 from node.cli.main import run_command
+from node.cli.proofs import EXIT_INCONCLUSIVE, _run_check
 from node.game.params import decode_params
 from node.game.receipts import BetResult, Receipt, ReceiptCode, RollResult
 from node.game.rules import BetKey
 from node.proofs.audit import AuditResult, audit_data_dir, audit_file
 from node.proofs.bet_outcome import is_decided
 from node.proofs.prover import PlacedBet
-from node.proofs.replay import MissingError, RefutedError
+from node.proofs.replay import MissingError, RefutedError, StoredChain, finality_of
 from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, check_bundle
 from node.replica.epoch_change import Leaf, member_leaves
 from node.replica.membership import Member
 from node.replica.state import ActionReceipts
-from node.storage.store import STORE_FILE, _put_meta
+from node.storage.store import STORE_FILE, FinalBlock, _put_meta
 from node.storage.table_file import Table
 from tests.node.proof_fixtures import (
     FIELD,
@@ -807,3 +808,19 @@ def test_status_of_a_store_with_forged_blocks_fails_in_one_line(
     root = example.cluster.write(tmp_path / "node", records)
     assert run_command(["status", "--data", str(root)]) == 1
     assert "the data directory is damaged" in capsys.readouterr().err
+
+
+def test_forged_certificate_of_a_seal_is_inconclusive() -> None:
+    zero = bytes(32)
+    seal = Header(1, zero, 0, 1, 1, 1, 0, zero, 0, BlockFlag.SEAL, zero, zero, zero)
+    # This block is stored under its own parent hash. Reading it twice would raise `KeyError`.
+    blocks = {zero: (encode(with_fields(seal, height=2)), b"")}
+    chain = StoredChain(
+        newest=1,
+        final={1: FinalBlock(b"seal", encode(seal), b"", b"")}.get,
+        block=blocks.pop,
+        seals={0: encode(Certificate(3, 0, 1, zero, b"\x01", (bytes(64),)))},
+    )
+    assert finality_of(chain, 1) is None
+    malformed = replace(chain, seals={0: b"\x80"})
+    assert _run_check(lambda: {"proof": finality_of(malformed, 1)})[0] == EXIT_INCONCLUSIVE
