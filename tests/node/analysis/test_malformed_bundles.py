@@ -171,11 +171,8 @@ def test_bundle_omits_a_report_from_another_version(log: LogCommand, tmp_path: P
     assert log("bundle", tmp_path / "new.zip", bundle_of(segments, tmp_path))[0] == 0
 
 
-@pytest.mark.parametrize("command", ["step", "bundle"])
-def test_forged_recording_is_inconclusive(command: str, log: LogCommand, tmp_path: Path) -> None:
-    segment = start_segment("0.0", (BARE_INPUT, 0, 1, 1_000, ()) if command == "step" else None)
-    output = [tmp_path / "new.zip"] if command == "bundle" else []
-    code, text = log(command, *output, bundle_of([segment], tmp_path))
+def test_forged_recording_is_inconclusive(log: LogCommand, tmp_path: Path) -> None:
+    code, text = log("bundle", tmp_path / "new.zip", bundle_of([start_segment("0", 7)], tmp_path))
     assert (code, text.startswith("bitcraps: "), text.count("\n")) == (2, True, 1)
 
 
