@@ -38,7 +38,12 @@ REQUESTS_PER_SECOND = 50
 REQUESTS_BURST = 200
 ADDRESSES_MAX = 1_024
 """Number of IP addresses with a rate limiter. The least recently used one is evicted."""
-_READ_BYTES = 16 << 10
+SMALL_REQUEST_BYTES = 2 << 10
+"""Size up to which a request is read at once, headers included. The page's requests are smaller."""
+LARGE_REQUEST_BYTES_PER_SECOND = 128 << 10
+"""Rate at which the rest of larger requests is read, by all connections together. Parsing tiny
+chunks or headers takes up to 3 microseconds per byte, during which the node can do nothing else.
+"""
 
 SECURITY_HEADERS = (
     ("X-Content-Type-Options", "nosniff"),
@@ -102,6 +107,7 @@ class HttpServer:
         self._now_ms = now_ms
         self._connections: list[_Connection] = []  # Oldest first.
         self._rates: dict[str, TokenBucket] = {}
+        self._large_request_lock = trio.Lock()
 
     async def handle(self, stream: trio.SocketStream) -> None:
         """Serve one connection until it closes or a newer one evicts it."""
@@ -112,7 +118,14 @@ class HttpServer:
                 return  # The client has already disconnected.
             self._make_room_for(address)
             rate = self._bucket(address)
-            connection = _Connection(stream, address, self._handler, rate, self._now_ms)
+            connection = _Connection(
+                stream,
+                address,
+                self._handler,
+                rate,
+                self._now_ms,
+                large_request_lock=self._large_request_lock,
+            )
             self._connections.append(connection)
             try:
                 with connection.scope:
@@ -167,6 +180,8 @@ class _Connection:
         handler: Handler,
         rate: TokenBucket,
         now_ms: Callable[[], int],
+        *,
+        large_request_lock: trio.Lock,
     ) -> None:
         self.address = address
         self.scope = trio.CancelScope()
@@ -176,6 +191,8 @@ class _Connection:
         self._handler = handler
         self._rate = rate
         self._now_ms = now_ms
+        self._large_request_lock = large_request_lock
+        self._request_bytes = 0
         self._omits_body = False
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
 
@@ -209,6 +226,7 @@ class _Connection:
             if self._http.our_state is not h11.DONE or self._http.their_state is not h11.DONE:
                 return
             self._http.start_next_cycle()
+            self._request_bytes = 0
             self._omits_body = False
 
     async def _next_request(self) -> Request | Response | None:
@@ -240,9 +258,13 @@ class _Connection:
             if self._http.they_are_waiting_for_100_continue:
                 interim = h11.InformationalResponse(status_code=100, headers=[])
                 await self._send(self._http.send(interim))
-            data = await self._stream.receive_some(_READ_BYTES)
+            data = await self._stream.receive_some(SMALL_REQUEST_BYTES)
             request_deadline = trio.current_time() + REQUEST_TIMEOUT_SECONDS
             scope.deadline = min(scope.deadline, request_deadline)
+            self._request_bytes += len(data)
+            if self._request_bytes > SMALL_REQUEST_BYTES:
+                async with self._large_request_lock:
+                    await trio.sleep(len(data) / LARGE_REQUEST_BYTES_PER_SECOND)
             self._http.receive_data(data)
         return event
 

@@ -76,6 +76,7 @@ async def test_pipelined_requests_are_answered_in_order() -> None:
     assert responses.count(b"default-src 'none'") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("raw_request", "status"),
     [
@@ -184,6 +185,20 @@ async def test_flood_of_connections_does_not_evict_a_players_event_stream(
         assert [is_open(stream) for stream in (player, strangers[0], strangers[-1])] == [
             True, False, True,
         ]  # fmt: skip
+
+
+async def test_large_requests_share_one_read_rate_and_do_not_delay_small_ones(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    large = LAST_GET.replace(b"Host", b"X: " + b"x" * http.SMALL_REQUEST_BYTES + b"\r\nHost")
+    async with running_server() as connect, AsyncExitStack() as stack:
+        first = await hold(stack, connect, "127.0.1.1", large)
+        second = await hold(stack, connect, "127.0.1.2", large)
+        assert b"200" in await exchange(connect, LAST_GET)
+        for stream in (first, second):
+            assert is_open(stream)
+            mock_clock.jump(1)
+            assert b"200" in await read_all(stream)
 
 
 async def test_head_request_gets_headers_without_a_body() -> None:
