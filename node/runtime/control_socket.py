@@ -24,6 +24,7 @@ from node.errors import NODE_ENDED, NodeEndedError, OperatorError
 from node.runtime.control import (
     REPLIES,
     Control,
+    Id,
     NodeAccess,
     Reply,
     Request,
@@ -180,17 +181,15 @@ class _ServerConnection:
         await trio.aclose_forcefully(self._stream)
 
     async def _serve(self, line: bytes) -> None:
-        request_id = 0
         try:
             request = parse_request(line)
-            request_id = request.id
             if isinstance(request, Watch):
                 await self._watch(request)
             else:
                 reply = await self._control.call(request)
-                await self._reply({"id": request_id, **msgspec.structs.asdict(reply)})
+                await self._reply({"id": request.id, **msgspec.structs.asdict(reply)})
         except OperatorError as error:
-            await self._reply({"id": request_id, "error": str(error)})
+            await self._reply({"id": _request_id(line), "error": str(error)})
         finally:
             self._request_slots.release()
 
@@ -213,6 +212,18 @@ class _ServerConnection:
                     await trio.aclose_forcefully(self._stream)  # This also ends the reader task.
         if timeout.cancelled_caught:
             await trio.aclose_forcefully(self._stream)
+
+
+class _AnyRequest(msgspec.Struct):
+    id: Id = 0
+
+
+def _request_id(line: bytes) -> int:
+    """Return the ID of a request that may be invalid, or 0 if it has none."""
+    try:
+        return msgspec.json.decode(line, type=_AnyRequest).id
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return 0
 
 
 class _LineTooLongError(Exception):

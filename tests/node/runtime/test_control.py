@@ -27,6 +27,7 @@ from node.runtime.control_socket import (
     serve_control,
 )
 from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted, LinkChanged
+from node.runtime.guest_actions import RELAYED_BYTES_MAX
 from node.runtime.reporting import collect_statistics
 from node.runtime.runtime import ProtocolRuntime
 from tests.node.fake_replicas import AnyReplica, ScriptedReplica, single_player_replica
@@ -308,6 +309,19 @@ async def test_invalid_request_gets_an_error_reply_and_the_connection_stays_usab
         assert expected_error in reply["error"]
         assert (await connection(b'{"do":"status","id":5}'))["status"]["height"] == 0
         assert machine.calls_of("submit") == []
+
+
+async def test_invalid_request_fails_its_own_call_and_no_other(tmp_path: Path) -> None:
+    async with (
+        running_with_control(tmp_path, ScriptedReplica()),
+        await open_control(tmp_path) as client,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(client.submit, [Ready(0)])  # Waits, and reads replies for all calls.
+        await trio.testing.wait_all_tasks_blocked()
+        with pytest.raises(OperatorError, match=f"length <= {RELAYED_BYTES_MAX}"):
+            await client.relay(bytes(RELAYED_BYTES_MAX + 1))
+        nursery.cancel_scope.cancel()
 
 
 async def test_request_line_over_the_size_limit_is_refused_and_disconnected(tmp_path: Path) -> None:
