@@ -39,12 +39,15 @@ class GuestActions:
     """Tracks actions forwarded for guests until they are finalized.
 
     It holds at most one action for each member and each sequence number that may execute next.
+    Only a member's latest request waits for a result. All guests share one control connection, so
+    one of them could otherwise use up its concurrent requests with actions that never execute.
     """
 
     def __init__(self, wake: Callable[[], None]) -> None:
         """Create an empty tracker. `wake` is called when `take` has something to return."""
         self._wake = wake
         self._pending: dict[tuple[int, int], _PendingAction] = {}
+        self._waits: dict[int, trio.CancelScope] = {}
         self._last_results: dict[int, tuple[int, bytes, Outcome]] = {}
         self.queued: list[bytes] = []
         """Signed actions that have not been passed to the replica yet."""
@@ -57,7 +60,8 @@ class GuestActions:
             final_seq: The sequence number of the signer's last finalized action.
 
         Raises:
-            OperatorError: The action was not finalized in time. The caller may resend it.
+            OperatorError: The action was not finalized in time, or before the signer's next
+                request. The caller may resend it.
         """
         if action.seq <= final_seq:
             seq, envelope, outcome = self._last_results.get(
@@ -76,7 +80,9 @@ class GuestActions:
             self._wake()
         if pending is None or not pending.action.is_same(action.envelope):
             return _conflict_outcome(action)
-        with trio.move_on_after(RESULT_TIMEOUT_SECONDS):
+        if earlier := self._waits.get(action.player):
+            earlier.cancel()
+        with trio.move_on_after(RESULT_TIMEOUT_SECONDS) as self._waits[action.player]:
             await pending.done.wait()
         if pending.outcome is None:
             raise OperatorError("the action is not final yet; send it again")

@@ -1,6 +1,11 @@
 """A node that forwards a guest's signed action reports the action's result to the guest."""
 
+import pytest
+import trio
+import trio.testing
+
 from consensus.crypto.signing import SigningKey
+from node.errors import OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.replica.mempool import Action, sign_action
@@ -25,3 +30,18 @@ async def test_action_finalized_through_another_node_returns_its_receipts_here_t
         height, (receipt,) = await guest_actions.relay(other, final_seq=7)
         assert (height, receipt.code) == (0, ReceiptCode.OTHER_DEVICE)
     assert guest_actions.take() == []
+
+
+async def test_only_the_latest_request_of_a_guest_waits(mock_clock: trio.abc.Clock) -> None:
+    guest_actions = GuestActions(lambda: None)
+
+    async def relay_with_a_gap(seq: int) -> None:
+        with pytest.raises(OperatorError, match="send it again"):
+            await guest_actions.relay(make_action(seq, Sit(0)), final_seq=0)
+
+    async with trio.open_nursery() as nursery:
+        for seq in (2, 2, 3):
+            nursery.start_soon(relay_with_a_gap, seq)
+        await trio.testing.wait_all_tasks_blocked()
+        assert len(nursery.child_tasks) == 1
+        nursery.cancel_scope.cancel()
