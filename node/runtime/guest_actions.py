@@ -6,6 +6,7 @@ action. A guest that loses its connection or switches to another node can theref
 action and get the result.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TypeAlias
@@ -15,12 +16,19 @@ import trio
 from node.errors import OperatorError
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.mempool import ACTIONS_AHEAD_MAX, Action
+from node.replica.rate_limit import TokenBucket
 
 RESULT_TIMEOUT_SECONDS = 20
 """How long a request waits for its result. The guest may have disconnected, and it can retry."""
 
 RELAYED_BYTES_MAX = 4_096
 """Size limit of an action signed in a browser: 200 operations, more than any one tap produces."""
+
+RELAYED_BYTES_PER_SECOND = 2_000
+"""Sustained rate of one guest's new actions: 20 taps per second. The table itself does not limit
+operations that move chips, so a guest could otherwise fill every node's disk.
+"""
+RELAYED_BYTES_BURST = 4 * RELAYED_BYTES_MAX
 
 Outcome: TypeAlias = tuple[int, tuple[Receipt, ...]]
 """The block height (0 if no block included the action) and a receipt for each operation."""
@@ -48,6 +56,9 @@ class GuestActions:
         self._wake = wake
         self._pending: dict[tuple[int, int], _PendingAction] = {}
         self._waits: dict[int, trio.CancelScope] = {}
+        self._rates: defaultdict[int, TokenBucket] = defaultdict(
+            lambda: TokenBucket(RELAYED_BYTES_PER_SECOND, RELAYED_BYTES_BURST)
+        )
         self._last_results: dict[int, tuple[int, bytes, Outcome]] = {}
         self.queued: list[bytes] = []
         """Signed actions that have not been passed to the replica yet."""
@@ -60,8 +71,8 @@ class GuestActions:
             final_seq: The sequence number of the signer's last finalized action.
 
         Raises:
-            OperatorError: The action was not finalized in time, or before the signer's next
-                request. The caller may resend it.
+            OperatorError: The signer is over the rate limit, or the action was not finalized in
+                time or before the signer's next request. The caller may resend it.
         """
         if action.seq <= final_seq:
             seq, envelope, outcome = self._last_results.get(
@@ -75,6 +86,12 @@ class GuestActions:
         key = (action.player, action.seq)
         pending = self._pending.get(key)
         if pending is None and action.seq <= final_seq + ACTIONS_AHEAD_MAX:
+            now_ms = round(trio.current_time() * 1000)
+            if wait_ms := self._rates[action.player].take(len(action.envelope), now_ms):
+                raise OperatorError(
+                    f"a guest may send {RELAYED_BYTES_PER_SECOND} bytes of actions per second; "
+                    f"send this one again in {wait_ms} ms"
+                )
             pending = self._pending[key] = _PendingAction(action)
             self.queued.append(action.envelope)
             self._wake()

@@ -1,5 +1,7 @@
 """A node that forwards a guest's signed action reports the action's result to the guest."""
 
+from contextlib import suppress
+
 import pytest
 import trio
 import trio.testing
@@ -9,7 +11,7 @@ from node.errors import OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.replica.mempool import Action, sign_action
-from node.runtime.guest_actions import GuestActions
+from node.runtime.guest_actions import RELAYED_BYTES_BURST, GuestActions
 
 KEY = SigningKey(b"k" * 32)
 GUEST = 3
@@ -45,3 +47,23 @@ async def test_only_the_latest_request_of_a_guest_waits(mock_clock: trio.abc.Clo
         await trio.testing.wait_all_tasks_blocked()
         assert len(nursery.child_tasks) == 1
         nursery.cancel_scope.cancel()
+
+
+async def test_guest_over_the_rate_limit_must_wait_and_other_guests_need_not(
+    mock_clock: trio.testing.MockClock,
+) -> None:
+    guest_actions = GuestActions(lambda: None)
+
+    async def is_forwarded(player: int, seq: int) -> bool:
+        action = sign_action(KEY, bytes(32), player, seq, [Sit(0)] * 1_000)
+        with trio.move_on_after(0), suppress(OperatorError):
+            await guest_actions.relay(action, final_seq=seq - 1)
+        return bool(guest_actions.take())
+
+    allowed = RELAYED_BYTES_BURST // 3_100  # The size of one of these actions.
+    for seq in range(1, allowed + 1):
+        assert await is_forwarded(GUEST, seq)
+    assert not await is_forwarded(GUEST, allowed + 1)
+    assert await is_forwarded(GUEST + 1, 1)
+    mock_clock.jump(2)
+    assert await is_forwarded(GUEST, allowed + 1)
