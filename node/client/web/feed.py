@@ -336,7 +336,13 @@ class TableFeed:
             OperatorError: The node is unreachable.
         """
         view = self._view
-        if previous is None or previous.me < 0 or view is None or len(view.games) > 1:
+        if (
+            previous is None
+            or previous.me < 0
+            or view is None
+            or view.height < previous.height  # It may not contain this member yet.
+            or len(view.games) > 1
+        ):
             view = await self._fetch_view(previous, member)
         elif member:
             seq = view.players[previous.me].seq
