@@ -272,11 +272,14 @@ class TableFeed:
         self._result_added.set()
         self._result_added = trio.Event()
 
-    async def prove(self, height: int) -> BlockReply:
-        """Return the proof of a recent final block. Raises `OperatorError` if unavailable."""
+    async def wait_for_block(self, height: int) -> None:
+        """Wait until the block at `height` has reached the feed, or until a timeout."""
         with trio.move_on_after(RESULT_TIMEOUT_SECONDS):
             while height > max(self._results, default=0):
                 await self._result_added.wait()
+
+    async def prove(self, height: int) -> BlockReply:
+        """Return the proof of a recent final block. Raises `OperatorError` if unavailable."""
         if height not in self._results:
             raise OperatorError(
                 f"no proof is available for block {height}: only the latest {RESULTS_KEPT} "

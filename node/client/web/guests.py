@@ -184,14 +184,11 @@ class GuestServer(BaseServer):
                 policy = f"default-src 'none'; connect-src {sources}; "
                 csp_header = ("Content-Security-Policy", f"{policy}frame-ancestors 'self'")
                 return Response(200, content_type="text/html; charset=utf-8", headers=(csp_header,))
-            case "GET", ["table"]:
-                return await super().route(request, path, viewer_key)
             case _:
-                async with self._slow_request_turn(request.address):
-                    return await super().route(request, path, viewer_key)
+                return await super().route(request, path, viewer_key)
 
     @asynccontextmanager
-    async def _slow_request_turn(self, address: str) -> AsyncIterator[None]:
+    async def slow_request_turn(self, address: str) -> AsyncIterator[None]:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Wait for a turn to run a request that can take a second of CPU.
 
         One such request runs at a time and is followed by an equally long pause, which leaves half

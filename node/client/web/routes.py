@@ -9,6 +9,7 @@ import re
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import lru_cache, partial
@@ -83,6 +84,10 @@ class BaseServer(ABC):
     async def allows_origin(self, origin: str) -> bool:
         """Return True if pages from `origin` may make cross-origin API requests."""
 
+    def slow_request_turn(self, _address: str) -> AbstractAsyncContextManager[None]:
+        """Return the context in which a client's request for a proof or for odds runs."""
+        return nullcontext()
+
     async def handle_request(self, request: Request) -> Response | EventStream:
         """Check the Host and Origin headers, then serve a file or an API route. Never raises."""
         host = request.headers.get("host", "")  # HTTP/1.0 does not require the header.
@@ -144,15 +149,20 @@ class BaseServer(ABC):
                 return json_response(await self.feed.page_state(viewer_key))
             case "GET", ["odds"]:
                 name = _query_parameter(request, "bet")
-                return await trio.to_thread.run_sync(self._odds_response, name)
+                async with self.slow_request_turn(request.address):
+                    return await trio.to_thread.run_sync(self._odds_response, name)
             case "GET", ["rolls", number] if number.isascii() and number.isdigit():
                 game = _query_parameter(request, "game")
-                if not (game.isascii() and game.isdigit()):
-                    return json_response(await self.feed.roll(int(number[:9])))
-                find = partial(self.feed.roll, int(number[:9]), int(game[:18]))
-                return await self._cached_proof(f"{number} {game}", find)
+                async with self.slow_request_turn(request.address):
+                    if not (game.isascii() and game.isdigit()):
+                        return json_response(await self.feed.roll(int(number[:9])))
+                    find = partial(self.feed.roll, int(number[:9]), int(game[:18]))
+                    return await self._cached_proof(f"{number} {game}", find)
             case "GET", ["blocks", height] if height.isascii() and height.isdigit():
-                return await self._cached_proof(height, partial(self.feed.prove, int(height[:15])))
+                block = int(height[:15])
+                await self.feed.wait_for_block(block)  # Waiting must not take up a turn.
+                async with self.slow_request_turn(request.address):
+                    return await self._cached_proof(height, partial(self.feed.prove, block))
             case _:
                 target = f"{request.method} {request.path[:80]}"
                 return error_response(404, f"no such route: {target!r}")

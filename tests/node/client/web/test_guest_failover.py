@@ -102,30 +102,37 @@ async def test_guest_server_saves_its_port_and_waits_if_it_is_in_use(tmp_path: P
             nursery.cancel_scope.cancel()
 
 
-async def test_backlog_of_slow_requests_delays_another_address_by_one_turn(
-    tmp_path: Path, autojump_clock: trio.abc.Clock
+@pytest.mark.parametrize(
+    ("height", "addresses", "turns"),
+    [(7, 1, 1), (9, 20, 0)],
+    ids=["one address, a block that is not stored", "many addresses, a future block"],
+)
+async def test_backlog_of_slow_requests_delays_another_address_by_at_most_one_turn(
+    tmp_path: Path, autojump_clock: trio.abc.Clock, height: int, addresses: int, turns: int
 ) -> None:
     def no_store(*_args: object) -> NoReturn:
         raise OperatorError("no node is running")
 
     feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
     server = GuestServer(feed, lambda: "127.0.0.1", tmp_path / "guests.txt", print, str)
+    feed._add_result(BlockResult(7, 1, (), (), (), (), ()))
     answered: list[str] = []
 
-    async def request_future_block(address: str) -> None:
+    async def request_block(address: str, height: int) -> None:
         request = Request(
-            address=address, method="GET", path="/api/v1/blocks/9", query="",
+            address=address, method="GET", path=f"/api/v1/blocks/{height}", query="",
             headers={"host": "localhost"}, body=b"",
         )  # fmt: skip
         await server.handle_request(request)
         answered.append(address)
 
     async with trio.open_nursery() as nursery:
-        for _ in range(20):
-            nursery.start_soon(request_future_block, "10.0.0.66")
+        for number in range(20):
+            nursery.start_soon(request_block, f"10.0.1.{number % addresses}", height)
         await trio.testing.wait_all_tasks_blocked()
-        nursery.start_soon(request_future_block, "10.0.0.2")
-    assert answered.index("10.0.0.2") == 1
+        await request_block("10.0.0.2", 1)
+        nursery.cancel_scope.cancel()
+    assert answered.index("10.0.0.2") == turns
 
 
 def run_cli(*args: object) -> bytes:
