@@ -130,9 +130,9 @@ class HttpServer:
             try:
                 with connection.scope:
                     await connection.run()
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except* (trio.BrokenResourceError, trio.ClosedResourceError):
                 pass  # The client disconnected.
-            except Exception:
+            except* Exception:
                 # A failed request must not crash the node.
                 log.exception("web request failed")
             finally:

@@ -216,6 +216,23 @@ async def test_requests_over_rate_limit_get_429_with_retry_after() -> None:
     assert b"Retry-After: 1" in responses
 
 
+async def test_client_that_stops_reading_events_is_dropped_without_a_traceback(
+    autojump_clock: trio.abc.Clock, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def endless() -> AsyncGenerator[bytes, None]:
+        while True:
+            yield bytes(1 << 16)
+
+    async def stream_events(_request: Request) -> EventStream:
+        return EventStream(endless())
+
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async with listener, await trio.testing.open_stream_to_socket_listener(listener) as client:
+        await client.send_all(EVENTS)
+        await HttpServer(stream_events, now_ms=lambda: 0).handle(await listener.accept())
+    assert not caplog.records
+
+
 async def test_event_stream_ends_when_client_disconnects() -> None:
     async with running_server() as connect:
         stream = await connect()
