@@ -802,7 +802,7 @@ BUGS: tuple[Bug, ...] = (
         "the bank accepts bets that it could not pay",
         _bank_overdrawn,
         "small-bank",
-        5,
+        20,
     ),
     Bug(
         "contract-bet-removed",
