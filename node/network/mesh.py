@@ -531,7 +531,7 @@ class Mesh:
             finally:
                 await link.aclose()
         except LinkRefused as error:
-            log.debug("dial failed peer=%d reason=%s", peer.index, error)
+            log.debug("no link opened peer=%d reason=%s", peer.index, error)
         except Exception:
             # No error on a single link may crash the node (PROTOCOL 14).
             self.counters.faults[LinkFault.CRASHED] += 1
