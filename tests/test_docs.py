@@ -276,6 +276,7 @@ def test_make_targets_in_documents_exist() -> None:
         assert set(documented) <= targets, relative_name(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("game", NUMBERS)
 def test_terminal_help_explains_every_bet_of_the_game(game: str) -> None:
     rules = rules_of_table(encode_choice(NUMBERS[game]))

@@ -368,6 +368,7 @@ def duplicate_class_names(modules: Iterable[Module]) -> dict[str, list[str]]:
     return {name: paths for name, paths in files.items() if len(paths) > 1}
 
 
+@pytest.mark.slow
 def test_class_names_are_unique_within_each_package() -> None:
     assert duplicate_class_names(map(read_module, python_files())) == {}
 
@@ -410,6 +411,7 @@ def find_import_cycle(modules: Iterable[Module]) -> list[str]:
     return []
 
 
+@pytest.mark.slow
 def test_there_is_no_import_cycle_between_modules_or_packages() -> None:
     assert find_import_cycle(map(read_module, python_files())) == []
 

@@ -167,6 +167,7 @@ def test_every_value_round_trips_through_encode_and_decode(value: Value) -> None
     assert decode(encode(value)) == value
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=60) | values.map(encode), st.integers(0), st.integers(0, 255))
 def test_arbitrary_bytes_are_rejected_or_reencode_to_the_same_bytes(
     data: bytes, position: int, byte: int

@@ -6,6 +6,7 @@ from netsim.cluster.counter_cluster import CounterCluster
 from tests.simulated.scenarios import schedule_increments
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 2, 3, 4, 5, 7])
 def test_each_counter_increment_is_finalized_in_one_block_and_cluster_then_goes_idle(
     n: int,

@@ -118,6 +118,7 @@ def test_evidence_seen_by_non_voting_node_convicts_offender_once_that_node_is_va
     bet_until_convicted(table)
 
 
+@pytest.mark.slow
 def test_diagnosis_names_offender_and_offence_until_offender_is_removed(
     table: CrapsCluster,
 ) -> None:
@@ -212,6 +213,7 @@ def test_node_stores_one_piece_of_evidence_per_offender_and_none_after_convictio
     assert stored_evidence(table, 0) == []
 
 
+@pytest.mark.slow
 def test_evidence_is_discarded_once_it_is_two_epochs_old(table: CrapsCluster) -> None:
     table.network.perform(0, [e for e in equivocate(table) if isinstance(e, Persist)])
     table.network.crash(0)

@@ -46,6 +46,7 @@ def test_second_joiner_with_same_consensus_key_is_refused_as_duplicate() -> None
     table.settle()
 
 
+@pytest.mark.slow
 def test_validator_with_unusable_share_encryption_key_blocks_no_roll_and_convicts_nobody() -> None:
     """Shares cannot be encrypted to a small-order point, so dealers publish them instead."""
     table = CrapsCluster(4, seed=3, newcomers=1, damaged=[JOINER])
@@ -66,6 +67,7 @@ def test_validator_with_unusable_share_encryption_key_blocks_no_roll_and_convict
     assert not any(member.offence for member in table.replicas[0].final.membership.members)
 
 
+@pytest.mark.slow
 def test_attacker_gains_nothing_by_registering_another_members_next_keys_first() -> None:
     """The attacker cannot sign with the copied keys.
 

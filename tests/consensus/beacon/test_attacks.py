@@ -200,6 +200,7 @@ def make_table_with_void_secret(bad_holder: int, published: Sequence[int] = ()) 
     return table
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bad_holder", [0, 1, 2, 3])
 def test_a1_every_honest_node_voids_a_dice_secret_with_inconsistent_shares(bad_holder: int) -> None:
     table = make_table_with_void_secret(bad_holder)
@@ -223,6 +224,7 @@ def test_a1_every_honest_node_voids_a_dice_secret_with_inconsistent_shares(bad_h
     assert sent_frame_types(table) == {FrameType.REVEAL}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bad_holder", [0, 1, 2, 3])
 def test_a1_published_share_helps_prove_a_dice_secret_void_while_the_dealer_is_offline(
     bad_holder: int,
@@ -304,6 +306,7 @@ def test_a3_no_share_is_revealed_before_the_block_that_closes_betting_is_final()
     assert sorted(revealed) == [0, 1, 2, 3]
 
 
+@pytest.mark.slow
 def test_a4_roll_seed_does_not_depend_on_the_block_that_settles_the_roll() -> None:
     seeds = set()
     for proposer in range(4):
@@ -441,6 +444,7 @@ def test_a9_roll_with_withheld_shares_stays_pending_and_settles_to_the_same_seed
     assert settle_first_roll(table, 120_000) == expected
 
 
+@pytest.mark.slow
 def test_a10_roll_with_closed_betting_can_end_only_by_being_settled() -> None:
     expected = settle_first_roll(make_closed_table())
     table = make_closed_table(withholding=(2, 3))

@@ -133,6 +133,7 @@ def test_deal_certificate_with_too_many_published_shares_is_rejected_for_that_re
     assert error == "shares of 2 holders are published; at most 1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", range(1, 129))
 def test_f_byzantine_validators_can_neither_reconstruct_nor_withhold_a_certified_secret(
     n: int,

@@ -26,6 +26,7 @@ def test_field_prime_is_the_curve25519_prime() -> None:
     assert all(pow(base, PRIME - 1, PRIME) == 1 for base in (2, 3, 5, 7, 11))
 
 
+@pytest.mark.slow
 @no_deadline
 @given(st.lists(elements, min_size=1, max_size=8), st.integers(0, 128))
 def test_polynomial_evaluation_equals_the_sum_of_its_terms(coefficients: list[int], x: int) -> None:
@@ -41,6 +42,7 @@ def test_recovery_matches_a_hand_computed_example() -> None:
         assert recover(holders, [shares[j] for j in holders], 4) == (7, shares)
 
 
+@pytest.mark.slow
 @no_deadline
 @given(sharings(), st.randoms(use_true_random=False))
 def test_any_t_shares_recover_the_secret_and_all_other_shares(

@@ -81,6 +81,7 @@ def play_bets(
     return {"share-withholder": sums}
 
 
+@pytest.mark.slow
 def test_fair_dice_raise_no_alarm_even_if_players_quit_while_ahead() -> None:
     rng = random.Random(1)
     runs = [play_bets(rng, 400) for _ in range(60)]

@@ -30,6 +30,7 @@ POOL = GameParams(bank=0, bank_mode=BankMode.POOL, absent_ms=SHORT_TIMERS.absent
 vectors = st.lists(st.integers(-(2**70), 2**70), min_size=1, max_size=40)
 
 
+@pytest.mark.slow
 @given(vectors)
 @example([0])
 @example([-1, 0, -1])

@@ -62,6 +62,7 @@ def game_imports(source: str) -> Iterator[str]:
                 yield name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", shared_modules(), ids=str)
 def test_shared_module_does_not_mention_or_import_a_specific_game(path: PurePosixPath) -> None:
     source = (ROOT / path).read_text(encoding="utf-8")

@@ -56,6 +56,7 @@ def test_two_members_behind_symmetric_nats_connect_through_a_relay() -> None:
     ]
 
 
+@pytest.mark.slow
 async def test_hole_punching_works_when_both_members_reach_the_third_by_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -94,6 +95,7 @@ async def test_address_discovery_prefers_peers_linked_by_udp_over_tcp(
         assert observed != anna.address
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("observed_host", "expect_discovery"), [("192.168.1.2", True), ("8.8.4.4", False)]
 )

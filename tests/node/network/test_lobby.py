@@ -60,6 +60,7 @@ async def test_full_lobby_gives_every_player_the_same_table() -> None:
     assert addresses["guest 2"] == ("127.0.0.1:7002",)
 
 
+@pytest.mark.slow
 async def test_tables_start_with_the_minimum_and_maximum_number_of_seats() -> None:
     async with lobby(1):
         pass
@@ -166,6 +167,7 @@ async def test_joiner_that_does_not_sign_loses_its_seat_after_the_timeout() -> N
     assert len(harness.tables) == 3
 
 
+@pytest.mark.slow
 async def test_signature_for_another_table_descriptor_or_by_another_key_is_ignored() -> None:
     async with lobby(2) as harness:
         link = await harness.join_raw(1)

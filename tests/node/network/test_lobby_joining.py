@@ -312,6 +312,7 @@ async def test_join_fails_at_once_if_host_disconnects_before_sending_the_descrip
     assert seconds < 1
 
 
+@pytest.mark.slow
 async def test_joiner_redials_for_ten_seconds_if_host_disconnects_after_the_signature() -> None:
     async def script(host: ScriptedHost, link: Link, request: Join) -> None:
         await offer_descriptor(link, host.make_descriptor(host.member, request.member))
@@ -322,6 +323,7 @@ async def test_joiner_redials_for_ten_seconds_if_host_disconnects_after_the_sign
     assert host.saved == []
 
 
+@pytest.mark.slow
 async def test_joiner_gives_up_if_host_stops_listening_after_the_signature() -> None:
     async def script(host: ScriptedHost, link: Link, request: Join) -> None:
         await offer_descriptor(link, host.make_descriptor(host.member, request.member))

@@ -364,6 +364,7 @@ async def test_invalid_connection_is_closed_and_counted_without_affecting_other_
         await peer.until(lambda: peer.frames == [(1, b"undisturbed")])
 
 
+@pytest.mark.slow
 async def test_flooding_peer_is_limited_by_its_inbox_and_does_not_starve_other_peers() -> None:
     async with running_meshes(3, start=[0]) as (peers, _nursery):
         peer, flooder, honest = peers
@@ -423,6 +424,7 @@ async def test_no_frames_are_lost_when_reading_pauses_for_a_full_inbox() -> None
         assert received == frames
 
 
+@pytest.mark.slow
 async def test_inbox_holds_at_most_two_frames_of_the_maximum_size() -> None:
     async with running_meshes(2, start=[0]) as (peers, _nursery):
         peer = peers[0]
@@ -494,6 +496,7 @@ async def test_frame_for_a_disconnected_peer_is_counted_as_dropped_and_broadcast
     assert (status.counters.dropped_no_link, status.queued_bytes, status.up) == (1, 0, False)
 
 
+@pytest.mark.slow
 async def test_banned_peer_is_refused_until_the_ban_expires(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

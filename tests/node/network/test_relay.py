@@ -177,6 +177,7 @@ def test_failed_direct_tcp_link_is_replaced_by_a_relay_within_about_a_second() -
     pytest.fail(f"failover took {durations} s")
 
 
+@pytest.mark.slow
 async def test_relayed_link_is_replaced_when_a_direct_path_becomes_available(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -240,6 +241,7 @@ async def test_relay_sees_only_ciphertext_and_closes_a_relayed_link_when_its_que
         await peers[1].until_frames(1)
 
 
+@pytest.mark.slow
 async def test_flood_of_relayed_link_requests_does_not_block_the_relays_own_frames() -> None:
     async with running_meshes(3) as (peers, _):
         for peer in peers:

@@ -52,6 +52,7 @@ def test_entries_of_consecutive_runs_are_read_in_order(tmp_path: Path) -> None:
     assert read(tmp_path) == [*first, *second]
 
 
+@pytest.mark.slow
 async def test_background_task_flushes_buffered_entries(
     tmp_path: Path, nursery: trio.Nursery
 ) -> None:

@@ -42,6 +42,7 @@ def play(table: CrapsCluster, blocks: int, bets: list[int]) -> list[int]:
     return [len(result.actions) for result in table.results[first_block:]]
 
 
+@pytest.mark.slow
 @pytest.mark.simulation
 def test_batching_delay_puts_the_actions_of_all_busy_players_into_one_block(
     table: CrapsCluster, monkeypatch: pytest.MonkeyPatch

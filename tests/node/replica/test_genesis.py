@@ -44,6 +44,7 @@ def descriptor_error(*members: MemberKeys) -> str:
     return validate_descriptor(build_descriptor("t", bytes(16), members, b"")) or ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("passphrase", ["", "correct horse"])
 def test_key_file_is_private_and_loads_the_keys_that_were_saved(
     tmp_path: Path, passphrase: str

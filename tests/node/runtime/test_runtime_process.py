@@ -112,6 +112,7 @@ def test_log_files_are_rotated_and_their_total_size_is_bounded(
     assert sum(path.stat().st_size for path in tmp_path.iterdir()) <= 4_000
 
 
+@pytest.mark.slow
 def test_repeated_log_messages_are_collapsed_to_one_line_per_minute(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -92,6 +92,7 @@ def test_import_does_not_replace_another_exported_seat(seat_file: Path, tmp_path
     assert_refused_without_change(tmp_path, tmp_path / "ben", seat_file, "another seat")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "reason"),
     [

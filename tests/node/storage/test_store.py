@@ -645,6 +645,7 @@ def test_deleted_inserted_or_modified_rows_are_detected_at_startup(
         NodeStore(data_dir, CHAIN_ID, OWNER)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "read", "message"),
     [

@@ -61,6 +61,7 @@ def integrate_tail(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("statistic", "degrees"), [(12, 20), (30, 20), (55, 35), (3, 5)])
 def test_chi_square_tail_matches_numerical_integration(statistic: float, degrees: int) -> None:
     assert chi_square_tail(Fraction(statistic), degrees) == pytest.approx(

@@ -63,6 +63,7 @@ async def assert_echo(left: ChunkStream, right: ChunkStream, data: bytes) -> Non
         assert await read(left, len(data)) == data
 
 
+@pytest.mark.slow
 async def test_ble_stream_carries_data_both_ways_and_signals_its_close_to_the_peer() -> None:
     async with computers(2) as (_, (one, two), nursery):
         left, right = await connect_pair(one, two, NAME, nursery)
@@ -130,6 +131,7 @@ async def write_raw_chunks(
         await client.write_gatt_char(link, chunk, response=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("chunks", "reason"),
     [
@@ -154,6 +156,7 @@ async def test_stream_breaks_when_the_bluetooth_central_violates_the_chunk_proto
             await read(stream, 1 << 20)
 
 
+@pytest.mark.slow
 async def test_bluetooth_writes_to_another_devices_connection_slot_are_ignored() -> None:
     async with computers(3) as (_, (one, two, three), nursery):
         left, right = await connect_pair(one, two, NAME, nursery)

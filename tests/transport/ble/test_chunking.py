@@ -37,6 +37,7 @@ STEPS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.integers(20, 600), st.lists(STEPS, max_size=60))
 def test_chunked_data_arrives_in_order_and_never_exceeds_the_window(
     chunk_bytes: int, steps: list[tuple[str, int, int]]

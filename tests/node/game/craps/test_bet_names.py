@@ -141,6 +141,7 @@ def test_help_shows_the_payout_of_each_bet() -> None:
     assert "3:1 on 12" in dict(triple.bet_help)["field CHIPS"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crapless", [0, 1])
 def test_listed_payouts_match_the_payouts_that_rolls_produce(crapless: int) -> None:
     params = CrapsParams(crapless=crapless)

@@ -292,6 +292,7 @@ def test_rake_raises_house_edges_and_can_push_them_above_the_allowed_range() -> 
     )
 
 
+@pytest.mark.slow
 def test_negative_house_edge_is_reported_even_if_the_rake_offsets_it_on_large_wins() -> None:
     rules = CrapsRules(CrapsParams(field_12=5))
     assert Fraction(combined_odds(rules, ["field:100"], 1_000).house_edge) > 0
@@ -304,6 +305,7 @@ def test_multi_part_wager_is_split_and_merged_with_wagers_on_the_same_bets() -> 
     assert [chips for _, chips in wagers] == [1, 1, 4, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("params", "message"),
     [
