@@ -21,7 +21,7 @@ from typing import cast
 import trio
 
 from consensus.crypto.signing import verify
-from consensus.protocol.messages import FrameType
+from consensus.protocol.messages import FrameType, GetBlocks, frame
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy
 from netsim.byzantine.request_flood import FLOOD_TYPES, expensive_frame
 from netsim.cluster.counter_cluster import AdversaryContext, ConsensusNode
@@ -50,11 +50,17 @@ PLAYERS, ATTACKER = 4, 3
 WARMUP_BLOCKS = 20
 START_TIMEOUT_SECONDS = 60
 FRAMES_PER_WRITE = 20
-"""Number of frames that the attacker sends per write."""
+"""Number of frames that the attacker builds per write."""
+FOLLOWER_REPEATS = 50
+"""Copies of each frame in a follower's write. The attacker runs on the same machine as the nodes,
+and large writes fill the socket buffers with little CPU time.
+"""
 FLOOD_MIB_MAX = 64
 """Limit on the growth of a node's resident memory during a datagram flood."""
 RECOVERY_SECONDS = 6
 """Time after a flood within which the table must be back at its normal block rate."""
+_FIRST_FRAME = frame(FrameType.GET_BLOCKS, GetBlocks(bytes(32), 1, 1))
+"""Opens a follower's link. Until a frame arrives, a node treats it as a link from a newcomer."""
 _SEED = "siege"
 TIP_POLL_SECONDS = 0.25
 """Interval at which the attacker reads the current chain tip, to keep its messages relevant."""
@@ -82,6 +88,8 @@ class FloodRun:
         self._data_dirs = [data_dir for _, data_dir in members[:ATTACKER]]
         self._kinds: tuple[FrameType, ...] = ()
         """The frame types that the attacker currently sends; empty while it is silent."""
+        self._phase_changed = trio.Event()
+        self._batches = self._generate_frames()
 
     async def measure_message_flood(
         self, seconds: float, kinds: Sequence[FrameType]
@@ -108,7 +116,8 @@ class FloodRun:
 
         Returns:
             Blocks per second before the flood, during it, and from `RECOVERY_SECONDS` after it.
-            Each measurement lasts `seconds`.
+            Each measurement lasts `seconds`. The followers are connected during all three, because
+            even a silent link costs a node a copy of each broadcast.
         """
         crowd = [Keys(bytes([number]) * 32) for number in range(count)]
         async with self._run_nodes(), trio.open_nursery() as nursery:
@@ -117,9 +126,10 @@ class FloodRun:
                 for data_dir in self._data_dirs:
                     async with await open_control(data_dir.root) as client:
                         await client.submit([Admit(sign_join(keys, self._table.chain_id, join))])
-            before = await self._measure_rate([()], seconds)
             for keys, port in itertools.product(crowd, self._ports[:ATTACKER]):
                 nursery.start_soon(self._attack, keys, Address("127.0.0.1", port))
+            await trio.sleep(1)  # Give the followers time to connect.
+            before = await self._measure_rate([()], seconds)
             during = await self._measure_rate([(FrameType.GET_BLOCKS,)], seconds)
             await self._measure_rate([()], RECOVERY_SECONDS)
             after = await self._measure_rate([()], seconds)
@@ -173,6 +183,8 @@ class FloodRun:
         """Send each phase's frame types for an equal part of `seconds`; return blocks/s."""
         start_height, started = self._read_tip()[0], trio.current_time()
         for self._kinds in phases:
+            self._phase_changed.set()
+            self._phase_changed = trio.Event()
             await trio.sleep(seconds / len(phases))
         return (self._read_tip()[0] - start_height) / (trio.current_time() - started)
 
@@ -196,7 +208,7 @@ class FloodRun:
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(link.keep_alive)
-                    nursery.start_soon(self._send_flood, link)
+                    nursery.start_soon(self._send_flood, link, keys is not self._keys)
                     with suppress(LinkClosed):
                         while True:
                             await link.receive()
@@ -204,23 +216,22 @@ class FloodRun:
             finally:
                 with trio.CancelScope(shield=True):
                     await link.aclose()
-            while not self._kinds:  # noqa: ASYNC110  (reconnecting is part of the flood)
-                await trio.sleep(0.1)
 
-    async def _send_flood(self, link: Link) -> None:
+    async def _send_flood(self, link: Link, is_follower: bool) -> None:
+        repeats = FOLLOWER_REPEATS if is_follower else 1
         with suppress(LinkClosed):
-            for frames in self._generate_frames():
-                if frames:
-                    await link.send(frames)
-                await trio.sleep(0 if frames else 0.01)
+            if is_follower:
+                await link.send([_FIRST_FRAME])
+            while True:
+                if self._kinds:
+                    await link.send(next(self._batches) * repeats)
+                else:
+                    await self._phase_changed.wait()
 
     def _generate_frames(self) -> Iterator[list[bytes]]:
-        """Yield batches of flood frames, or empty batches while the attacker is silent."""
+        """Yield batches of frames of the current types. All links share one generator."""
         rng, adversary, refresh_at = Random(_SEED), self._build_adversary(), 0.0
         while True:
-            if not self._kinds:
-                yield []
-                continue
             if trio.current_time() > refresh_at:
                 adversary, refresh_at = (
                     self._build_adversary(),
