@@ -11,6 +11,7 @@ seeds must pass.
 import os
 import subprocess
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -63,6 +64,7 @@ from node.replica.epoch import Epoch
 from node.replica.evidence_pool import EvidencePool
 from node.replica.execution import Execution
 from node.replica.membership import Membership
+from node.replica.peer_budget import PeerBudget
 from node.replica.replica import Replica
 from transport.base import parse_address
 
@@ -474,6 +476,17 @@ def _no_peer_budget(patcher: Patcher) -> None:
     patcher.patch(node.replica.peer_budget, "COALITION_TIME_DIVISOR", 0)
 
 
+def _budget_per_member(patcher: Patcher) -> None:
+    set_validators = PeerBudget.set_validators
+
+    def give_everyone_a_budget(self: Any, slots: Any) -> None:
+        set_validators(self, slots)
+        self._validators = range(sys.maxsize)
+        self._spent_until_us = defaultdict(int, self._spent_until_us)
+
+    patcher.patch(PeerBudget, "set_validators", give_everyone_a_budget)
+
+
 def _unsigned_votes_stored(patcher: Patcher) -> None:
     verify = Tally.verify_one
 
@@ -746,6 +759,13 @@ BUGS: tuple[Bug, ...] = (
         2,
     ),
     Bug(
+        "budget-per-member",
+        "each non-validator has its own work budget",
+        _budget_per_member,
+        "follower-flood",
+        1,
+    ),
+    Bug(
         "unsigned-votes-stored",
         "votes with invalid signatures stay in memory",
         _unsigned_votes_stored,
@@ -891,6 +911,9 @@ _SCENARIO_TEXTS = {
     "request-flooder": 'duration = "1s"\n[nodes]\ncount = 4\nmessage_costs = true\n'
     '[workload]\nthink = "100ms"\n'
     '[[byzantine]]\nstrategy = "request-flooder"\n[liveness]\nwithin = "6s"\n',
+    "follower-flood": 'duration = "2s"\n[nodes]\ncount = 4\nnewcomers = 4\nmessage_costs = true\n'
+    '[workload]\nthink = "100ms"\n[[fault]]\nkind = "follower-flood"\nat = "500ms"\nfor = "1s"\n'
+    '[liveness]\nwithin = "6s"\n',
     "no-faults": 'duration = "20s"\n[nodes]\ncount = 4\n',
     "offline-player": 'duration = "90s"\n[nodes]\ncount = 4\n'
     '[[fault]]\nkind = "crash"\nat = "2s"\nfor = "85s"\n',

@@ -65,7 +65,7 @@ COUNTERS = (
     "resets", "corruptions", "wipes", "forks", "offenders_identified", "required_convictions",
     "convicted_for_votes", "convicted_for_dealings", "convicted_for_shares",
     "convicted_for_false_dealings", "stalls", "quarantines", "mtu_drops", "skewed_messages",
-    "hole_punches",
+    "hole_punches", "flood_responses",
 )  # fmt: skip
 """Names of the coverage counters that a scenario can require in `expect.counters`."""
 
@@ -85,7 +85,7 @@ class NodesSection(_Section, frozen=True):
         count: Total number of nodes at all tables.
         table_size: Nodes per table. 0 puts all nodes at one table.
         faulty: Limit on hosts per table that are Byzantine or have a disk that loses data.
-        newcomers: Additional hosts per table, available for `join` faults.
+        newcomers: Additional hosts per table, for `join` faults or a `follower-flood`.
         cpu: Processing time for each input.
         write: Latency of each disk write.
         message_costs: If true, each message also costs the CPU time that the peer budget charges.
@@ -372,10 +372,14 @@ class Departure(Fault, tag="retire", frozen=True):
     nodes: Nodes = "random"
 
 
+class FollowerFlood(Fault, tag="follower-flood", frozen=True):
+    """All newcomers are admitted as non-validators, and flood every node with block requests."""
+
+
 AnyFault: TypeAlias = (
     DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
-    | VersionChange | NewMember | Departure
+    | VersionChange | NewMember | Departure | FollowerFlood
 )  # fmt: skip
 
 
@@ -731,6 +735,10 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
             if len(fault.groups) == 1:
                 yield f"{path}.groups", "a partition needs at least two groups"
         joins += isinstance(fault, NewMember)
+        if isinstance(fault, FollowerFlood) and (
+            not scenario.nodes.newcomers or NewMember in map(type, scenario.fault)
+        ):
+            yield path, "a follower-flood needs at least one newcomer, and leaves none for a join"
     if joins > scenario.nodes.newcomers:
         yield (
             "$.nodes.newcomers",

@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable, Sequence
 
 from consensus.crypto.signing import key_id
+from netsim.byzantine.follower_flood import start_follower_flood
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.network_faults import black_hole_links
 from netsim.cluster.version_skew import VersionSkew
@@ -106,8 +107,8 @@ class FaultInjector:
             case s.Throttle():
                 network.model.set_rates(nodes, Rates(fault.up, fault.down))
                 network.at(end_ms, lambda: network.model.set_rates(nodes, None))
-            case s.NewMember() | s.Departure():
-                self._change_membership(fault)
+            case s.NewMember() | s.Departure() | s.FollowerFlood():
+                self._change_membership(fault, end_ms)
             case _:
                 for node in nodes:
                     self._inject_host_fault(node, fault, end_ms)
@@ -265,7 +266,9 @@ class FaultInjector:
 
     # Membership changes.
 
-    def _change_membership(self, fault: s.NewMember | s.Departure) -> None:
+    def _change_membership(
+        self, fault: s.NewMember | s.Departure | s.FollowerFlood, end_ms: int
+    ) -> None:
         cluster = self._cluster
         running = [slot for slot in cluster.honest if self._network.is_up(slot)]
         if not running:
@@ -273,6 +276,9 @@ class FaultInjector:
         if isinstance(fault, s.Departure):
             for node in s.listed_nodes(fault):
                 self._retire(node)
+            return
+        if isinstance(fault, s.FollowerFlood):
+            start_follower_flood(cluster, running[0], end_ms)
             return
         index = len(cluster.replicas)
         if index < len(self._network.hosts):

@@ -13,6 +13,7 @@ from consensus.protocol.effects import (
     Send,
 )
 from consensus.protocol.messages import (
+    HEADERS_PER_REQUEST_MAX,
     Body,
     FrameType,
     Header,
@@ -27,14 +28,18 @@ from netsim.checkers.memory_bounds import exceeded_bounds
 from netsim.cluster.craps_cluster import CrapsCluster
 from node.game.receipts import BlockResult
 from node.replica.effects import BlockExecuted
+from node.replica.peer_budget import BLOCK_US
 from node.replica.state import ChainState
 
 BOUNDS_CHECK_MS = 1_000
 """Interval, in virtual time, at which the memory bounds of honest replicas are checked."""
 IN_FLIGHT_FRAMES_MAX = 200_000
 """Limit on one table's frames in flight. More means that the protocol caused a message storm."""
+FOLLOWERS_TIME_DIVISOR, BURST_MS = 4, 250
+"""Non-validators share a quarter of a node's time, and can save it up for 250 ms (PROTOCOL 8)."""
 _INSPECTED_FRAMES = frozenset({FrameType.GET_BLOCKS, FrameType.GET_REVEAL, FrameType.REVEAL})
 """Frame types that are inspected for every sender. Others are inspected only for faulty hosts."""
+_BLOCKS = int(FrameType.BLOCKS)  # compared with every frame, and Enum attribute access is slow
 
 
 class EffectObserver:
@@ -63,12 +68,16 @@ class EffectObserver:
         # is finalized, and then by the timestamp in its header.
         self._stored_ms_by_hash: dict[bytes, int] = {}
         self._stored_ms_by_block_time: dict[int, int] = {}
+        # (host, boot count) -> monotonic time until which the flooders have used up their share
+        self._flooded_until_us: dict[tuple[int, int], int] = {}
 
     def observe(self, host: int, effect: object) -> None:
         """Check one effect that a host's replica produced, and update the coverage counters."""
         if isinstance(effect, Send):
             if effect.frame[0] in _INSPECTED_FRAMES or host in self._faulty:
                 self._inspect_frame(host, effect.frame)
+            elif effect.frame[0] == _BLOCKS and (effect.to or 0) >= len(self._cluster.replicas):
+                self._check_flood_response(host)  # Only a flooder sends requests without a node.
             return
         match effect:
             case Persist(records):
@@ -138,6 +147,23 @@ class EffectObserver:
                 self._check_reveal(host, data)
             case _:
                 pass
+
+    def _check_flood_response(self, host: int) -> None:
+        """Check that a host's responses to a `follower-flood` stay within the shared budget.
+
+        Each response is counted at its minimum cost, independently of the host's own accounting.
+        """
+        self._trace.count("flood_responses")
+        key = host, self._network.hosts[host].boots
+        now_us = self._network.clock(host).mono_ms * 1_000
+        since_us = max(self._flooded_until_us.get(key, 0), now_us - BURST_MS * 1_000)
+        if since_us > now_us:
+            raise InvariantViolationError(
+                f"budget: host {host} spends more than 1/{FOLLOWERS_TIME_DIVISOR} of its time on "
+                "requests of non-validators"
+            )
+        cost_us = HEADERS_PER_REQUEST_MAX * BLOCK_US
+        self._flooded_until_us[key] = since_us + cost_us * FOLLOWERS_TIME_DIVISOR
 
     def _count_equivocation(self, host: int, data: bytes) -> None:
         """Count a faulty host's vote if it conflicts with an earlier vote by the same host.

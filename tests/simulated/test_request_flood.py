@@ -1,5 +1,7 @@
 """Per-peer work budgets keep a table running during a request flood (PROTOCOL 8)."""
 
+from itertools import pairwise
+
 import pytest
 
 from consensus.protocol.messages import FrameType
@@ -34,6 +36,23 @@ def test_table_keeps_half_its_block_rate_during_request_flood() -> None:
     for replica in flooded.cluster.replicas[:3]:
         assert replica.budget.total_us <= 600 * UNTIL_MS, "requests may use at most 60% of the time"
         assert list(replica.budget.postponed) == [3], "only the flooder should be throttled"
+
+
+@pytest.mark.slow
+def test_table_keeps_its_block_rate_during_and_after_a_flood_by_followers() -> None:
+    text = BASE_SCENARIO.replace("count = 4", "count = 4\nnewcomers = 8")
+    text += '[[fault]]\nkind = "follower-flood"\nat = "2s"\nfor = "2s"\n'
+    run = CoreTierRun(resolve(parse_scenario(text), 1), 1)
+    heights = [0]
+    for until_ms in (2_000, 4_000, 4_500, 6_500):
+        run.advance(until_ms)
+        heights.append(run.cluster.replicas[0].final.height)
+        is_flooded = any(replica.budget.postponed for replica in run.cluster.replicas)
+        assert is_flooded == (until_ms == 4_000), until_ms
+    assert run.violation is None, run.violation
+    before, during, _, after = (end - start for start, end in pairwise(heights))
+    assert 2 * during >= before > 10, heights
+    assert after >= 0.8 * before, heights
 
 
 @pytest.mark.process

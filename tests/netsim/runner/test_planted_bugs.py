@@ -22,6 +22,7 @@ QUICK_BUGS = (
     "false-dealing-ignored", "wrong-offender", "signature-unchecked", "impure-execution",
     "no-spam-delay", "early-close", "private-address", "absent-shooter", "final-not-stored",
     "certificate-not-stored", "action-not-stored", "draft-leaks-vote", "set-order",
+    "budget-per-member",
 )  # fmt: skip
 """Bugs that are found in about a second each, and `set-order`, which starts two processes."""
 

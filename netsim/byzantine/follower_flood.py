@@ -1,0 +1,29 @@
+"""Sybil attack on the work budget: several non-validators request blocks at the same time.
+
+The flooders are admitted members that run no node. They do not count as faulty validators, because
+a table must tolerate any number of them (PROTOCOL 8).
+"""
+
+from consensus.protocol.messages import HEADERS_PER_REQUEST_MAX, FrameType, GetBlocks, frame
+from netsim.cluster.craps_cluster import CrapsCluster
+
+INTERVAL_MS = 10
+"""Time between two requests of a flooder to one host. One flooder alone exceeds the budget."""
+
+
+def start_follower_flood(cluster: CrapsCluster, sponsor: int, end_ms: int) -> None:
+    """Let the host `sponsor` admit all newcomers, which then flood every node until `end_ms`."""
+    network = cluster.network
+    flooders = range(len(cluster.replicas), len(network.hosts))
+    cluster.submit(sponsor, *map(cluster.admission_of, flooders))
+
+    def send_requests() -> None:
+        for host, replica in enumerate(cluster.replicas):
+            request = GetBlocks(replica.engine.final.hash, HEADERS_PER_REQUEST_MAX, 0)
+            # A node accepts a link only from a member whose admission it has executed.
+            for flooder in range(flooders.start, len(replica.final.membership.members)):
+                network.transmit(flooder, host, frame(FrameType.GET_BLOCKS, request))
+        if network.now_ms < end_ms:
+            network.at(network.now_ms + INTERVAL_MS, send_requests)
+
+    send_requests()
