@@ -20,6 +20,10 @@ from node.storage.files import open_regular
 DIGEST_BYTES = 16
 CHECKPOINT_EVENTS = 10_000
 """The number of inputs between checkpoint hashes, which quickly locate where two runs diverge."""
+FILE_BYTES_MAX = 64 << 20
+"""Limit for reading an events file. A run saves at most 400,000 events of about 50 bytes."""
+LINE_BYTES_MAX = 1 << 20
+"""Limit for reading one event, whose text may be a whole error message."""
 _HEAD = Struct(">QHHI")
 _UNHASHED_BYTES_MAX = 1 << 16
 """Events are hashed in batches of about this size, which is faster than hashing each one."""
@@ -132,9 +136,13 @@ def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> int:
 def read_events(path: Path) -> Iterator[tuple[int, TraceEvent]]:
     """Yield the (table, event) pairs from a file that `write_events` wrote.
 
-    Raises `OSError`, or `ValueError` for a malformed line.
+    Raises `OSError`, or `ValueError` for a malformed line or a line or file that is too long.
     """
     with open_regular(path) as file:
-        for line in file:
+        if (size := path.stat().st_size) > FILE_BYTES_MAX:
+            raise ValueError(f"{path} has {size:,} bytes, but the limit is {FILE_BYTES_MAX:,}")
+        while line := file.readline(LINE_BYTES_MAX + 1):
+            if len(line) > LINE_BYTES_MAX:
+                raise ValueError(f"a line of {path} exceeds the limit of {LINE_BYTES_MAX:,} bytes")
             row = _EVENT_LINE.decode(line)
             yield row[0], TraceEvent(*row[1:])

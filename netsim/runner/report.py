@@ -16,6 +16,7 @@ from netsim.scenario import schema as s
 from netsim.tiers.outcome import Outcome
 from node.errors import OperatorError
 from node.storage.files import open_regular, write_file
+from node.storage.memory_limit import limit_memory
 
 MESSAGES_MAX = 10_000
 """Limit on message arrows per report, so that a browser can draw them without delay."""
@@ -25,6 +26,10 @@ TRAFFIC_BUCKETS = 240
 """Number of time buckets in the traffic plot; about as many as its width can resolve."""
 MARGIN_MS = 50
 """How long after a violation, or after the last event, the report continues."""
+RESULT_BYTES_MAX = 16 << 20
+"""Limit for reading a run's result, which has room for thousands of violations."""
+MEMORY_BYTES_MAX = 512 << 20
+"""Limit on the memory for one report. It allows over 1 kB for each event of the largest run."""
 REPORT_FILE = "report.html"
 RULES = {
     "G1": "A certificate holds a quorum of distinct, valid votes, and is unique for its view.",
@@ -86,11 +91,30 @@ def write_report(directory: Path) -> Path:
     """Write `report.html` into the directory of a saved run, and return the file's path.
 
     Raises:
-        ReportError: A file of the run is missing or unreadable, or the report cannot be written.
+        ReportError: A file of the run is missing, unreadable or too large, or the report cannot be
+            written.
     """
     try:
-        with open_regular(directory / RESULT_FILE) as file:
-            result = json.load(file)
+        with limit_memory(MEMORY_BYTES_MAX):
+            return _write_report(directory)
+    except MemoryError:
+        raise ReportError(
+            f"the run in {directory} needs more memory than the limit of "
+            f"{MEMORY_BYTES_MAX >> 20} MiB"
+        ) from None
+
+
+def _read_result(path: Path) -> bytes:
+    with open_regular(path) as file:
+        content = file.read(RESULT_BYTES_MAX + 1)
+    if len(content) > RESULT_BYTES_MAX:
+        raise ValueError(f"{path} exceeds the limit of {RESULT_BYTES_MAX:,} bytes")
+    return content
+
+
+def _write_report(directory: Path) -> Path:
+    try:
+        result = json.loads(_read_result(directory / RESULT_FILE))
         # The run may be someone else's, and the report's script inserts numbers without escaping.
         msgspec.convert(result, Outcome)
         with open_regular(directory / SCENARIO_FILE) as file:

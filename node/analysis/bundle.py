@@ -17,6 +17,10 @@ from node.recording.ring_buffer import RING_DIR, Gap, build_ring_files
 from node.storage.archive import ArchiveError, add_compressed, extract
 from node.storage.files import atomic_file
 
+MEMORY_BYTES_MIN, MEMORY_BYTES_MAX = 256 << 20, 2 << 30
+"""Range of the memory for analyzing bundles. The maximum is what a small laptop can spare."""
+MEMORY_PER_BYTE = 16
+"""Additional memory for each byte of a bundle, because a timeline is held in memory."""
 _ENTRY_NAME = re.compile(rf"\d{{1,2}}/{RING_DIR}/\d{{8}}\.rec")
 
 
@@ -30,6 +34,12 @@ def write_bundle(path: Path, nodes: Iterable[Iterable[bytes | Gap]]) -> None:
         for number, segments in enumerate(nodes):
             for name, content in build_ring_files(segments):
                 add_compressed(bundle, f"{number}/{RING_DIR}/{name}", content)
+
+
+def memory_allowance(bundles: Iterable[Path]) -> int:
+    """Return the memory in bytes that a process may use to analyze these bundle files."""
+    size = sum(path.stat().st_size for path in bundles)
+    return min(MEMORY_BYTES_MIN + MEMORY_PER_BYTE * size, MEMORY_BYTES_MAX)
 
 
 def open_bundle(path: Path) -> Path:

@@ -238,6 +238,8 @@ def replay_entries(
             case RunStart():
                 try:
                     playback = Playback(entry, collector.parse)
+                except MemoryError:  # This says nothing about the run, and must not be cached.
+                    raise
                 # Another version or a forged recording can cause any exception.
                 except Exception:  # noqa: BLE001
                     playback, skipped.reason = (
@@ -251,6 +253,8 @@ def replay_entries(
                 before_input(playback, entry)
                 try:
                     effects = playback.play(entry)
+                except MemoryError:  # This says nothing about the run, and must not be cached.
+                    raise
                 # Another version or a forged recording can cause any exception.
                 except Exception as error:  # noqa: BLE001
                     yield Divergence(entry, error)

@@ -7,14 +7,14 @@ import code
 import json
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import click
 
 from consensus.encoding import DecodeError
 from node.analysis.bet_timeline import explain_bet
-from node.analysis.bundle import write_bundle
+from node.analysis.bundle import memory_allowance, write_bundle
 from node.analysis.debugger import Breakpoint, ReplayDebugger
 from node.analysis.divergence import compare
 from node.analysis.merge import merged_events
@@ -35,6 +35,7 @@ from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
 from node.storage.files import atomic_file, is_locked
+from node.storage.memory_limit import limit_memory
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
 REAL_NAMES_WARNING = "the bundle contains the players' real names and addresses"
@@ -48,9 +49,21 @@ class InconclusiveError(click.ClickException):
 
 @contextmanager
 def _inconclusive_on_error() -> Iterator[None]:
-    """Convert errors from reading or replaying a recording to `InconclusiveError`."""
+    """Convert errors from reading or replaying a recording to `InconclusiveError`.
+
+    If the command's paths include a bundle, also limit the memory.
+    """
+    bundles = [path for path in click.get_current_context().params["paths"] if path.is_file()]
+    allowance = memory_allowance(bundles)
     try:
-        yield
+        with limit_memory(allowance) if bundles else nullcontext():
+            yield
+    except MemoryError:
+        limit = f"the limit of {allowance >> 20:,} MiB" if bundles else "is available"
+        raise InconclusiveError(
+            f"the recordings need more memory than {limit}: they are forged or too long, so "
+            "analyze fewer nodes or a shorter time"
+        ) from None
     except (OperatorError, DivergenceError, DecodeError) as error:
         raise InconclusiveError(str(error)) from None
     except FORGED_DATA_ERRORS as error:
@@ -371,5 +384,8 @@ def export(paths: tuple[Path, ...], data_dir: DataDir, file: Path) -> int:
     with _inconclusive_on_error():
         events = trace_events(merged_events(_sources(paths, data_dir), EventFilter()))
         with atomic_file(file, replace=False) as stream:
-            stream.write(json.dumps({"traceEvents": list(events)}).encode())
+            stream.write(b'{"traceEvents": [')
+            for index, event in enumerate(events):  # A whole trace may exceed the memory limit.
+                stream.write(b", " * bool(index) + json.dumps(event).encode())
+            stream.write(b"]}")
     return EXIT_OK

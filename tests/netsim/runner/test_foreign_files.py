@@ -61,6 +61,18 @@ def test_report_of_a_forged_run_is_refused(
         write_report(path.parent)
 
 
+@pytest.mark.parametrize(
+    ("name", "size"), [(EVENTS_FILE, 2 << 20), (EVENTS_FILE, 65 << 20), (RESULT_FILE, 17 << 20)]
+)
+def test_report_refuses_an_oversized_line_or_file(
+    name: str, size: int, finished: tuple[Outcome, Run], tmp_path: Path
+) -> None:
+    directory = save_run(tmp_path, *finished)
+    os.truncate(directory / name, size)
+    with pytest.raises(ReportError, match="the limit"):
+        write_report(directory)
+
+
 def test_report_reads_no_device_and_embeds_no_markup(
     finished: tuple[Outcome, Run], tmp_path: Path
 ) -> None:

@@ -1,5 +1,6 @@
 """A bundle is untrusted input: `bitcraps log` shows it safely or rejects it with a message."""
 
+import sys
 import zipfile
 from collections import Counter
 from collections.abc import Callable
@@ -7,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec import to_builtins
+from msgspec import Raw, to_builtins
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
@@ -26,6 +27,7 @@ from node.recording.ring_buffer import (
 )
 from node.recording.run_summary import NodeReport, NodeRun, RunReport
 from tests.node.analysis.recordings import LogCommand
+from tests.node.processes import run_checked
 
 
 def report_segment(**fields: Any) -> bytes:
@@ -118,6 +120,22 @@ def test_compression_bomb_is_refused(method: int, log: LogCommand, tmp_path: Pat
         bundle.writestr(f"0/{RING_DIR}/00000001.rec", bytes(1 << 20))
     code, text = log(tmp_path / "evil.zip")
     assert (code, "is not a bundle of recordings" in text) == (2, True)
+
+
+@pytest.mark.process
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the memory limit")
+def test_bundle_that_decodes_to_millions_of_objects_stops_at_the_memory_limit(
+    tmp_path: Path,
+) -> None:
+    count = 2_200_000
+    arguments = Raw(b"\xdd" + count.to_bytes(4, "big") + b"\x92\x00\xc4\x02ab" * count)
+    segment = encode([(BARE_INPUT, 2, 1, 1_000, arguments)])
+    with zipfile.ZipFile(tmp_path / "evil.zip", "w", zipfile.ZIP_DEFLATED) as bundle:
+        for name, content in build_ring_files([segment, segment]):
+            bundle.writestr(f"0/{RING_DIR}/{name}", content)
+        # This padding keeps the bundle within the limit on expansion.
+        bundle.writestr(f"1/{RING_DIR}/{name}", bytes(9 << 20), zipfile.ZIP_STORED)
+    assert "more memory than the limit" in run_checked("log", tmp_path / "evil.zip", code=2)[1]
 
 
 def test_bundle_of_a_highly_compressible_recording_can_be_opened(tmp_path: Path) -> None:
