@@ -14,7 +14,7 @@ from node.cli.bluetooth import scan_bluetooth_tables
 from node.errors import OperatorError
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
-from node.storage.config import DataDir
+from node.storage.config import DataDir, require_not_exported
 from node.storage.files import read_status_file
 from node.storage.keystore import Keys, is_encrypted, load_keys
 from node.storage.table_file import Table, load_table
@@ -189,12 +189,7 @@ def unlock(data_dir: DataDir) -> Keys:
     Raises:
         OperatorError: The seat was exported, or the keys cannot be read or decrypted.
     """
-    if data_dir.moved.exists():
-        raise OperatorError(
-            f"the seat in {data_dir.root} was exported to "
-            f"{data_dir.moved.read_text('utf-8', 'replace')}: play on the computer that imported "
-            "that file, or `import` it here"
-        )
+    require_not_exported(data_dir)
     if not is_encrypted(data_dir.identity):
         return load_keys(data_dir.identity)
     passphrase = os.environ.get(PASSPHRASE_VARIABLE)

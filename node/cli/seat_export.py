@@ -5,8 +5,8 @@ from pathlib import Path
 import click
 
 from node.cli.options import data_option
+from node.runtime.seat_export import export_seat, import_seat
 from node.storage.config import DataDir
-from node.storage.seat_export import export_seat, import_seat
 
 _file_argument = click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 

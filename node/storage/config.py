@@ -20,6 +20,8 @@ from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
 
 CONFIG_BYTES_MAX = 64 << 10
+MARKER_BYTES_MAX = 8_192
+"""Limit for reading `DataDir.moved`: room for the longest path and a few numbers."""
 DEFAULT_LISTEN = "0.0.0.0:0"
 PORTS = range(20_000, 32_000)
 """Ports to choose from when the configured port is 0. They lie below the ephemeral range for
@@ -33,7 +35,7 @@ SEAT_FILES = (
 """The files that move with a seat. The key is first, so that a partial import is recognizable."""
 LOCAL_FILES = (
     "store.db-shm", "control.sock", "lobby.txt", "guests.txt", "guests.invite", "moved.txt",
-    "recorder", "node.log", "node.log.1", "node.log.2", "node.log.3",
+    "recorder", "node.log", "node.log.1", "node.log.2", "node.log.3", "bitcraps-import",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
 
@@ -76,6 +78,11 @@ class DataDir:
         return self.root / "moved.txt"
 
     @property
+    def import_staging(self) -> Path:
+        """The path of the directory in which `import` unpacks and verifies a seat."""
+        return self.root / "bitcraps-import"
+
+    @property
     def guest_port(self) -> Path:
         """The path of the file with the guest server's port, created when that first starts."""
         return self.root / "guests.txt"
@@ -114,6 +121,17 @@ def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
             raise OperatorError(
                 f"{path} already exists and will not be overwritten: choose another data directory"
             )
+
+
+def require_not_exported(data_dir: DataDir) -> None:
+    """Raise `OperatorError` if `export` or an interrupted `import` has disabled the directory."""
+    if data_dir.moved.exists():
+        with open_regular(data_dir.moved) as stream:
+            file = stream.readline(MARKER_BYTES_MAX).decode(errors="replace").rstrip("\n")
+        raise OperatorError(
+            f"the seat in {data_dir.root} was exported to {file}: play on the computer that "
+            "imported that file, or `import` it here"
+        )
 
 
 def read_config(data_dir: DataDir) -> Config:

@@ -6,9 +6,14 @@ format documentation.
 
 import struct
 from pathlib import Path
+from typing import IO
 
 from node.errors import OperatorError
+from node.storage.files import open_regular
 
+SEARCH_BYTES_MAX = 256 << 20
+"""How far after a corrupted frame to search for commits: 16 times the usual size of a full log."""
+_PAGE_SIZES = frozenset(1 << bits for bits in range(9, 17))
 _LOG_HEADER = struct.Struct(">4I8s2I")
 """Log header: magic number, version, page size, checkpoint number, salt and checksum."""
 _FRAME_HEADER = struct.Struct(">2I8s2I")
@@ -17,21 +22,25 @@ checksum.
 """
 
 
-def read_log(path: Path) -> bytes:
-    """Return the contents of a database's write-ahead log, or b"" if it has none.
+def check_log(path: Path) -> None:
+    """Check the write-ahead log of the database at `path`, if it has one, one frame at a time.
 
     Raises:
-        OperatorError: The log cannot be read.
+        OperatorError: The log cannot be read, or SQLite would discard complete commits in it.
     """
     try:
-        return path.with_name(f"{path.name}-wal").read_bytes()
+        with open_regular(path.with_name(f"{path.name}-wal")) as log:
+            if has_lost_commits(log):
+                raise OperatorError(
+                    f"{path}-wal is damaged: complete commits follow a corrupted frame"
+                )
     except FileNotFoundError:
-        return b""
+        pass
     except OSError as error:
         raise OperatorError(f"cannot read {path}-wal: {error.strerror}") from None
 
 
-def has_lost_commits(log: bytes) -> bool:
+def has_lost_commits(log: IO[bytes]) -> bool:
     """Return True if SQLite's write-ahead log has a corrupted frame before complete commits.
 
     SQLite reads a log up to the first bad frame and discards the rest as an unacknowledged torn
@@ -40,25 +49,26 @@ def has_lost_commits(log: bytes) -> bool:
     format, section 4). If the bad frame is the last one of its commit, two later commits may be
     needed to prove this.
     """
-    if len(log) < _LOG_HEADER.size:
+    header = log.read(_LOG_HEADER.size)
+    if len(header) < _LOG_HEADER.size:
         return False
-    magic, _, page_bytes, _, salt, *header_checksum = _LOG_HEADER.unpack_from(log)
-    byte_order = ">" if magic & 1 else "<"
-    if tuple(header_checksum) != _checksum(byte_order, log[:24], (0, 0)):
-        return len(log) > _LOG_HEADER.size
-    previous, is_corrupted, commits = tuple(header_checksum), False, 0
-    for offset in range(_LOG_HEADER.size, len(log), _FRAME_HEADER.size + page_bytes):
-        frame = log[offset : offset + _FRAME_HEADER.size + page_bytes]
-        if len(frame) < _FRAME_HEADER.size + page_bytes:
-            break
-        _, commit, frame_salt, *stored = _FRAME_HEADER.unpack_from(frame)
+    magic, _, page_bytes, _, salt, *header_checksum = _LOG_HEADER.unpack(header)
+    byte_order, previous = ">" if magic & 1 else "<", tuple(header_checksum)
+    if page_bytes not in _PAGE_SIZES or previous != _checksum(byte_order, header[:24], (0, 0)):
+        return bool(log.read(1))
+    frame_bytes = _FRAME_HEADER.size + page_bytes
+    is_corrupted, commits, searched_bytes = False, 0, 0
+    while searched_bytes < SEARCH_BYTES_MAX and len(frame := log.read(frame_bytes)) == frame_bytes:
+        page, commit, frame_salt, *stored = _FRAME_HEADER.unpack_from(frame)
         content = frame[:8] + frame[_FRAME_HEADER.size :]
         is_corrupted = (
             is_corrupted
+            or page == 0  # as in SQLite; a run of zeros could otherwise have valid checksums
             or frame_salt != salt
             or _checksum(byte_order, content, previous) != tuple(stored)
         )
         commits += is_corrupted and frame_salt == salt and commit != 0
+        searched_bytes += is_corrupted * frame_bytes
         previous = tuple(stored)
     return commits >= 2
 

@@ -43,7 +43,7 @@ from consensus.protocol.messages import Body, Header
 from node.errors import OperatorError
 from node.storage.files import lock_data_dir, sync_directory
 from node.storage.sqlite_connection import connect, describe_sqlite_error, open_writer
-from node.storage.sqlite_wal import has_lost_commits, read_log
+from node.storage.sqlite_wal import check_log
 from node.storage.watermark import SigningWatermark, newest_vote
 
 STORE_FILE = "store.db"
@@ -585,10 +585,8 @@ class NodeStore(Store):
             resources.enter_context(lock_data_dir(data_dir))
             if not path.exists():
                 _create(path, chain_id, owner)
-            elif has_lost_commits(read_log(path)):
-                raise OperatorError(
-                    f"{path}-wal is damaged: complete commits follow a corrupted frame"
-                )
+            else:
+                check_log(path)
             super().__init__(data_dir)
             resources.push(self._resources)
             if (self.chain_id, self.owner) != (chain_id, owner):

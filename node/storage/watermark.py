@@ -63,6 +63,11 @@ class SigningWatermark:
         self._is_original = self._slot is not None and self._slot.inode == self._path.stat().st_ino
 
     @property
+    def exists(self) -> bool:
+        """True if the file has a valid watermark for this chain."""
+        return self._slot is not None
+
+    @property
     def is_original(self) -> bool:
         """True if the watermark exists and is the file that the node wrote, not a copy of it."""
         return self._is_original
@@ -87,6 +92,11 @@ class SigningWatermark:
     def mark_as_copy(self) -> None:
         """Durably mark the data directory as a copy until the next vote, after a file was lost."""
         self._write(*self.position, is_original=False)
+
+    def mark_as_moved(self) -> None:
+        """Durably mark an imported file as the original, unless `mark_as_copy` wrote it."""
+        if self._slot is not None and self._slot.inode:
+            self._write(*self.position)
 
     def signing_floor(self, newest: tuple[int, int]) -> SigningFloor:
         """Return how far this node may have signed votes that are missing from its store.

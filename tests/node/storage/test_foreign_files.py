@@ -13,11 +13,11 @@ from netsim.cluster.genesis import build_signed_table
 from node.cli.main import run_command
 from node.errors import OperatorError
 from node.runtime import control_socket, log_setup, personal_limits, saved_statistics
+from node.runtime.seat_export import export_seat, import_seat
 from node.storage.config import LOCAL_FILES, SEAT_FILES, DataDir, read_config, write_config
 from node.storage.files import LOCK_FILE
 from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import load_keys
-from node.storage.seat_export import export_seat, import_seat
 from node.storage.table_file import load_table, save_table
 from tests.node.processes import new_data_dir, read_files
 
@@ -100,6 +100,11 @@ def test_import_does_not_replace_another_exported_seat(seat_file: Path, tmp_path
         (lambda files: files.update({"store.db": b"x" * 4_096}), "store.db is damaged"),
         (lambda files: files.update({"steps.bin": b"x" * 4_096}), "steps.bin is damaged"),
         (lambda files: files.update({"bitcraps.toml": b"["}), "not valid TOML"),
+        (lambda files: files.update({"peers.bin": b"x" * 99}), "peers.bin is damaged"),
+        (lambda files: files.update({"limits.json": b"{"}), "limits.json is damaged"),
+        (lambda files: files.update({"day.json": b"{"}), "day.json is damaged"),
+        (lambda files: files.update({"sign.mark": b"x"}), "sign.mark is missing or damaged"),
+        (lambda files: files.update({"store.db-wal": b"x" * 99}), "store.db-wal is damaged"),
         (lambda files: files.update({"taxes.db": b""}), "unexpected file 'taxes.db'"),
         (lambda files: files.update({"../table.bin": b""}), "unexpected file"),
     ],
@@ -159,6 +164,19 @@ def test_deeply_nested_configuration_is_refused_in_little_memory(text: str, tmp_
     try:
         with pytest.raises(OperatorError, match="not valid TOML"):
             read_config(DataDir(tmp_path))
+        assert tracemalloc.get_traced_memory()[1] < 2 << 20
+    finally:
+        tracemalloc.stop()
+
+
+def test_huge_sqlite_log_is_checked_in_little_memory(tmp_path: Path) -> None:
+    root = new_seat(tmp_path / "anna").root
+    with (root / "store.db-wal").open("wb") as log:
+        log.truncate(64 << 20)
+    tracemalloc.start()
+    try:
+        with pytest.raises(OperatorError, match="wal is damaged"):
+            NodeJournal(root, b"", b"")
         assert tracemalloc.get_traced_memory()[1] < 2 << 20
     finally:
         tracemalloc.stop()

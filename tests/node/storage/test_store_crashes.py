@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from io import BytesIO
 from pathlib import Path
 from typing import Any
 
@@ -149,11 +150,11 @@ def test_has_lost_commits_detects_corruption_but_accepts_intact_or_truncated_log
     crashed_store: tuple[bytes, bytes, int],
 ) -> None:
     _, log, _ = crashed_store
-    assert not has_lost_commits(b"")
-    assert not has_lost_commits(log)
-    assert not has_lost_commits(log[:-100])
-    assert has_lost_commits(log[:2000] + b"?" + log[2001:])
-    assert has_lost_commits(log[:20] + b"?" + log[21:])
+    assert not has_lost_commits(BytesIO(b""))
+    assert not has_lost_commits(BytesIO(log))
+    assert not has_lost_commits(BytesIO(log[:-100]))
+    assert has_lost_commits(BytesIO(log[:2000] + b"?" + log[2001:]))
+    assert has_lost_commits(BytesIO(log[:20] + b"?" + log[21:]))
 
 
 def unshare() -> list[str]:
