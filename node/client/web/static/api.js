@@ -6,6 +6,7 @@ const API = "/api/v1/";
 const IDLE_TIMEOUT_MS = 10_000; // The node sends a heartbeat every 5 s.
 const FIRST_EVENT_TIMEOUT_MS = 5_000;
 const RETRY_MS = 1_000;
+const HOST_CHECK_MS = 3_000; // After a failover, the interval between requests to the original host.
 
 /** Wait before a request is repeated. */
 export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
@@ -27,39 +28,89 @@ addEventListener("hashchange", () => location.reload());
 
 /* ---- Failover to another member's guest server ---- */
 
-let baseUrl = ""; // The server in use; "" is the one that served this page.
+// A fallback is a guest server other than the one that served this page. The guest has not chosen
+// to trust it (docs/threat-model.md).
+
+let server = { url: "", requests: new AbortController() }; // In use; "" served this page.
+let guestServers = []; // [name, address] of each member's, as listed by the original server.
 let fallbackAddresses = []; // The other members' guest servers.
 let failoverFrame = null; // Its CSP allows requests to them: see node/client/web/guests.py.
 
 /** Return true if the page is using a server other than the one that served it. */
-export const hasFailedOver = () => baseUrl !== "";
+export const hasFailedOver = () => server.url !== "";
 
 /** Store the other guest servers' addresses, and reload the failover frame if they changed. */
 function updateFallbacks({ view, guest_address: guestAddress }) {
-  const addresses = view.guest_servers
+  if (isOwner || hasFailedOver()) return;
+  guestServers = view.guest_servers;
+  const addresses = guestServers
     .map(([, address]) => address)
     .filter((address) => address !== guestAddress);
-  if (isOwner || hasFailedOver() || String(addresses) === String(fallbackAddresses)) return;
+  if (String(addresses) === String(fallbackAddresses)) return;
   fallbackAddresses = addresses;
-  const frame = document.createElement("iframe");
-  frame.hidden = true;
-  frame.src = `${API}failover-frame`;
-  frame.onload = () => {
-    failoverFrame?.remove();
-    failoverFrame = frame;
-  };
-  document.body.append(frame);
+  loadFailoverFrame();
+}
+
+/** Replace the failover frame. The old one stays until the new one has loaded. */
+async function loadFailoverFrame() {
+  const addresses = fallbackAddresses;
+  while (addresses === fallbackAddresses) {
+    const frame = document.createElement("iframe");
+    frame.hidden = true;
+    frame.src = `${API}failover-frame`;
+    document.body.append(frame);
+    await new Promise((resolve) => (frame.onload = resolve));
+    // An error page also fires the event, but its document is not accessible.
+    if (frame.contentDocument && addresses === fallbackAddresses) {
+      failoverFrame?.remove();
+      failoverFrame = frame;
+      return;
+    }
+    frame.remove();
+    await retryDelay();
+  }
+}
+
+/** Send further requests to `url`, and abort those that the previous server has not answered. */
+function useServer(url) {
+  if (url === server.url) return;
+  server.requests.abort();
+  server = { url, requests: new AbortController() };
 }
 
 /** Switch to the next server in turn. Return true if that is the original server again. */
 function tryNextServer() {
   const urls = ["", ...fallbackAddresses.map((address) => `http://${address}`)];
-  baseUrl = urls[(urls.indexOf(baseUrl) + 1) % urls.length];
-  return baseUrl === "";
+  useServer(urls[(urls.indexOf(server.url) + 1) % urls.length]);
+  return !hasFailedOver();
 }
 
-const apiFetch = (path, options) =>
-  (hasFailedOver() ? failoverFrame.contentWindow : window).fetch(baseUrl + API + path, options);
+/** Return true if the server that served this page can run the table with the id `chain` again. */
+async function isHostBack(chain) {
+  const timeout = new AbortController();
+  setTimeout(() => timeout.abort(), HOST_CHECK_MS);
+  try {
+    const state = await (await fetch(`${API}table`, { signal: timeout.signal })).json();
+    return state.chain === chain && state.view.quorum_shortfall === 0;
+  } catch {
+    return false;
+  }
+}
+
+/** Return a fallback's state with the names and addresses that the original server listed. */
+function withKnownServers(state) {
+  const [host] = guestServers.find(([, address]) => `http://${address}` === server.url);
+  return { ...state, host, view: { ...state.view, guest_servers: guestServers } };
+}
+
+/** Send a request to the server in use. Only the original server gets the guest invite. */
+function apiFetch(path, options) {
+  const sender = hasFailedOver() ? failoverFrame.contentWindow : window;
+  const query =
+    path === "join" && !hasFailedOver() ? `?invite=${encodeURIComponent(guestInvite)}` : "";
+  const defaults = { signal: server.requests.signal, redirect: "error" };
+  return sender.fetch(server.url + API + path + query, { ...defaults, ...options });
+}
 
 /** Guests add no headers, so their cross-origin requests need no CORS preflight. */
 const authHeaders = () => (isOwner ? { Authorization: `Bearer ${secret}` } : {});
@@ -87,10 +138,14 @@ export async function request(method, path, body) {
  * POST a signed envelope, and retry after a network error or a 503. Retrying is safe because the
  * table applies an envelope at most once.
  *
- * @returns {Promise<Array>} [reply, whether the first attempt produced it].
+ * @param {object} [source] The `server` of the state from which the envelope was built. If that is
+ *   a fallback, no other server gets the envelope: a forged state can make it one that never
+ *   executes, which would block all later ones.
+ * @returns {Promise<Array>} [reply or null if abandoned, whether the first attempt produced it].
  */
-export async function postSigned(path, body) {
+export async function postSigned(path, body, source) {
   for (let isFirstAttempt = true; ; isFirstAttempt = false) {
+    if (source?.url && source !== server) return [null, false];
     try {
       const response = await apiFetch(path, { method: "POST", body });
       if (response.status !== 503) return [await response.json(), isFirstAttempt];
@@ -130,7 +185,8 @@ function claimSeat(onReplaced) {
  * with one key would also reuse sequence numbers.
  *
  * @param {function(): string} identity Returns the guest's public key in hexadecimal, or "".
- * @param {function(object)} onState Called with the complete state after each update.
+ * @param {function(object)} onState Called with the complete state after each update. Its
+ *   `server` is an object that is replaced whenever the page switches servers.
  * @param {function(string)} onDisconnect Called with the node's error message, which may be "".
  * @param {function()} onReplaced Called when a newer tab takes over.
  */
@@ -151,11 +207,18 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   );
   addEventListener("pageshow", () => wake());
   addEventListener("online", () => wake());
+  // Otherwise one lost connection would leave the guest with a fallback for good.
+  setInterval(async () => {
+    if (!hasFailedOver() || isInactive() || !(await isHostBack(chain))) return;
+    if (hasFailedOver()) controller.abort();
+    useServer("");
+  }, HOST_CHECK_MS);
   for (;;) {
     while (isInactive()) await new Promise((resolve) => (wake = resolve));
     controller = new AbortController();
     let idleTimer;
     let hasState = false;
+    const source = server;
     const abortAfter = (ms) => {
       clearTimeout(idleTimer);
       idleTimer = setTimeout(() => controller.abort(), ms);
@@ -169,15 +232,17 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
       };
       const response = await apiFetch(`table?as=${identity()}`, options);
       if (!response.ok) throw new Error((await response.json()).error);
-      const onData = () => abortAfter(hasState ? IDLE_TIMEOUT_MS : FIRST_EVENT_TIMEOUT_MS);
+      // A server whose node is down sends only heartbeats, which must not prevent a failover.
+      const onData = () => (hasState || !fallbackAddresses.length) && abortAfter(IDLE_TIMEOUT_MS);
       await readEvents(response.body, onData, (state) => {
-        if (hasFailedOver() && state.chain !== chain) throw new Error("");
+        if (source !== server || (hasFailedOver() && state.chain !== chain)) throw new Error("");
         if (state.node_error && fallbackAddresses.length) throw new Error(state.node_error);
         chain = state.chain;
         hasState = true;
+        onData();
         updateFallbacks(state);
         if (state.proof) storePushedProof(state.proof);
-        onState(state);
+        onState({ ...(hasFailedOver() ? withKnownServers(state) : state), server });
         disconnectIfInactive();
       });
       onDisconnect("");
@@ -186,7 +251,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
     }
     clearTimeout(idleTimer);
     controller.abort();
-    if (isInactive() || (!hasState && !tryNextServer())) continue;
+    if (isInactive() || source !== server || (!hasState && !tryNextServer())) continue;
     await new Promise((resolve) => {
       wake = resolve;
       setTimeout(resolve, RETRY_MS);

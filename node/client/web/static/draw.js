@@ -42,8 +42,12 @@ class VNode {
   }
 }
 
+/** Anything but a `VNode` becomes text, so that JSON from a server cannot pose as an element. */
 const flattenChildren = (children) =>
-  children.flat(9).filter((child) => child != null && child !== false && child !== "");
+  children
+    .flat(9)
+    .filter((child) => child != null && child !== false && child !== "")
+    .map((child) => (child instanceof VNode ? child : String(child)));
 
 /**
  * Create a virtual element: h("p.class", {id: "x"}, "text", [children]). Strings are never parsed

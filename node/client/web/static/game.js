@@ -23,6 +23,7 @@ export function buildGame({
   guest_invite: guestInvite,
   full,
   node_error: connectionError,
+  server,
 }) {
   const me = view.players[view.me];
   const shooterIndex = view.shooter;
@@ -50,6 +51,7 @@ export function buildGame({
   const bets = me ? me.bets : [];
   return {
     table: view.table,
+    server,
     host,
     chain,
     guestAddress,

@@ -6,7 +6,7 @@
  * URL, because browsers keep and synchronize their history even if a page replaces the entry.
  */
 
-import { guestInvite, postSigned, request, retryDelay } from "./api.js";
+import { hasFailedOver, postSigned, request, retryDelay } from "./api.js";
 import { encode } from "./cbor.js";
 import { publicKey, sign } from "./ed25519.js";
 import { digest, fromHex, toHex } from "./proof.js";
@@ -94,7 +94,7 @@ export async function join(name, isMember) {
   const member = [key, voteKey, digest("guest/deal", secret), name];
   const envelope = signEnvelope(JOIN, encode([new Uint8Array(16), member, []]));
   while (!isMember()) {
-    const [reply] = await postSigned(`join?invite=${encodeURIComponent(guestInvite)}`, envelope);
+    const [reply] = await postSigned("join", envelope);
     const refusal = reply.error ?? reply[0].refused;
     if (refusal) return refusal;
     await retryDelay();
@@ -102,7 +102,8 @@ export async function join(name, isMember) {
   return "";
 }
 
-let lastSeq = 0; // The sequence number of the last action for which this page got a result.
+// By server, the sequence number of the last action with a result. A fallback's may be forged.
+const lastSeqs = new WeakMap();
 
 /**
  * Sign operations as one action and submit it.
@@ -113,15 +114,18 @@ let lastSeq = 0; // The sequence number of the last action for which this page g
  */
 export async function submit(currentGame, operations) {
   for (let attempt = 1; ; attempt++) {
-    const seq = Math.max(lastSeq, currentGame().seq) + 1;
+    const { server, seq: finalSeq } = currentGame();
+    const seq = Math.max(lastSeqs.get(server) ?? 0, finalSeq) + 1;
     const envelope = signEnvelope(ACTION, encode([seq, operations]));
-    const [results, isFirstAttempt] = await postSigned("actions", envelope);
+    const [results, isFirstAttempt] = await postSigned("actions", envelope, server);
+    if (!results) return { error: TEXT.outcomeUnknown };
     if (results.error) return results;
-    lastSeq = seq;
+    lastSeqs.set(server, seq);
     // Height 0 means that the sequence number is already used, for example by a closed tab. If an
     // earlier response was lost, this same action may have used it, so it is not signed again.
     if (results[0].height) return results;
     if (!isFirstAttempt) return { error: TEXT.outcomeUnknown };
-    if (attempt === ATTEMPTS_MAX) return results;
+    // A fallback could give this answer falsely, and then submit every signed copy.
+    if (attempt === ATTEMPTS_MAX || server.url || hasFailedOver()) return results;
   }
 }

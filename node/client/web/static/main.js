@@ -810,6 +810,11 @@ subscribe(
     };
     pageHost ||= game.host;
     game.shooterChange = detectShooterChange(game, before);
+    if (before?.server.url && before.server !== game.server) {
+      // The heights that a fallback reported may be forged.
+      lastResultHeight = 0;
+      for (const change of Object.values(pending)) change.height = 0;
+    }
     dropConfirmedChanges();
     if (before && before.host !== game.host) {
       failoverNotice = hasFailedOver()
