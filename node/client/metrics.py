@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
-from node.client.web.http import HttpServer, Request, Response
+from node.client.web.http import WRONG_HOST, HttpServer, Request, Response, is_local_host
 from node.errors import OperatorError
 from node.runtime.control import NodeAccess
 from node.runtime.events import BlockFinalized
@@ -62,6 +62,8 @@ async def serve_metrics(
     """
 
     async def handle(request: Request) -> Response:
+        if not is_local_host(request.headers.get("host", "")):
+            return WRONG_HOST
         try:
             return await route(request)
         except OperatorError as error:

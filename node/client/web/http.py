@@ -6,7 +6,9 @@ connections, so handlers need no such limits. At a connection limit, a new conne
 one, so a handler may be cancelled at any time.
 """
 
+import ipaddress
 import logging
+import re
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
@@ -96,6 +98,29 @@ class EventStream:
 
 
 Handler = Callable[[Request], Awaitable[Response | EventStream]]
+
+
+WRONG_HOST = Response(
+    421,
+    b"BitCraps does not answer under this name, because a web site could use such a name to reach "
+    b"your table. Open the page with the computer's IP address, its name ending in .local, or "
+    b"localhost.\n",
+)
+"""The response to a request whose Host header fails `is_local_host`."""
+
+
+def is_local_host(host: str) -> bool:
+    """Return True if no web site can be served under `host`, the value of a Host header.
+
+    DNS rebinding needs a name in the public DNS, so IP addresses, `localhost` and mDNS names are
+    safe. The port is ignored, because a forwarded port differs from the one that is bound.
+    """
+    name = re.sub(r"\.?(:\d+)?$", "", host.lower(), count=1)
+    try:
+        ipaddress.ip_address(name.strip("[]"))
+    except ValueError:
+        return name == "localhost" or name.endswith(".local")
+    return True
 
 
 class HttpServer:

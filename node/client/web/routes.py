@@ -4,8 +4,6 @@ Every request must have an accepted Host header, which prevents DNS rebinding. I
 same-origin or come from an allowed origin, which keeps out other sites' scripts.
 """
 
-import ipaddress
-import re
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -23,7 +21,7 @@ import segno
 import trio
 
 from node.client.web.feed import TableFeed
-from node.client.web.http import EventStream, Request, Response
+from node.client.web.http import WRONG_HOST, EventStream, Request, Response, is_local_host
 from node.errors import OperatorError
 from node.game.odds import entry_statistics
 from node.game.receipts import describe
@@ -32,11 +30,6 @@ from node.replica.effects import SubmissionResult
 API = "/api/v1"
 PROOFS_KEPT = 32
 """Number of proof responses that are cached."""
-_WRONG_HOST = (
-    b"BitCraps does not answer under this name, because a web site could use such a name to reach "
-    b"your table. Open the page with the computer's IP address, its name ending in .local, or "
-    b"localhost.\n"
-)
 _CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
@@ -91,8 +84,8 @@ class BaseServer(ABC):
     async def handle_request(self, request: Request) -> Response | EventStream:
         """Check the Host and Origin headers, then serve a file or an API route. Never raises."""
         host = request.headers.get("host", "")  # HTTP/1.0 does not require the header.
-        if not _is_local_host(host):
-            return Response(421, _WRONG_HOST)
+        if not is_local_host(host):
+            return WRONG_HOST
         is_api = request.path.startswith(f"{API}/")
         origin = request.headers.get("origin", "")
         if origin in {"", f"http://{host}"}:
@@ -202,20 +195,6 @@ class BaseServer(ABC):
             figures = entry_statistics(rules, offer)
             self._odds_cache[name] = OddsReply(name, _percent(figures.edge), _percent(figures.win))
         return json_response(self._odds_cache[name])
-
-
-def _is_local_host(host: str) -> bool:
-    """Return True if no web site can be served under `host`, the value of a Host header.
-
-    DNS rebinding needs a name in the public DNS, so IP addresses, `localhost` and mDNS names are
-    safe. The port is ignored, because a forwarded port differs from the one that is bound.
-    """
-    name = re.sub(r"\.?(:\d+)?$", "", host.lower(), count=1)
-    try:
-        ipaddress.ip_address(name.strip("[]"))
-    except ValueError:
-        return name == "localhost" or name.endswith(".local")
-    return True
 
 
 def _query_parameter(request: Request, name: str) -> str:

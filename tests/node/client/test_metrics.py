@@ -17,10 +17,10 @@ from tests.e2e.test_catching_up import RestartableNode
 from tests.node.runtime.test_control import real_node
 
 
-async def get(port: int, path: str) -> tuple[int, str]:
+async def get(port: int, path: str, host: str = "localhost") -> tuple[int, str]:
     """Send an HTTP GET request to the local port and return the status code and body."""
     http = h11.Connection(h11.CLIENT)
-    request = h11.Request(method="GET", target=path, headers=[("Host", "localhost")])
+    request = h11.Request(method="GET", target=path, headers=[("Host", host)])
     stream = await trio.open_tcp_stream("127.0.0.1", port)
     async with stream:
         await stream.send_all((http.send(request) or b"") + (http.send(h11.EndOfMessage()) or b""))
@@ -53,6 +53,8 @@ async def test_metrics_and_health_endpoints_reflect_the_node_status(tmp_path: Pa
         assert ("bitcraps_peer_up", "player 0") in samples
         assert await get(port, "/health") == (200, (await client.why())["player"] + "\n")
         assert (await get(port, "/"))[0] == 404
+        for path in ("/metrics", "/health"):  # DNS rebinding
+            assert (await get(port, path, f"bank.example:{port}"))[0] == 421
         with pytest.raises(OperatorError, match=f"cannot serve metrics on port {port}"):
             await serve_metrics(client, port)
         await client.stop()
