@@ -126,8 +126,22 @@ def is_local_host(host: str) -> bool:
 class HttpServer:
     """Serves HTTP connections concurrently. A failure ends only the affected connection."""
 
-    def __init__(self, handler: Handler, *, now_ms: Callable[[], int]) -> None:
-        """Create the server. `handler` must not raise; `now_ms` is a monotonic clock."""
+    def __init__(
+        self,
+        handler: Handler,
+        *,
+        now_ms: Callable[[], int],
+        is_rate_limited: Callable[[Request], bool] = lambda _request: True,
+    ) -> None:
+        """Create the server.
+
+        Args:
+            handler: Returns the response to a request. It must not raise.
+            now_ms: A monotonic clock.
+            is_rate_limited: Whether a request counts toward its address's rate limit. Any other
+                request must cost `handler` about as little as a refusal.
+        """
+        self._is_rate_limited = is_rate_limited
         self._handler = handler
         self._now_ms = now_ms
         self._connections: list[_Connection] = []  # Oldest first.
@@ -142,14 +156,8 @@ class HttpServer:
             except OSError:
                 return  # The client has already disconnected.
             self._make_room_for(address)
-            rate = self._bucket(address)
             connection = _Connection(
-                stream,
-                address,
-                self._handler,
-                rate,
-                self._now_ms,
-                large_request_lock=self._large_request_lock,
+                stream, address, self._respond, large_request_lock=self._large_request_lock
             )
             self._connections.append(connection)
             try:
@@ -163,6 +171,15 @@ class HttpServer:
             finally:
                 if not connection.scope.cancel_called:
                     self._connections.remove(connection)
+
+    async def _respond(self, request: Request) -> Response | EventStream:
+        """Return the handler's response, or status 429 if the request is over the rate limit."""
+        if self._is_rate_limited(request) and (
+            wait_ms := self._bucket(request.address).take(1, self._now_ms())
+        ):
+            retry_after = ("Retry-After", str(-(-wait_ms // 1000)))
+            return Response(429, b"too many requests\n", headers=(retry_after,))
+        return await self._handler(request)
 
     def _make_room_for(self, address: str) -> None:
         """Evict one connection if a new one from `address` would exceed a limit.
@@ -203,8 +220,6 @@ class _Connection:
         stream: trio.SocketStream,
         address: str,
         handler: Handler,
-        rate: TokenBucket,
-        now_ms: Callable[[], int],
         *,
         large_request_lock: trio.Lock,
     ) -> None:
@@ -214,8 +229,6 @@ class _Connection:
         """True unless the handler has a request. A partly received request counts as idle."""
         self._stream = stream
         self._handler = handler
-        self._rate = rate
-        self._now_ms = now_ms
         self._large_request_lock = large_request_lock
         self._request_bytes = 0
         self._omits_body = False
@@ -233,13 +246,8 @@ class _Connection:
                 return
             if request is None:
                 return
-            if wait_ms := self._rate.take(1, self._now_ms()):
-                retry_after = ("Retry-After", str(-(-wait_ms // 1000)))
-                response: Response | EventStream = Response(
-                    429, b"too many requests\n", headers=(retry_after,)
-                )
-            elif isinstance(request, Response):
-                response = request
+            if isinstance(request, Response):
+                response: Response | EventStream = request
             else:
                 self.is_idle = False
                 response = await self._handler(request)

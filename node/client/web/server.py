@@ -72,7 +72,13 @@ class OwnerServer(BaseServer):
                 "choose another with --page-port"
             ) from None
         port = listener.socket.getsockname()[1]
-        server = HttpServer(self.handle_request, now_ms=lambda: round(trio.current_time() * 1000))
+        # All local programs and web sites share the owner's address, so they must not be able to
+        # use up its rate limit. Without the token, they get only a file from memory or a refusal.
+        server = HttpServer(
+            self.handle_request,
+            now_ms=lambda: round(trio.current_time() * 1000),
+            is_rate_limited=lambda request: self.viewer_key(request) is not None,
+        )
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self.feed.run)

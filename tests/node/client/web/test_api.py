@@ -2,9 +2,11 @@
 
 import json
 import re
+import socket
 import subprocess
 import sys
 from collections.abc import Mapping
+from http.client import parse_headers
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
@@ -12,6 +14,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from node.client.web.http import REQUESTS_BURST
 from node.client.web.openapi import openapi
 from tests.node.client.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS
 
@@ -100,3 +103,21 @@ def test_page_port_that_is_in_use_is_reported_in_one_line(address: str, data_dir
     )
     assert result.returncode == 1
     assert re.fullmatch(f"bitcraps: cannot serve the page on port {port}: .*\n", result.stderr)
+
+
+@pytest.mark.process
+def test_requests_without_the_token_do_not_use_up_the_owners_rate_limit(address: str) -> None:
+    url = urlsplit(address)
+    token = f"Authorization: Bearer {url.fragment}\r\n"
+    requests = [("/api/v1/table", "")] * (2 * REQUESTS_BURST)
+    requests += [("/icon.svg", ""), ("/api/v1/table", token)] * 5
+    statuses = []
+    with (
+        socket.create_connection(("127.0.0.1", url.port), TIMEOUT_SECONDS) as connection,
+        connection.makefile("rb") as responses,
+    ):
+        for path, header in requests:
+            connection.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n{header}\r\n".encode())
+            statuses.append(int(responses.readline().split()[1]))
+            responses.read(int(parse_headers(responses)["Content-Length"]))
+    assert statuses[-10:] == [200] * 10
