@@ -13,7 +13,7 @@ import trio
 
 from node.errors import OperatorError
 from node.game.rules import GameRules
-from node.network.interfaces import ADDRESS_POLL_SECONDS, local_addresses
+from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
 from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
 from node.storage.table_file import load_table
@@ -76,9 +76,11 @@ async def serve_web_ui(
     )
     notify = partial(click.echo, err=True)
     load_invite = partial(load_guest_invite, data_dir)
-    server = OwnerServer(
-        feed(), GuestServer(feed(), _lan_host, data_dir.guest_port, notify, load_invite)
-    )
+    guest_server = GuestServer(
+        feed(), _lan_host, data_dir.guest_port, notify, load_invite,
+        allows_address=is_on_local_network,
+    )  # fmt: skip
+    server = OwnerServer(feed(), guest_server)
 
     async def follow_address() -> None:
         while True:

@@ -10,6 +10,7 @@ import socket
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import chain
 
 from node.replica.genesis import ADDRESSES_MAX
 from transport.base import Address
@@ -24,6 +25,9 @@ _TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|vpn")
 _HOST_ONLY_NAME = re.compile(r"docker|br-[0-9a-f]{12}|virbr|vboxnet|vmnet|lx[cd]br|podman|cni")
 """Bridges to local containers and virtual machines, which no other computer can reach."""
 _EXAMPLE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # RFC 3849, 5737
+_UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")  # RFC 4193
+_IPV6_LINK_BITS = 64
+"""Prefix length of an IPv6 link (RFC 4291). Interfaces report 128 for an address from DHCPv6."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +95,29 @@ def _usable_addresses() -> Iterator[LocalAddress]:
                 continue
             if entry.address in outbound or (is_connected and not _HOST_ONLY_NAME.match(name)):
                 yield LocalAddress(ip, name, is_tunnel, entry.address in outbound)
+
+
+def is_on_local_network(host: str) -> bool:
+    """Return True if the IP address `host` is private, or in a subnet of one of the interfaces.
+
+    The devices on an IPv6 LAN usually have public addresses, so only the subnet tells them apart
+    from the internet.
+    """
+    import psutil
+
+    ip = ipaddress.ip_address(host)
+    if ip.version == 4 and not ip.is_global:
+        return True
+    # `is_global` is false for some IPv6 addresses on the internet, such as those of Teredo.
+    if ip.is_loopback or ip.is_link_local or ip in _UNIQUE_LOCAL:
+        return True
+    family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
+    for entry in chain.from_iterable(psutil.net_if_addrs().values()):
+        if entry.family == family:
+            prefix = (entry.netmask or 32) if ip.version == 4 else _IPV6_LINK_BITS
+            if ip in ipaddress.ip_network(f"{entry.address}/{prefix}", strict=False):
+                return True
+    return False
 
 
 def current_addresses(listen: Address, public: Sequence[str]) -> tuple[Address, ...]:

@@ -54,6 +54,8 @@ class GuestServer(BaseServer):
         port_file: Path,
         notify: Callable[[str], None],
         load_invite: Callable[[], str],
+        *,
+        allows_address: Callable[[str], bool],
     ) -> None:
         """Create the server without listening yet.
 
@@ -65,8 +67,10 @@ class GuestServer(BaseServer):
             port_file: The file in which the port is saved across restarts.
             notify: Displays a message to the owner.
             load_invite: Returns the guest invite, which must stay the same across restarts.
+            allows_address: Returns True if an IP address is on the local network.
         """
         super().__init__(feed)
+        self._allows_address = allows_address
         self._find_host = find_host
         self._port_file = port_file
         self._notify = notify
@@ -134,7 +138,12 @@ class GuestServer(BaseServer):
         while not listeners:
             await trio.sleep(RETRY_SECONDS)
             listeners = await _listen((self._port,))
-        server = HttpServer(self.handle_request, now_ms=lambda: round(trio.current_time() * 1000))
+        # The listeners use the wildcard address, because the computer can change networks.
+        server = HttpServer(
+            self.handle_request,
+            now_ms=lambda: round(trio.current_time() * 1000),
+            allows_address=self._allows_address,
+        )
         await trio.serve_listeners(server.handle, listeners)
 
     async def allows_origin(self, origin: str) -> bool:  # type: ignore[explicit-override]  # typing.override is 3.12

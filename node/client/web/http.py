@@ -132,6 +132,7 @@ class HttpServer:
         *,
         now_ms: Callable[[], int],
         is_rate_limited: Callable[[Request], bool] = lambda _request: True,
+        allows_address: Callable[[str], bool] = lambda _address: True,
     ) -> None:
         """Create the server.
 
@@ -140,7 +141,9 @@ class HttpServer:
             now_ms: A monotonic clock.
             is_rate_limited: Whether a request counts toward its address's rate limit. Any other
                 request must cost `handler` about as little as a refusal.
+            allows_address: Whether to serve an IP address. Other connections are closed unread.
         """
+        self._allows_address = allows_address
         self._is_rate_limited = is_rate_limited
         self._handler = handler
         self._now_ms = now_ms
@@ -155,6 +158,8 @@ class HttpServer:
                 address = str(stream.socket.getpeername()[0])
             except OSError:
                 return  # The client has already disconnected.
+            if not self._allows_address(address):
+                return
             self._make_room_for(address)
             connection = _Connection(
                 stream, address, self._respond, large_request_lock=self._large_request_lock

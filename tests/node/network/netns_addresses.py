@@ -8,6 +8,7 @@ import ctypes
 import json
 import os
 import re
+import socket
 import sys
 import time
 import urllib.error
@@ -225,7 +226,43 @@ def check_play(friend: int, root: Path) -> None:
                 node.stdin.close()
 
 
-CHECKS = {"choice": check_choice, "udp-source": check_udp_source, "play": check_play}
+def check_guest_reach(friend: int, root: Path) -> None:
+    """Call the guest server from the LAN, and from the internet with the friend as the router."""
+    nearby = ("2a00::9", "fd77::9", "11.0.0.9", "10.7.0.9")
+    remote = ("2a00:0:0:1::9", "2001::9", "11.0.1.9")
+    connect_wifi(friend, "2a00::1/64", "11.0.0.1/24", *nearby, *remote)
+    ip(
+        "addr add 2a00::20/128 dev wlan0", "route add 2a00::/64 dev wlan0",  # As with DHCPv6.
+        "route add ::/0 via 2a00::1",
+        "addr add 11.0.0.20/24 dev wlan0", "route add default via 11.0.0.1",
+    )  # fmt: skip
+    write_config(DataDir(root), "anna")
+    create_keys(DataDir(root).identity)
+
+    def is_answered(source: str) -> bool:
+        server = ("2a00::20" if ":" in source else "11.0.0.20", 7777)
+        with as_friend(friend):
+            connection = socket.create_connection(server, TIMEOUT_SECONDS, (source, 0))
+        with connection, suppress(ConnectionError):
+            connection.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            return bool(connection.recv(1))
+        return False
+
+    options = ("--seats", "1", "--guests", "2", "--exit-on-eof", "--data", root)
+    with start("host", "--name", "friday", *options) as anna:
+        read_until(anna.stderr, r"phone: (\S+)")
+        answered = tuple(filter(is_answered, nearby + remote))
+        assert anna.stdin is not None
+        anna.stdin.close()
+    assert answered == nearby, answered
+
+
+CHECKS = {
+    "choice": check_choice,
+    "udp-source": check_udp_source,
+    "play": check_play,
+    "guest-reach": check_guest_reach,
+}
 
 if __name__ == "__main__":
     with new_namespace() as friend_pid:

@@ -31,3 +31,7 @@ def test_listener_with_several_addresses_answers_udp_from_the_called_one(tmp_pat
 
 def test_nodes_and_guests_meet_over_ipv6_and_follow_an_address_change(tmp_path: Path) -> None:
     run_check("play", tmp_path)
+
+
+def test_guest_server_answers_the_local_network_but_not_the_internet(tmp_path: Path) -> None:
+    run_check("guest-reach", tmp_path)

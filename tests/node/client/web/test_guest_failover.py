@@ -22,6 +22,7 @@ from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.operations import Leave
 from node.game.receipts import BlockResult
+from node.network.interfaces import is_on_local_network
 from node.replica.mempool import sign_action
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
@@ -72,7 +73,14 @@ async def test_guest_server_saves_its_port_and_waits_if_it_is_in_use(tmp_path: P
 
     def make_server() -> GuestServer:
         feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
-        return GuestServer(feed, lambda: "127.0.0.1", port_file, notices.append, lambda: "invite")
+        return GuestServer(
+            feed,
+            lambda: "127.0.0.1",
+            port_file,
+            notices.append,
+            lambda: "invite",
+            allows_address=is_on_local_network,
+        )
 
     async def get_index(port: int) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
@@ -114,7 +122,14 @@ async def test_backlog_of_slow_requests_delays_another_address_by_at_most_one_tu
         raise OperatorError("no node is running")
 
     feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
-    server = GuestServer(feed, lambda: "127.0.0.1", tmp_path / "guests.txt", print, str)
+    server = GuestServer(
+        feed,
+        lambda: "127.0.0.1",
+        tmp_path / "guests.txt",
+        print,
+        str,
+        allows_address=is_on_local_network,
+    )
     feed._add_result(BlockResult(7, 1, (), (), (), (), ()))
     answered: list[str] = []
 
