@@ -91,11 +91,13 @@ class JoinAsGuest(_Request, frozen=True, tag="guest_join"):
 
     Attributes:
         envelope: The join request (PROTOCOL 13.3).
+        address: The guest's IP address. Addresses share the waiting places equally.
         invited: Whether the guest presented the guest invite. If not, the owner must approve.
         seats: The request is refused if the table already has this many guests.
     """
 
     envelope: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
+    address: str
     invited: bool
     seats: int
 
@@ -259,9 +261,11 @@ class NodeAccess(ABC):
         """Forward an action that a member signed elsewhere, and return results like `submit`."""
         return _answers(await self._call_expecting(Relay(envelope=envelope), SubmitReply))
 
-    async def join_as_guest(self, envelope: bytes, *, invited: bool, seats: int) -> GuestJoinReply:
+    async def join_as_guest(
+        self, envelope: bytes, *, address: str, invited: bool, seats: int
+    ) -> GuestJoinReply:
         """Pass on a guest's join request. See `JoinAsGuest`."""
-        request = JoinAsGuest(envelope=envelope, invited=invited, seats=seats)
+        request = JoinAsGuest(envelope=envelope, address=address, invited=invited, seats=seats)
         return await self._call_expecting(request, GuestJoinReply)
 
     async def invite(self) -> str:
@@ -330,10 +334,10 @@ class Control(NodeAccess):
                 self._check_rate(1)
                 height, receipts = await runtime.relay(envelope)
                 return SubmitReply(tuple((height, receipt) for receipt in receipts))
-            case JoinAsGuest(envelope=envelope, invited=invited, seats=seats):
+            case JoinAsGuest(envelope=envelope, address=address, invited=invited, seats=seats):
                 return GuestJoinReply(
                     *await runtime.guest_admission.receive(
-                        envelope, is_invited=invited, seats=seats
+                        envelope, address=address, is_invited=invited, seats=seats
                     )
                 )
             case GetInvite():

@@ -9,6 +9,7 @@ request by itself. Any other request is only listed for the node's owner. It hol
 name, and it never reaches the chain unless the owner approves it.
 """
 
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
@@ -47,6 +48,7 @@ class _GuestRequest:
 
     envelope: bytes
     guest: Member
+    address: str
     expires_at: float = 0
     is_invited: bool = False
     is_in_flight: bool = False
@@ -79,11 +81,14 @@ class GuestAdmission:
         self._on_requests_changed = on_requests_changed
         self._requests: dict[bytes, _GuestRequest] = {}
 
-    async def receive(self, envelope: bytes, *, is_invited: bool, seats: int) -> tuple[int, str]:
+    async def receive(
+        self, envelope: bytes, *, address: str, is_invited: bool, seats: int
+    ) -> tuple[int, str]:
         """Handle a guest's join request, or a repetition of it.
 
         Args:
             envelope: The signed join request.
+            address: The IP address from which the request came.
             is_invited: Whether the guest presented this node's guest invite.
             seats: The request is refused if the table already has this many guests.
 
@@ -100,11 +105,11 @@ class GuestAdmission:
         if self._is_member(guest):
             return 0, ""
         self._drop_finished()
-        request = self._requests.get(guest.identity) or _GuestRequest(envelope, guest)
+        request = self._requests.get(guest.identity) or _GuestRequest(envelope, guest, address)
         if request.guest != guest:
             return 0, ""  # A new name must wait, or it could change just before the owner approves.
         request.is_invited |= is_invited or self._is_approved(guest)
-        if refusal := self._refusal(request, seats):
+        if refusal := self._refusal(request, seats) or self._make_room_for(request):
             self._requests.pop(guest.identity, None)
             return 0, refusal
         is_new = guest.identity not in self._requests
@@ -195,8 +200,27 @@ class GuestAdmission:
         name = request.guest.nickname
         if any(name_key(other.guest.nickname) == name_key(name) for other in rivals):
             return f"another player named {name} is already waiting to join: choose another name"
-        if not request.is_invited and len(others) - len(invited) >= UNINVITED_MAX:
+        return ""
+
+    def _make_room_for(self, request: _GuestRequest) -> str:
+        """Ensure that `request` has a waiting place and return "", or return the refusal.
+
+        If all places are taken, the address with the most gives up its newest, unless it would then
+        have fewer than the address of `request`. An address's only request is thus never dropped,
+        which would let a stranger take over its name just before the owner approves it.
+        """
+        waiting = [
+            other
+            for other in self._requests.values()
+            if not other.is_invited and other is not request
+        ]
+        if request.is_invited or len(waiting) < UNINVITED_MAX:
+            return ""
+        places = Counter(other.address for other in waiting)
+        newest = max(reversed(waiting), key=lambda other: places[other.address])
+        if places[newest.address] <= places[request.address] + 1:
             return f"{UNINVITED_MAX} others are already waiting to join: scan the QR code instead"
+        del self._requests[newest.guest.identity]
         return ""
 
     def _would_displace_a_request(self) -> bool:

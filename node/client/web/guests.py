@@ -222,7 +222,10 @@ class GuestServer(BaseServer):
         if newcomer is None or not newcomer.guest or len(join) > JOIN_BYTES_MAX:
             return error_response(400, "the body is not a valid guest join request for this table")
         reply = await self.feed.node.join_as_guest(
-            join, invited=self.has_guest_invite(request), seats=self.feed.guest_seats
+            join,
+            address=request.address,
+            invited=self.has_guest_invite(request),
+            seats=self.feed.guest_seats,
         )
         return json_response([OperationResult(reply.height, reply.refusal)])
 

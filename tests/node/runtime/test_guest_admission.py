@@ -38,15 +38,22 @@ def make_members(root: Path, size: int, rule: JoinRule = JoinRule.MAJORITY) -> l
 
 
 async def ask(
-    host: MemberNode, number: int, name: str = "", *, invited: bool = True, seats: int = 16
+    host: MemberNode,
+    number: int,
+    name: str = "",
+    *,
+    address: str = "10.0.0.1",
+    invited: bool = True,
+    seats: int = 16,
 ) -> str:
     """Send the join request of the guest with this number, and return the refusal or ""."""
     keys = Keys(bytes([100 + number]) * 32)
     join = Join(NO_INVITE, member_of(keys, name or f"guest {number}"), ())
     envelope = sign_join(keys, host.table.chain_id, join)
-    return (
-        await Control(host.runtime).join_as_guest(envelope, invited=invited, seats=seats)
-    ).refusal
+    reply = await Control(host.runtime).join_as_guest(
+        envelope, address=address, invited=invited, seats=seats
+    )
+    return reply.refusal
 
 
 def waiting(member: MemberNode) -> list[str]:
@@ -135,6 +142,22 @@ async def test_strangers_need_the_owner_and_cannot_keep_invited_guests_out(tmp_p
         assert "already uses this name" in await stranger(1)
         await approve_first(anna)
         assert guests(anna) == ["guest 1", "guest 2", "guest 0"]
+
+
+async def test_address_that_fills_the_waiting_places_loses_all_but_one_to_others(
+    tmp_path: Path,
+) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    stranger = partial(ask, anna, invited=False)
+    others = range(20, 20 + UNINVITED_MAX - 1)
+    async with running(members):
+        for number in range(UNINVITED_MAX):
+            assert await stranger(number) == ""
+        for number in others:
+            assert await stranger(number, address=f"10.0.0.{number}") == ""
+            assert "scan the QR code" in await stranger(UNINVITED_MAX - 1)
+        assert "scan the QR code" in await stranger(40, address="10.0.0.40")
+        assert waiting(anna) == [f"guest {number}" for number in (0, *others)]
 
 
 async def test_closed_table_refuses_guests_and_lists_none(tmp_path: Path) -> None:
