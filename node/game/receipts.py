@@ -278,8 +278,7 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.JOIN_INVALID: "the join request is not valid for this table: ask for a new invite",
     ReceiptCode.HAS_LEFT: "this seat has left the table permanently: join again with new keys",
     ReceiptCode.GUEST: (
-        "guests can't vote, because voting needs a computer that stays online: join with your own "
-        "node to vote"
+        "guests can't vote or open additional games: join with your own node to do that"
     ),
     ReceiptCode.VOTE_REQUESTED_TOO_OFTEN: (
         "voting has been switched on too often at this table: keep playing, and ask again in {} "

@@ -15,7 +15,7 @@ from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evid
 from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import BuiltBlock
-from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, weight
+from node.game.operations import CreateSession, PlaceBet, PlaceBets, Reduce, TakeDown, weight
 from node.game.params import JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.replica.batch_wait import BatchWait
@@ -420,6 +420,8 @@ class _Transition:
             return Receipt(ReceiptCode.HAS_LEFT)
         if type(operation) in MEMBER_OPERATIONS:
             return self._apply_member(player, operation)
+        if type(operation) is CreateSession and self.membership.members[player].guest:
+            return Receipt(ReceiptCode.GUEST)
         receipt = self.game.apply(player, operation, index)
         if receipt.code == ReceiptCode.NO_DICE and self._is_validator_change_due():
             return Receipt(ReceiptCode.VALIDATORS_CHANGING)

@@ -10,9 +10,12 @@ import trio
 import trio.testing
 
 from node.client.play import AutoApprover
+from node.game.operations import CreateSession, Sit
 from node.game.params import GameParams, JoinRule, encode_params
+from node.game.receipts import ReceiptCode
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit
+from node.replica.mempool import sign_action
 from node.runtime.control import Control
 from node.runtime.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
 from node.runtime.reporting import table_view
@@ -166,3 +169,14 @@ async def test_closed_table_refuses_guests_and_lists_none(tmp_path: Path) -> Non
         for invited in (True, False):
             assert "closed to new players" in await ask(anna, 0, invited=invited)
         assert waiting(anna) == []
+
+
+async def test_guest_can_open_the_first_game_by_sitting_down_but_no_other(tmp_path: Path) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    async with running(members):
+        assert await ask(anna, 0) == ""
+        key = Keys(bytes([100]) * 32).identity
+        action = sign_action(key, anna.table.chain_id, 1, 1, [Sit(0), CreateSession(1)])
+        _, receipts = await anna.runtime.relay(action.envelope)
+        assert [receipt.code for receipt in receipts] == [ReceiptCode.DONE, ReceiptCode.GUEST]
+        assert len(table_view(anna.runtime).games) == 1
