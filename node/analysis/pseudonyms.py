@@ -26,7 +26,7 @@ from node.recording.entries import INPUT, RUN_REPORT, RUN_START
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
 from node.recording.ring_buffer import Gap, RingSegment
 from node.recording.run_summary import RunReport, decode_reports
-from node.replica.names import NAME_CHARS_MAX, validate_name
+from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
 # CBOR prefixes of a 32-byte key, a short text, a long text and an array.
 _KEY, _TEXT, _LONG_TEXT, _ARRAY = b"\x58\x20", 0x60, 0x78, 0x80
@@ -193,7 +193,7 @@ def generate_pseudonyms(contents: Iterable[bytes], report_names: Iterable[str] =
             f"{PLAYER_RECORDS_MAX:,}: use --names to keep the real names"
         )
     for player in players:
-        number = numbers.setdefault(player.name.casefold(), len(numbers))
+        number = numbers.setdefault(name_key(player.name), len(numbers))
         replacement = names[player.name] = _pseudonym(number, len(player.name.encode()))
         # A join request stores the name after a different key than a member record does.
         for key in (player.identity, player.key):
@@ -222,8 +222,10 @@ def _pseudonym(number: int, size: int) -> str:
     """
     if size > NAME_CHARS_MAX:
         return chr(_FIRST_EMOTICON + number) * (size // 4) + ("", "e", "é", "€")[size % 4]
-    first = chr(ord("A") + number % 26)
-    return (first * (number // 26 + 1)).ljust(size, first.lower())[:size]
+    # A replay refuses equivalent names, and "l" is equivalent to "i".
+    letters = "abcdefghijkmnopqrstuvwxyz"
+    cycle, first = divmod(number, len(letters))
+    return letters[first].upper().ljust(size, letters[(first + cycle) % len(letters)])[:size]
 
 
 class _Player(NamedTuple):

@@ -6,6 +6,7 @@ therefore use only the Unicode 3.2 tables, which every Python includes, and the 
 
 import re
 from itertools import groupby
+from typing import Literal
 from unicodedata import ucd_3_2_0 as frozen
 
 NAME_CHARS_MAX = 24
@@ -65,6 +66,21 @@ The blocks that are reserved for combining marks are included in full.
 _NEWER_MARK = re.compile(
     "[" + re.sub(r"(\w+)\s*", lambda code: chr(int(code[1], 16)), _NEWER_MARK_RANGES.strip()) + "]"
 )
+_LOOK_ALIKES = {
+    "a": "\u0430\u03b1\u0251", "b": "\u0432\u03b2", "c": "\u0441", "d": "\u0501",
+    "e": "\u0435\u03b5", "g": "\u0261", "h": "\u043d\u04bb\u03b7", "j": "\u0458\u03f3",
+    "k": "\u043a\u03ba", "l": "i1|\u0131\u01c0\u0456\u04cf\u03b9", "m": "\u043c\u03bc",
+    "n": "\u03bd", "o": "0\u043e\u03bf", "p": "\u0440\u03c1", "q": "\u051a\u051b", "s": "\u0455",
+    "t": "\u0442\u03c4", "v": "\u0475", "w": "\u051c\u051d", "x": "\u0445\u03c7",
+    "y": "\u0443\u04af\u03c5", "z": "\u03b6", "'": "\u02bc\u2018\u2019",
+    "-": "\u2010\u2012\u2013\u2212",
+}  # fmt: skip
+"""For each ASCII character, the case-folded characters that look like it in upper or lower case.
+
+Most are Cyrillic or Greek. "i" counts as "l" because of its capital. The list is short on purpose:
+the complete one in Unicode Technical Standard 39 has thousands of entries and changes every year.
+"""
+_TO_ASCII = {ord(char): plain for plain, chars in _LOOK_ALIKES.items() for char in chars}
 
 
 def _is_mark(char: str) -> bool:
@@ -74,19 +90,27 @@ def _is_mark(char: str) -> bool:
 
 def normalize_name(text: str) -> str:
     """Normalize a typed name to NFC. For example, macOS may enter "ü" as two code points."""
+    return _normalize("NFC", text)
+
+
+def _normalize(form: Literal["NFC", "NFKD"], text: str) -> str:
     # `frozen.normalize` reorders and composes newer characters by Python's current tables, so it
     # gets only the characters of Unicode 3.2.
     runs = groupby(text, lambda char: frozen.category(char) == "Cn")
     return "".join(
-        "".join(run) if is_newer else frozen.normalize("NFC", "".join(run))
-        for is_newer, run in runs
+        "".join(run) if is_newer else frozen.normalize(form, "".join(run)) for is_newer, run in runs
     )
 
 
 def name_key(name: str) -> str:
-    """Return a comparison key that is equal for names that differ only in case or emoji style."""
-    visible = name.replace("\ufe0f", "")
-    return "".join(c.casefold() if frozen.category(c) != "Cn" else c for c in visible)
+    """Return a comparison key that is equal for names that are easily mistaken for each other.
+
+    It ignores case, invisible characters, compatibility forms such as full-width letters, and the
+    differences in `_LOOK_ALIKES`. It keeps accents.
+    """
+    visible = _normalize("NFKD", _INVISIBLE.sub("", name))
+    folded = "".join(c.casefold() if frozen.category(c) != "Cn" else c for c in visible)
+    return folded.translate(_TO_ASCII)
 
 
 def validate_name(label: str, name: str) -> str | None:

@@ -17,6 +17,7 @@ from node.recording.entries import INPUT, InputKind, RunStart
 from node.recording.hash_substitution import observe_hashes
 from node.recording.ring_buffer import RecordingRing, read_entries
 from node.replica.genesis import Join, MemberKeys
+from node.replica.names import name_key
 from tests.node.analysis.recordings import (
     HEALTHY_SCENARIO,
     LogCommand,
@@ -174,3 +175,8 @@ def test_pseudonym_has_the_same_byte_length_as_the_name(name: str) -> None:
     pseudonyms = generate_pseudonyms([content])
     assert len(pseudonyms.names[name].encode()) == len(name.encode())
     assert encode(name) not in pseudonyms.apply(content)
+
+
+def test_pseudonyms_of_different_players_are_not_equivalent_names() -> None:
+    names = generate_pseudonyms([], (f"player {number}" for number in range(100))).names
+    assert len(set(map(name_key, names.values()))) == len(names)

@@ -55,6 +55,35 @@ def test_names_that_differ_only_in_case_or_unicode_form_have_the_same_key() -> N
     assert name_key("anna") != name_key("hanna")
 
 
+@pytest.mark.parametrize(
+    ("name", "imitation"),
+    [
+        ("anna", "\u0430nna"),  # Cyrillic
+        ("ANNA", "\u0391\u039d\u039d\u0391"),  # Greek
+        ("Zo\xeb", "Zo\u0451"),  # Cyrillic with an accent
+        ("anna", "\uff41nna"),  # full width
+        ("anna", "\U0001d5bann\U0001d5ba"),  # mathematical sans-serif
+        ("Bill", "Bi\u217c\u200d\u217c"),  # Roman numerals, which may be joined like emoji
+        ("Alice", "AIice"),
+        ("BOB", "B0B"),
+        ("O'Neill", "O\u2019Neill"),
+    ],
+)
+def test_look_alike_names_have_the_same_key(name: str, imitation: str) -> None:
+    assert validate_name("nickname", imitation) is None
+    assert name_key(imitation) == name_key(name)
+
+
+def test_names_that_a_reader_can_tell_apart_have_different_keys() -> None:
+    names = ("Anna", "\u0410\u043d\u043d\u0430", "Ann a", "Jose", "Jos\xe9", "bot 1", "bot 10")
+    assert len(set(map(name_key, names))) == len(names)
+
+
+def test_name_key_does_not_decompose_or_fold_characters_newer_than_unicode_3_2() -> None:
+    for char in ("\U0001f130", "\u1e9e", "\U0001e030"):
+        assert name_key(char) == char
+
+
 def test_name_validation_does_not_depend_on_pythons_unicode_version() -> None:
     """Otherwise, a name with a new emoji could make nodes on different versions diverge."""
     unassigned_char = next(
