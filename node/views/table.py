@@ -154,6 +154,7 @@ class TableView:
         shooter: The shooter's index, or -1 if nobody can roll.
         may_shoot: False if the shooter holds the dice but lacks the required bet (R2).
         shooter_tentative: Whether another player could still become the shooter by betting.
+        validator_slots: The player index of each validator of `epoch`, by validator index.
         games: All open games at the table.
         quorum_shortfall: How many more validators must connect before a block can be finalized.
         offline: The names of the validators to which this node has no link.
@@ -189,6 +190,7 @@ class TableView:
     shooter_tentative: bool = False
     recent_rolls: tuple[RollView, ...] = ()
     epoch: int = 0
+    validator_slots: tuple[int, ...] = ()
     join_requests: tuple[JoinRequestView, ...] = ()
     games: tuple[GameView, ...] = ()
     quorum_shortfall: int = 0
@@ -318,6 +320,7 @@ def build_view(
         layout=state.treasury.layout,
         minted=state.minted,
         epoch=0 if membership is None else membership.epoch,
+        validator_slots=() if membership is None else membership.validator_slots,
         join_requests=tuple(join_requests),
         games=tuple(games_of(state)),
         quorum_shortfall=quorum_shortfall,

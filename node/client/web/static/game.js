@@ -95,6 +95,8 @@ export function buildGame({
     betKeys: new Map([...areas, ...bets].map(({ name, kind, number }) => [name, [kind, number]])),
     otherBets: otherPlayersBets(view),
     validators: view.players.filter((player) => player.votes).map((player) => player.name),
+    epoch: view.epoch,
+    validatorSlots: view.validator_slots,
     offline: view.offline,
     names: view.players.map((player) => player.name),
     joinRequests:

@@ -33,7 +33,13 @@ export function diceFromProof(proof, { serial, number, dice: { length }, game })
   return dice;
 }
 
-/** Return [[dealer, secret], ...] from a proof. An empty secret means that the dealer had none. */
+/** Return the epoch in which a proof's roll was made. */
+export const epochFromProof = (proof) => decode(proof)[1];
+
+/**
+ * Return [[dealer, secret], ...] from a proof. A dealer is a validator index in the proof's epoch.
+ * An empty secret means that the dealer had none.
+ */
 export function secretsFromProof(proof) {
   return decode(proof)[4].map(([dealer, , , secret]) => [dealer, secret]);
 }

@@ -4,7 +4,7 @@ import { request } from "./api.js";
 import { die, formatSigned, h } from "./draw.js";
 import { total } from "./game.js";
 import { describeBet, formatList } from "./next_step.js";
-import { diceFromProof, fromHex, secretsFromProof, toHex } from "./proof.js";
+import { diceFromProof, epochFromProof, fromHex, secretsFromProof, toHex } from "./proof.js";
 import { TEXT, fill } from "./texts.js";
 import { verifyRoll } from "./verify.js";
 
@@ -20,6 +20,7 @@ function loadProof(serial, number, refresh) {
       if (reply.error === undefined) {
         entry.proof = fromHex(reply.proof);
         entry.dice = reply.dice;
+        entry.epoch = epochFromProof(entry.proof);
         entry.secrets = secretsFromProof(entry.proof);
       } else {
         entry.message = reply.error || TEXT.blocked.disconnected;
@@ -36,15 +37,18 @@ export function fairnessSection(game, number, refresh) {
   const { serial, game: gameName } = game.recentRolls.at(-1);
   const entry = loadProof(serial, number, refresh);
   const dice = game.recentRolls.find((roll) => roll.number === number)?.dice ?? entry.dice;
+  // The page knows only the current validators, so it cannot name those of an earlier epoch.
+  const isCurrentEpoch = (entry.epoch ?? game.epoch) === game.epoch;
+  const secretLabel = (dealer) => {
+    if (!isCurrentEpoch) return fill(TEXT.fairness.unnamedSecret, { n: dealer + 1 });
+    const slot = game.validatorSlots[dealer];
+    if (slot === game.myIndex) return TEXT.fairness.mySecret;
+    return fill(TEXT.fairness.secret, { name: game.names[slot] });
+  };
   const secretItem = ([dealer, bytes]) =>
     h(
       "li",
-      h(
-        "span",
-        game.names[dealer] === game.myName
-          ? TEXT.fairness.mySecret
-          : fill(TEXT.fairness.secret, { name: game.names[dealer] }),
-      ),
+      h("span", secretLabel(dealer)),
       h("code", bytes.length ? `${toHex(bytes).slice(0, 12)}…` : TEXT.fairness.noSecret),
     );
   const verify = async () => {
@@ -65,7 +69,8 @@ export function fairnessSection(game, number, refresh) {
   };
   // The validators may have changed since the roll, so its own secrets decide once they have loaded.
   const isSolo = (entry.secrets.length || game.validators.length) === 1;
-  const source = !isSolo ? "shared" : game.validators.length === 1 ? "house" : "formerHouse";
+  const isHouseKnown = isCurrentEpoch && game.validators.length === 1;
+  const source = !isSolo ? "shared" : isHouseKnown ? "house" : "formerHouse";
   return [
     h("h3", TEXT.fairness.title),
     h("p", fill(TEXT.fairness[source], { name: game.validators[0] })),

@@ -261,6 +261,7 @@ export const TEXT = {
       "This device also gets {dice}, but the table’s signatures for this roll are no longer available.",
     invalid: "This is not the roll that the table signed. Stop playing and tell the other players.",
     secret: "{name}’s secret",
+    unnamedSecret: "Computer {n}’s secret",
     mySecret: "Your secret",
     noSecret: "none",
     noRolls: "No rolls yet.",

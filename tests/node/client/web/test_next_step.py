@@ -1,6 +1,7 @@
 """Tests of the status text and the suggested next step, in a browser without a node."""
 
 import json
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from importlib import resources
@@ -11,6 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 from playwright.sync_api import Browser, Page, Route
 
+from consensus.encoding import encode
 from node.client.web.feed import PageState, betting_areas_for, encode_update
 from node.views.table import PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
@@ -210,3 +212,28 @@ def test_page_shows_the_notice_about_different_versions_only_while_there_is_one(
     for text, shown in (("versions differ", "Versions differ."), ("", "")):
         static_page.evaluate(script, page_state(replace(TABLE, version_text=text)))
         assert "".join(static_page.locator("#versions:visible").all_inner_texts()) == shown
+
+
+FAIRNESS_SECTION_JS = """async ([state, number]) => {
+  const { buildGame } = await import("/game.js");
+  const { fairnessSection } = await import("/roll_details.js");
+  const game = buildGame(state);
+  await new Promise((loaded) => fairnessSection(game, number, loaded));
+  return JSON.stringify(fairnessSection(game, number, () => {}));
+}"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("epoch", "labels"),
+    [(5, [DMITRI.name, "Your", ANNA.name]), (4, ["Computer 1", "Computer 2", "Computer 3"])],
+)
+def test_secrets_are_labeled_with_the_validators_of_the_rolls_epoch(
+    static_page: Page, epoch: int, labels: list[str]
+) -> None:
+    secrets = [[dealer, 0, 0, bytes(32)] for dealer in range(3)]
+    reply = {"dice": [1, 2], "proof": encode([bytes(32), epoch, 0, bytes(32), secrets]).hex()}
+    static_page.route("**/rolls/*", lambda route: route.fulfill(json=reply), times=1)
+    state = page_state(replace(TABLE, epoch=5, validator_slots=(3, 1, 0)))
+    section = static_page.evaluate(FAIRNESS_SECTION_JS, [state, epoch])
+    assert re.findall(r'"([\w -]+)(?:\u2019s)? secret"', section) == labels
