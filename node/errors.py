@@ -40,3 +40,8 @@ class NodeEndedError(OperatorError):
 def printable(text: str) -> str:
     """Replace the terminal control characters in text that may come from a peer or a file."""
     return "".join(c if c.isprintable() or c == "\n" else "\N{REPLACEMENT CHARACTER}" for c in text)
+
+
+def printable_line(text: str) -> str:
+    """Like `printable`, but also join the lines, so that the text cannot imitate other output."""
+    return printable(" ".join(text.split()))

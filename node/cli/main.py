@@ -16,7 +16,7 @@ import click
 
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.lifecycle import EXIT_INTERRUPTED, EXIT_USAGE
-from node.errors import LeftTableError, OperatorError, printable
+from node.errors import LeftTableError, OperatorError, printable_line
 
 _CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
@@ -104,31 +104,29 @@ def run_command(arguments: Sequence[str]) -> int:
         click.echo(error.format_message(), err=True)
         return error.exit_code
     except click.UsageError as error:
-        click.echo(f"bitcraps: {_one_line(error.format_message())}", err=True)
+        click.echo(f"bitcraps: {printable_line(error.format_message())}", err=True)
         command_path = "" if error.ctx is None else error.ctx.command_path
         return (
             EXIT_USAGE if _CHECKING_COMMANDS & set(command_path.split()[1:2]) else error.exit_code
         )
     except click.ClickException as error:
-        click.echo(f"bitcraps: {_one_line(error.format_message())}", err=True)
+        click.echo(f"bitcraps: {printable_line(error.format_message())}", err=True)
         return error.exit_code
     except LeftTableError as error:
-        click.echo(f"bitcraps: {_one_line(str(error))}", err=True)
+        click.echo(f"bitcraps: {printable_line(str(error))}", err=True)
         return 0
     except OperatorError as error:
-        click.echo(f"bitcraps: {_one_line(str(error))}", err=True)
+        click.echo(f"bitcraps: {printable_line(str(error))}", err=True)
         return 1
     except OSError as error:
         if error.filename is None:
             raise
         # Even `Path.exists` raises, for a name that is too long or in another user's directory.
-        click.echo(_one_line(f"bitcraps: cannot use {error.filename}: {error.strerror}"), err=True)
+        click.echo(
+            printable_line(f"bitcraps: cannot use {error.filename}: {error.strerror}"), err=True
+        )
         return 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1
     except (click.Abort, KeyboardInterrupt):
         click.echo(err=True)
         return EXIT_INTERRUPTED
     return code if isinstance(code, int) else 0
-
-
-def _one_line(text: str) -> str:
-    return printable(" ".join(text.split()))

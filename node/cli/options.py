@@ -14,7 +14,7 @@ from node.cli.bluetooth import scan_bluetooth_tables
 from node.errors import OperatorError
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
-from node.storage.config import DataDir, require_not_exported
+from node.storage.config import DataDir, require_no_links, require_not_exported
 from node.storage.files import read_status_file
 from node.storage.keystore import Keys, is_encrypted, load_keys
 from node.storage.table_file import Table, load_table
@@ -187,8 +187,10 @@ def unlock(data_dir: DataDir) -> Keys:
     """Load the node's keys, asking for the passphrase if the key file is encrypted.
 
     Raises:
-        OperatorError: The seat was exported, or the keys cannot be read or decrypted.
+        OperatorError: The seat was exported, the directory has a link in place of a node's file, or
+            the keys cannot be read or decrypted.
     """
+    require_no_links(data_dir)
     require_not_exported(data_dir)
     if not is_encrypted(data_dir.identity):
         return load_keys(data_dir.identity)

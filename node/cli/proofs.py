@@ -17,7 +17,7 @@ import click
 from consensus.crypto.signing import PublicKey
 from node.cli.lifecycle import EXIT_USAGE
 from node.cli.options import data_option, require_table
-from node.errors import FORGED_DATA_ERRORS, OperatorError
+from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
 from node.proofs.audit import (
     AuditResult,
     audit_data_dir,
@@ -236,12 +236,12 @@ def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, o
     try:
         return EXIT_PROVED, {"verdict": "proved", **check()}
     except RefutedError as error:
-        return EXIT_REFUTED, {"verdict": "refuted", "reason": str(error)}
+        return EXIT_REFUTED, {"verdict": "refuted", "reason": printable_line(str(error))}
     except (MissingError, OperatorError) as error:
         reason = str(error)
     except FORGED_DATA_ERRORS as error:
         reason = f"the data is damaged: {error!r}"
-    return EXIT_INCONCLUSIVE, {"verdict": "inconclusive", "reason": reason}
+    return EXIT_INCONCLUSIVE, {"verdict": "inconclusive", "reason": printable_line(reason)}
 
 
 def _audit_to_dict(audit: AuditResult) -> dict[str, object]:

@@ -15,7 +15,7 @@ from pathlib import Path
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
-from node.storage.files import open_regular, write_file
+from node.storage.files import open_regular, require_regular, write_file
 from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
 
@@ -132,6 +132,20 @@ def require_not_exported(data_dir: DataDir) -> None:
             f"the seat in {data_dir.root} was exported to {file}: play on the computer that "
             "imported that file, or `import` it here"
         )
+
+
+def require_no_links(data_dir: DataDir) -> None:
+    """Raise `OperatorError` if a file that a node writes is a symbolic link or a special file.
+
+    The directory may be someone else's, and a node would write through a link to any of the user's
+    files. The key, the settings and the table file may be links: they are verified when read, and
+    never written in place.
+    """
+    verified = {data_dir.identity.name, data_dir.config.name, data_dir.table.name}
+    not_files = {"control.sock", "recorder", "bitcraps-import"}
+    for name in (*SEAT_FILES, *LOCAL_FILES):
+        if name not in verified | not_files:
+            require_regular(data_dir.root / name)
 
 
 def read_config(data_dir: DataDir) -> Config:

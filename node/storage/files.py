@@ -35,8 +35,9 @@ def require_absent(path: Path) -> None:
 
 def require_regular(path: Path) -> None:
     """Raise `OperatorError` if `path` exists and is a symbolic link or not a regular file."""
-    if path.is_symlink() or (path.exists() and not path.is_file()):
-        raise OperatorError(f"{path} is a link or a special file, but must be a regular file")
+    with suppress(FileNotFoundError, NotADirectoryError):
+        if not stat.S_ISREG(path.lstat().st_mode):
+            raise OperatorError(f"{path} is a link or a special file, but must be a regular file")
 
 
 @contextmanager
@@ -234,11 +235,11 @@ def status_file(path: Path) -> Iterator[Callable[[str], None]]:
 def read_status_file(path: Path) -> str:
     """Return the text of a status file, or "" if it is missing or its writer has exited."""
     try:
-        with path.open(encoding="utf-8") as stream:
+        with open_regular(path) as stream:
             try:
                 fcntl.flock(stream, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
-                return stream.read()
+                return stream.read().decode(errors="replace")
     except OSError:
         pass
     return ""

@@ -1,6 +1,8 @@
 """Commands leave the user's own files alone, and survive files that someone else has made."""
 
+import fcntl
 import os
+import sqlite3
 import tracemalloc
 import zipfile
 from collections.abc import Callable
@@ -11,11 +13,12 @@ import pytest
 
 from netsim.cluster.genesis import build_signed_table
 from node.cli.main import run_command
+from node.cli.options import unlock
 from node.errors import OperatorError
 from node.runtime import control_socket, log_setup, personal_limits, saved_statistics
 from node.runtime.seat_export import export_seat, import_seat
 from node.storage.config import LOCAL_FILES, SEAT_FILES, DataDir, read_config, write_config
-from node.storage.files import LOCK_FILE
+from node.storage.files import LOCK_FILE, read_status_file
 from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table, save_table
@@ -254,3 +257,31 @@ def test_unusable_path_is_reported_in_one_line(
 ) -> None:
     assert run_command(arguments) == code
     assert capsys.readouterr().err.count("\n") == 1
+
+
+@pytest.mark.parametrize("name", ["lobby.txt", "guests.txt", "node.log", "sign.mark", "moved.txt"])
+def test_keys_are_not_loaded_in_a_directory_with_a_link(name: str, tmp_path: Path) -> None:
+    data_dir = DataDir(new_data_dir(tmp_path / "anna"))
+    (data_dir.root / name).symlink_to(tmp_path / "target")
+    with pytest.raises(OperatorError, match=f"{name} is a link"):
+        unlock(data_dir)
+
+
+def test_status_file_that_is_a_pipe_is_not_opened(tmp_path: Path) -> None:
+    os.mkfifo(path := tmp_path / "lobby.txt")
+    with path.open("r+b", buffering=0) as pipe:
+        fcntl.flock(pipe, fcntl.LOCK_EX)
+        assert read_status_file(path) == ""
+
+
+def test_error_from_a_forged_store_is_one_printable_line(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    root = new_seat(tmp_path / "anna").root
+    with closing(sqlite3.connect(root / "store.db")) as db, db:
+        db.execute("PRAGMA writable_schema = ON")
+        db.execute(
+            "INSERT INTO sqlite_schema VALUES ('table', ?, 'a', 0, 'CREATE')", ("\x1bc\rproved\n",)
+        )
+    assert run_command(["verify", str(root)]) == 2
+    assert capsys.readouterr().err.removesuffix("\n").isprintable()
