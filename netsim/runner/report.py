@@ -13,6 +13,7 @@ import msgspec
 from netsim.model.trace import TraceEvent, read_events
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE
 from netsim.scenario import schema as s
+from netsim.scenario.replay_token import TOKEN_PATTERN
 from netsim.tiers.outcome import Outcome
 from node.errors import OperatorError
 from node.storage.files import open_regular, write_file
@@ -114,9 +115,11 @@ def _read_result(path: Path) -> bytes:
 
 def _write_report(directory: Path) -> Path:
     try:
-        result = json.loads(_read_result(directory / RESULT_FILE))
+        result = msgspec.json.decode(_read_result(directory / RESULT_FILE))
         # The run may be someone else's, and the report's script inserts numbers without escaping.
-        msgspec.convert(result, Outcome)
+        outcome = msgspec.convert(result, Outcome)
+        if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
+            raise ValueError(f"{RESULT_FILE} has an invalid replay token")  # noqa: TRY301
         with open_regular(directory / SCENARIO_FILE) as file:
             scenario = s.parse_scenario(file.read(s.SCENARIO_CHARS_MAX + 1).decode())
         traces: dict[int, list[TraceEvent]] = {}
@@ -130,7 +133,7 @@ def _write_report(directory: Path) -> Path:
     for item in result["violations"]:
         item["explanation"] = RULES.get(item["rule"], "")
         item["nodes"] = sorted(
-            {int(node) for node in re.findall(r"(?:host|node) (\d+)", item["text"])}
+            {int(node) for node in re.findall(r"(?:host|node) (\d{1,5})\b", item["text"])}
         )
     kinds: dict[str, int] = {}
     data = {
@@ -150,7 +153,7 @@ def _write_report(directory: Path) -> Path:
     # "</script" and "<!--" would change where the script that holds the data ends.
     text = json.dumps(data, separators=(",", ":")).replace("<", "\\u003c")
     path = directory / REPORT_FILE
-    html = template.replace("__TITLE__", escape(title)).replace("__DATA__", text)
+    html = re.sub("__(TITLE|DATA)__", lambda m: text if m[1] == "DATA" else escape(title), template)
     try:
         write_file(path, html.encode(), replace=True)
     except OperatorError as error:

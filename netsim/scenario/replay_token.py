@@ -2,6 +2,7 @@
 
 import base64
 import binascii
+import re
 import zlib
 from dataclasses import dataclass
 
@@ -18,6 +19,8 @@ from netsim.scenario.schema import (
 )
 
 PREFIX = "netsim1"
+TOKEN_PATTERN = re.compile(rf"{PREFIX}(?::[\w.-]*){{5}}", re.ASCII)
+"""Matches every token that `netsim` prints, and nothing that is special to a shell."""
 
 
 class TokenError(Exception):
@@ -62,7 +65,7 @@ def parse_token(text: str) -> Token:
         TokenError: The token is malformed, or its scenario cannot be loaded.
     """
     parts = "".join(text.split()).split(":")
-    if len(parts) != 6 or parts[0] != PREFIX:
+    if len(parts) != 6 or parts[0] != PREFIX or not "".join(parts).isprintable():
         raise TokenError(
             f"{text[:40]!r} is not a token; expected netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
         )

@@ -11,7 +11,7 @@ from itertools import pairwise
 import msgspec
 from msgspec.structs import replace
 
-from netsim.model.distributions import Duration, DurationDistribution, Window
+from netsim.model.distributions import DURATION_US_MAX, Duration, DurationDistribution, Window
 from netsim.scenario import schema as s
 
 CRASH_EFFECTS_MAX = 8
@@ -74,11 +74,7 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
     if swarm == s.SwarmSection():
         return scenario
     if swarm.table_sizes:
-        table_size = rng.choice(swarm.table_sizes)
-        nodes = replace(
-            scenario.nodes, count=scenario.table_count * table_size, table_size=table_size
-        )
-        scenario = replace(scenario, nodes=nodes)
+        scenario = s.with_table_size(scenario, rng.choice(swarm.table_sizes))
     kinds = sorted({type(fault) for fault in scenario.fault}, key=_SWARM_DRAW_ORDER.index)
     rngs = {
         kind: random.Random(f"swarm {seed} {label}") for kind, label in _SWARM_SEED_LABELS.items()
@@ -159,7 +155,7 @@ def _resolve_occurrence(
     scenario: s.Scenario, fault: s.AnyFault, at_us: int, rng: random.Random, pool: Sequence[int]
 ) -> Iterator[s.AnyFault]:
     at_us -= at_us % 1_000
-    length_us = max(fault.duration.draw(rng), 0)
+    length_us = min(max(fault.duration.draw(rng), 0), DURATION_US_MAX)
     length_us -= length_us % 1_000
     resolved = replace(
         fault,

@@ -33,6 +33,8 @@ TABLE_MAX = 64
 """Limit on validators per table. With more, a single view costs too many events to simulate."""
 FAULTS_MAX = 20_000
 """Limit on faults in a resolved scenario. Later faults are dropped; they would add no coverage."""
+DRAWN_FAULTS_MAX = 10 * FAULTS_MAX
+"""Limit on the expected number of faults before that, because all of them are drawn first."""
 
 SCENARIO_CHARS_MAX = 4 << 20
 """Size limit of a scenario. It leaves room for the operations of a converted recording."""
@@ -459,7 +461,7 @@ class ExpectSection(_Section, frozen=True):
 class Scenario(_Section, frozen=True):
     """A complete scenario file. `seed`, if set, is the default seed for `netsim run`."""
 
-    name: Annotated[str, msgspec.Meta(pattern=r"^[^/\x00-\x1f\x7f-\x9f]{1,60}$")]
+    name: Annotated[str, msgspec.Meta(pattern=r"^[^/\x00-\x1f\x7f-\x9f]{1,60}\Z")]
     """Also used in the names of the directories in which runs are saved."""
     format: Literal[1] = 1
     description: Annotated[str, msgspec.Meta(max_length=300)] = ""
@@ -624,6 +626,28 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
     yield from _validate_tier(scenario)
     yield from _validate_faults(scenario)
     yield from _validate_faulty_hosts(scenario)
+    for size in dict.fromkeys(scenario.swarm.table_sizes):
+        for path, reason in _validate_drawn_size(with_table_size(scenario, size)):
+            yield path, f"{reason}, if the swarm draws table size {size}"
+
+
+def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
+    """Repeat the checks that depend on the table size. `resolve` limits the faulty hosts itself."""
+    if (count := scenario.nodes.count) > NODES_MAX:
+        yield "$.nodes.count", f"{count:,} nodes exceed the limit of {NODES_MAX:,}"
+    listed = [operation.node for operation in scenario.operation]
+    listed += [node for byzantine in scenario.byzantine for node in byzantine.nodes]
+    if max(listed, default=0) >= scenario.table_size:
+        yield "$.swarm.table_sizes", _describe_missing_node(max(listed), scenario.table_size)
+    yield from _validate_tier(scenario)
+    yield from _validate_faults(scenario)
+
+
+def with_table_size(scenario: Scenario, size: int) -> Scenario:
+    """Return the scenario with the same number of tables, each of `size` nodes."""
+    count = scenario.table_count * size
+    nodes = msgspec.structs.replace(scenario.nodes, count=count, table_size=size)
+    return msgspec.structs.replace(scenario, nodes=nodes)
 
 
 _NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
@@ -714,13 +738,15 @@ def _validate_process_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
     table_size = scenario.table_size
-    joins = 0
+    joins = drawn = 0
     for index, fault in enumerate(scenario.fault):
         path = f"$.fault[{index}]"
         if fault.at.last_us > scenario.duration.us:
             yield f"{path}.at", f"{fault.at} is after the end at {scenario.duration}"
         if fault.every is not None and fault.every.mean_us < 1_000:
             yield f"{path}.every", f"{fault.every} is less than a millisecond"
+        elif (drawn := drawn + _count_expected_faults(scenario, fault)) > DRAWN_FAULTS_MAX:
+            yield path, f"about {drawn:,} faults exceed the limit of {DRAWN_FAULTS_MAX:,}"
         for node in listed_nodes(fault):
             if node >= table_size:
                 yield f"{path}.nodes", _describe_missing_node(node, table_size)
@@ -744,6 +770,17 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
             "$.nodes.newcomers",
             f"{joins} joins need as many newcomers, not {scenario.nodes.newcomers}",
         )
+
+
+def _count_expected_faults(scenario: Scenario, fault: Fault) -> int:
+    """Return about how many faults one entry resolves to, at all tables together."""
+    count = len(fault.tables) or scenario.table_count
+    if fault.every is not None:
+        until_us = min((fault.until or scenario.heals_at).us, scenario.heals_at.us)
+        count *= max(until_us - fault.at.first_us, 0) // fault.every.mean_us + 1
+    if isinstance(fault, Clog) and fault.swizzle:
+        return count * scenario.table_size
+    return count * (fault.shifts + 1) if isinstance(fault, Partition) else count
 
 
 def _validate_faulty_hosts(scenario: Scenario) -> Iterator[tuple[str, str]]:
@@ -877,7 +914,7 @@ def _format_value(value: Any) -> str:  # noqa: ANN401  (any TOML value)
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, str):
-        return json.dumps(value, ensure_ascii=False)
+        return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
     if isinstance(value, Sequence):
         return "[" + ", ".join(map(_format_value, value)) + "]"
     return str(value)

@@ -9,7 +9,8 @@ from msgspec.inspect import Field, LiteralType, StructType, Type, UnionType, Var
 
 _HEADER = re.compile(r"\s*(\[\[?)\s*([\w.\-]+)\s*\]")
 _KEY = re.compile(r"\s*[\"']?([\w\-]+(?:\.[\w\-]+)*)[\"']?\s*=")
-_UNKNOWN_FIELD = re.compile(r"Object contains unknown field `(.*)`")
+_UNKNOWN_FIELD = re.compile(r"Object contains unknown field `(.*)`", re.DOTALL)
+_PLAIN_KEY = re.compile(r"[\w\-]{1,80}")
 
 
 def format_error(text: str, source: str, path: str, reason: str) -> str:
@@ -45,8 +46,11 @@ def explain_validation_error(
     error: msgspec.ValidationError, data: object, schema: type
 ) -> tuple[str, str]:
     """Return the key path and a message for a schema error, listing valid choices if any."""
-    reason, _, path = str(error).partition(" - at ")
-    path = path.strip("`") or "$"
+    # An unknown key may itself contain " - at ". At the top level, no real path follows it.
+    reason, path = str(error), "$"
+    unknown = _UNKNOWN_FIELD.fullmatch(reason)
+    if " - at `$" in reason and not (unknown and isinstance(data, dict) and unknown[1] in data):
+        reason, _, path = reason.removesuffix("`").rpartition(" - at `")
     value, kinds = data, [inspect.type_info(schema)]
     for step in re.findall(r"[\w\-]+", path):
         if isinstance(value, list):
@@ -65,7 +69,9 @@ def explain_validation_error(
             for candidate in _candidate_structs(kinds, value)
             for field in _fields(candidate)
         ]
-        return f"{path}.{match[1]}", f"unknown key {match[1]!r}, not one of {_format_choices(keys)}"
+        if _PLAIN_KEY.fullmatch(match[1]):
+            path = f"{path}.{match[1]}"
+        return path, f"unknown key {match[1][:80]!r}, not one of {_format_choices(keys)}"
     if reason.startswith(("Invalid value", "Invalid enum value")):
         choices = [
             w

@@ -13,7 +13,8 @@ from netsim.runner.report import ReportError, write_report
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep, save_sweep
 from netsim.scenario.replay_token import TokenError, parse_token
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.resolve import resolve
+from netsim.scenario.schema import ScenarioError, format_scenario, parse_scenario
 from netsim.tiers.outcome import Outcome, Run
 
 pytestmark = pytest.mark.simulation
@@ -47,10 +48,12 @@ def test_saving_results_follows_no_link(finished: tuple[Outcome, Run], tmp_path:
         (RESULT_FILE, '"events": ', '"events": "<img src=x onerror=alert(1)>", "x": '),
         (RESULT_FILE, '"violations"', '"other"'),
         (RESULT_FILE, "{", "[" * 100_000),
+        (RESULT_FILE, '"netsim1:', '"; touch owned #netsim1:'),
+        (RESULT_FILE, '"short"', '"\\ud800"'),
         (SCENARIO_FILE, "=", ""),
         (EVENTS_FILE, "[0,", '["<img src=x onerror=alert(1)>",'),
     ],
-    ids=["markup", "missing", "nested", "scenario", "event"],
+    ids=["markup", "missing", "nested", "command", "surrogate", "scenario", "event"],
 )
 def test_report_of_a_forged_run_is_refused(
     name: str, old: str, new: str, finished: tuple[Outcome, Run], tmp_path: Path
@@ -92,7 +95,7 @@ def test_replay_does_not_record_into_a_used_directory(
     assert CliRunner().invoke(cli, arguments).exit_code == EXIT_USAGE
 
 
-@pytest.mark.parametrize("character", ["\\u0000", "\\u001b"])
+@pytest.mark.parametrize("character", ["\\u0000", "\\u001b", "\\n"])
 def test_scenario_name_with_a_control_character_is_refused(character: str) -> None:
     with pytest.raises(ScenarioError, match="name"):
         parse_scenario(f'name = "a{character}"')
@@ -106,3 +109,49 @@ def test_token_with_an_overlong_seed_is_refused(finished: tuple[Outcome, Run]) -
 def test_duration_beyond_the_range_of_a_float_is_refused() -> None:
     with pytest.raises(ScenarioError, match="exceeds the maximum"):
         parse_scenario(f'name = "a"\nduration = "{"9" * 400}s"')
+
+
+def test_report_does_not_expand_a_placeholder_in_the_name(
+    finished: tuple[Outcome, Run], tmp_path: Path
+) -> None:
+    path = save_run(tmp_path, *finished) / RESULT_FILE
+    path.write_text(path.read_text().replace('"short"', '"__DATA__"'))
+    assert "<title>__DATA__," in write_report(path.parent).read_text()
+
+
+def test_token_with_a_control_character_is_refused(finished: tuple[Outcome, Run]) -> None:
+    with pytest.raises(TokenError, match="is not a token"):
+        parse_token(f"{finished[0].token}\x1bc")
+
+
+@pytest.mark.parametrize("section", ["", '[[fault]]\nkind = "crash"\nat = "0s"'], ids=len)
+@pytest.mark.parametrize(
+    "key", ["x - at y", "x` - at `$.fault.z", "\\u001bc\\n", "[" * 10_000], ids=len
+)
+def test_odd_unknown_key_is_reported_in_one_short_line(section: str, key: str) -> None:
+    with pytest.raises(ScenarioError, match="unknown key") as raised:
+        parse_scenario(f'name = "a"\n{section}\n"{key}" = 1')
+    assert str(raised.value).isprintable()
+    assert len(str(raised.value)) < 400
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ('duration = "1h"\nfault = [{kind = "pause", at = "0s", every = "1ms"}]', "3,600,001"),
+        ('tier = "process"\nswarm.table_sizes = [64]', "64 node processes"),
+        ('fault = [{kind = "crash", at = "0s", nodes = [3]}]\nswarm.table_sizes = [1]', "node 3"),
+        ('byzantine = [{strategy = "silent", nodes = [3]}]\nswarm.table_sizes = [1]', "node 3"),
+        ("nodes = {count = 9000, table_size = 1}\nswarm.table_sizes = [64]", "576,000 nodes"),
+    ],
+    ids=["faults", "processes", "node", "byzantine", "nodes"],
+)
+def test_random_choices_cannot_exceed_a_limit(text: str, reason: str) -> None:
+    with pytest.raises(ScenarioError, match=reason):
+        parse_scenario(f'name = "a"\n{text}')
+
+
+def test_resolved_scenario_with_extreme_values_can_be_parsed_again() -> None:
+    fault = '{kind = "pause", at = "0s", every = "1s", for = "exp(9600h)"}'
+    resolved = resolve(parse_scenario(f'name = "a"\nkey_label = "\\u007f"\nfault = [{fault}]'), 1)
+    assert parse_scenario(format_scenario(resolved)) == resolved
