@@ -54,6 +54,7 @@ RULES = {
     "blame": "No honest node is accused or convicted of a fault.",
     "ledger": "Every node's results and balances match the independent ledger.",
     "bounded": "Queues and memory stay within their limits for any input.",
+    "budget": "A node spends only a bounded share of its time on requests of non-validators.",
     "conservation": "Chips are neither created nor destroyed.",
     "corruption": "A node closes a link on which a bit was flipped.",
     "cover": "The bank can pay all open bets for the worst possible roll.",
