@@ -26,6 +26,9 @@ class LeftTableError(OperatorError):
         )
 
 
+INVALID_ACTION = "cannot forward this action"
+"""Start of the message for a guest's action that is refused, and should not be sent again."""
+
 NODE_ENDED = "the node has stopped; see its terminal or `node.log` for the reason"
 
 

@@ -25,7 +25,7 @@ from consensus.protocol.effects import (
     RequestEntropy,
     Send,
 )
-from node.errors import LeftTableError, NodeEndedError, OperatorError
+from node.errors import INVALID_ACTION, LeftTableError, NodeEndedError, OperatorError
 from node.game.receipts import RollResult
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.admission import AdmissionServer
@@ -252,11 +252,11 @@ class ProtocolRuntime:
         """
         action = self.replica.verify_action(envelope)
         if isinstance(action, str):
-            raise OperatorError(f"cannot forward this action: {action}")
+            raise OperatorError(f"{INVALID_ACTION}: {action}")
         if any(isinstance(operation, MEMBER_OPERATIONS) for operation in action.operations):
             raise OperatorError(
-                "guests cannot admit players, change voting status or retire; ask a player "
-                "who runs a node"
+                f"{INVALID_ACTION}: guests cannot admit players, change voting status or retire; "
+                "ask a player who runs a node"
             )
         final_seq = self.replica.final.game.accounts[action.player].seq
         return await self._guest_actions.relay(action, final_seq)

@@ -26,8 +26,9 @@ from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.routes import BaseServer, OperationResult, error_response, json_response
-from node.errors import OperatorError
+from node.errors import INVALID_ACTION, OperatorError
 from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
+from node.runtime.guest_actions import RELAYED_BYTES_MAX
 
 PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
@@ -187,7 +188,7 @@ class GuestServer(BaseServer):
             case "POST", ["join"]:
                 return await self._join(request)
             case "POST", ["actions"]:
-                return self.results_response(await self.feed.node.relay(request.body))
+                return await self._relay(request.body)
             case "GET", ["failover-frame"]:
                 sources = " ".join(map(_csp_source, await self._guest_addresses()))
                 policy = f"default-src 'none'; connect-src {sources}; "
@@ -211,6 +212,19 @@ class GuestServer(BaseServer):
             finally:
                 with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
                     await trio.sleep(trio.current_time() - started)
+
+    async def _relay(self, envelope: bytes) -> Response:
+        """Forward a signed action. An invalid one gets status 400, because clients retry a 503."""
+        if len(envelope) > RELAYED_BYTES_MAX:
+            return error_response(
+                400, f"the action has {len(envelope)} bytes, but the limit is {RELAYED_BYTES_MAX}"
+            )
+        try:
+            return self.results_response(await self.feed.node.relay(envelope))
+        except OperatorError as error:
+            if str(error).startswith(INVALID_ACTION):  # The control socket carries only the text.
+                return error_response(400, str(error))
+            raise
 
     async def _join(self, request: Request) -> Response:
         """Check the guest invite, and pass a guest's join request on to the node."""

@@ -12,7 +12,7 @@ import { publicKey, sign } from "./ed25519.js";
 import { digest, fromHex, toHex } from "./proof.js";
 import { sha256 } from "./sha2.js";
 import { localStorage } from "./storage.js";
-import { TEXT } from "./texts.js";
+import { TEXT, fill } from "./texts.js";
 
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 const [ACTION, JOIN] = [2, 6]; // Signature domains.
@@ -102,6 +102,24 @@ export async function join(name, isMember) {
   return "";
 }
 
+const approvedFallbacks = new Set();
+const fallbackId = ({ server, host }) => `${server.url} ${host}`;
+
+/** Return true if a game model comes from the original server or from an approved fallback. */
+export const isApproved = (game) => !game.server.url || approvedFallbacks.has(fallbackId(game));
+
+/**
+ * Like `isApproved`, but first ask the guest if necessary. An approval lasts until the page closes.
+ *
+ * A server supplies the bet kinds and limits, so it decides what a tap signs, and any member can
+ * announce one. The member's name comes from the original server.
+ */
+export function askApproval(game) {
+  if (!isApproved(game) && confirm(fill(TEXT.seat.approveFallback, { name: game.host })))
+    approvedFallbacks.add(fallbackId(game));
+  return isApproved(game);
+}
+
 // By server, the sequence number of the last action with a result. A fallback's may be forged.
 const lastSeqs = new WeakMap();
 
@@ -114,11 +132,15 @@ const lastSeqs = new WeakMap();
  */
 export async function submit(currentGame, operations) {
   for (let attempt = 1; ; attempt++) {
-    const { server, seq: finalSeq } = currentGame();
+    const game = currentGame();
+    // The page may have failed over while the operations were queued.
+    if (!askApproval(game)) return { error: TEXT.seat.notApproved };
+    const { server, seq: finalSeq } = game;
     const seq = Math.max(lastSeqs.get(server) ?? 0, finalSeq) + 1;
     const envelope = signEnvelope(ACTION, encode([seq, operations]));
     const [results, isFirstAttempt] = await postSigned("actions", envelope, server);
-    if (!results) return { error: TEXT.outcomeUnknown };
+    // A node that is behind can refuse an action that an earlier attempt has delivered.
+    if (!results || (results.error && !isFirstAttempt)) return { error: TEXT.outcomeUnknown };
     if (results.error) return results;
     lastSeqs.set(server, seq);
     // Height 0 means that the sequence number is already used, for example by a closed tab. If an

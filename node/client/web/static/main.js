@@ -253,6 +253,11 @@ let lastResultHeight = 0; // The newest block that accepted an operation from th
 
 /** Submit operations. Resolves to their block's height, or shows the refusal and resolves to 0. */
 function submit(operations) {
+  // Ask now: operations built from a fallback's state may be signed after the host is back.
+  if (!guest.askApproval(game)) {
+    toast(TEXT.seat.notApproved);
+    return Promise.resolve(0);
+  }
   return new Promise((resolve) => {
     outbox.push({ operations, resolve });
     if (!isSending) flushOutbox();
@@ -831,7 +836,8 @@ subscribe(
     if (hasBetSinceRoll) game.winnings = {};
     if (shouldSit && game.isMember && !game.connectionError) {
       shouldSit = isJoining = false;
-      if (!game.isSeated) performStep("sit");
+      // A fallback must not be able to open the approval dialog without a tap.
+      if (!game.isSeated && guest.isApproved(game)) performStep("sit");
     }
     // A guest who reloaded the page while waiting must keep repeating the join request.
     if (!before && game.scene === "join" && game.joinRequests.length)

@@ -281,6 +281,9 @@ export const TEXT = {
       "This browser blocks site data, so it forgets your seat when you reload. Allow site data for this page, or save your rejoin code.",
     enterCode: "Paste your rejoin code to get your seat back.",
     unknownCode: "No seat at this table has that code. Check that you copied all of it.",
+    approveFallback:
+      "Play through {name}’s computer until your host is back? It could change which bets you place and for how many chips. Choose OK only if you trust {name}.",
+    notApproved: "Nothing was sent. Wait for your host to return, or tap again and choose OK.",
     failedOver:
       "{previous}’s computer went offline. You’re now playing through {name}’s. Don’t reload this page.",
   },

@@ -187,6 +187,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
     proof.write_bytes(run_cli("prove", "--data", four_nodes.data_dirs["Dora"], "--bet", match[1]))
     assert b"Ben" in run_cli("verify", "--data", four_nodes.data_dirs["Emil"], proof)
 
+    phone.on("dialog", lambda dialog: dialog.accept())
     phone.locator("#bet-field").click()
     four_nodes.nodes["Anna"].kill()  # The bet in flight must be applied exactly once.
     expect(phone.locator(".toast")).to_contain_text("You’re now playing through Carl’s")

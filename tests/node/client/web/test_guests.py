@@ -98,10 +98,10 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
     as_guest = forged.replace(key_id(thief.key), key_id(guest.key))
     wrong_table = sign_action(guest.keys.identity, bytes(32), 0, 2, [bet]).envelope
     altered = guest.sign(2, bet).replace(encode(bet), encode(PlaceBet(game, field, 0, 8)))
-    for envelope in (forged, as_guest, wrong_table, altered, b"", signed[:-1]):
-        assert guest.post_action(envelope)[0] == 503
+    for envelope in (forged, as_guest, wrong_table, altered, b"", signed[:-1], bytes(5_000)):
+        assert guest.post_action(envelope)[0] == 400
     # A guest validator could stall the table.
-    assert guest.post_action(guest.sign(2, SetVote(1)))[0] == 503
+    assert guest.post_action(guest.sign(2, SetVote(1)))[0] == 400
     # The sequence number is already used.
     assert guest.post_action(guest.sign(1, bet))[1][0]["height"] == 0
     after = guest.table()["view"]

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 import trio
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Dialog, Page, expect
 
 from node.runtime.control_socket import open_control
 from tests.node.client.web.conftest import (
@@ -149,15 +149,45 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     phone = sit_down(visit, hostile.guest_url, "Cleo")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     lose_host(phone, hostile)
+    phone.once("dialog", lambda dialog: dialog.accept())  # The second tap must not ask again.
     phone.locator("#bet-field").click()
     expect(phone.locator("body > .toast")).to_have_text("Sign it again")
     assert hostile.posts.qsize() == 1
 
     hostile.reply = None
-    phone.locator("#bet-field").click()
+    with phone.expect_request(f"http://{hostile.address}/api/v1/actions"):
+        phone.locator("#bet-field").click()
     regain_host(phone)
     expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
     bet_on_field(phone, 5)
+
+
+def test_page_signs_nothing_for_a_fallback_that_the_guest_declines(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    """A fallback supplies the bet kinds and minimums, so it would choose what a tap signs."""
+    questions: list[str] = []
+
+    def decline(dialog: Dialog) -> None:
+        questions.append(dialog.message)
+        dialog.dismiss()
+
+    hostile.reply = [{"height": 0, "refused": "received"}]
+    phone = sit_down(visit, hostile.guest_url, "Eve")
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    # The page takes a lost seat again without a tap, which must not open the dialog.
+    players = fetch(f"{hostile.guest_url}api/v1/table")[1]["view"]["players"]
+    hostile.forged_view = {"players": [player | {"seated": False} for player in players]}
+    phone.on("dialog", decline)
+    lose_host(phone, hostile)
+    assert not questions
+    phone.locator("#primary").click()
+    expect(phone.locator("body > .toast")).to_contain_text("Nothing was sent")
+    (question,) = questions
+    assert "only if you trust Anna" in question  # The fallback calls itself Mallory.
+    regain_host(phone)
+    bet_on_field(phone, 5)
+    assert hostile.posts.empty()
 
 
 def test_fallback_does_not_get_the_guest_invite(visit: Visit, hostile: HostileServer) -> None:
