@@ -42,6 +42,7 @@ from node.replica.genesis import (
     MemberKeys,
     chain_id_of,
     lobby_id_of,
+    starts_group,
     validate_descriptor,
 )
 from node.replica.names import validate_name
@@ -383,6 +384,8 @@ def _check_descriptor(descriptor: Descriptor, own_keys: MemberKeys, invite: Invi
     )  # fmt: skip
     if lobby_id != invite.lobby_id:
         raise OperatorError("the host sent table parameters that do not match the invite")
+    if not starts_group(descriptor):
+        raise OperatorError("the host sent a group or opening stacks that do not match the invite")
     if own_keys not in descriptor.members:
         raise OperatorError("the host sent table parameters that omit your seat or your keys")
     if all(member.identity != invite.host for member in descriptor.members):

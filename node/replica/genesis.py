@@ -5,16 +5,18 @@ every table parameter. This module only defines and validates the data. `node/ne
 exchanges it between players.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated
 
 import msgspec
 
 from consensus.crypto.signing import is_acceptable_key, key_id
-from consensus.encoding import Bytes32, Digest, Record, digest, encode
+from consensus.encoding import Bytes32, DecodeError, Digest, Record, digest, encode
+from node.game.options import Bit
+from node.game.params import Chips, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 2
+RULES_VERSION = 3
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """
@@ -54,8 +56,12 @@ class MemberKeys(Record, frozen=True):
 class Descriptor(Record, frozen=True):
     """The genesis record of a table: its name, members and table parameters.
 
-    `members` is sorted by consensus key. `validators` and `seats` are indices into `members`. They
-    list the validators of the first epoch and the players, who are always all members.
+    Attributes:
+        members: The genesis members, sorted by consensus key.
+        validators: The validators of the first epoch, as indices into `members`.
+        stacks: Each member's opening stack, which counts as a buy-in. A banker's is the bank.
+        group: The id that all games of the same group of players share.
+        keeps_stacks: 1 if a player who returns gets their last closing stack, 0 for the buy-in.
     """
 
     version: Annotated[int, msgspec.Meta(ge=RULES_VERSION, le=RULES_VERSION)]
@@ -63,8 +69,10 @@ class Descriptor(Record, frozen=True):
     nonce: Bytes16
     members: Annotated[tuple[MemberKeys, ...], msgspec.Meta(min_length=1, max_length=MEMBERS_MAX)]
     validators: Indices
-    seats: Indices
+    stacks: Annotated[tuple[Chips, ...], msgspec.Meta(min_length=1, max_length=MEMBERS_MAX)]
     params: ParamsBytes
+    group: Bytes16
+    keeps_stacks: Bit
 
 
 class Join(Record, frozen=True):
@@ -84,16 +92,41 @@ def build_descriptor(
     members: Sequence[MemberKeys],
     params: ParamsBytes,
     validator_count: int | None = None,
+    *,
+    group: bytes | None = None,
+    stacks: Mapping[bytes, int] | None = None,
+    keeps_stacks: bool = False,
 ) -> Descriptor:
     """Return the descriptor for a new table at which all `members` play.
 
-    The first `validator_count` members become validators. By default, all of them do.
+    The first `validator_count` members become validators. By default, all of them do. Without a
+    `group`, the table starts a new group, whose id is the nonce. `stacks` maps identity keys to
+    opening stacks, and a member who is not in it gets the buy-in.
     """
     validators = members[: len(members) if validator_count is None else validator_count]
     ordered = tuple(sorted(members, key=lambda member: member.consensus_key))
-    indices = tuple(range(len(members)))
-    validator_slots = tuple(index for index in indices if ordered[index] in validators)
-    return Descriptor(RULES_VERSION, name, nonce, ordered, validator_slots, indices, params)
+    validator_slots = tuple(slot for slot, member in enumerate(ordered) if member in validators)
+    buy_in = _buy_in_of(params)
+    opening = tuple((stacks or {}).get(member.identity, buy_in) for member in ordered)
+    return Descriptor(
+        RULES_VERSION, name, nonce, ordered, validator_slots, opening, params, group or nonce,
+        int(keeps_stacks),
+    )  # fmt: skip
+
+
+def starts_group(descriptor: Descriptor) -> bool:
+    """Return True if the table is the first of its group, and everyone starts with the buy-in."""
+    buy_in = _buy_in_of(descriptor.params)
+    is_even = all(stack == buy_in for stack in descriptor.stacks)
+    return descriptor.group == descriptor.nonce and is_even
+
+
+def _buy_in_of(params: ParamsBytes) -> int:
+    """Return the buy-in, or 0 for malformed parameters, with which no game can start."""
+    try:
+        return decode_params(params).buy_in
+    except DecodeError:
+        return 0
 
 
 def validate_members(members: Sequence[MemberKeys]) -> str | None:
@@ -128,9 +161,8 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
     keys = [member.consensus_key for member in members]
     if keys != sorted(keys):
         return "the members are not sorted by consensus key"
-    all_slots = tuple(range(len(members)))
-    if descriptor.seats != all_slots:
-        return "the seats must list every member in order"
+    if len(descriptor.stacks) != len(members):
+        return f"{len(descriptor.stacks)} opening stacks for {len(members)} members"
     validators = descriptor.validators
     if list(validators) != sorted(dict.fromkeys(validators)) or validators[-1] >= len(members):
         return "the validators must be distinct member slots in ascending order"

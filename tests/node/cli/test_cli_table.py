@@ -260,7 +260,7 @@ def test_lobby_invite_is_refused_after_the_table_has_started(
     data_dirs: list[Path], tmp_path: Path
 ) -> None:
     host = PseudoTerminal("host", "--data", data_dirs[0], "--name", "two", "--seats", 2)
-    output = host.read_until(r"bitcraps2:\S+\n")
+    output = host.read_until(r"bitcraps3:\S+\n")
     joiner = PseudoTerminal("join", "--data", data_dirs[1], output.split()[-1])
     joiner.read_until("at the table")
     carla = new_data_dir(tmp_path / "carla")
@@ -340,8 +340,8 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--buy-in", "0"], "--buy-in 0: must be at least 1"),
         ([*HOST_ALONE, "--rule", "bar=2", "--rule", "bar=12"], "rule bar is given twice"),
         ([*HOST_ALONE, "--rule", "line=5-"], "'5-' is not MIN-MAX"),
-        (["join", "hello"], "'hello' is not an invite: invites start with 'bitcraps2:'"),
-        (["join", "bitcraps2:hellohello"], "'bitcraps2:hellohello' is not an invite"),
+        (["join", "hello"], "'hello' is not an invite: invites start with 'bitcraps3:'"),
+        (["join", "bitcraps3:hellohello"], "'bitcraps3:hellohello' is not an invite"),
         (
             ["join", "bitcraps1:hellohello"],
             "rules version 1, but this BitCraps uses version 2: ask the host",
@@ -350,7 +350,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
             ["join", "bitcraps3:hellohello"],
             "rules version 3, but this BitCraps uses version 2: you need to update",
         ),
-        (["join", "bitcraps2:!"], "has an invalid character"),
+        (["join", "bitcraps3:!"], "has an invalid character"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),
         (["run"], "has no table yet: open one with `host`, or use an invite with `join`"),
         (["play"], "has no table yet"),
@@ -500,7 +500,7 @@ def test_demo_is_playable_at_a_terminal() -> None:
 @pytest.mark.process
 def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
-    assert "bitcraps2:" not in terminal.read_until(r"You are alone at this table")
+    assert "bitcraps3:" not in terminal.read_until(r"You are alone at this table")
     terminal.type("sit")
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")

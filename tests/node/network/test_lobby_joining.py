@@ -130,8 +130,10 @@ INVALID_DESCRIPTORS: dict[str, Callable[[ScriptedHost, MemberKeys], Descriptor]]
     "fewer validators": lambda host, joiner: host.make_descriptor(
         host.member, joiner, validators=(0,)
     ),
-    "seats in another order": lambda host, joiner: host.make_descriptor(
-        host.member, joiner, seats=(1, 0)
+    "uneven stacks": lambda host, joiner: host.make_descriptor(host.member, joiner, stacks=(1, 0)),
+    "one stack": lambda host, joiner: host.make_descriptor(host.member, joiner, stacks=(0,)),
+    "another group": lambda host, joiner: host.make_descriptor(
+        host.member, joiner, group=bytes([1]) * 16
     ),
     "without the joiner": lambda host, _: host.make_descriptor(host.member, OTHER_MEMBER),
     "another consensus key": lambda host, joiner: host.make_descriptor(
