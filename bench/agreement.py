@@ -141,6 +141,7 @@ class SimulatedTable:
                 member_keys.consensus.public_key,
                 member_keys.dealing_public,
                 votes=True,
+                stack=PARAMS.buy_in,
             )
             for i, member_keys in enumerate(self.keys)
         )

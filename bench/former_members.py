@@ -67,7 +67,9 @@ async def start_table(
         absent = Keys(digest("former", number.to_bytes(2)))
         request = encode(Join(b"an invite secret", member_of(absent, f"former {number}"), ()))
         envelope = sign_envelope(absent.identity, Domain.JOIN, table.chain_id, request)
-        [result] = await runtimes[0].submit([Admit(envelope)])
+        [result] = await runtimes[0].submit(
+            [Admit(envelope, runtimes[0].replica.setup.params.buy_in)]
+        )
         assert not result.receipt.code, result
         for runtime in runtimes:
             runtime.book.add_unsigned(absent.identity.public_key, [CLOSED_ADDRESS])

@@ -99,6 +99,7 @@ def measure_blocks() -> dict[str, object]:
                 member_keys.consensus.public_key,
                 member_keys.dealing_public,
                 votes=True,
+                stack=PARAMS.buy_in,
             )
             for i, member_keys in enumerate(keys)
         ],

@@ -20,7 +20,7 @@ from node.game.receipts import BlockResult, ReturnedBet, RollResult
 CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DICE, TICK = range(
     1, 12
 )
-PLACE_BETS = 15
+PLACE_BETS, REBUY = 15, 16
 ADMIT = 20
 DONE = 0
 SECRETS_PER_DEALING = 64
@@ -92,6 +92,8 @@ class AccountingChecker:
         self.chain_id, self._params, self._verify = chain_id, params, verify
         self.identities = list(identities)
         self.chips = [params.buy_in] * len(identities)
+        self.bought_in = list(self.chips)
+        self._rebuys: dict[int, int] = {}
         self.seqs = [0] * len(identities)
         self._rate_clocks_ms: dict[int, int] = {}
         self.bank = params.bank
@@ -104,7 +106,7 @@ class AccountingChecker:
             tuple[int, int], int
         ] = {}  # (dealer, batch) -> number of secrets used
         self._used_secret_ids: dict[tuple[int, int, int, int], None] = {}
-        self._approvals: dict[bytes, dict[int, None]] = {}
+        self._approvals: dict[tuple[bytes, int], dict[int, None]] = {}
         self._validator_count = len(identities)
         # closing height -> the dealers whose secrets the roll must use
         self._dealers_at: dict[int, tuple[int, ...]] = {}
@@ -222,7 +224,7 @@ class AccountingChecker:
             for bets in session.seats.values()
             for bet in bets.values()
         )
-        minted = self._params.bank + len(self.chips) * self._params.buy_in
+        minted = self._params.bank + sum(self.bought_in)
         if min(self.chips) < 0 or self.bank < 0:
             raise InvariantViolationError(
                 f"conservation: negative balance at height {self.height}: stacks "
@@ -290,7 +292,10 @@ class AccountingChecker:
             self._sessions[slot] = _Session(self.height << 16 | index)
             return
         if tag == ADMIT:
-            self._approve(player, rest[0])
+            self._approve(player, rest[0], rest[1])
+            return
+        if tag == REBUY:
+            self._rebuy(player)
             return
         if tag == SIT and not self._sessions:  # the first player to sit creates the session
             self._sessions[0] = _Session(self.height << 16 | index)
@@ -405,19 +410,37 @@ class AccountingChecker:
             )
         self._refund(returned.player, bets, (returned.kind, returned.number))
 
-    def _approve(self, player: int, join: bytes) -> None:
-        """Count an approval, and open the applicant's account once there are enough approvals."""
-        approvers = self._approvals.setdefault(join, {})
-        approvers[player] = None
-        needed = (
-            1 if self._params.join_rule == JoinRule.ANY_VOTER else self._validator_count // 2 + 1
+    def chips_of(self, player: int) -> int:
+        """Return a player's stack plus their bets at face value."""
+        return self.chips[player] + sum(
+            bet.stake + bet.vig
+            for session in self._sessions.values()
+            for bet in session.seats.get(player, {}).values()
         )
+
+    def _rebuy(self, player: int) -> None:
+        chips = self._params.buy_in - self.chips_of(player)
+        count = self._rebuys[player] = self._rebuys.get(player, 0) + 1
+        if chips <= 0 or count > self._params.rebuys_max:
+            raise InvariantViolationError(
+                f"validity: player {player} made rebuy {count}, of {chips} chips"
+            )
+        self.chips[player] += chips
+        self.bought_in[player] += chips
+
+    def _approve(self, player: int, join: bytes, stack: int) -> None:
+        """Count an approval, and open the applicant's account once there are enough approvals."""
+        identity = join if len(join) == 32 else _decode(parse_envelope(join).payload)[1][0]
+        approvers = self._approvals.setdefault((identity, stack), {})
+        approvers[player] = None
+        is_routine = (self._params.join_rule, stack) == (JoinRule.ANY_VOTER, self._params.buy_in)
+        needed = 1 if is_routine else self._validator_count // 2 + 1
         if len(approvers) < needed:
             return
-        del self._approvals[join]
-        _, (identity, *_), _ = _decode(parse_envelope(join).payload)
-        self.identities.append(identity)
-        self.chips.append(self._params.buy_in)
+        del self._approvals[identity, stack]
+        self.identities.append(PublicKey(identity))
+        self.chips.append(stack)
+        self.bought_in.append(stack)
         self.seqs.append(0)
 
     # Dice.

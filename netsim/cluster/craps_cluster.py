@@ -123,10 +123,10 @@ class CrapsCluster:
             self.verify = caching_verifier(verify)
         self._parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
         self._adversaries = dict(adversaries or {})
+        self.params = params or GameParams()
         self._make_members(chain_id, n, newcomers)
         self._validator_slots = tuple(range(n))
         keys = tuple(PublicKey(member.consensus_key) for member in self._members)
-        self.params = params or GameParams()
         self.table = self._build_table(n) if with_descriptor else None
         self.chain_id = chain_id if self.table is None else self.table.chain_id
         self._checked_members: tuple[Member, ...] = ()
@@ -174,6 +174,7 @@ class CrapsCluster:
                 consensus_key.public_key,
                 X25519PrivateKey.from_private_bytes(box).public_key().public_bytes_raw(),
                 votes=True,
+                stack=self.params.buy_in,
             )
             for i, ((consensus_key, identity_key), box) in enumerate(
                 zip(self._keys, self._box_seeds, strict=True)
@@ -201,7 +202,9 @@ class CrapsCluster:
             (),
         )
         key = self._keys[index][1]
-        return Admit(sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)))
+        return Admit(
+            sign_envelope(key, Domain.JOIN, self.chain_id, encode(request)), self.params.buy_in
+        )
 
     def approval_of(self, index: int) -> Admit:
         """Return the shortest operation that approves a newcomer.
@@ -210,7 +213,7 @@ class CrapsCluster:
         """
         identity = self.identity_of(index)
         is_proposed = self.replicas[0].final.membership.find_applicant(identity) is not None
-        return Admit(identity) if is_proposed else self.admission_of(index)
+        return Admit(identity, self.params.buy_in) if is_proposed else self.admission_of(index)
 
     @property
     def validator_slots(self) -> list[int]:

@@ -125,7 +125,7 @@ class FloodRun:
                 join = Join(b"an invite secret", member_of(keys, f"flooder {number}"), ())
                 for data_dir in self._data_dirs:
                     async with await open_control(data_dir.root) as client:
-                        await client.submit([Admit(sign_join(keys, self._table.chain_id, join))])
+                        await client.submit([Admit(sign_join(keys, self._table.chain_id, join), 0)])
             for keys, port in itertools.product(crowd, self._ports[:ATTACKER]):
                 nursery.start_soon(self._attack, keys, Address("127.0.0.1", port))
             await trio.sleep(1)  # Give the followers time to connect.

@@ -190,7 +190,7 @@ def parse_admit(name: str, view: TableView) -> Play | Message:
     """Return the command that approves `name`'s request to join, or an error message."""
     for request in view.join_requests:
         if name_key(request.name) == name_key(normalize_name(name)):
-            return Play((Admit(request.join),))
+            return Play((Admit(request.join, request.stack),))
     if any(name_key(person.name) == name_key(normalize_name(name)) for person in view.players):
         return Message(f"{name} is already at the table")
     if not view.join_requests:

@@ -265,10 +265,12 @@ class AutoApprover:
         async with self._node.watch(*VIEW_EVENTS) as events:
             while True:
                 view = await self._node.view()
+                # Whatever stack another validator proposes, this client approves only the buy-in.
+                approved = {request.join for request in view.join_requests if request.approved}
                 approvals = [
-                    Admit(request.join)
+                    Admit(request.join, view.buy_in)
                     for request in view.join_requests
-                    if not (request.approved or request.uninvited)
+                    if not (request.join in approved or request.uninvited)
                 ]
                 if approvals and view.own.votes:
                     await _try_submit(self._node, approvals)

@@ -120,6 +120,10 @@ class PlaceBets(Record, frozen=True, tag=15):
     ]
 
 
+class Rebuy(Record, frozen=True, tag=16):
+    """Top the player's stack, bets and pool share up to the buy-in. It counts as a buy-in."""
+
+
 Operation: TypeAlias = (
     CreateSession
     | Sit
@@ -136,6 +140,7 @@ Operation: TypeAlias = (
     | Fund
     | Withdraw
     | PlaceBets
+    | Rebuy
 )
 StakeOperation: TypeAlias = PlaceBet | Reduce | TakeDown
 """An operation that changes the stake of one bet. Most operations at a busy table do."""

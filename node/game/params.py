@@ -15,6 +15,12 @@ from node.game.options import RuleHelp
 CHIPS_MAX = 2**53 - 1
 """The most chips a table can have in total: the largest safe integer in JavaScript."""
 PLAYERS_MAX = 1_024
+OPENING_STACK_MAX = CHIPS_MAX // (2 * PLAYERS_MAX)
+"""The largest opening stack of a late joiner, unless the buy-in is larger. All such stacks together
+stay below half of `CHIPS_MAX`, so they cannot use up the chips for other players' buy-ins.
+"""
+REBUYS_MAX = 1_000
+"""Upper bound of `GameParams.rebuys_max`. It is more than anyone can lose in an evening."""
 SESSIONS_MAX = 1_024
 """Upper bound of `GameParams.max_sessions`. A session number in an operation has ten bits."""
 RULES_BYTES_MAX = 2_048
@@ -55,7 +61,7 @@ class GameParams(Record, frozen=True):
 
     version: Annotated[int, msgspec.Meta(ge=1, le=1)] = 1
     buy_in: Chips = 10_000
-    """The chips that each player starts with."""
+    """The chips that a new player starts with, and to which a rebuy tops a player up."""
     bank: Chips = 1_000_000
     """The chips that the bank starts with. Must be 0 unless the bank mode is TABLE."""
     bank_mode: Annotated[int, msgspec.Meta(ge=1, le=3)] = BankMode.TABLE
@@ -114,6 +120,11 @@ class GameParams(Record, frozen=True):
     ] = JoinRule.MAJORITY
     rules: Annotated[bytes, msgspec.Meta(max_length=RULES_BYTES_MAX)] = b""
     """The encoded choice of game and house options. Empty means the defaults."""
+    rebuys_max: Annotated[
+        int,
+        msgspec.Meta(ge=0, le=REBUYS_MAX),
+        RuleHelp("rebuys", "How often each player may top up to the buy-in in one game."),
+    ] = 3
 
 
 def encode_params(params: GameParams) -> bytes:

@@ -55,6 +55,9 @@ class Account(msgspec.Struct, gc=False):
     """The block time at which the player's rate-limit debt is paid off (PROTOCOL 11.9)."""
     history: bytes = b""
     """Recent rolls, oldest first. They are kept packed, because they are encoded more than read."""
+    bought_in: int = 0
+    """The chips minted for this player: the opening stack and all rebuys."""
+    rebuys: int = 0
 
     def leaf(self) -> bytes:
         """Encode the account as its leaf in the accounts Merkle tree."""
@@ -69,6 +72,8 @@ class Account(msgspec.Struct, gc=False):
                 self.pooled,
                 self.owed_ms,
                 self.history,
+                self.bought_in,
+                self.rebuys,
             )
         )
 
@@ -98,4 +103,6 @@ class Account(msgspec.Struct, gc=False):
 
 def parse_account(leaf: bytes) -> Account:
     """Decode an account from its Merkle leaf; raises `DecodeError`."""
-    return Account(*decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, Uint, bytes]))
+    return Account(
+        *decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint])
+    )

@@ -63,6 +63,11 @@ class ReceiptCode(enum.IntEnum):
     POOL_RESERVED = 35
     POOL_LOCKED = 36
     EXCEEDS_BANK_SHARE = 37
+    NO_REBUYS_LEFT = 50
+    REBUY_NOT_NEEDED = 51
+    TOO_MANY_CHIPS = 52
+    BANK_LOCKED = 53
+    STACK_TOO_LARGE = 54
     CHEATED = 60
     LAST_VALIDATOR = 61
     KEYS_FOR_WRONG_EPOCH = 62
@@ -251,6 +256,17 @@ _MESSAGES: Mapping[int, str] = {
         "bets to be decided"
     ),
     ReceiptCode.POOL_LOCKED: "the pool is locked while the dice are out: wait for the roll",
+    ReceiptCode.NO_REBUYS_LEFT: (
+        "you have no rebuys left, as this table allows {}: start a new game for more chips"
+    ),
+    ReceiptCode.REBUY_NOT_NEEDED: (
+        "you have {} chips, counting your bets: rebuy when you have fewer than {}"
+    ),
+    ReceiptCode.TOO_MANY_CHIPS: "the table has reached its limit of {} chips: start a new game",
+    ReceiptCode.BANK_LOCKED: "the banker can't rebuy while the dice are out: wait for the roll",
+    ReceiptCode.STACK_TOO_LARGE: (
+        "an opening stack of {} chips is over the limit of {}: admit the player with fewer"
+    ),
     ReceiptCode.CHEATED: (
         "this seat signed two conflicting votes, so it can no longer vote; it can still play"
     ),

@@ -8,7 +8,7 @@ Session slots never move. A finished session leaves an empty leaf, and a later s
 slot under a new serial number.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Self
 
 from msgspec.structs import replace
@@ -79,17 +79,25 @@ class SharedState:
 
     @classmethod
     def genesis(
-        cls, params: GameParams, players: int, games: Mapping[int, GameFactory] = GAMES
+        cls,
+        params: GameParams,
+        players: int,
+        games: Mapping[int, GameFactory] = GAMES,
+        *,
+        stacks: Sequence[int] = (),
     ) -> Self:
-        """Create the state before the first block, minting the bank and the players' buy-ins."""
+        """Create the state before the first block, minting the bank and the opening stacks.
+
+        `stacks` has one entry per player. If it is empty, every player starts with the buy-in.
+        """
         error = validate_params(params, players)
         assert error is None, error
-        accounts = [Account(params.buy_in) for _ in range(players)]
-        bank, minted = params.bank, params.bank + players * params.buy_in
-        if params.bank_mode == BankMode.BANKER:
-            bank, accounts[params.banker].chips = params.buy_in, 0
-        treasury = TreasuryManager(bank, minted, params.reserve_bp)
-        return cls(params, _load_position_caches(params, games), accounts, treasury)
+        treasury = TreasuryManager(params.bank, params.bank, params.reserve_bp)
+        state = cls(params, _load_position_caches(params, games), [], treasury)
+        for stack in stacks or [params.buy_in] * players:
+            state.admit(stack)
+        assert len(state.accounts) == players, f"stacks {stacks} do not fit {players} players"
+        return state
 
     def fork(self) -> Self:
         """Return a copy-on-write copy that can be modified without affecting this state."""
@@ -127,10 +135,9 @@ class SharedState:
             self._seqs = tuple([account.seq for account in self.accounts])
         return self._seqs
 
-    def has_room(self) -> bool:
-        """Return True if one more player and buy-in fit within the player and chip limits."""
-        minted = self.treasury.minted + self.params.buy_in
-        return len(self.accounts) < PLAYERS_MAX and minted <= CHIPS_MAX
+    def has_room(self, stack: int) -> bool:
+        """Return True if one more player with this opening stack fits within the table's limits."""
+        return len(self.accounts) < PLAYERS_MAX and self.treasury.minted + stack <= CHIPS_MAX
 
     def seated_in(self, player: int) -> int | None:
         """Return the lowest session slot in which the player is seated, or None."""
@@ -140,19 +147,36 @@ class SharedState:
                 return slot
         return None
 
-    def admit(self) -> int | None:
-        """Add an account with a newly minted buy-in; return its number, or None if full."""
-        minted = self.treasury.minted + self.params.buy_in
-        if len(self.accounts) >= PLAYERS_MAX or minted > CHIPS_MAX:
+    def admit(self, stack: int) -> int | None:
+        """Add an account with a newly minted opening stack; return its number, or None if full."""
+        if not self.has_room(stack):
             return None
-        self.treasury.minted = minted
-        self.accounts.append(Account(self.params.buy_in))
+        player, account = len(self.accounts), Account(0)
+        self.treasury.buy_in(account, stack, is_banker=self.is_banker(player))
+        self.accounts.append(account)
         self._seqs = None
-        player = len(self.accounts) - 1
         self._touched_accounts[player] = None
         return player
 
     # Queries.
+
+    def is_banker(self, player: int) -> bool:
+        """Return True if the bank is this player's stack."""
+        return self.params.bank_mode == BankMode.BANKER and player == self.params.banker
+
+    def chips_of(self, player: int) -> int:
+        """Return all chips that a player owns, with bets and their vig at face value.
+
+        They are the rack, the bets in all sessions and the pool share. A banker owns the bank.
+        """
+        account = self.accounts[player]
+        chips = account.chips + (self.bank if self.is_banker(player) else account.pooled)
+        for session in self.sessions if account.open_bets else ():
+            if session is not None and player in session.seat_of:
+                seat = session.seats[session.seat_of[player]]
+                assert seat is not None, f"player {player} has an empty seat"
+                chips += sum(bet.stake + bet.vig for bet in seat.bets.values())
+        return chips
 
     def has_bets(self) -> bool:
         """Return True if any session has a bet on its layout."""
@@ -336,6 +360,8 @@ class SharedState:
             raise DecodeError(
                 f"{racks} + {treasury.layout} + {bank} chips do not add up to {minted}"
             )
+        if params.bank + sum(account.bought_in for account in state.accounts) != minted:
+            raise DecodeError(f"the initial bank and the buy-ins do not add up to {minted}")
         return state
 
 

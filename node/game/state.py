@@ -113,9 +113,11 @@ class GameState(SharedState):
                     closed.append(slot)
         for slot in closed:
             self._force(slot, SessionEvent.BLOCK_END)
-        racks = 0
+        racks, minted = 0, self.params.bank
         for account in self.accounts:
             racks += account.chips
+            minted += account.bought_in
+        assert minted == self.minted, f"{self.minted} chips were minted, but {minted} bought in"
         self.treasury.check(racks, layouts, prizes)
         assert self.is_solvent(), (
             f"bank of {self.bank} cannot cover a worst case of {self.total_exposure()} (R29)"
@@ -194,7 +196,7 @@ class GameState(SharedState):
 
     def _sit(self, player: int, operation: op.Sit, index: int) -> Receipt:
         slot = operation.session
-        if self.params.bank_mode == BankMode.BANKER and player == self.params.banker:
+        if self.is_banker(player):
             return Receipt(ReceiptCode.BANKER)
         if slot == 0 and not any(self.sessions):
             # Open session 0 here, so that players who sit down at the same time share one game.
@@ -489,6 +491,34 @@ class GameState(SharedState):
             return Receipt(ReceiptCode.DONE, (len(absent),))
         return Receipt(refusal.code, refusal.values)
 
+    # Rebuys.
+
+    def check_rebuy(self, player: int) -> Receipt:
+        """Return the receipt that a `Rebuy` would get now. If it succeeds, it holds the chips."""
+        params = self.params
+        if self.accounts[player].rebuys >= params.rebuys_max:
+            return Receipt(ReceiptCode.NO_REBUYS_LEFT, (params.rebuys_max,))
+        owned = self.chips_of(player)
+        if owned >= params.buy_in:
+            return Receipt(ReceiptCode.REBUY_NOT_NEEDED, (owned, params.buy_in))
+        if self.minted + params.buy_in - owned > CHIPS_MAX:
+            return Receipt(ReceiptCode.TOO_MANY_CHIPS, (CHIPS_MAX,))
+        if self.is_banker(player) and self._are_dice_out():
+            # The bank's size decides which winning bets stay up, and the dice may be known.
+            return Receipt(ReceiptCode.BANK_LOCKED)
+        return Receipt(ReceiptCode.DONE, (params.buy_in - owned,))
+
+    def _rebuy(self, player: int, _operation: op.Rebuy, _index: int) -> Receipt:
+        receipt = self.check_rebuy(player)
+        if receipt.code == ReceiptCode.DONE:
+            account = self._writable_account(player)
+            account.rebuys += 1
+            self.treasury.buy_in(account, receipt.values[0], is_banker=self.is_banker(player))
+        return receipt
+
+    def _are_dice_out(self) -> bool:
+        return any(s is not None and s.phase == Phase.CLOSED for s in self.sessions)
+
     # The pool.
 
     def _fund(self, player: int, operation: op.Fund, _index: int) -> Receipt:
@@ -518,8 +548,7 @@ class GameState(SharedState):
     def _check_pool_open(self) -> ReceiptCode | None:
         if self.params.bank_mode != BankMode.POOL:
             return ReceiptCode.NO_POOL
-        is_locked = any(s is not None and s.phase == Phase.CLOSED for s in self.sessions)
-        return ReceiptCode.POOL_LOCKED if is_locked else None
+        return ReceiptCode.POOL_LOCKED if self._are_dice_out() else None
 
     def _distribute_pool(self) -> None:
         """Distribute the pool's gains or losses among its owners, in proportion to their shares."""
@@ -548,6 +577,7 @@ class GameState(SharedState):
         op.Finish: _finish,
         op.Fund: _fund,
         op.Withdraw: _withdraw,
+        op.Rebuy: _rebuy,
     }
 
     def settle(self, slot: int, seed: bytes) -> RollResult:

@@ -1,7 +1,8 @@
 """The table's chip ledger, and the reserve that the bank must hold (R29).
 
 Ledger. Chips only move between racks, layouts and the bank, in double entry. They are minted only
-at genesis and for a new member's buy-in. Every block asserts that racks + layouts + bank = minted.
+for the table's own bank and for buy-ins, which are opening stacks and rebuys. Every block asserts
+that racks + layouts + bank = minted = the table's initial bank + all buy-ins.
 Vig and rake go to the bank, and their totals are also tracked separately.
 
 Reserve. A session's worst case is the most that any one outcome would cost the bank, and at least
@@ -114,6 +115,15 @@ class TreasuryManager:
         account.chips -= chips
         account.pooled += chips
         self.bank += chips
+
+    def buy_in(self, account: Account, chips: int, *, is_banker: bool = False) -> None:
+        """Mint chips for a player and record them as a buy-in. A banker's go to the bank."""
+        self.minted += chips
+        account.bought_in += chips
+        if is_banker:
+            self.bank += chips
+        else:
+            account.chips += chips
 
     def check(self, racks: int, layouts: int, prizes: int) -> None:
         """Assert that the ledger matches the given totals and that chips are conserved."""

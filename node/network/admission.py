@@ -20,7 +20,7 @@ import trio
 from consensus.crypto.signing import key_id, verify
 from consensus.encoding import DecodeError
 from node.errors import OperatorError
-from node.game.params import JoinRule, decode_params
+from node.game.params import GameParams, JoinRule, decode_params
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.network.address_book import AddressBook
 from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite, format_invite
@@ -199,7 +199,7 @@ class AdmissionServer:
         return newcomer if newcomer and trio.current_time() < expires_at else {}
 
     def _is_closed(self) -> bool:
-        return decode_params(self._table.descriptor.params).join_rule == JoinRule.CLOSED
+        return self._params.join_rule == JoinRule.CLOSED
 
     def update_membership(self, membership: Membership) -> None:
         """Update the pending join requests after a finalized block has changed the membership."""
@@ -218,14 +218,15 @@ class AdmissionServer:
         membership = self._membership
         if membership is None:
             return ()
-        needed = self._approvals_needed(membership)
+        buy_in = self._params.buy_in
         proposed = [
             JoinRequestView(
                 name=newcomer.member.nickname,
                 approvals=len(newcomer.approvers),
-                needed=needed,
+                needed=self._approvals_needed(membership, newcomer.member.opening_stack),
                 approved=me in newcomer.approvers,
                 join=newcomer.member.identity,
+                stack=newcomer.member.opening_stack,
             )
             for newcomer in membership.join_requests
         ]
@@ -233,9 +234,10 @@ class AdmissionServer:
             JoinRequestView(
                 name=request.join.member.nickname,
                 approvals=0,
-                needed=needed,
+                needed=self._approvals_needed(membership, buy_in),
                 approved=False,
                 join=request.envelope,
+                stack=buy_in,
             )
             for identity, request in sorted(
                 self._requests.items(), key=lambda item: self._is_nearby(item[1].join)
@@ -251,10 +253,13 @@ class AdmissionServer:
         request = self._requests.get(identity)
         return request is not None and (request.link is not None or bool(request.delegate))
 
-    def _approvals_needed(self, membership: Membership) -> int:
+    @property
+    def _params(self) -> GameParams:
+        return decode_params(self._table.descriptor.params)
+
+    def _approvals_needed(self, membership: Membership, stack: int) -> int:
         """Return the number of approvals that a newcomer needs under the table's join rule."""
-        rule = decode_params(self._table.descriptor.params).join_rule
-        return approvals_needed(rule, len(membership.validator_slots))
+        return approvals_needed(self._params, len(membership.validator_slots), stack)
 
     # Called by the mesh.
 
@@ -479,7 +484,10 @@ class AdmissionServer:
                 for newcomer in self._membership.join_requests
                 if newcomer.member == proposed
             ]
-            progress = AwaitingApproval(sum(approvers), self._approvals_needed(self._membership))
+            stack = self._params.buy_in if proposed is None else proposed.opening_stack
+            progress = AwaitingApproval(
+                sum(approvers), self._approvals_needed(self._membership, stack)
+            )
             if progress != last_sent:
                 last_sent = progress
                 with contextlib.suppress(LinkClosed):

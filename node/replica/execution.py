@@ -9,6 +9,8 @@ notarized blocks above it. Each is a copy-on-write fork of its parent's state.
 from collections import deque
 from collections.abc import Callable, Sequence
 
+from msgspec.structs import replace
+
 from consensus.beacon.state import BeaconState, SettledRoll
 from consensus.encoding import DIGEST_BYTES, Digest
 from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evidence
@@ -16,7 +18,7 @@ from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Bo
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import BuiltBlock
 from node.game.operations import CreateSession, PlaceBet, PlaceBets, Reduce, TakeDown, weight
-from node.game.params import JoinRule
+from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.replica.batch_wait import BatchWait
 from node.replica.membership import (
@@ -433,8 +435,8 @@ class _Transition:
             return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (MEMBER_OPERATIONS_MAX,))
         self._member_operations[player] = count + 1
         match operation:
-            case Admit(join):
-                return self._admit(player, join)
+            case Admit(join, stack):
+                return self._admit(player, join, stack)
             case Retire() if (slot := self.game.seated_in(player)) is not None:
                 return Receipt(ReceiptCode.STILL_SEATED, (slot,))
             case NextKeys() | SetVote() | Retire():
@@ -442,12 +444,9 @@ class _Transition:
             case _:
                 raise AssertionError(f"{operation} is not a membership operation")
 
-    def _admit(self, player: int, join: bytes) -> Receipt:
-        rule, validator_count = (
-            self._chain_context.params.join_rule,
-            len(self.membership.validator_slots),
-        )
-        if rule == JoinRule.CLOSED:
+    def _admit(self, player: int, join: bytes, stack: int) -> Receipt:
+        params, validator_count = self._chain_context.params, len(self.membership.validator_slots)
+        if params.join_rule == JoinRule.CLOSED:
             return Receipt(ReceiptCode.CLOSED_TABLE)
         if not self.membership.may_approve(player):
             return Receipt(ReceiptCode.NOT_A_VALIDATOR)
@@ -459,13 +458,15 @@ class _Transition:
             )
         if applicant is None:
             return Receipt(ReceiptCode.JOIN_INVALID)
-        if not self.game.has_room():
+        if stack > (stack_max := max(params.buy_in, OPENING_STACK_MAX)):
+            return Receipt(ReceiptCode.STACK_TOO_LARGE, (stack, stack_max))
+        if not self.game.has_room(stack):
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.game.accounts),))
-        needed = approvals_needed(rule, validator_count)
-        slot = self.membership.approve(player, applicant, needed)
+        needed = approvals_needed(params, validator_count, stack)
+        slot = self.membership.approve(player, replace(applicant, opening_stack=stack), needed)
         if isinstance(slot, Receipt):
             return slot
-        admitted = self.game.admit()
+        admitted = self.game.admit(stack)
         assert admitted == slot, f"account {admitted} was created for member {slot}"
         return DONE
 
@@ -531,9 +532,14 @@ def find_offender(
     return slot, offence.kind
 
 
-def approvals_needed(rule: int, validator_count: int) -> int:
-    """Return the number of validators that must approve a join request under a join rule."""
-    return 1 if rule == JoinRule.ANY_VOTER else validator_count // 2 + 1
+def approvals_needed(params: GameParams, validator_count: int, stack: int) -> int:
+    """Return the number of validators that must approve a join request with this opening stack.
+
+    A stack other than the buy-in always needs a majority. Otherwise one validator could give an
+    accomplice enough chips to outlast a banker, or admit a rival with none.
+    """
+    is_one_enough = params.join_rule == JoinRule.ANY_VOTER and stack == params.buy_in
+    return 1 if is_one_enough else validator_count // 2 + 1
 
 
 def item_kind(item: bytes) -> int:

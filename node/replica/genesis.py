@@ -13,7 +13,7 @@ import msgspec
 from consensus.crypto.signing import is_acceptable_key, key_id
 from consensus.encoding import Bytes32, DecodeError, Digest, Record, digest, encode
 from node.game.options import Bit
-from node.game.params import Chips, decode_params
+from node.game.params import CHIPS_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
 RULES_VERSION = 3
@@ -106,7 +106,7 @@ def build_descriptor(
     validators = members[: len(members) if validator_count is None else validator_count]
     ordered = tuple(sorted(members, key=lambda member: member.consensus_key))
     validator_slots = tuple(slot for slot, member in enumerate(ordered) if member in validators)
-    buy_in = _buy_in_of(params)
+    buy_in = _read_params(params).buy_in
     opening = tuple((stacks or {}).get(member.identity, buy_in) for member in ordered)
     return Descriptor(
         RULES_VERSION, name, nonce, ordered, validator_slots, opening, params, group or nonce,
@@ -116,17 +116,17 @@ def build_descriptor(
 
 def starts_group(descriptor: Descriptor) -> bool:
     """Return True if the table is the first of its group, and everyone starts with the buy-in."""
-    buy_in = _buy_in_of(descriptor.params)
+    buy_in = _read_params(descriptor.params).buy_in
     is_even = all(stack == buy_in for stack in descriptor.stacks)
     return descriptor.group == descriptor.nonce and is_even
 
 
-def _buy_in_of(params: ParamsBytes) -> int:
-    """Return the buy-in, or 0 for malformed parameters, with which no game can start."""
+def _read_params(params: ParamsBytes) -> GameParams:
+    """Decode table parameters. Malformed ones, with which no game can start, have no chips."""
     try:
-        return decode_params(params).buy_in
+        return decode_params(params)
     except DecodeError:
-        return 0
+        return GameParams(buy_in=0, bank=0)
 
 
 def validate_members(members: Sequence[MemberKeys]) -> str | None:
@@ -163,6 +163,8 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
         return "the members are not sorted by consensus key"
     if len(descriptor.stacks) != len(members):
         return f"{len(descriptor.stacks)} opening stacks for {len(members)} members"
+    if (total := _read_params(descriptor.params).bank + sum(descriptor.stacks)) > CHIPS_MAX:
+        return f"{total} chips in total; a table can have at most {CHIPS_MAX}"
     validators = descriptor.validators
     if list(validators) != sorted(dict.fromkeys(validators)) or validators[-1] >= len(members):
         return "the validators must be distinct member slots in ascending order"

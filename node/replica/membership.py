@@ -25,7 +25,7 @@ from consensus.crypto.signing import (
 from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, encode
 from consensus.evidence import OffenceKind
 from consensus.protocol.validators import Validators, faults_tolerated
-from node.game.params import PLAYERS_MAX
+from node.game.params import PLAYERS_MAX, Chips
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import NO_INVITE, Descriptor, Join
 from node.replica.names import name_key, validate_name
@@ -88,10 +88,12 @@ class Admit(Record, frozen=True, tag=20):
     """Operation that submits or approves a request to join the table.
 
     `join` is a `Join` signed for this chain. To approve a pending request, the applicant's 32-byte
-    identity key is enough.
+    identity key is enough. `stack` is the applicant's opening stack, which counts as a buy-in. Only
+    approvals with the same stack count together.
     """
 
     join: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
+    stack: Chips
 
 
 class NextKeys(Record, frozen=True, tag=21):
@@ -143,6 +145,7 @@ class Member(Record, frozen=True):
         guest: 1 if the member has no node. A guest never votes, because a phone that went offline
             could halt the table.
         vote_owed_ms: The state of `MEMBER_VOTE_REQUESTS`, or 0 before the first request.
+        opening_stack: The chips with which the member started at this table.
     """
 
     identity: Bytes32
@@ -159,14 +162,21 @@ class Member(Record, frozen=True):
     retired: Bit = 0
     guest: Bit = 0
     vote_owed_ms: Uint = 0
+    opening_stack: Chips = 0
 
 
 def new_member(
-    identity: bytes, nickname: str, consensus_key: bytes, dealing_key: bytes, *, votes: bool
+    identity: bytes,
+    nickname: str,
+    consensus_key: bytes,
+    dealing_key: bytes,
+    *,
+    votes: bool,
+    stack: int = 0,
 ) -> Member:
     """Return the record of a new member, whose next keys are the same as its current keys."""
     keys = consensus_key, dealing_key
-    return Member(identity, nickname, *keys, *keys, wants_vote=int(votes))
+    return Member(identity, nickname, *keys, *keys, wants_vote=int(votes), opening_stack=stack)
 
 
 def genesis_members(descriptor: Descriptor) -> tuple[Member, ...]:
@@ -178,6 +188,7 @@ def genesis_members(descriptor: Descriptor) -> tuple[Member, ...]:
             member.consensus_key,
             member.dealing_key,
             votes=slot in descriptor.validators,
+            stack=descriptor.stacks[slot],
         )
         for slot, member in enumerate(descriptor.members)
     )

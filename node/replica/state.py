@@ -152,7 +152,8 @@ class ChainContext:
 def genesis_state(context: ChainContext, membership: Membership) -> ChainState:
     """Return the state before the first block. No header commits to it."""
     position = BlockPosition(0, 0, 0, BlockFlag.PLAIN, context.chain_id)
-    game = GameState.genesis(context.params, len(membership.members))
+    stacks = [member.opening_stack for member in membership.members]
+    game = GameState.genesis(context.params, len(stacks), stacks=stacks)
     beacon = BeaconState.genesis(context.beacon_context(membership))
     return _state_without_result(position, {}, game, membership, beacon)
 

@@ -14,10 +14,11 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
 import trio
+from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, verify
 from node.errors import OperatorError
-from node.game.params import JoinRule, decode_params
+from node.game.params import GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.network.admission import AdmissionServer
 from node.replica.effects import SubmissionResult
@@ -126,7 +127,7 @@ class GuestAdmission:
     async def _approve(self, request: _GuestRequest) -> tuple[int, str]:
         request.is_in_flight = True
         try:
-            (result,) = await self._submit((Admit(request.envelope),))
+            (result,) = await self._submit((Admit(request.envelope, self._params.buy_in),))
         finally:
             request.is_in_flight = False
         # The next repetition detects any other lasting refusal. The rest are temporary.
@@ -145,9 +146,12 @@ class GuestAdmission:
             JoinRequestView(
                 name=request.guest.nickname,
                 approvals=0,
-                needed=approvals_needed(self._join_rule, len(self._membership.validator_slots)),
+                needed=approvals_needed(
+                    self._params, len(self._membership.validator_slots), self._params.buy_in
+                ),
                 approved=request.is_invited,
                 join=request.envelope,
+                stack=self._params.buy_in,
                 uninvited=not request.is_invited,
             )
             for identity, request in self._requests.items()
@@ -160,8 +164,8 @@ class GuestAdmission:
         return self._replica().final.membership
 
     @property
-    def _join_rule(self) -> int:
-        return decode_params(self._table.descriptor.params).join_rule
+    def _params(self) -> GameParams:
+        return self._replica().setup.params
 
     def _is_member(self, guest: Member) -> bool:
         return self._membership.slot_of(key_id(guest.identity)) is not None
@@ -169,7 +173,8 @@ class GuestAdmission:
     def _is_approved(self, guest: Member) -> bool:
         """Return True if the chain holds the guest's request with this node's approval."""
         return any(
-            request.member == guest and self._replica().player in request.approvers
+            replace(request.member, opening_stack=0) == guest
+            and self._replica().player in request.approvers
             for request in self._membership.join_requests
         )
 
@@ -185,7 +190,7 @@ class GuestAdmission:
     def _refusal(self, request: _GuestRequest, seats: int) -> str:
         """Return why a request cannot wait for approval, or "" if it can."""
         membership, me = self._membership, self._replica().player
-        if self._join_rule == JoinRule.CLOSED:
+        if self._params.join_rule == JoinRule.CLOSED:
             return describe(Receipt(ReceiptCode.CLOSED_TABLE))
         if me is None or not membership.may_approve(me):
             return describe(Receipt(ReceiptCode.NOT_A_VALIDATOR))

@@ -16,7 +16,7 @@ from consensus.protocol.timing import earliest
 from consensus.protocol.validators import faults_tolerated
 from node.game.operations import bets_of
 from node.game.players import Account
-from node.game.receipts import BetResult, RollResult
+from node.game.receipts import BetResult, ReceiptCode, RollResult
 from node.game.rules import Bet, BetKey, GameRules
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase
@@ -53,6 +53,9 @@ class PlayerView:
         left: The player has left the table permanently.
         seq: The sequence number of the player's last signed action (PROTOCOL 11.8).
         guest: The player uses a browser and has no node.
+        bought_in: The player's opening stack plus all rebuys.
+        net: The player's chips minus `bought_in`. Open bets count at face value.
+        rebuy: The chips that a rebuy would add now, or 0 if the table would refuse it.
     """
 
     name: str
@@ -69,13 +72,17 @@ class PlayerView:
     left: bool = False
     seq: int = 0
     guest: bool = False
+    bought_in: int = 0
+    net: int = 0
+    rebuy: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinRequestView:
     """A pending request to join the table.
 
-    `join` is the payload of the `Admit` operation. `approved` is true if this node has approved it.
+    `join` and `stack` are the fields of the `Admit` operation. `approved` is true if this node has
+    approved it.
     `uninvited` marks a guest without the guest invite, whom only a person may approve.
     """
 
@@ -84,6 +91,7 @@ class JoinRequestView:
     needed: int
     approved: bool
     join: bytes
+    stack: int
     uninvited: bool = False
 
 
@@ -145,6 +153,7 @@ class TableView:
         me: The local player's index, or -1 until the table has admitted this player.
         tolerated: The number of validators that can be offline without pausing the table.
         layout: The total of all bets in all games.
+        buy_in: The opening stack of a new player.
         seq: The sequence number of the local player's last signed action (PROTOCOL 11.8).
         session: The slot of the displayed game, or -1 if no game is open.
         betting: Whether bets are accepted now (R7).
@@ -178,6 +187,7 @@ class TableView:
     bank: int
     layout: int
     minted: int
+    buy_in: int = 0
     seq: int = 0
     session: int = -1
     betting: bool = False
@@ -256,8 +266,15 @@ class PlayerViews:
         """Return every member of a finalized state, with their seats in `session`."""
 
         def unseated(slot: int) -> PlayerView:
-            account = state.accounts[slot]
-            player = PlayerView(name=names[slot], rack=account.chips, seq=account.seq)
+            account, rebuy = state.accounts[slot], state.check_rebuy(slot)
+            player = PlayerView(
+                name=names[slot],
+                rack=account.chips,
+                seq=account.seq,
+                bought_in=account.bought_in,
+                net=state.chips_of(slot) - account.bought_in,
+                rebuy=rebuy.values[0] if rebuy.code == ReceiptCode.DONE else 0,
+            )
             return player if membership is None else _with_vote(player, slot, membership)
 
         # Finalized states share their unchanged records, and a new epoch replaces `members`.
@@ -267,6 +284,8 @@ class PlayerViews:
         else:
             for slot in compress(count(), map(is_not, state.accounts, self._accounts)):
                 self._unseated[slot] = unseated(slot)
+            if state.is_banker(banker := state.params.banker):  # The bank is not in the account.
+                self._unseated[banker] = unseated(banker)
         self._accounts, players = state.accounts, self._unseated.copy()
         if session is not None:
             for seat in filter(None, session.seats):
@@ -319,6 +338,7 @@ def build_view(
         bank=state.bank,
         layout=state.treasury.layout,
         minted=state.minted,
+        buy_in=state.params.buy_in,
         epoch=0 if membership is None else membership.epoch,
         validator_slots=() if membership is None else membership.validator_slots,
         join_requests=tuple(join_requests),

@@ -209,7 +209,7 @@ def test_next_sequence_number_counts_a_players_actions_without_changing_parent_s
 
 
 def test_account_round_trips_through_its_merkle_leaf() -> None:
-    account = Account(5, 6, 7, 8, 9, 10, 11, 12, bytes(64))
+    account = Account(5, 6, 7, 8, 9, 10, 11, 12, bytes(64), 13, 14)
     assert parse_account(account.leaf()) == account
     with pytest.raises(DecodeError):
         parse_account(encode((1, 2, 3)))
@@ -274,7 +274,7 @@ def test_admitting_a_player_mints_a_new_buy_in() -> None:
     game = GameHarness(players=2).open_session(0)
     state = game.state.fork()
     state.begin_block(9, 99_000, can_close=True)
-    assert state.admit() == 2
+    assert state.admit(10_000) == 2
     assert state.apply(2, Sit(0), 0).code == ReceiptCode.DONE
     assert state.apply(2, PlaceBet(0, FIELD, 0, 10_000), 1).code == ReceiptCode.DONE
     state.end_block()
@@ -292,10 +292,10 @@ def test_no_player_is_admitted_beyond_the_chip_limit_or_the_player_limit(
     params: GameParams, players: int
 ) -> None:
     state = GameState.genesis(params, players, GAMES)
-    assert state.has_room()
-    assert state.admit() == players
-    assert not state.has_room()
-    assert state.admit() is None
+    assert state.has_room(params.buy_in)
+    assert state.admit(params.buy_in) == players
+    assert not state.has_room(params.buy_in)
+    assert state.admit(params.buy_in) is None
 
 
 def test_state_leaves_whose_chips_do_not_add_up_fail_to_decode() -> None:

@@ -60,6 +60,7 @@ class ExecutionHarness:
                 SigningKey(digest("vote", bytes((i,)))).public_key,
                 digest("box", bytes((i,))),
                 votes=True,
+                stack=params.buy_in,
             )
             for i in range(players)
         ]
@@ -269,7 +270,7 @@ def test_admitting_a_member_is_refused_if_table_closed_sender_non_voting_or_requ
 ) -> None:
     params = GameParams(join_rule=rule)
     validator, leader = (ExecutionHarness(4, params=params, validators=3) for _ in range(2))
-    admit = sign_action(KEYS[player], CHAIN, player, 1, [Admit(b"no request")])
+    admit = sign_action(KEYS[player], CHAIN, player, 1, [Admit(b"no request", 0)])
     assert validator.execute(*leader.build(admit)) is None
     [(_, _, [receipt])] = validator.execution.final.result.actions
     assert receipt.code == code
@@ -282,7 +283,7 @@ def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -
     request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(bytes(16), newcomer, ())))
     for players, code in ((3, ReceiptCode.DONE), (4, ReceiptCode.TABLE_FULL)):
         validator, leader = (ExecutionHarness(players, params=params) for _ in range(2))
-        admit = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(request)])
+        admit = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(request, params.buy_in)])
         assert validator.execute(*leader.build(admit)) is None
         [(_, _, [receipt])] = validator.execution.final.result.actions
         assert receipt.code == code

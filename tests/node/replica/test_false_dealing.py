@@ -39,7 +39,9 @@ def test_roll_is_refused_after_the_second_settlement_of_its_block_convicts_a_dea
         assert beacon.add(dealing) is None
     keys = make_signers(4)
     members = [
-        new_member(key.public_key, f"player {i}", key.public_key, bytes(32), votes=True)
+        new_member(
+            key.public_key, f"player {i}", key.public_key, bytes(32), votes=True, stack=10_000
+        )
         for i, key in enumerate(keys)
     ]
     context, pool = ChainContext(CHAIN, GameParams(), verify), Mempool(CHAIN, verify)

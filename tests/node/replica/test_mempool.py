@@ -258,7 +258,7 @@ def test_each_part_of_a_multi_part_bet_counts_toward_action_and_block_limits() -
 
 def test_action_over_the_byte_limit_is_rejected() -> None:
     pool, _ = make_pool()
-    oversized = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(bytes(1_000))] * 70).envelope
+    oversized = sign_action(KEYS[0], CHAIN, 0, 1, [Admit(bytes(1_000), 0)] * 70).envelope
     assert len(oversized) > ACTION_BYTES_MAX
     assert (
         admit(pool, oversized)
