@@ -28,6 +28,8 @@ MODULE_LINES_MAX = 800
 
 REPLICA = ("node.replica", "node.game", "consensus")
 STORAGE = ("node.storage", "node.errors", "transport", *REPLICA)
+RESULTS = ("node.group.summary", "node.group.standings", *REPLICA)
+GROUP = ("node.group", *STORAGE)
 PROOFS = ("node.proofs", "node.storage", "node.errors", *REPLICA)
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
 MODEL = ("netsim.model", "node", "consensus", "transport")
@@ -54,13 +56,14 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/game": ("node.game", "consensus.encoding", "consensus.crypto.merkle"),
     "node/replica": REPLICA,
     "node/storage": STORAGE,
+    "node/group": GROUP,
     "node/views": ("node.views", *REPLICA),
     "node/recording": ("node.recording", "node.views", *REPLICA),
-    "node/network": ("node.network", "node.views", *STORAGE),
+    "node/network": ("node.network", "node.views", *GROUP),
     "node/proofs": PROOFS,
     "node/analysis": ("node.analysis", "node.recording", "node.views", *PROOFS),
-    "node/runtime": ("node.runtime", "node.recording", "node.network", "node.views", *STORAGE),
-    "node/client": ("node.client", "node.runtime", "node.views", "node.errors", *REPLICA),
+    "node/runtime": ("node.runtime", "node.recording", "node.network", "node.views", *GROUP),
+    "node/client": ("node.client", "node.runtime", "node.views", "node.errors", *RESULTS),
     "node": ("node", "consensus", "transport"),
     "netsim": ("netsim", "node", "consensus", "transport"),
     "bench": ("bench", "netsim", "node", "consensus", "transport"),
@@ -68,7 +71,14 @@ LAYERS: dict[str, tuple[str, ...]] = {
 }
 SOLE_IMPORTERS = {"cbor2": "consensus/encoding.py", "nacl": "consensus/crypto/signing.py"}
 """Third-party packages that only one module may import. Tests are exempt."""
-PURE = ("consensus", "node/game", "node/replica", "node/views/diagnosis")
+PURE = (
+    "consensus",
+    "node/game",
+    "node/replica",
+    "node/views/diagnosis",
+    "node/group/summary",
+    "node/group/standings",
+)
 """Code that must compute the same results on every node, and so may not import `IMPURE`."""
 IMPURE = {
     "trio",

@@ -9,11 +9,11 @@ Expected visit counts are solved for one strongly connected component at a time,
 order.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from math import isqrt
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from node.game.params import BASIS
 from node.game.parsing import tokenize
@@ -32,6 +32,7 @@ AMOUNTS_TRIED = 12
 
 Wager: TypeAlias = tuple[BetKey, int]
 """A bet and its stake in chips."""
+_Vertex = TypeVar("_Vertex", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -379,7 +380,7 @@ def _expected_visits(transitions: _Transitions, total_weight: int) -> dict[_Stat
     inflow = dict.fromkeys(transitions, Fraction(0))
     inflow[next(iter(transitions))] = Fraction(1)
     visits: dict[_State, Fraction] = {}
-    for component in reversed(_components(transitions)):
+    for component in reversed(components_of(transitions)):
         visits.update(_solve(transitions, total_weight, component, inflow))
         members = dict.fromkeys(component)
         for state in component:
@@ -395,11 +396,7 @@ def _solve(
     component: Sequence[_State],
     inflow: Mapping[_State, Fraction],
 ) -> Iterator[tuple[_State, Fraction]]:
-    """Yield the expected visits to each state of one strongly connected component.
-
-    This is Gauss-Jordan elimination without pivoting. The matrix is the identity minus a
-    substochastic block that play eventually leaves, so no pivot is 0.
-    """
+    """Yield the expected visits to each state of one strongly connected component."""
     size = len(component)
     index_of = {state: index for index, state in enumerate(component)}
     rows = [
@@ -410,6 +407,19 @@ def _solve(
         for after, weight in transitions[state].items():
             if after in index_of:
                 rows[index_of[after]][index_of[state]] -= Fraction(weight, total_weight)
+    eliminate(rows)
+    for state, row in zip(component, rows, strict=True):
+        yield state, row[size]
+
+
+def eliminate(rows: list[list[Fraction]]) -> None:
+    """Solve a linear system in place, by Gauss-Jordan elimination without pivoting.
+
+    Each row holds one coefficient per unknown, followed by right-hand sides, which become the
+    solutions. The matrix must be the identity minus a substochastic block that play eventually
+    leaves, so that no pivot is 0.
+    """
+    size = len(rows)
     for i in range(size):
         inverse_pivot = Fraction(1, rows[i][i])
         rows[i] = [value * inverse_pivot if value else value for value in rows[i]]
@@ -418,17 +428,15 @@ def _solve(
                 rows[j] = [
                     a - factor * b if b else a for a, b in zip(rows[j], rows[i], strict=True)
                 ]
-    for state, row in zip(component, rows, strict=True):
-        yield state, row[size]
 
 
-def _components(transitions: _Transitions) -> list[list[_State]]:
+def components_of(transitions: Mapping[_Vertex, Mapping[_Vertex, int]]) -> list[list[_Vertex]]:
     """Return the strongly connected components in reverse topological order (Tarjan)."""
-    order: dict[_State, int] = {}
-    low: dict[_State, int] = {}
-    path: list[_State] = []
-    on_path: dict[_State, None] = {}
-    components: list[list[_State]] = []
+    order: dict[_Vertex, int] = {}
+    low: dict[_Vertex, int] = {}
+    path: list[_Vertex] = []
+    on_path: dict[_Vertex, None] = {}
+    components: list[list[_Vertex]] = []
     for root in transitions:
         if root in order:
             continue

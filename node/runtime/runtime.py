@@ -27,6 +27,7 @@ from consensus.protocol.effects import (
 )
 from node.errors import INVALID_ACTION, LeftTableError, NodeEndedError, OperatorError
 from node.game.receipts import RollResult
+from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.admission import AdmissionServer
 from node.network.invite import Invite
@@ -163,6 +164,8 @@ class ProtocolRuntime:
         """The addresses on which the node listens; empty until it has started."""
         self.ended = trio.Event()
         """Set when the node has stopped."""
+        self.results: ResultStore | None = None
+        """The results of this player's games, or None if the node has no data directory."""
         self.replica = replica
         self._resume = resume
         self._is_restart_due = is_restart_due

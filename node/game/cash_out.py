@@ -1,0 +1,253 @@
+"""Turn a game state into closing stacks, as if the game stopped there (PROTOCOL 16.1).
+
+A contract bet counts at its expected value, rounded down. A removable bet counts at the greater of
+that and its refund. Stopping a game is therefore never better than playing it on.
+
+A closed roll is never voided. Until it is settled, each account counts its own worst outcome, and
+the chips that this leaves over are on hold. Withholding the dice therefore gains nothing.
+
+Expected values are exact. A bet's probabilities are solved once, for all boards that it can reach
+and independently of its stake. The first All, Fire or Replay bet under a set of rules takes some
+tenths of a second. After that, a bet takes microseconds.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import lru_cache
+from math import floor
+from typing import NamedTuple, TypeAlias
+
+from node.game.odds import components_of, eliminate
+from node.game.params import BankMode
+from node.game.position_cache import CACHES_MAX, apply_settlement, rake_of
+from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Settlement
+from node.game.session import GameSession, Phase
+from node.game.shared_state import SharedState
+from node.game.treasury import apportion
+
+VALUES_CACHED_MAX = 1 << 14
+"""The number of bet values that are cached; a few MiB."""
+REFERENCE_UNITS = 10_000
+"""The stake, in units of the bet, at which payouts are compared. It exceeds any minimum vig."""
+
+
+@dataclass(frozen=True, slots=True)
+class CashOut:
+    """The owners of all chips of a table. The three fields add up to the chips minted.
+
+    Attributes:
+        stacks: The closing stack of each player. It includes the bank of a banker, and a player's
+            share of a pool.
+        bank: The chips of the bank that belong to no player.
+        on_hold: The chips whose owner depends on a closed roll that is not settled yet.
+    """
+
+    stacks: tuple[int, ...]
+    bank: int
+    on_hold: int
+
+
+class _Outcome(NamedTuple):
+    """The chips that a session's bets are worth to each player and to the bank, in one case."""
+
+    players: Mapping[int, int]
+    bank: int
+
+
+def cash_out(game: SharedState) -> CashOut:
+    """Return the closing stacks of a state between two blocks. The state is not modified.
+
+    A forged state can raise any of `FORGED_DATA_ERRORS`.
+    """
+    params = game.params
+    sessions = [session for session in game.sessions if session is not None and session.layout]
+    outcomes = [_outcomes(session, params.rake_bp) for session in sessions]
+    bank = game.bank + sum(min(case.bank for case in cases) for cases in outcomes)
+    parts = [account.pooled for account in game.accounts]
+    closed = [session for session in sessions if session.phase == Phase.CLOSED]
+    shares: Sequence[Fraction | int] = [0] * len(parts)
+    stacks = [account.chips for account in game.accounts]
+    if params.bank_mode == BankMode.BANKER:
+        stacks[params.banker] += bank
+        bank = 0
+    elif any(parts):
+        if closed:
+            shares = _lowest_shares(game, closed)
+        else:
+            stacks = [sum(chips) for chips in zip(stacks, apportion(parts, bank), strict=True)]
+        bank = 0
+    # Sessions roll independently, so an account's worst case is the sum of its worst cases.
+    for player, share in enumerate(shares):
+        stacks[player] += floor(
+            share * game.bank
+            + sum(
+                min(case.players.get(player, 0) + share * case.bank for case in cases)
+                for cases in outcomes
+                if share or player in cases[0].players
+            )
+        )
+    return CashOut(tuple(stacks), bank, game.minted - sum(stacks) - bank)
+
+
+def _lowest_shares(game: SharedState, closed: Sequence[GameSession]) -> list[Fraction]:
+    """Return a lower bound of each player's fraction of the pool after the closed rolls.
+
+    Each roll rounds the shares to whole chips. That changes a fraction by less than one chip of the
+    smallest pool that the rolls can leave. A pool that is emptied has no owners.
+    """
+    smallest = game.bank - sum(session.worst_case for session in closed)
+    if smallest <= 0:
+        return [Fraction(0)] * len(game.accounts)
+    rounding = Fraction(len(closed), smallest)
+    shares = (Fraction(account.pooled, game.bank) for account in game.accounts)
+    return [share if share == 1 else max(share - rounding, Fraction(0)) for share in shares]
+
+
+def _outcomes(session: GameSession, rake_bp: int) -> list[_Outcome]:
+    """Return the worth of a session's bets after each outcome of its closed roll, or else now."""
+    rules, board = session.rules, session.board
+    seats = {seat.player: seat.bets for seat in session.seats if seat is not None and seat.bets}
+    if session.phase == Phase.CLOSED:
+        cases = [
+            {
+                player: _value_after(rules, rake_bp, board, bets, outcome)
+                for player, bets in seats.items()
+            }
+            for outcome in range(len(rules.outcome_weights))
+        ]
+    else:
+        cases = [{player: _value(rules, rake_bp, board, bets) for player, bets in seats.items()}]
+    return [_Outcome(players, session.layout - sum(players.values())) for players in cases]
+
+
+def _value_after(rules: GameRules, rake_bp: int, board: Board, bets: Bets, outcome: int) -> int:
+    """Return the chips that an outcome pays to a seat, plus the value of the remaining bets."""
+    remaining, paid = dict(bets), 0
+    for row in rules.settle(board, bets, outcome):
+        apply_settlement(remaining, row, 0)
+        paid += row.returned - rake_of(row, rake_bp)
+    return paid + _value(rules, rake_bp, rules.advance(board, outcome)[0], remaining)
+
+
+def _value(rules: GameRules, rake_bp: int, board: Board, bets: Bets) -> int:
+    return sum(bet_value(rules, rake_bp, board, key, bet) for key, bet in bets.items())
+
+
+def bet_value(rules: GameRules, rake_bp: int, board: Board, key: BetKey, bet: Bet) -> int:
+    """Return the whole chips for which one bet is cashed out, after vig and rake.
+
+    Raises:
+        ValueError: The bet's on or off call is invalid, which only a forged state can cause.
+    """
+    if not 0 <= bet.working <= 2:
+        raise ValueError(f"a bet has the invalid call {bet.working}")
+    state = _BetState(rules.visible_board(board, (key,)), key, bet.working)
+    expected = _expected_chips(rules, rake_bp, state, bet.stake, bet.vig)
+    return expected if rules.is_contract(board, key) else max(expected, bet.stake + bet.vig)
+
+
+class _BetState(NamedTuple):
+    """An undecided bet without its stake, on the part of the board that it depends on."""
+
+    board: Board
+    key: BetKey
+    working: int
+
+
+_Decision: TypeAlias = tuple[_BetState, int]
+"""A state and the outcome that decides the bet. It stands for all rolls that pay the same."""
+
+
+@lru_cache(VALUES_CACHED_MAX)
+def _expected_chips(rules: GameRules, rake_bp: int, state: _BetState, stake: int, vig: int) -> int:
+    """Return the expected chips that a bet returns when it is decided, rounded down.
+
+    Whatever stays up after the deciding roll is taken down. So is a bet that no roll can decide,
+    such as a place bet that is called off.
+    """
+    gain = Fraction(0)
+    for (last, outcome), probability in _solver(rules).decisions(state).items():
+        (row,) = rules.settle(last.board, {last.key: Bet(stake, 0, last.working, vig)}, outcome)
+        returned = row.returned - rake_of(row, rake_bp) + row.left + row.left_vig
+        gain += probability * (returned - stake - vig)
+    return stake + vig + floor(gain)
+
+
+class _DecisionSolver:
+    """Computes and caches the probability of each way in which a bet can be decided.
+
+    The cache is bounded, because the rules reduce the board to finitely many states.
+    """
+
+    def __init__(self, rules: GameRules) -> None:
+        self._rules = rules
+        self._solved: dict[_BetState, dict[_Decision, Fraction]] = {}
+        self._decision_of: dict[Settlement, _Decision] = {}
+
+    def decisions(self, start: _BetState) -> Mapping[_Decision, Fraction]:
+        """Return the probability of each decision. They add up to 1, unless none is reachable."""
+        moves: dict[_BetState, dict[_BetState, int]] = {}
+        decided: dict[_BetState, dict[_Decision, int]] = {}
+        frontier = [start]
+        while frontier:
+            state = frontier.pop()
+            if state in self._solved:
+                moves[state] = {}
+            elif state not in moves:
+                moves[state], decided[state] = self._next_roll(state)
+                frontier += moves[state]
+        for component in components_of(moves):
+            if component[0] in decided:
+                self._solve(component, moves, decided)
+        return self._solved[start]
+
+    def _next_roll(self, state: _BetState) -> tuple[dict[_BetState, int], dict[_Decision, int]]:
+        """Return the weights of the undecided states and of the decisions after one roll."""
+        rules, (board, key, working) = self._rules, state
+        stake = REFERENCE_UNITS * rules.exposure(board, key, working).unit
+        bets = {key: Bet(stake, 0, working, rules.vig(key, stake))}
+        moves: dict[_BetState, int] = {}
+        decided: dict[_Decision, int] = {}
+        for outcome, weight in enumerate(rules.outcome_weights):
+            row = next(iter(rules.settle(board, bets, outcome)), None)
+            if row is not None and (row.profit or row.left != stake):
+                decision = self._decision_of.setdefault(row, (state, outcome))
+                decided[decision] = decided.get(decision, 0) + weight
+                continue
+            moved = key if row is None else row.key
+            visible = rules.visible_board(rules.advance(board, outcome)[0], (moved,))
+            after = _BetState(visible, moved, working if moved == key else 0)
+            moves[after] = moves.get(after, 0) + weight
+        return moves, decided
+
+    def _solve(
+        self,
+        component: Sequence[_BetState],
+        moves: Mapping[_BetState, Mapping[_BetState, int]],
+        decided: Mapping[_BetState, Mapping[_Decision, int]],
+    ) -> None:
+        """Solve one strongly connected component. All states that follow it must be solved."""
+        exits: list[dict[_Decision, Fraction]] = []
+        for state in component:
+            weights = {decision: Fraction(weight) for decision, weight in decided[state].items()}
+            for after, weight in moves[state].items():
+                for decision, probability in self._solved.get(after, {}).items():
+                    weights[decision] = weights.get(decision, 0) + weight * probability
+            exits.append(weights)
+        decisions = list({decision: None for weights in exits for decision in weights})
+        total = sum(self._rules.outcome_weights)
+        rows = [
+            [Fraction(total * (state == to) - moves[state].get(to, 0)) for to in component]
+            + [weights.get(decision, Fraction(0)) for decision in decisions]
+            for state, weights in zip(component, exits, strict=True)
+        ]
+        if decisions:
+            eliminate(rows)
+        for state, row in zip(component, rows, strict=True):
+            self._solved[state] = dict(zip(decisions, row[len(component) :], strict=True))
+
+
+@lru_cache(CACHES_MAX)
+def _solver(rules: GameRules) -> _DecisionSolver:
+    return _DecisionSolver(rules)

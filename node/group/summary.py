@@ -1,0 +1,149 @@
+"""The result of one game: each player's buy-ins and closing stack at one block (PROTOCOL 16.2).
+
+The format of `Summary` never changes, so that every version can read the results of every other.
+For that reason its limits are its own, and do not follow those of the current rules.
+"""
+
+import enum
+from typing import Annotated
+
+import msgspec
+
+from consensus.encoding import Bytes32, Digest, Record, Uint, digest, encode
+from node.game.cash_out import cash_out
+from node.game.session import Phase
+from node.replica.genesis import Descriptor, chain_id_of
+from node.replica.state import ChainState
+
+ENTRIES_MAX = 1_024
+"""The most players or validators in a summary."""
+EVIDENCE_BYTES_MAX = 4 << 20
+"""Size limit of a result's evidence, most of which is one snapshot."""
+
+_Name = Annotated[str, msgspec.Meta(min_length=1, max_length=96)]
+_Flag = Annotated[int, msgspec.Meta(ge=0, le=1)]
+_Chips = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
+_Identities = Annotated[tuple[Bytes32, ...], msgspec.Meta(max_length=ENTRIES_MAX)]
+
+
+class Status(enum.IntEnum):
+    """The state of a game at the block that its summary describes."""
+
+    OPEN = 0
+    ROLL_PENDING = 1
+    """A roll is closed but not settled, so chips may be on hold."""
+    ENDED = 2
+
+
+class PlayerResult(Record, frozen=True):
+    """One member's result. `bought_in` is the opening stack plus all rebuys, in chips."""
+
+    identity: Bytes32
+    name: _Name
+    guest: _Flag
+    removed: _Flag
+    bought_in: _Chips
+    stack: _Chips
+
+    @property
+    def net(self) -> int:
+        """The chips that the player has won, or lost if negative."""
+        return self.stack - self.bought_in
+
+
+class Summary(Record, frozen=True):
+    """The result of a game at one final block.
+
+    Attributes:
+        group: The id that all games of the group share.
+        chain_id: The id of this game's table.
+        name: The table's name.
+        rules_version: The version of the rules under which the game was played.
+        height: The height of the block.
+        time_ms: The block's time, in milliseconds since the Unix epoch; 0 before the first block.
+        status: Whether the game has ended, or waits for a roll.
+        founders: The identities of the validators of the first epoch.
+        validators: The identities of the validators at this block.
+        bank_opening: The chips that the table's own bank started with.
+        bank_closing: The chips of the bank that belong to no player, after the cash-out.
+        on_hold: The chips whose owner depends on a pending roll.
+        players: The result of each member, in slot order.
+    """
+
+    group: Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+    chain_id: Bytes32
+    name: _Name
+    rules_version: Uint
+    height: Uint
+    time_ms: Uint
+    status: Status
+    founders: _Identities
+    validators: _Identities
+    bank_opening: _Chips
+    bank_closing: _Chips
+    on_hold: _Chips
+    players: Annotated[tuple[PlayerResult, ...], msgspec.Meta(max_length=ENTRIES_MAX)]
+
+    @property
+    def bank_result(self) -> int:
+        """The chips that the bank has won. The result of a banker or pool is in players' nets."""
+        return self.bank_closing - self.bank_opening
+
+    def player(self, identity: bytes) -> PlayerResult | None:
+        """Return the result of the member with this identity key, or None."""
+        return next((player for player in self.players if player.identity == identity), None)
+
+    def is_consistent(self) -> bool:
+        """Return True if no player is listed twice, and nets, bank and `on_hold` add up to 0."""
+        is_distinct = len({player.identity for player in self.players}) == len(self.players)
+        nets = sum(player.net for player in self.players)
+        return is_distinct and nets + self.bank_result + self.on_hold == 0
+
+
+class Result(Record, frozen=True):
+    """A summary, and the evidence from which a node of the same rules version can recompute it."""
+
+    summary: Summary
+    evidence: Annotated[bytes, msgspec.Meta(max_length=EVIDENCE_BYTES_MAX)]
+
+
+def summary_id(summary: Summary) -> Digest:
+    """Return the hash by which a player confirms or rejects exactly this summary."""
+    return digest("summary", encode(summary))
+
+
+def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
+    """Return the result of the table that `descriptor` created, at the final block of `state`.
+
+    A forged state can raise any of `FORGED_DATA_ERRORS`.
+    """
+    game, membership = state.game, state.membership
+    members, closing = membership.members, cash_out(game)
+    status = Status.OPEN
+    if any(session is not None and session.phase == Phase.CLOSED for session in game.sessions):
+        status = Status.ROLL_PENDING
+    return Summary(
+        group=descriptor.group,
+        chain_id=chain_id_of(descriptor),
+        name=descriptor.name,
+        rules_version=descriptor.version,
+        height=state.height,
+        time_ms=state.time_ms,
+        status=status,
+        founders=tuple(descriptor.members[slot].identity for slot in descriptor.validators),
+        validators=tuple(members[slot].identity for slot in membership.validator_slots),
+        bank_opening=game.params.bank,
+        bank_closing=closing.bank,
+        on_hold=closing.on_hold,
+        players=tuple(
+            PlayerResult(
+                member.identity,
+                member.nickname,
+                member.guest,
+                member.retired,
+                account.bought_in,
+                stack,
+            )
+            for member, account, stack in zip(members, game.accounts, closing.stacks, strict=True)
+        ),
+    )
