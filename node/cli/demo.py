@@ -157,7 +157,7 @@ def _run_interactive(plan: DemoPlan, guests: int | None) -> int | None:
         async with open_table(plan, nodes):
             rules = rules_of(load_table(user_node.data_dir.table))
             async with (
-                serve_web_ui(user_node.data_dir, rules, guests),
+                serve_web_ui(user_node.data_dir, guests),
                 await open_control(user_node.data_dir.root) as client,
             ):
                 await run_terminal(client, rules, first="sit", quit_texts=QUIT_ENDS_DEMO)

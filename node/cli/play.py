@@ -5,7 +5,7 @@ import secrets
 import shutil
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial, wraps
 from typing import TypeAlias, TypeVar
@@ -186,7 +186,12 @@ def run(data_dir: DataDir, seat: SeatOptions, standby: bool) -> int | None:
         table, keys, config = _load(data_dir)
         check_strategy(rules_of(table), seat.bot)
 
-    serve = partial(run_seat, data_dir, table, keys, config, seat, interactive=False)
+    async def serve(on_started: Callable[[], None] = lambda: None) -> int:
+        table = require_table(data_dir)  # A standby may take over after a move to another table.
+        return await run_seat(
+            data_dir, table, keys, config, seat, interactive=False, on_started=on_started
+        )
+
     if not standby:
         return run_until_ended(serve, exit_on_eof=seat.exit_on_eof)
     heartbeat = fork_standby(data_dir)
@@ -218,7 +223,6 @@ def play(
     """
     with input_validation():
         table = require_table(data_dir)
-        rules = rules_of(table)
 
     async def attach() -> int:
         try:
@@ -228,11 +232,11 @@ def play(
                 _, keys, config = _load(data_dir)
             seat = replace(DEFAULT_SEAT, bluetooth=bluetooth)
             return await run_seat(data_dir, table, keys, config, seat, interactive=True)
-        await _attach_terminal(data_dir, rules, client)
+        await _attach_terminal(data_dir, client)
         return 0
 
     async def attach_with_page() -> int:
-        async with serve_web_ui(data_dir, rules, guests, page_port):
+        async with serve_web_ui(data_dir, guests, page_port):
             return await attach()
 
     return run_until_ended(attach_with_page if page_port is not None or guests else attach)
@@ -256,7 +260,10 @@ def check_strategy(rules: GameRules, strategy_name: str | None) -> None:
 
 
 def _make_strategy(rules: GameRules, strategy_name: str) -> Strategy:
-    return STRATEGIES[NUMBERS[rules.name]][strategy_name].make(rules, secrets.randbits(64))
+    """Return the named strategy, or the game's first one after a move to a game that lacks it."""
+    strategies = STRATEGIES[NUMBERS[rules.name]]
+    strategy = strategies.get(strategy_name) or next(iter(strategies.values()))
+    return strategy.make(rules, secrets.randbits(64))
 
 
 async def run_seat(
@@ -272,9 +279,12 @@ async def run_seat(
 ) -> int:
     """Run the node and its player until the user quits or the node is stopped.
 
+    When the node moves to another table, it starts again there. Standard input, the web servers
+    and the metrics server stay open meanwhile.
+
     Args:
         data_dir: The node's data directory.
-        table: The table to play at.
+        table: The first table to play at.
         keys: The node's unlocked keys.
         config: The node's settings.
         seat: The player and the extra services to run.
@@ -285,42 +295,63 @@ async def run_seat(
     Returns:
         The exit code.
     """
-    rules = rules_of(table)
-    check_strategy(rules, seat.bot)
+    check_strategy(rules_of(table), seat.bot)
     if interactive is None:
         interactive = sys.stdin.isatty() and not seat.exit_on_eof
-    async with (
-        open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth,
-        trio.open_nursery() as nursery,
-    ):
+    async with AsyncExitStack() as stack:
+        bluetooth = await stack.enter_async_context(open_bluetooth(keys, enabled=seat.bluetooth))
+        if interactive and read is None and not seat.bot:
+            read = await stack.enter_async_context(keyboard())
+        services = await stack.enter_async_context(trio.open_nursery())
         serve = partial(serve_node, json_log=seat.json_log, bluetooth=bluetooth)
-        runtime = await nursery.start(serve, data_dir, table, keys, config)
-        on_started()
-        click.echo(f"{table.descriptor.name}: at the table", err=True)
-        if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
-            nursery.start_soon(_advertise, runtime, config.nickname)
-        if seat.metrics is not None:
-            nursery.start_soon(_serve_metrics, runtime, seat.metrics)
-        if seat.page_port is not None or seat.guests is not None:
-            nursery.start_soon(_serve_page, data_dir, rules, seat, runtime)
-        if seat.admit_all:
-            nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
-        if seat.bot:
-            # Wait for other players for half of the shooter timeout, converted to seconds.
-            ready_timeout = params_of(table).shooter_ms / 2000
-            bot = Bot(
-                Control(runtime), _make_strategy(rules, seat.bot), rules,
-                pace_seconds=seat.pace, ready_timeout_seconds=ready_timeout,
-            )  # fmt: skip
-            await _run_until_node_stops(partial(bot.run, seat.rolls))
-        elif interactive:
-            await _run_until_node_stops(
-                partial(
-                    run_terminal, Control(runtime), rules, quit_texts=QUIT_STOPS_NODE, read=read
-                )
-            )
-            runtime.stop()
+        monitored: Control | None = None
+        while True:
+            async with trio.open_nursery() as nursery:
+                runtime: ProtocolRuntime = await nursery.start(serve, data_dir, table, keys, config)
+                click.echo(f"{table.descriptor.name}: at the table", err=True)
+                if monitored is None:
+                    on_started()
+                    monitored = Control(runtime)
+                    _start_services(services, data_dir, seat, monitored)
+                monitored.follow(runtime)
+                if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
+                    nursery.start_soon(_advertise, runtime, config.nickname)
+                if seat.admit_all:
+                    nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
+                await _run_player(runtime, seat, read if interactive else None)
+            if runtime.next_table is None:
+                break
+            table = runtime.next_table
+        services.cancel_scope.cancel()
     return 0
+
+
+def _start_services(
+    nursery: trio.Nursery, data_dir: DataDir, seat: SeatOptions, node: NodeAccess
+) -> None:
+    """Start the servers that outlive a move to another table."""
+    if seat.metrics is not None:
+        nursery.start_soon(_serve_metrics, node, seat.metrics)
+    if seat.page_port is not None or seat.guests is not None:
+        nursery.start_soon(_serve_page, data_dir, seat)
+
+
+async def _run_player(runtime: ProtocolRuntime, seat: SeatOptions, read: ReadLine | None) -> None:
+    """Run the bot, or else the terminal if there is input to `read`, at one table."""
+    rules = rules_of(runtime.table)
+    if seat.bot:
+        # Wait for other players for half of the shooter timeout, converted to seconds.
+        ready_timeout = params_of(runtime.table).shooter_ms / 2000
+        bot = Bot(
+            Control(runtime), _make_strategy(rules, seat.bot), rules,
+            pace_seconds=seat.pace, ready_timeout_seconds=ready_timeout,
+        )  # fmt: skip
+        await _run_until_node_stops(partial(bot.run, seat.rolls))
+    elif read is not None:
+        await _run_until_node_stops(
+            partial(run_terminal, Control(runtime), rules, quit_texts=QUIT_STOPS_NODE, read=read)
+        )
+        runtime.stop()
 
 
 async def _advertise(runtime: ProtocolRuntime, nickname: str) -> None:
@@ -339,7 +370,7 @@ async def _advertise(runtime: ProtocolRuntime, nickname: str) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def _serve_metrics(runtime: ProtocolRuntime, port: int) -> None:
+async def _serve_metrics(node: NodeAccess, port: int) -> None:
     try:
         from node.client.metrics import serve_metrics
     except ImportError:
@@ -347,17 +378,13 @@ async def _serve_metrics(runtime: ProtocolRuntime, port: int) -> None:
             "--metrics needs a package that is not installed: pip install 'bitcraps[metrics]'"
         ) from None
     async with trio.open_nursery() as nursery:
-        bound_port = await nursery.start(serve_metrics, Control(runtime), port)
+        bound_port = await nursery.start(serve_metrics, node, port)
         click.echo(f"Metrics: http://127.0.0.1:{bound_port}/metrics", err=True)
-        await runtime.ended.wait()
-        nursery.cancel_scope.cancel()
 
 
-async def _serve_page(
-    data_dir: DataDir, rules: GameRules, seat: SeatOptions, runtime: ProtocolRuntime
-) -> None:
-    async with serve_web_ui(data_dir, rules, seat.guests, seat.page_port):
-        await runtime.ended.wait()
+async def _serve_page(data_dir: DataDir, seat: SeatOptions) -> None:
+    async with serve_web_ui(data_dir, seat.guests, seat.page_port):
+        await trio.sleep_forever()
 
 
 async def _run_until_node_stops(client: Callable[[], Awaitable[None]]) -> None:
@@ -386,17 +413,19 @@ async def keyboard() -> AsyncIterator[ReadLine]:
         nursery.cancel_scope.cancel()
 
 
-async def _attach_terminal(data_dir: DataDir, rules: GameRules, client: ControlClient) -> None:
-    """Run the terminal against a node in another process, reconnecting if that node restarts."""
+async def _attach_terminal(data_dir: DataDir, client: ControlClient) -> None:
+    """Run the terminal for a node in another process, reconnecting after a restart or move."""
     is_playing = True
     async with keyboard() as read:
         while is_playing:
+            table = require_table(data_dir)
             async with client:
                 try:
-                    await run_terminal(client, rules, quit_texts=QUIT_DETACHES, read=read)
+                    await run_terminal(client, rules_of(table), quit_texts=QUIT_DETACHES, read=read)
                     is_playing = False
                 except* NodeEndedError:
-                    click.echo("\n  The node has stopped. Reconnecting...")
+                    if require_table(data_dir).chain_id == table.chain_id:
+                        click.echo("\n  The node has stopped. Reconnecting...")
             if is_playing:
                 client = await _reconnect(data_dir)
 

@@ -12,11 +12,10 @@ import click
 import trio
 
 from node.errors import OperatorError
-from node.game.rules import GameRules
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
 from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
-from node.storage.table_file import load_table
+from node.storage.table_file import load_table, rules_of
 
 GUEST_SEATS_MAX = 64
 """A guest who has gone home keeps their seat, so this is well above the size of one party."""
@@ -53,7 +52,7 @@ def guests_option(command: C) -> C:
 
 @asynccontextmanager
 async def serve_web_ui(
-    data_dir: DataDir, rules: GameRules, guests: int | None, port: int | None = None
+    data_dir: DataDir, guests: int | None, port: int | None = None
 ) -> AsyncIterator[None]:
     """Serve the web UI for the node in `data_dir` and print the player's private link.
 
@@ -63,17 +62,18 @@ async def serve_web_ui(
     # Imported here so that a node without the web UI starts faster.
     import webbrowser
 
-    from node.client.web.feed import TableFeed
+    from node.client.web.feed import ServedTable, TableFeed
     from node.client.web.guests import GuestServer
     from node.client.web.server import OwnerServer
     from node.proofs.block_proof import prove_block
     from node.runtime.inspection import find_roll
 
-    table = load_table(data_dir.table)
-    prove = partial(prove_block, data_dir.root, table.descriptor)
-    feed = partial(
-        TableFeed, data_dir.root, rules, table.chain_id, prove, partial(find_roll, data_dir)
-    )
+    def served_table() -> ServedTable:
+        table = load_table(data_dir.table)
+        prove = partial(prove_block, data_dir.root, table.descriptor)
+        return ServedTable(rules_of(table), table.chain_id, prove, partial(find_roll, data_dir))
+
+    feed = partial(TableFeed, data_dir.root, served_table)
     notify = partial(click.echo, err=True)
     load_invite = partial(load_guest_invite, data_dir)
     guest_server = GuestServer(

@@ -99,6 +99,9 @@ class Terminal:
             first: A command to run before reading any input.
             sequential: Wait for each command, and any roll in progress, to finish before reading
                 the next line. Use this for piped input.
+
+        Raises:
+            NodeEndedError: The node stopped, or moved to another table.
         """
         async with self._node.watch(*VIEW_EVENTS) as events, trio.open_nursery() as nursery:
             self._view = await self._first_view()
@@ -245,6 +248,8 @@ class Terminal:
         """Fetch the current view and print the changes since the previous one."""
         session = self._shown_session
         view = await self._node.view(session, since=self._view.rolls)
+        if view.chain != self._view.chain:  # The control socket reconnected after a move.
+            raise NodeEndedError
         if session != self._shown_session or view.height < self._view.height or view == self._view:
             return
         before, self._view = self._view, view

@@ -308,6 +308,10 @@ class Control(NodeAccess):
         self._runtime = runtime
         self._rate = TokenBucket(OPERATIONS_PER_SECOND, OPERATIONS_BURST)
 
+    def follow(self, runtime: ProtocolRuntime) -> None:
+        """Send further requests to `runtime`, because the node has moved to another table."""
+        self._runtime = runtime
+
     async def call(self, request: Request) -> Reply:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Validate and execute a request, and return its reply."""
         runtime = self._runtime

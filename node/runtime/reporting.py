@@ -49,6 +49,7 @@ def table_view(
         names=[member.nickname for member in final.membership.members],
         me=-1 if me is None else me,
         state_root=final.root,
+        chain_id=runtime.table.chain_id,
         membership=final.membership,
         join_requests=join_requests,
         shown=session,

@@ -166,6 +166,8 @@ class ProtocolRuntime:
         """Set when the node has stopped."""
         self.results: ResultStore | None = None
         """The results of this player's games, or None if the node has no data directory."""
+        self.next_table: Table | None = None
+        """The table that replaces this one, once `move_to` has been called."""
         self.replica = replica
         self._resume = resume
         self._is_restart_due = is_restart_due
@@ -225,6 +227,15 @@ class ProtocolRuntime:
     def stop(self) -> None:
         """Request a graceful shutdown of `run`."""
         self._scope.cancel()
+
+    def move_to(self, table: Table) -> None:
+        """Stop this runtime, so that the process goes on at `table`.
+
+        `store_new_table` must have stored the table, so that a restart also leads there.
+        """
+        log.info("moving to another table id=%s", table.chain_id.hex())
+        self.next_table = table
+        self.stop()
 
     def flush(self) -> None:
         """Write the records that were deferred until the next vote. Call before shutdown."""

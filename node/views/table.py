@@ -150,6 +150,7 @@ class TableView:
     runs.
 
     Attributes:
+        chain: The table's id in hexadecimal. It changes when the node moves to the next game.
         me: The local player's index, or -1 until the table has admitted this player.
         tolerated: The number of validators that can be offline without pausing the table.
         layout: The total of all bets in all games.
@@ -188,6 +189,7 @@ class TableView:
     layout: int
     minted: int
     buy_in: int = 0
+    chain: str = ""
     seq: int = 0
     session: int = -1
     betting: bool = False
@@ -301,6 +303,7 @@ def build_view(
     names: Sequence[str],
     me: int,
     state_root: Digest,
+    chain_id: bytes = b"",
     membership: Membership | None = None,
     join_requests: Sequence[JoinRequestView] = (),
     shown: int | None = None,
@@ -329,6 +332,7 @@ def build_view(
     players = (player_views or PlayerViews()).build(state, session, names, membership)
     base = TableView(
         table=table,
+        chain=chain_id.hex(),
         height=state.height,
         state_root=state_root.hex(),
         me=me,

@@ -24,7 +24,7 @@ from node.replica.effects import BlockExecuted
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.control import NodeAccess
 from node.runtime.control_socket import open_control
-from node.runtime.events import VIEW_EVENTS
+from node.runtime.events import VIEW_EVENTS, EventsDropped
 from node.runtime.inspection import SettledRoll
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
 from node.views.table import TableView
@@ -153,23 +153,27 @@ for the latest game). Raises `OperatorError` if there is no such roll.
 """
 
 
+@dataclass(frozen=True, slots=True)
+class ServedTable:
+    """The table at which a node plays, with the functions that read proofs from its store."""
+
+    rules: GameRules
+    chain_id: bytes
+    prove_block: ProveBlock
+    find_roll: FindRoll
+
+
 class TableFeed:
     """Subscribes to a node's events and produces each viewer's `PageState` updates."""
 
-    def __init__(
-        self,
-        data_dir: Path,
-        rules: GameRules,
-        chain_id: bytes,
-        prove_block: ProveBlock,
-        find_roll: FindRoll,
-    ) -> None:
+    def __init__(self, data_dir: Path, load_table: Callable[[], ServedTable]) -> None:
         """Create a source of table updates for browsers, from the node in `data_dir`.
 
-        The node need not be running yet.
+        The node need not be running yet. `load_table` returns its current table, and is called
+        again whenever the node has moved to another one.
         """
-        self.rules = rules
-        self.chain_id = chain_id
+        self._load_table = load_table
+        self._table = load_table()
         self.host = ""
         """The name of the player who runs the node, or "" before the first connection."""
         self.guest_address = ""
@@ -182,11 +186,19 @@ class TableFeed:
         self._updated = trio.Event()
         self._update_timer = trio.CancelScope()
         self._view: TableView | None = None
-        self._prove_block = prove_block
-        self._find_roll = find_roll
         self._proof: BlockReply | None = None
         self._results: dict[int, BlockResult] = {}
         self._result_added = trio.Event()
+
+    @property
+    def rules(self) -> GameRules:
+        """The rules of the current table's game."""
+        return self._table.rules
+
+    @property
+    def chain_id(self) -> bytes:
+        """The id of the current table."""
+        return self._table.chain_id
 
     @property
     def node(self) -> NodeAccess:
@@ -213,17 +225,32 @@ class TableFeed:
             await open_control(self._data_dir) as node,
             node.watch(*VIEW_EVENTS, BlockExecuted) as events,
         ):
-            self.host = (await node.view()).own.name
-            if self.guest_address:
-                await node.set_guest_address(self.guest_address)
-            self._node = node
-            self._schedule_update()
+            await self._on_connected(node)
             while True:
                 match await events.receive():
                     case BlockExecuted(result=result):
                         self._add_result(result)
+                    case EventsDropped(count=0):  # The subscription has reconnected.
+                        await self._on_connected(node)
                     case _:
                         self._schedule_update()
+
+    async def _on_connected(self, node: NodeAccess) -> None:
+        view = await node.view()
+        self._follow_move(view)
+        self.host = view.own.name
+        if self.guest_address:
+            await node.set_guest_address(self.guest_address)
+        self._node = node
+        self._schedule_update()
+
+    def _follow_move(self, view: TableView) -> None:
+        """Switch tables if `view` shows another one. Raises `OperatorError` during a move."""
+        if view.chain != self.chain_id.hex():
+            self._table = self._load_table()
+            self._view, self._proof, self._results = None, None, {}
+        if view.chain != self.chain_id.hex():
+            raise OperatorError("the node is moving to the next game")
 
     async def _publish_updates(self) -> None:
         """Fetch one shared view whenever an update is due, then wake all subscribers."""
@@ -304,13 +331,13 @@ class TableFeed:
         """
         for _ in range(STORE_RETRIES):
             with suppress(OperatorError):
-                return await trio.to_thread.run_sync(self._prove_block, result)
+                return await trio.to_thread.run_sync(self._table.prove_block, result)
             await trio.sleep(DEFER_MS_MAX / 1000)
-        return await trio.to_thread.run_sync(self._prove_block, result)
+        return await trio.to_thread.run_sync(self._table.prove_block, result)
 
     async def roll(self, number: int, serial: int | None = None) -> RollReply:
         """Return a settled roll. Raises `OperatorError` if the store does not have it."""
-        roll = await trio.to_thread.run_sync(self._find_roll, number, serial)
+        roll = await trio.to_thread.run_sync(self._table.find_roll, number, serial)
         return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
 
     async def _prove_latest_roll(self) -> None:
@@ -324,6 +351,7 @@ class TableFeed:
         """Fetch a member's view from the node, with at most `RECENT_ROLLS` rolls."""
         since = max(0, previous.rolls - RECENT_ROLLS) if previous else 0
         view = await self.node.view(since=since, member=member)
+        self._follow_move(view)
         return replace(view, recent_rolls=view.recent_rolls[-RECENT_ROLLS:])
 
     async def page_state(self, member: bytes = b"", previous: TableView | None = None) -> PageState:
@@ -343,6 +371,7 @@ class TableFeed:
             previous is None
             or previous.me < 0
             or view is None
+            or view.chain != previous.chain  # The viewer's slot differs at the next table.
             or view.height < previous.height  # It may not contain this member yet.
             or len(view.games) > 1
         ):

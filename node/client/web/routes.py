@@ -66,7 +66,7 @@ class BaseServer(ABC):
         """Create a server for the table whose updates `feed` supplies."""
         self.feed = feed
         self._files = dict(_read_files())
-        self._odds_cache: dict[str, OddsReply] = {}
+        self._odds_cache: dict[tuple[bytes, str], OddsReply] = {}
         self._proof_cache: dict[str, Response] = {}
 
     @abstractmethod
@@ -165,6 +165,7 @@ class BaseServer(ABC):
 
         Proofs never change, and every page requests the one for the latest roll.
         """
+        key = f"{self.feed.chain_id.hex()} {key}"
         if key not in self._proof_cache:
             self._proof_cache[key] = json_response(await build())
             if len(self._proof_cache) > PROOFS_KEPT:
@@ -185,16 +186,16 @@ class BaseServer(ABC):
 
     def _odds_response(self, name: str) -> Response:
         """Return a bet's odds. Computing them can take a second for bets on a whole hand."""
-        rules = self.feed.rules
+        rules, key = self.feed.rules, (self.feed.chain_id, name)
         offer = next(
             (candidate for candidate in rules.bet_catalog() if candidate.name == name), None
         )
         if offer is None:
             return error_response(404, f"unknown bet {name[:40]!r}")
-        if name not in self._odds_cache:
+        if key not in self._odds_cache:
             figures = entry_statistics(rules, offer)
-            self._odds_cache[name] = OddsReply(name, _percent(figures.edge), _percent(figures.win))
-        return json_response(self._odds_cache[name])
+            self._odds_cache[key] = OddsReply(name, _percent(figures.edge), _percent(figures.win))
+        return json_response(self._odds_cache[key])
 
 
 def _query_parameter(request: Request, name: str) -> str:

@@ -6,7 +6,7 @@ from typing import NoReturn
 
 import pytest
 
-from node.client.web.feed import TableFeed
+from node.client.web.feed import ServedTable, TableFeed
 from node.errors import OperatorError
 from node.runtime.control_socket import serve_control
 from node.storage.keystore import Keys
@@ -21,7 +21,10 @@ def no_store(*_args: object) -> NoReturn:
 @pytest.mark.slow
 async def test_new_guest_is_not_shown_a_shared_view_from_before_they_joined(tmp_path: Path) -> None:
     members = (anna,) = make_members(tmp_path, 1)
-    feed = TableFeed(anna.data_dir, rules_of(anna.table), anna.table.chain_id, no_store, no_store)
+    feed = TableFeed(
+        anna.data_dir,
+        lambda: ServedTable(rules_of(anna.table), anna.table.chain_id, no_store, no_store),
+    )
     guest = Keys(bytes([100]) * 32).identity.public_key
     async with running(members) as nursery:
         await nursery.start(serve_control, anna.runtime, anna.data_dir)

@@ -14,7 +14,7 @@ import trio.testing
 from playwright.sync_api import Page, expect
 
 from consensus.crypto.signing import SigningKey
-from node.client.web.feed import TableFeed
+from node.client.web.feed import ServedTable, TableFeed
 from node.client.web.guests import GuestServer
 from node.client.web.http import Request
 from node.errors import OperatorError
@@ -57,7 +57,9 @@ async def test_block_proof_is_retried_until_finality_is_stored(
     def find_roll(*_args: object) -> NoReturn:
         raise AssertionError("no roll should be requested")
 
-    feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), prove, find_roll)
+    feed = TableFeed(
+        tmp_path, lambda: ServedTable(CrapsRules(CrapsParams()), bytes(32), prove, find_roll)
+    )
     feed._add_result(BlockResult(7, 1, (), (), (), (), ()))
     assert (await feed.prove(7)).block == b"block".hex()
     assert requested == [7] * tries
@@ -72,7 +74,9 @@ async def test_guest_server_saves_its_port_and_waits_if_it_is_in_use(tmp_path: P
         raise OperatorError("no node is running")
 
     def make_server() -> GuestServer:
-        feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
+        feed = TableFeed(
+            tmp_path, lambda: ServedTable(CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
+        )
         return GuestServer(
             feed,
             lambda: "127.0.0.1",
@@ -121,7 +125,9 @@ async def test_backlog_of_slow_requests_delays_another_address_by_at_most_one_tu
     def no_store(*_args: object) -> NoReturn:
         raise OperatorError("no node is running")
 
-    feed = TableFeed(tmp_path, CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
+    feed = TableFeed(
+        tmp_path, lambda: ServedTable(CrapsRules(CrapsParams()), bytes(32), no_store, no_store)
+    )
     server = GuestServer(
         feed,
         lambda: "127.0.0.1",
