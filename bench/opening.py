@@ -109,7 +109,7 @@ def main() -> None:
         data_dirs = {}
         for blocks in arguments.blocks:
             data_dirs[blocks] = Path(shutil.copytree(template_dir, Path(root) / str(blocks)))
-            add_history(data_dirs[blocks], blocks - PLAYED_BLOCKS)
+            add_history(DataDir(data_dirs[blocks]).require_current().root, blocks - PLAYED_BLOCKS)
         cpu_ms: dict[int, list[float]] = {blocks: [] for blocks in data_dirs}
         for _ in range(arguments.runs):
             for blocks, data_dir in data_dirs.items():

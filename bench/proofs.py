@@ -26,7 +26,7 @@ from node.proofs.prover import list_bets, prove_bet
 from node.proofs.replay import chain_of_records
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.membership import EPOCH_MS_MIN, SetVote
-from node.storage.config import DataDir
+from node.storage.config import TableDir
 from node.storage.store import NodeStore
 from node.storage.table_file import save_table
 
@@ -80,14 +80,14 @@ def measure(blocks: int) -> dict[str, object]:
     seal_bytes = max(len(encode(step)) for step in seals)
     base_bytes = len(data) - sum(len(encode(step)) for step in seals)
     with tempfile.TemporaryDirectory(prefix="bench-") as root:
-        data_dir = DataDir(Path(root))
-        save_table(data_dir.table, table.table)
+        table_dir = TableDir(Path(root))
+        save_table(table_dir.table, table.table)
         owner_id = key_id(table.identity_of(0))
-        with closing(NodeStore(data_dir.root, table.chain_id, owner_id)) as journal:
+        with closing(NodeStore(table_dir.root, table.chain_id, owner_id)) as journal:
             for start in range(0, len(records), RECORDS_PER_COMMIT):
                 journal.append(records[start : start + RECORDS_PER_COMMIT])
-        audit_s, audit = timed(lambda: audit_data_dir(data_dir.root, table.chain_id))
-        store_bytes = sum(file.stat().st_size for file in data_dir.root.glob("store.db*"))
+        audit_s, audit = timed(lambda: audit_data_dir(table_dir.root, table.chain_id))
+        store_bytes = sum(file.stat().st_size for file in table_dir.root.glob("store.db*"))
     return {
         "benchmark": "proofs",
         "blocks": chain.newest,

@@ -262,7 +262,7 @@ async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
     plan = DemoPlan(root=root, names=("anna",), you="anna", rolls=None, rules=FAST_RULES)
     nodes = prepare(plan)
     async with open_table(plan, nodes), await open_control(nodes[0].data_dir.root) as node:
-        chain_id = load_table(nodes[0].data_dir.table).chain_id
+        chain_id = load_table(nodes[0].data_dir.require_current().table).chain_id
         guests = [ScriptedGuest(number, chain_id) for number in range(1, PLAYERS)]
         await node.submit((CreateSession(CRAPS), Sit(0)))
         for guest in guests:

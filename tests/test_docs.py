@@ -28,7 +28,7 @@ from node.game.operations import Operation
 from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
-from node.storage.config import DataDir
+from node.storage.config import DataDir, TableDir
 from tests.node.processes import Process, run, start
 
 ROOT = Path(__file__).parent.parent
@@ -356,16 +356,18 @@ def test_constants_and_classes_mentioned_in_documents_exist() -> None:
 
 
 def test_data_directory_reference_lists_every_file_that_a_node_writes() -> None:
-    data_dir = DataDir(Path())
-    # Each file name is either a `*_FILE` constant or a property of `DataDir`.
+    # Each file name is either a `*_FILE` constant or a property of `DataDir` or `TableDir`.
     constants = (
         re.findall(r'^[A-Z_]*FILE = "(.*)"$', p.read_text("utf-8"), re.MULTILINE)
         for p in NODE_SOURCES
     )
     names = {name for matches in constants for name in matches}
     assert {"store.db", "control.sock"} <= names
-    properties = [name for name, kind in vars(DataDir).items() if isinstance(kind, property)]
-    names |= {str(getattr(data_dir, name)) for name in properties}
+    for paths in (DataDir(Path()), TableDir(Path())):
+        properties = [
+            name for name, kind in vars(type(paths)).items() if isinstance(kind, property)
+        ]
+        names |= {str(getattr(paths, name)) for name in properties}
     assert "table.bin" in names
     for name in names:
         assert f"`{name}`" in read_text("docs/reference/data-directory.md"), name

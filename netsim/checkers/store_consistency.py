@@ -20,7 +20,7 @@ from consensus.protocol.messages import Body, Header
 from netsim.checkers.invariants import InvariantViolationError
 from node.errors import OperatorError
 from node.runtime.inspection import NodeSummary, read_members, read_node_summary
-from node.storage.config import DataDir
+from node.storage.config import TableDir
 from node.storage.store import STORE_FILE, Store
 
 BLOCKS_PER_POLL = 500
@@ -123,12 +123,12 @@ class StoreChecker:
 
 
 def check_final_state(node: int, root: Path) -> None:
-    """Read a node's final state from its data directory, and check it with `check_summary`."""
+    """Read a node's final state from its table directory, and check it with `check_summary`."""
     try:
-        summary = read_node_summary(DataDir(root))
+        summary = read_node_summary(TableDir(root))
         convicted = [
             str(member["name"])
-            for member in read_members(DataDir(root))["members"]
+            for member in read_members(TableDir(root))["members"]
             if member["cheated"]
         ]
     except OperatorError as error:

@@ -18,6 +18,7 @@ from node.proofs.audit import audit_data_dir
 from node.proofs.replay import MissingError, RefutedError
 from node.recording.entries import Entry
 from node.recording.ring_buffer import RING_DIR, Gap, read_entries, ring_files
+from node.storage.config import find_table_dir
 from node.storage.store import STORE_FILE, Store
 
 DAMAGE_MESSAGE = re.compile(r"store\.db\b.*( is damaged|is not a BitCraps store|was written by)")
@@ -39,6 +40,7 @@ def flip_bits(root: Path, count: int, rng: Random) -> Counter[str]:
             the damage.
     """
     counts: Counter[str] = Counter()
+    root = find_table_dir(root).root
     store, recording = root / STORE_FILE, ring_files(root / RING_DIR)
     stored = _read_store(root)
     for number in range(count):

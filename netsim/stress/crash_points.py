@@ -105,7 +105,7 @@ class CrashPointRun(CrashRecoveryRun):
             file = await self._inject_disk_fault(node, self._kind, calls, number)
             if not file:
                 break
-            counts["the data directory" if file == node.process.data_dir.root.name else file] += 1
+            counts["the table directory" if file == node.process.table_root.name else file] += 1
         self._on_sweep(f"{self._kind}: {calls.name}", counts)
         self.fault_counts += counts
 

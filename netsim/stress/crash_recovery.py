@@ -221,7 +221,7 @@ class CrashRecoveryRun(ProcessTierRun):
 
         The node may lack the block only if another node accepted the bet.
         """
-        with closing(open_for_reading(node.process.data_dir.root)) as store:
+        with closing(open_for_reading(node.process.table_root)) as store:
             for accepted_by, height, bet in bets:
                 final = store.final(height)
                 if (
@@ -239,7 +239,7 @@ class CrashRecoveryRun(ProcessTierRun):
 
         This covers all votes that the node sent, because it stores each vote before sending it.
         """
-        with closing(open_for_reading(node.process.data_dir.root)) as store:
+        with closing(open_for_reading(node.process.table_root)) as store:
             for vote in store.all_records(VoteLogged):
                 key = node.index, vote.epoch, vote.view, vote.kind
                 if self._votes.setdefault(key, vote.digest) != vote.digest:
@@ -308,7 +308,7 @@ class CrashRecoveryRun(ProcessTierRun):
             The name of the affected file, or "" if the node made fewer than `number` such calls.
         """
         root, trace, bets_before = (
-            node.process.data_dir.root,
+            node.process.table_root,
             self._root / "injection.strace",
             len(self.bets),
         )
@@ -362,7 +362,7 @@ class CrashRecoveryRun(ProcessTierRun):
 
     async def _cut_power(self, node: ManagedNode) -> None:
         """Run a node briefly under strace, kill it, and drop or tear its unsynced writes."""
-        root, trace = node.process.data_dir.root, self._root / f"calls-{len(self.power_cuts)}"
+        root, trace = node.process.table_root, self._root / f"calls-{len(self.power_cuts)}"
         async with node.lock:
             await _kill_and_wait(node)
             disk = TracedDisk(root)
@@ -557,12 +557,14 @@ async def create_played_data_dir(root: Path, blocks: int) -> Path:
     process = NodeProcess("anna", data_dir, ("run", "--data", str(root), "--bot", "pass"))
     await process.start()
     with trio.fail_after(RECOVERY_TIMEOUT_SECONDS):
-        while not ((root / STORE_FILE).exists() and _read_height(root) >= blocks):  # noqa: ASYNC110
+        while _read_height(process.table_root) < blocks:  # noqa: ASYNC110
             await trio.sleep(0.05)
     await process.stop()
     return root
 
 
 def _read_height(root: Path) -> int:
+    if not (root / STORE_FILE).exists():
+        return 0
     with closing(open_for_reading(root)) as store:
         return store.final_height()

@@ -190,7 +190,10 @@ class FloodRun:
 
     def _read_tip(self) -> tuple[int, bytes]:
         """Return the height and hash of the first node's latest finalized block."""
-        with suppress(OperatorError), closing(Store(self._data_dirs[0].root)) as store:
+        with (
+            suppress(OperatorError),
+            closing(Store(self._data_dirs[0].require_current().root)) as store,
+        ):
             height = store.final_height()
             block = store.final(height) if height else None
             return height, block.hash if block is not None else bytes(32)

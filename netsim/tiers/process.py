@@ -68,7 +68,7 @@ Stacks are so large that play never stops for lack of chips. An absent shooter d
 two seconds.
 """
 NODES_DIR = "nodes"
-KEPT_BY_WIPE = ("identity.key", "bitcraps.toml", "table.bin", "node.log")
+KEPT_BY_WIPE = ("identity.key", "bitcraps.toml", "current.txt", "table.bin", "node.log")
 BOT_STRATEGIES = tuple(STRATEGIES[next(iter(NUMBERS.values()))])
 REPRODUCIBILITY_NOTE = (
     "process tier: a seed repeats the same faults at the same times, but not the same "
@@ -320,8 +320,9 @@ class ProcessTierRun:
                     node.signal(signal.SIGSTOP)
 
     def _wipe(self, node: ManagedNode) -> None:
-        for entry in node.process.data_dir.root.iterdir():
-            if entry.name in KEPT_BY_WIPE:
+        data_dir = node.process.data_dir
+        for entry in (*node.process.table_root.iterdir(), *data_dir.root.iterdir()):
+            if entry.name in KEPT_BY_WIPE or entry == data_dir.tables_root:
                 continue
             if entry.is_dir():
                 shutil.rmtree(entry)
@@ -349,7 +350,7 @@ class ProcessTierRun:
 
     async def _poll_node(self, node: ManagedNode) -> None:
         self._check_alive(node)
-        root = node.process.data_dir.root
+        root = node.process.table_root
         heights = await trio.to_thread.run_sync(self._checker.poll, node.index, root)
         for height in heights:
             self.trace.note(self._proxies.now_ms, -1, "final", f"{height} by node {node.index}")
@@ -407,7 +408,7 @@ class ProcessTierRun:
     async def _verify_stores(self) -> None:
         """Check every block in the stopped nodes' stores, and run `bitcraps verify` on each."""
         for node in self._nodes:
-            root = node.process.data_dir.root
+            root = node.process.table_root
             while self._checker.poll(node.index, root) or self._has_unchecked_blocks(node):
                 continue
             check_final_state(node.index, root)

@@ -19,6 +19,7 @@ from node.recording.playback import Playback
 from node.recording.ring_buffer import RING_DIR, Gap, RingReader, ring_files
 from node.recording.run_summary import PLAY_SESSION_GAP_MS
 from node.replica.effects import ReplicaEffect
+from node.storage.config import find_table_dir
 
 TAIL_POLL_SECONDS = 0.2
 
@@ -35,7 +36,7 @@ class TimedRun:
 
 @dataclass(frozen=True)
 class Recording:
-    """The recording in one node's data directory. Its runs are read once, on first use."""
+    """The recording in one node's table directory. Its runs are read once, on first use."""
 
     data_dir: Path
 
@@ -97,6 +98,8 @@ def encode_play_session_times(run: RecordedRun) -> bytes:
 def find_sources(paths: Sequence[Path]) -> list[Recording]:
     """Return the recordings in data directories, their parent directories or bundles.
 
+    A data directory stands for its current table. A table directory can be given in its place.
+
     Raises:
         OperatorError: One of the paths contains no recording.
     """
@@ -109,7 +112,7 @@ def _sources_at(path: Path) -> list[Recording]:
     sources = [
         source
         for directory in (path, *sorted(path.glob("*/")))
-        if (source := Recording(directory)).files
+        if (source := Recording(find_table_dir(directory).root)).files
     ]
     if not sources:
         raise OperatorError(f"{path} contains no recording; a node creates one while it runs")

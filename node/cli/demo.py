@@ -155,7 +155,7 @@ def _run_interactive(plan: DemoPlan, guests: int | None) -> int | None:
 
     async def play() -> int:
         async with open_table(plan, nodes):
-            rules = rules_of(load_table(user_node.data_dir.table))
+            rules = rules_of(load_table(user_node.data_dir.require_current().table))
             async with (
                 serve_web_ui(user_node.data_dir, guests),
                 await open_control(user_node.data_dir.root) as client,

@@ -57,6 +57,11 @@ class NodeProcess:
     """Command prefix of a program that runs the node, such as `strace`."""
 
     @property
+    def table_root(self) -> Path:
+        """The directory of the node's current table. Raises `OperatorError` if it has none."""
+        return self.data_dir.require_current().root
+
+    @property
     def log(self) -> Path:
         """Path of the file that receives the process's standard error."""
         return self.data_dir.root / "node.log"
@@ -180,7 +185,7 @@ async def _start(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> None:
             await joiner.start(f"{invite}\n")
         await _wait_until_seated(nodes)
         return
-    late = next((node for node in nodes if not node.data_dir.table.exists()), host)
+    late = next((node for node in nodes if node.data_dir.current() is None), host)
     log_tail = late.log_tail() if late.process else "not started"
     raise OperatorError(
         f"the table of {len(nodes)} did not start within {START_TIMEOUT_SECONDS} s; "
@@ -280,7 +285,7 @@ async def play_rolls(
     difference = None
     for node in nodes:
         try:
-            summaries[node.name] = read_node_summary(node.data_dir)
+            summaries[node.name] = read_node_summary(node.data_dir.require_current())
         except OperatorError as error:
             difference = difference or f"{node.name}: {error}"
     return DemoReport(

@@ -61,9 +61,9 @@ def _listen_port(data_dir: DataDir, config: Config, live: Mapping[str, Any] | No
     """Return the node's current or last used port, else the configured one (possibly 0)."""
     if live is not None:
         return parse_address(live["listening"][0]).port
-    if not data_dir.table.exists():
+    if (table_dir := data_dir.current()) is None:
         return config.listen.port
-    book = load_address_book(data_dir.address_book, load_table(data_dir.table))
+    book = load_address_book(table_dir.address_book, load_table(table_dir.table))
     own_addresses = [
         book.addresses_of(key) for key, name in book.members if name == config.nickname
     ]

@@ -4,11 +4,11 @@ import json
 
 import click
 
-from node.cli.options import data_option, input_validation, require_table
+from node.cli.options import data_option, input_validation, select_table, table_option
 from node.runtime.inspection import open_store
 from node.runtime.saved_statistics import outcomes_above
 from node.storage.config import DataDir
-from node.storage.table_file import rules_of
+from node.storage.table_file import load_table, rules_of
 from node.views.fairness import FairnessMeter, fairness_text, fairness_to_dict
 
 EXIT_ALARM = 1
@@ -16,8 +16,9 @@ EXIT_ALARM = 1
 
 @click.command()
 @data_option
+@table_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def fairness(data_dir: DataDir, as_json: bool) -> int:
+def fairness(data_dir: DataDir, table_id: str | None, as_json: bool) -> int:
     """Check the table's rolls for signs of biased dice.
 
     Recomputes every stored roll from its proof and tests the frequencies. The exit code is 1 if the
@@ -25,8 +26,9 @@ def fairness(data_dir: DataDir, as_json: bool) -> int:
     long it plays.
     """
     with input_validation():
-        rules = rules_of(require_table(data_dir))
-    with open_store(data_dir) as store:
+        table_dir = select_table(data_dir, table_id)
+        rules = rules_of(load_table(table_dir.table))
+    with open_store(table_dir) as store:
         meter = FairnessMeter.of(rules)
         meter.add_all(outcomes_above(store, rules, 0))
     report = meter.report()

@@ -230,9 +230,9 @@ def join(
                         _print_fault_tolerance(joined_table)
         elif parsed is not None and parsed.host != keys.identity.public_key:
             with lock_data_dir(data_dir.root):
-                load_address_book(data_dir.address_book, joined_table).prefer_addresses(
-                    parsed.host, parsed.addresses
-                )
+                load_address_book(
+                    data_dir.require_current().address_book, joined_table
+                ).prefer_addresses(parsed.host, parsed.addresses)
         return await run_seat(data_dir, joined_table, keys, config, seat)
 
     return run_until_ended(play, exit_on_eof=seat.exit_on_eof)
@@ -254,7 +254,8 @@ async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` throu
 
     def save(admitted: Admitted) -> None:
         # Save the table last, because its file marks the directory as a member's.
-        AddressBook(admitted.table.chain_id, admitted.entries, data_dir.address_book).save()
+        chain_id = admitted.table.chain_id
+        AddressBook(chain_id, admitted.entries, data_dir.table_dir(chain_id).address_book).save()
         store_new_table(data_dir, admitted.table)
 
     admitted = await join_running_table(
@@ -301,7 +302,7 @@ def _lock_for_lobby(data_dir: DataDir) -> Iterator[Callable[[str], None]]:
     Yields a function that sets the status message that other commands show meanwhile.
     """
     with lock_data_dir(data_dir.root) as lock:
-        if data_dir.table.exists():
+        if data_dir.current() is not None:
             raise OperatorError(
                 f"another command has just created a table in {data_dir.root}: run this "
                 "command again"
@@ -310,12 +311,12 @@ def _lock_for_lobby(data_dir: DataDir) -> Iterator[Callable[[str], None]]:
             with status_file(data_dir.lobby) as set_status:
                 yield set_status
         finally:
-            if not data_dir.table.exists():
+            if data_dir.current() is None:
                 Path(lock.name).unlink(missing_ok=True)  # Leave the directory as it was.
 
 
 def _saved_table(data_dir: DataDir) -> Table | None:
-    return load_table(data_dir.table) if data_dir.table.exists() else None
+    return None if (current := data_dir.current()) is None else load_table(current.table)
 
 
 def _check_same_params(

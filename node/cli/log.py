@@ -92,9 +92,9 @@ class _LogGroup(BrokenPipeGroup):
 def log() -> None:
     """Analyze recordings: what happened, and why play stalled.
 
-    Every node records its inputs in its data directory. Each PATH is a data directory or a file
-    made by `log bundle`; the default is this node's directory. Without a subcommand, runs
-    `summary`.
+    Every node records its inputs in its data directory. Each PATH is a data directory, the
+    directory of an older table (DATA/tables/ID) or a file made by `log bundle`; the default is this
+    node's current table. Without a subcommand, runs `summary`.
 
     Exit code: 0 no problem found, 1 problem found, 2 inconclusive.
     """

@@ -14,8 +14,7 @@ from node.cli.bluetooth import scan_bluetooth_tables
 from node.errors import OperatorError
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable, browse_tables, lan_address
-from node.storage.config import DataDir, require_no_links, require_not_exported
-from node.storage.files import read_status_file
+from node.storage.config import DataDir, TableDir, require_no_links, require_not_exported
 from node.storage.keystore import Keys, is_encrypted, load_keys
 from node.storage.table_file import Table, load_table
 from transport.base import Address
@@ -63,21 +62,38 @@ def input_validation() -> Iterator[None]:
         raise click.UsageError(str(error)) from None
 
 
+def table_option(command: Callable[P, R]) -> Callable[P, R]:
+    """Add `--table ID` to a command, as the parameter `table_id`, for `select_table`."""
+    return click.option(
+        "--table", "table_id", metavar="ID",
+        help="Read the table whose id starts with ID, instead of the current table.",
+    )(command)  # fmt: skip
+
+
+def select_table(data_dir: DataDir, table_id: str | None) -> TableDir:
+    """Return the table whose hexadecimal id starts with `table_id`, or else the current table.
+
+    Raises:
+        OperatorError: There is no such table, or more than one. The message names the next step.
+    """
+    if table_id is None:
+        return data_dir.require_current()
+    found = [each for each in data_dir.tables() if each.root.name.startswith(table_id.lower())]
+    if len(found) != 1 or not table_id:
+        raise OperatorError(
+            f"{data_dir.root} has {len(found) or 'no'} tables whose id starts with "
+            f"{table_id[:70]!r}: see `bitcraps tables` for the ids"
+        )
+    return found[0]
+
+
 def require_table(data_dir: DataDir) -> Table:
-    """Load the table of a data directory.
+    """Load the current table of a data directory.
 
     Raises:
         OperatorError: There is no table. The message names the next step.
     """
-    if data_dir.table.exists():
-        return load_table(data_dir.table)
-    if lobby_status := read_status_file(data_dir.lobby):
-        raise OperatorError(lobby_status)
-    if data_dir.config.exists():
-        raise OperatorError(
-            f"{data_dir.root} has no table yet: open one with `host`, or use an invite with `join`"
-        )
-    raise OperatorError(f"{data_dir.root} has no table: create this data directory with `init`")
+    return load_table(data_dir.require_current().table)
 
 
 def discover_tables(listen: Address, *, bluetooth: bool) -> tuple[DiscoveredTable, ...]:

@@ -7,7 +7,7 @@ import json
 import re
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,7 @@ import click
 
 from consensus.crypto.signing import PublicKey
 from node.cli.lifecycle import EXIT_USAGE
-from node.cli.options import data_option, require_table
+from node.cli.options import data_option, select_table, table_option
 from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
 from node.proofs.audit import (
     AuditResult,
@@ -33,7 +33,7 @@ from node.proofs.verifier import ProvedBet, VerifiedBundle
 from node.runtime.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
-from node.storage.table_file import rules_of
+from node.storage.table_file import load_table, rules_of
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
 STANDARD_INPUT = Path("/dev/stdin")
@@ -87,22 +87,22 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
 
     Needs no network. The only thing to trust is the table id, so compare the one printed with your
     own. Use `-` to read a proof from standard input. For a data directory (by default your own),
-    every block is re-executed from the first.
+    every block of its current table, or of the one given with --table, is re-executed.
 
     Exit code: 0 proved, 1 refuted, 2 inconclusive.
     """
     target = data_dir.root if path is None else STANDARD_INPUT if str(path) == "-" else path
 
     def check() -> dict[str, object]:
+        if path is None and table_id is None:
+            data_dir.require_current()
         if target.is_dir():
             result = _audit_to_dict(audit_data_dir(target, table_id, _with_progress_bar))
         else:
             result = _proof_to_dict(audit_file(target, table_id))
-        if table_id is None and target != data_dir.root:
-            with suppress(OperatorError):  # This node has no table, or one from another version.
-                result["is_own_table"] = (
-                    result["table_id"] == require_table(data_dir).chain_id.hex()
-                )
+        own_ids = [chain_id.hex() for chain_id in data_dir.table_ids()]
+        if table_id is None and target != data_dir.root and own_ids:
+            result["is_own_table"] = result["table_id"] in own_ids
         return result
 
     code, result = _run_check(check)
@@ -117,6 +117,7 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
 
 @click.command()
 @data_option
+@table_option
 @click.option(
     "--bet",
     callback=to_bet_id,
@@ -134,6 +135,7 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
 def prove(
     data_dir: DataDir,
     *,
+    table_id: str | None,
     bet: BetId | None,
     roll: int | None,
     session: int | None,
@@ -150,9 +152,10 @@ def prove(
         raise CheckUsageError("--session requires --roll")
 
     def build() -> dict[str, object]:
-        table = require_table(data_dir)
+        table_dir = select_table(data_dir, table_id)
+        table = load_table(table_dir.table)
         context = chain_context_of(table)
-        with open_store(data_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
+        with open_store(table_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
             if list_only:
                 rules = rules_of(table)
                 lines = (
@@ -180,8 +183,9 @@ def prove(
 @click.command()
 @click.argument("operation", metavar="HEIGHT.INDEX", callback=to_bet_id)
 @data_option
+@table_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-def receipt(operation: BetId, data_dir: DataDir, *, as_json: bool) -> int:
+def receipt(operation: BetId, data_dir: DataDir, *, table_id: str | None, as_json: bool) -> int:
     """Show the result of one operation, with its proof.
 
     The proof is the Merkle path to the receipts root of the operation's block. INDEX counts from 0
@@ -189,9 +193,10 @@ def receipt(operation: BetId, data_dir: DataDir, *, as_json: bool) -> int:
     """
 
     def build() -> dict[str, object]:
-        table = require_table(data_dir)
+        table_dir = select_table(data_dir, table_id)
+        table = load_table(table_dir.table)
         context = chain_context_of(table)
-        with open_store(data_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
+        with open_store(table_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
             trusted, part, member = find_receipt(
                 table, context, chain, operation.height, operation.index
             )

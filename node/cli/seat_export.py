@@ -17,8 +17,8 @@ _file_argument = click.argument("file", type=click.Path(path_type=Path, dir_okay
 def export(data_dir: DataDir, file: Path) -> None:
     """Save your seat to FILE, to continue on another computer.
 
-    Stop the node first. This data directory cannot play afterwards. FILE contains your keys:
-    anyone with a copy can play as you.
+    Stop the node first. This data directory cannot play afterwards. FILE contains all your
+    tables and results, and your keys: anyone with a copy can play as you.
     """
     export_seat(data_dir, file)
     click.echo(
@@ -31,5 +31,5 @@ def export(data_dir: DataDir, file: Path) -> None:
 @_file_argument
 def import_(data_dir: DataDir, file: Path) -> None:
     """Restore a seat from an exported FILE, then delete FILE."""
-    name = import_seat(data_dir, file)
-    click.echo(f"Imported your seat at {name}. Run `bitcraps play` to continue.")
+    import_seat(data_dir, file)
+    click.echo("Imported your seat. Run `bitcraps play` to continue.")

@@ -6,16 +6,15 @@ from contextlib import contextmanager
 from typing import Any
 
 import click
-import msgspec
 import trio
 
 from consensus.crypto.signing import PublicKey, key_id
 from consensus.protocol.validators import faults_tolerated
-from node.cli.options import data_option, input_validation, require_table
+from node.cli.options import data_option, input_validation, select_table, table_option
 from node.cli.table_options import describe_params
 from node.client.status_text import as_sentence, waiting_text
 from node.client.terminal import fault_tolerance_text
-from node.errors import FORGED_DATA_ERRORS, OperatorError, printable
+from node.errors import FORGED_DATA_ERRORS, OperatorError
 from node.network.address_book import load_address_book
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import (
@@ -28,9 +27,8 @@ from node.runtime.inspection import (
     verification_command,
 )
 from node.runtime.saved_statistics import outcomes_above
-from node.storage.config import DataDir
-from node.storage.legacy_v1 import LastChips, read_last_chips
-from node.storage.table_file import Table, params_of, rules_of
+from node.storage.config import DataDir, TableDir
+from node.storage.table_file import Table, load_table, params_of, rules_of
 from node.views.diagnosis import diagnosis_to_dict
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 
@@ -48,6 +46,7 @@ def _reporting_forged_data() -> Iterator[None]:
 
 @click.command()
 @data_option
+@table_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 @click.option(
     "--roll",
@@ -64,52 +63,41 @@ def _reporting_forged_data() -> Iterator[None]:
 @click.option("--why", is_flag=True, help="Explain what the table is waiting for.")
 @_reporting_forged_data()
 def status(
-    data_dir: DataDir, *, as_json: bool, roll: int | None, session: int | None, why: bool
+    data_dir: DataDir,
+    *,
+    table_id: str | None,
+    as_json: bool,
+    roll: int | None,
+    session: int | None,
+    why: bool,
 ) -> None:
     """Show the table, the chip counts and your node's status.
 
     Reads the data directory and, if the node is running, also queries the node.
     """
     with input_validation():
-        if data_dir.table.exists() and (legacy := read_last_chips(data_dir.root)) is not None:
-            click.echo(
-                msgspec.json.encode(legacy).decode() if as_json else _last_chips_text(legacy)
-            )
-            return
-        table = require_table(data_dir)
+        table_dir = select_table(data_dir, table_id)
+        table = load_table(table_dir.table)
         if session is not None and roll is None:
             raise OperatorError("--session requires --roll")
         if roll is not None:
-            stored_roll = find_roll(data_dir, roll, session)
+            stored_roll = find_roll(table_dir, roll, session)
             click.echo(
                 json.dumps(roll_to_dict(stored_roll)) if as_json else _roll_text(stored_roll)
             )
             return
+    is_current = table_dir == data_dir.current()
     if why:
-        diagnosis = trio.run(_query_diagnosis, data_dir) or diagnosis_to_dict(
-            read_diagnosis(data_dir)
-        )
+        diagnosis = trio.run(_query_diagnosis, data_dir) if is_current else None
+        diagnosis = diagnosis or diagnosis_to_dict(read_diagnosis(table_dir))
         click.echo(
             json.dumps(diagnosis) if as_json else f"{diagnosis['player']}\n{diagnosis['developer']}"
         )
         return
-    report = _status_to_dict(data_dir, table)
+    report = _status_to_dict(
+        table_dir, table, trio.run(query_status, data_dir) if is_current else None
+    )
     click.echo(json.dumps(report) if as_json else _status_text(report, table))
-
-
-def _last_chips_text(legacy: LastChips) -> str:
-    lines = [
-        f"table   {legacy.table}, for rules version {legacy.rules_version}: this version "
-        "of BitCraps cannot continue it",
-        f"block   {legacy.height}",
-        *(f"chips   {name} {chips:,}" for name, chips in legacy.chips.items()),
-    ]
-    if legacy.rolls_unknown:
-        lines.append(
-            f"missing payouts of the last {legacy.rolls_unknown} rolls: check another "
-            "player's data directory"
-        )
-    return printable("\n".join(lines))
 
 
 def roll_to_dict(roll: SettledRoll) -> dict[str, object]:
@@ -134,18 +122,19 @@ def _roll_text(roll: SettledRoll) -> str:
     )
 
 
-def _status_to_dict(data_dir: DataDir, table: Table) -> dict[str, Any]:
-    with open_store(data_dir) as store:
+def _status_to_dict(
+    table_dir: TableDir, table: Table, live: dict[str, Any] | None
+) -> dict[str, Any]:
+    with open_store(table_dir) as store:
         height = store.final_height()
         root = state_root_at(store, height)
-        members = load_address_book(data_dir.address_book, table).members
+        members = load_address_book(table_dir.address_book, table).members
         me = next((name for key, name in members if key_id(PublicKey(key)) == store.owner), "")
         rules = rules_of(table)
         meter = FairnessMeter.of(rules)
         meter.add_all(outcomes_above(store, rules, 0))
     fairness = meter.report()
-    live = trio.run(query_status, data_dir)
-    membership: dict[str, Any] = live or read_members(data_dir)
+    membership: dict[str, Any] = live or read_members(table_dir)
     players = [player["agreed"] for player in membership["players"]]
     return {
         "table": table.descriptor.name,

@@ -180,7 +180,8 @@ def _table_to_read(context: click.Context, data_dir: DataDir, table: Path | None
                 "--table already sets the game and rules: leave out --game and --rule"
             )
         return table
-    return data_dir.table if not explicit and data_dir.table.exists() else None
+    current = None if explicit else data_dir.current()
+    return None if current is None else current.table
 
 
 def describe_params(params: GameParams, rules: GameRules) -> str:

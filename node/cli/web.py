@@ -69,9 +69,10 @@ async def serve_web_ui(
     from node.runtime.inspection import find_roll
 
     def served_table() -> ServedTable:
-        table = load_table(data_dir.table)
-        prove = partial(prove_block, data_dir.root, table.descriptor)
-        return ServedTable(rules_of(table), table.chain_id, prove, partial(find_roll, data_dir))
+        table_dir = data_dir.require_current()
+        table = load_table(table_dir.table)
+        prove = partial(prove_block, table_dir.root, table.descriptor)
+        return ServedTable(rules_of(table), table.chain_id, prove, partial(find_roll, table_dir))
 
     feed = partial(TableFeed, data_dir.root, served_table)
     notify = partial(click.echo, err=True)

@@ -36,7 +36,7 @@ from node.proofs.replay import (
 from node.proofs.verifier import BUNDLE_BYTES_MAX, VerifiedBundle, check_bundle, read_table_params
 from node.replica.membership import genesis_members, offence_text
 from node.replica.state import ChainContext, encode_snapshot
-from node.storage.config import DataDir
+from node.storage.config import find_table_dir
 from node.storage.journal import open_for_reading
 from node.storage.store import Store
 from node.storage.table_file import Table, load_table
@@ -119,8 +119,8 @@ def audit_data_dir(
     This takes up to a millisecond per block.
 
     Args:
-        root: The data directory.
-        table_id: The chain id that the directory must belong to, or None to accept any table.
+        root: A data directory, or one of its table directories.
+        table_id: The chain id that the table must have, or None for the current table.
         wrap_chain: Wraps the chain while it is read, for example to show a progress bar.
 
     Raises:
@@ -128,9 +128,10 @@ def audit_data_dir(
         MissingError: Data is missing or corrupt. The message identifies it.
     """
     with _missing_on_error("the data directory"):
-        table = load_table(DataDir(root).table)
+        table_dir = find_table_dir(root, table_id)
+        table = load_table(table_dir.table)
         _check_table_id(table, table_id)
-        store = open_for_reading(root)
+        store = open_for_reading(table_dir.root)
     try:
         if store.chain_id != table.chain_id:
             raise RefutedError(

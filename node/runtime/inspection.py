@@ -1,4 +1,4 @@
-"""Read-only inspection of data directories: balances, rolls, and agreement between nodes.
+"""Read-only inspection of stored tables: balances, rolls, and agreement between nodes.
 
 These functions need no running node and are safe to use next to one. They recompute the state from
 the journal, as a starting node would, instead of trusting stored results.
@@ -17,7 +17,7 @@ from node.game.rules import GameRules
 from node.replica.membership import member_to_dict
 from node.replica.replica import Replica
 from node.runtime.startup import replica_setup
-from node.storage.config import DataDir
+from node.storage.config import TableDir
 from node.storage.encryption import without_secrets
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
@@ -66,23 +66,23 @@ class NodeSummary:
 
 
 @contextmanager
-def open_store(data_dir: DataDir) -> Iterator[Store]:
-    """Open the store of a data directory read-only. Raises `OperatorError` on failure."""
-    store = open_for_reading(data_dir.root)
+def open_store(table_dir: TableDir) -> Iterator[Store]:
+    """Open the store of a table read-only. Raises `OperatorError` on failure."""
+    store = open_for_reading(table_dir.root)
     try:
         yield store
     finally:
         store.close()
 
 
-def read_node_summary(data_dir: DataDir) -> NodeSummary:
+def read_node_summary(table_dir: TableDir) -> NodeSummary:
     """Recompute a node's balances, rolls and state roots from its journal.
 
     Raises:
         OperatorError: The table file or store is missing or corrupt, or execution diverges.
     """
-    table = load_table(data_dir.table)
-    with open_store(data_dir) as store:
+    table = load_table(table_dir.table)
+    with open_store(table_dir) as store:
         replica = Replica(
             replica_setup(table, _PLACEHOLDER_KEYS), without_secrets(store.load()), store.block
         )
@@ -107,10 +107,10 @@ def read_node_summary(data_dir: DataDir) -> NodeSummary:
     )
 
 
-def read_members(data_dir: DataDir) -> dict[str, list[dict[str, object]]]:
+def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
     """Return the replicated parts of a node's `members` and `players` status from its store."""
-    with open_store(data_dir) as store:
-        setup = replica_setup(load_table(data_dir.table), _PLACEHOLDER_KEYS)
+    with open_store(table_dir) as store:
+        setup = replica_setup(load_table(table_dir.table), _PLACEHOLDER_KEYS)
         final = Replica(setup, without_secrets(store.load()), store.block).final
     membership = final.membership
     slots = range(len(membership.members))
@@ -122,10 +122,10 @@ def read_members(data_dir: DataDir) -> dict[str, list[dict[str, object]]]:
     }
 
 
-def read_diagnosis(data_dir: DataDir) -> Diagnosis:
+def read_diagnosis(table_dir: TableDir) -> Diagnosis:
     """Explain from its store why a stopped node made no progress. Raises `OperatorError`."""
-    table = load_table(data_dir.table)
-    with open_store(data_dir) as store:
+    table = load_table(table_dir.table)
+    with open_store(table_dir) as store:
         recovered = without_secrets(store.load())
         replica = Replica(
             replica_setup(table, _PLACEHOLDER_KEYS), replace(recovered, votes=()), store.block
@@ -183,13 +183,13 @@ def verification_command(roll: SettledRoll) -> str:
     )
 
 
-def find_roll(data_dir: DataDir, number: int, session: int | None) -> SettledRoll:
+def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledRoll:
     """Return a settled roll by its number. `session` defaults to the game that rolled last.
 
     Raises:
         OperatorError: There is no such roll. The message names the latest roll.
     """
-    with open_store(data_dir) as store:
+    with open_store(table_dir) as store:
         latest = store.newest_roll()
         if latest is None:
             raise OperatorError("no rolls have been settled yet")
@@ -199,7 +199,7 @@ def find_roll(data_dir: DataDir, number: int, session: int | None) -> SettledRol
             f"this game has no settled roll {number}; the latest is roll {latest.number} of "
             f"game {latest.session}"
         )
-    return _settled_roll(record, rules_of(load_table(data_dir.table)))
+    return _settled_roll(record, rules_of(load_table(table_dir.table)))
 
 
 def common_height(summaries: Mapping[str, NodeSummary]) -> int:

@@ -2,96 +2,131 @@
 
 Two data directories with the same keys could sign conflicting votes. Export therefore disables the
 old directory before the archive is complete, and import deletes the archive. The marker file of a
-disabled directory has two lines: the path of the archive, and the `_Progress` of the seat in it.
+disabled directory has two lines: the path of the archive, and the `_Progress` of each table in it.
 """
 
 import os
+import re
+import shutil
+import sys
 import zipfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
 from node.errors import OperatorError
 from node.network.address_book import load_address_book
 from node.runtime.personal_limits import PersonalLimits
-from node.storage.archive import ArchiveError, extract
+from node.storage.archive import ArchiveError, check_index_size, extract
 from node.storage.config import (
+    CHAIN_ID_HEX,
     LOCAL_FILES,
+    LOCAL_TABLE_FILES,
     MARKER_BYTES_MAX,
+    SEAT_DIRS,
     SEAT_FILES,
+    TABLE_FILES,
     DataDir,
     read_config,
+    require_no_links,
     require_not_exported,
     require_unused,
 )
 from node.storage.files import (
     LOCK_FILE,
     lock_data_dir,
+    make_directory,
     open_regular,
     require_absent,
-    require_regular,
     sync_directory,
     write_file,
 )
-from node.storage.journal import RECOVERY_FILES
 from node.storage.keystore import is_encrypted
 from node.storage.sqlite_wal import check_log
 from node.storage.store import STORE_FILE, Store
-from node.storage.table_file import Table, load_table
+from node.storage.table_file import OtherVersionError, load_table
 from node.storage.wal import read_entries
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 
+_SEAT_NAME = re.compile(
+    "|".join((
+        *map(re.escape, SEAT_FILES),
+        *(f"tables/{CHAIN_ID_HEX.pattern}/{re.escape(name)}" for name in TABLE_FILES),
+        r"results(/\w[\w.-]*){1,2}",
+    )),
+    re.ASCII,
+)  # fmt: skip
+"""Matches the relative path of each file that moves with a seat."""
+
 
 class _Progress(NamedTuple):
-    """How much a seat has signed and stored. A later copy of the same seat compares greater."""
+    """How much a seat has signed and stored at one table. A later copy compares greater."""
 
     watermark: tuple[int, int]
     store_position: int
     log_entries: int
 
 
+_SeatProgress: TypeAlias = dict[str, _Progress]
+"""The progress at each table, by hexadecimal chain id."""
+
+
 def export_seat(data_dir: DataDir, file: Path) -> None:
-    """Write a data directory's seat to a new archive, and disable the directory.
+    """Write the keys, tables and results to a new archive, and disable the data directory.
 
     Raises:
         OperatorError: A node is running there, the directory has no intact seat or is already
             disabled, or the archive already exists or cannot be written.
     """
     require_absent(file)
-    table = load_table(data_dir.table)  # Do not create a lock file in an unrelated directory.
-    if file.name in (*SEAT_FILES, *LOCAL_FILES, *RECOVERY_FILES):
-        raise OperatorError(f"a node uses the name {file.name} itself: choose another file name")
+    read_config(data_dir)  # Do not create a lock file in an unrelated directory.
+    if _is_node_path(data_dir, file):
+        raise OperatorError(f"a node uses the name {file} itself: choose another file name")
     # A link could put any of the user's files into the archive, unless the content is verified.
-    verified = {data_dir.identity, data_dir.config, data_dir.table}
-    for path in (data_dir.root / name for name in (*SEAT_FILES, *RECOVERY_FILES)):
-        if path not in verified:
-            require_regular(path)
+    require_no_links(data_dir)
     with lock_data_dir(data_dir.root):
         require_not_exported(data_dir)
-        watermark = SigningWatermark(data_dir.root, table.chain_id)
-        if not watermark.is_original:  # A restored backup still needs the recovery check.
-            watermark.mark_as_copy()
+        for chain_id in data_dir.table_ids():
+            watermark = SigningWatermark(data_dir.table_dir(chain_id).root, chain_id)
+            if not watermark.is_original:  # A restored backup still needs the recovery check.
+                watermark.mark_as_copy()
         # Do not disable the directory for an archive that `import` refuses.
-        _, progress = _check_seat(data_dir)
+        progress = _check_seat(data_dir)
         try:
+            check_index_size(_seat_names(data_dir))
             _write_archive(data_dir, file, progress)
+        except ArchiveError as error:
+            raise OperatorError(f"cannot write {file}: {error}") from None
         except OSError as error:
             raise OperatorError(f"cannot write {file}: {error.strerror}") from None
 
 
-def _write_archive(data_dir: DataDir, file: Path, progress: _Progress) -> None:
+def _is_node_path(data_dir: DataDir, file: Path) -> bool:
+    """Return True if a node in the data directory may write or delete `file`."""
+    names = (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, LOCK_FILE)
+    return any(file.resolve().is_relative_to((data_dir.root / name).resolve()) for name in names)
+
+
+def _seat_names(seat: DataDir) -> list[str]:
+    """Return the relative paths of the existing files that move with a seat, the key first."""
+    paths = [seat.root / name for name in SEAT_FILES]
+    paths += sorted(path for name in SEAT_DIRS for path in (seat.root / name).rglob("*"))
+    names = (path.relative_to(seat.root).as_posix() for path in paths if path.is_file())
+    return [name for name in names if _SEAT_NAME.fullmatch(name)]
+
+
+def _write_archive(data_dir: DataDir, file: Path, progress: _SeatProgress) -> None:
     # A killed process would leave the keys in a temporary file that the user does not know about.
     # None is needed, because a ZIP file is invalid until closing it appends the list of files.
     fd = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with os.fdopen(fd, "wb") as stream:
             with zipfile.ZipFile(stream, "w", strict_timestamps=False) as archive:
-                for name in SEAT_FILES:
-                    if (data_dir.root / name).exists():
-                        archive.write(data_dir.root / name, name)
+                for name in _seat_names(data_dir):
+                    archive.write(data_dir.root / name, name)
                 stream.flush()
                 os.fsync(fd)
                 _disable(data_dir, file, progress)
@@ -104,8 +139,8 @@ def _write_archive(data_dir: DataDir, file: Path, progress: _Progress) -> None:
         raise
 
 
-def import_seat(data_dir: DataDir, file: Path) -> str:
-    """Unpack an exported seat into a data directory, delete the archive, return the table name.
+def import_seat(data_dir: DataDir, file: Path) -> None:
+    """Unpack an exported seat into a data directory, and delete the archive.
 
     Nothing changes until the whole archive has been verified. An interrupted import leaves the
     directory disabled, and can be repeated.
@@ -117,9 +152,9 @@ def import_seat(data_dir: DataDir, file: Path) -> str:
     _require_no_active_seat(data_dir)
     try:
         with _staging_dir(data_dir) as seat:
-            extract(file, seat.root, SEAT_FILES.__contains__)
+            extract(file, seat.root, _SEAT_NAME.fullmatch)
             try:
-                table, progress = _check_seat(seat)
+                progress = _check_seat(seat)
             except OperatorError as error:
                 raise ArchiveError(str(error).replace(f"{seat.root}/", "its ")) from None
             _check_destination(data_dir, seat, file, progress)
@@ -127,7 +162,7 @@ def import_seat(data_dir: DataDir, file: Path) -> str:
                 # Another command may have been faster.
                 _check_destination(data_dir, seat, file, progress)
                 _disable(data_dir, file, progress)
-                _move_seat(seat, data_dir, table)
+                _move_seat(seat, data_dir)
     except (OSError, ArchiveError) as error:
         raise OperatorError(f"cannot import the seat from {file}: {error}") from None
     try:
@@ -138,7 +173,6 @@ def import_seat(data_dir: DataDir, file: Path) -> str:
             f"the seat was imported, but {file} cannot be deleted ({error.strerror}): delete it "
             "yourself, and never import it again"
         ) from None
-    return table.descriptor.name
 
 
 @contextmanager
@@ -153,8 +187,10 @@ def _staging_dir(data_dir: DataDir) -> Iterator[DataDir]:
     created = [path for path in staging.absolute().parents if not path.exists()]
 
     def delete_seat_files() -> None:
-        for name in {*SEAT_FILES, *RECOVERY_FILES} - {LOCK_FILE}:
+        for name in SEAT_FILES:
             (staging / name).unlink(missing_ok=True)
+        for name in SEAT_DIRS:
+            shutil.rmtree(staging / name, ignore_errors=True)
 
     data_dir.root.mkdir(mode=0o700, parents=True, exist_ok=True)
     with lock_data_dir(staging):
@@ -169,42 +205,56 @@ def _staging_dir(data_dir: DataDir) -> Iterator[DataDir]:
                     directory.rmdir()
 
 
-def _check_seat(seat: DataDir) -> tuple[Table, _Progress]:
-    """Verify a seat's files, except the statistics, which a node resets if they are damaged.
+def _check_seat(seat: DataDir) -> _SeatProgress:
+    """Verify a seat's files, except statistics and results, which cannot stop a node.
 
     Raises:
         OperatorError: A file is missing or damaged.
     """
-    table = load_table(seat.table)
     is_encrypted(seat.identity)  # This verifies the key file without asking for its passphrase.
     read_config(seat)
-    load_address_book(seat.address_book, table)
     PersonalLimits(seat.root)
-    watermark = SigningWatermark(seat.root, table.chain_id)
+    seat.current()
+    return {chain_id.hex(): _check_table(seat, chain_id) for chain_id in seat.table_ids()}
+
+
+def _check_table(seat: DataDir, chain_id: bytes) -> _Progress:
+    table_dir = seat.table_dir(chain_id)
+    watermark = SigningWatermark(table_dir.root, chain_id)
     if not watermark.exists:
-        raise OperatorError(f"{seat.root / WATERMARK_FILE} is missing or damaged")
-    if not (seat.root / STORE_FILE).exists():
-        return table, _Progress(watermark.position, 0, 0)
-    check_log(seat.root / STORE_FILE)
-    with closing(Store(seat.root)) as store:
-        if store.chain_id != table.chain_id:
+        raise OperatorError(f"{table_dir.root / WATERMARK_FILE} is missing or damaged")
+    if not table_dir.table.exists():
+        return _Progress(watermark.position, 0, 0)
+    try:
+        table = load_table(table_dir.table)
+    except OtherVersionError:
+        # This version can neither read the store nor sign anything at that table.
+        return _Progress(watermark.position, sys.maxsize, 0)
+    if table.chain_id != chain_id:
+        raise OperatorError(f"{table_dir.table} belongs to another table")
+    load_address_book(table_dir.address_book, table)
+    if not (table_dir.root / STORE_FILE).exists():
+        return _Progress(watermark.position, 0, 0)
+    check_log(table_dir.root / STORE_FILE)
+    with closing(Store(table_dir.root)) as store:
+        if store.chain_id != chain_id:
             raise OperatorError(f"{store.path} belongs to another table")
         store.check()
-        entries = list(read_entries(seat.root, store.position))
-        return table, _Progress(watermark.position, store.position, len(entries))
+        entries = list(read_entries(table_dir.root, store.position))
+        return _Progress(watermark.position, store.position, len(entries))
 
 
-def _disable(data_dir: DataDir, file: Path, progress: _Progress) -> None:
+def _disable(data_dir: DataDir, file: Path, progress: _SeatProgress) -> None:
     marker = bytes(file.absolute()) + b"\n" + msgspec.json.encode(progress)
     write_file(data_dir.moved, marker, replace=True)
 
 
-def _read_marker(data_dir: DataDir) -> tuple[Path, _Progress] | None:
+def _read_marker(data_dir: DataDir) -> tuple[Path, _SeatProgress] | None:
     """Return what `_disable` recorded, or None if there is no such marker."""
     try:
         with open_regular(data_dir.moved) as stream:
             file, _, progress = stream.read(MARKER_BYTES_MAX).rpartition(b"\n")
-        return Path(os.fsdecode(file)), msgspec.json.decode(progress, type=_Progress)
+        return Path(os.fsdecode(file)), msgspec.json.decode(progress, type=_SeatProgress)
     except (OSError, msgspec.DecodeError):
         return None
 
@@ -216,7 +266,9 @@ def _require_no_active_seat(data_dir: DataDir) -> None:
         )
 
 
-def _check_destination(data_dir: DataDir, seat: DataDir, file: Path, progress: _Progress) -> None:
+def _check_destination(
+    data_dir: DataDir, seat: DataDir, file: Path, progress: _SeatProgress
+) -> None:
     """Raise `OperatorError` unless the directory is unused or `seat` can safely replace it."""
     _require_no_active_seat(data_dir)
     marker = _read_marker(data_dir)
@@ -225,7 +277,9 @@ def _check_destination(data_dir: DataDir, seat: DataDir, file: Path, progress: _
             raise OperatorError(
                 f"{data_dir.root} has the keys of another seat: choose another data directory"
             )
-        if marker is not None and progress < marker[1]:
+        if marker is not None and any(
+            name not in progress or progress[name] < earlier for name, earlier in marker[1].items()
+        ):
             raise OperatorError(
                 f"{file} is older than the seat in {data_dir.root}, so the node could sign "
                 "conflicting votes: delete it, and import the file that you exported last"
@@ -233,18 +287,27 @@ def _check_destination(data_dir: DataDir, seat: DataDir, file: Path, progress: _
     # An import that was interrupted before it moved the key has written only this marker.
     elif marker != (file.absolute(), progress):
         require_unused(data_dir, ignore=seat.root)
-    if any(file.resolve() == (data_dir.root / name).resolve() for name in SEAT_FILES):
+    require_no_links(data_dir)
+    if _is_node_path(data_dir, file):
         raise OperatorError(f"the import would overwrite {file} itself: rename that file")
 
 
-def _move_seat(seat: DataDir, data_dir: DataDir, table: Table) -> None:
-    for name in (*SEAT_FILES, f"{STORE_FILE}-shm"):
-        source = seat.root / name  # Verifying the store may have left an empty log and its index.
-        if name in SEAT_FILES and source.exists() and source.stat().st_size:
-            source.replace(data_dir.root / name)
-        else:  # An old log must not be applied to the imported store.
-            (data_dir.root / name).unlink(missing_ok=True)
-    SigningWatermark(data_dir.root, table.chain_id).mark_as_moved()
-    sync_directory(data_dir.root)
+def _move_seat(seat: DataDir, data_dir: DataDir) -> None:
+    # Verifying a store may have left an empty log.
+    names = [name for name in _seat_names(seat) if (seat.root / name).stat().st_size]
+    targets = [data_dir.root / name for name in names]
+    for name, target in zip(names, targets, strict=True):
+        make_directory(target.parent)
+        (seat.root / name).replace(target)
+    # An old log must not be applied to an imported store, and deleted files must not return.
+    old_paths = {data_dir.root / name for name in _seat_names(data_dir)}
+    for chain_id in seat.table_ids():
+        table_root = data_dir.table_dir(chain_id).root
+        old_paths |= {table_root / name for name in LOCAL_TABLE_FILES}
+        SigningWatermark(table_root, chain_id).mark_as_moved()
+    for path in old_paths.difference(targets):
+        path.unlink(missing_ok=True)
+    for directory in {path.parent for path in old_paths}:
+        sync_directory(directory)
     data_dir.moved.unlink()
     sync_directory(data_dir.root)

@@ -31,10 +31,11 @@ from node.runtime.saved_statistics import load_statistics, save_statistics_perio
 from node.runtime.status_log import CLEAN_SHUTDOWN, log_start, run_status_log
 from node.storage.config import Config, DataDir
 from node.storage.encryption import EncryptedJournal
+from node.storage.files import lock_data_dir, make_directory
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, params_of, rules_of, save_table
-from node.storage.watermark import SigningWatermark
+from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from transport.base import Address, parse_address
 
 log = logging.getLogger(__name__)
@@ -78,11 +79,22 @@ def announced_port(table: Table, book: AddressBook, keys: Keys) -> int:
 
 
 def store_new_table(data_dir: DataDir, table: Table) -> None:
-    """Store a new table at which this node has not signed anything. Raises `OperatorError`."""
-    # Create the signing watermark first: a table file without one means that the watermark was
-    # lost.
-    SigningWatermark(data_dir.root, table.chain_id).initialize()
-    save_table(data_dir.table, table)
+    """Store a table and, as the last and atomic step, make it the current one.
+
+    If this node has been at the table before, it keeps its signing watermark and its store.
+
+    Raises:
+        OperatorError: A file cannot be written.
+    """
+    table_dir = data_dir.table_dir(table.chain_id)
+    if not table_dir.table.exists():
+        # Create the signing watermark first: a table file without one means that the watermark was
+        # lost. A deleted table leaves its watermark behind.
+        make_directory(table_dir.root)
+        if not (table_dir.root / WATERMARK_FILE).exists():
+            SigningWatermark(table_dir.root, table.chain_id).initialize()
+        save_table(table_dir.table, table)
+    data_dir.make_current(table.chain_id)
 
 
 async def serve_node(
@@ -105,14 +117,16 @@ async def serve_node(
         OperatorError: Another node is using the directory, a file is invalid, or listening or a
             disk write failed.
     """
-    book = load_address_book(data_dir.address_book, table)
+    table_dir = data_dir.table_dir(table.chain_id)
+    book = load_address_book(table_dir.address_book, table)
     port = announced_port(table, book, keys)
     listen = Address(config.listen.host, config.listen.port or port)
     kid = key_id(keys.identity.public_key)
-    watermark = SigningWatermark(data_dir.root, table.chain_id)
+    watermark = SigningWatermark(table_dir.root, table.chain_id)
     with (
-        closing(NodeJournal(data_dir.root, table.chain_id, kid, watermark)) as store,
-        closing(RecordingRing(data_dir.root)) as ring,
+        lock_data_dir(data_dir.root),
+        closing(NodeJournal(table_dir.root, table.chain_id, kid, watermark)) as store,
+        closing(RecordingRing(table_dir.root)) as ring,
         logging_to(data_dir.root, as_json=json_log),
     ):
         journal = EncryptedJournal(store, keys)
@@ -125,7 +139,7 @@ async def serve_node(
             return RecordedReplica(tape, setup, journal.load(), store.block, signing_floor)
 
         replica = resume()
-        restored = load_statistics(data_dir.root, store, rules_of(table), replica.pop_replayed())
+        restored = load_statistics(table_dir.root, store, rules_of(table), replica.pop_replayed())
         runtime = ProtocolRuntime(
             replica, journal, table, credentials_of(keys),
             book=book, limits=PersonalLimits(data_dir.root), resume=resume,
@@ -139,7 +153,7 @@ async def serve_node(
             # So far only the inviting member has this newcomer's address.
             own_addresses = book.addresses_of(keys.identity.public_key)
             book.announce(keys.identity, own_addresses, wall_clock_ms())
-        log_start(runtime, data_dir.root)
+        log_start(runtime, table_dir.root)
         async with _recording_shutdown(tape, runtime), trio.open_nursery() as nursery:
             nursery.start_soon(ring.run)
             nursery.start_soon(runtime.announcer.run, keys.identity, listen, config.public)
@@ -148,7 +162,7 @@ async def serve_node(
                     maintain_port_mapping, listen, runtime.announcer.set_external_address
                 )
             await nursery.start(runtime.run, listen)
-            nursery.start_soon(save_statistics_periodically, runtime, data_dir.root)
+            nursery.start_soon(save_statistics_periodically, runtime, table_dir.root)
             nursery.start_soon(run_status_log, runtime, data_dir.root)
             await nursery.start(serve_control, runtime, data_dir.root)
             task_status.started(runtime)

@@ -9,7 +9,7 @@ import os
 import shutil
 import zipfile
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from node.storage.files import open_regular
@@ -18,6 +18,8 @@ EXPANSION_MAX = 4
 """Limit on the ratio of extracted bytes to archive bytes. A recording compresses about 3 to 2."""
 INDEX_BYTES_MAX = 1 << 20
 """Limit on an archive's list of files, which is held in memory. It fits over 10,000 names."""
+_INDEX_ENTRY_BYTES = 46
+"""The size of an entry in the list of files, without the name."""
 _COPY_BYTES = 1 << 16
 _METHODS = zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED
 """`zipfile` decompresses the other methods without a memory limit, whatever size a file claims."""
@@ -32,9 +34,7 @@ class _LimitedReader(io.BufferedReader):
 
     def read(self, size: int | None = -1, /) -> bytes:  # type: ignore[explicit-override]
         if size is not None and size > INDEX_BYTES_MAX:
-            raise ArchiveError(
-                f"its list of files has {size:,} bytes, but the limit is {INDEX_BYTES_MAX:,}"
-            )
+            raise _index_too_long(size)
         return super().read(size)
 
 
@@ -42,6 +42,18 @@ def add_compressed(archive: zipfile.ZipFile, name: str, content: bytes) -> None:
     """Add a file to an archive, compressed unless that would exceed `EXPANSION_MAX`."""
     is_within_limit = len(content) <= EXPANSION_MAX * len(zlib.compress(content))
     archive.writestr(name, content, zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED)
+
+
+def check_index_size(names: Iterable[str]) -> None:
+    """Raise `ArchiveError` if `extract` would refuse an archive with this many ASCII names."""
+    if (size := sum(_INDEX_ENTRY_BYTES + len(name) for name in names)) > INDEX_BYTES_MAX:
+        raise _index_too_long(size)
+
+
+def _index_too_long(size: int) -> ArchiveError:
+    return ArchiveError(
+        f"its list of files has {size:,} bytes, but the limit is {INDEX_BYTES_MAX:,}"
+    )
 
 
 def extract(path: Path, directory: Path, is_expected: Callable[[str], object]) -> None:

@@ -1,11 +1,15 @@
 """The layout of a node's data directory, and the node's local configuration.
 
+A data directory belongs to one player. Each table at which the player has sat has a subdirectory of
+`tables`, and one of them is the current table, at which the node runs.
+
 Users may edit `bitcraps.toml`. All other files in the directory are written only by the node.
 """
 
 import difflib
 import os
 import random
+import re
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -15,34 +19,58 @@ from pathlib import Path
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
-from node.storage.files import open_regular, require_regular, write_file
+from node.storage.files import open_regular, read_status_file, require_regular, write_file
 from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
 
 CONFIG_BYTES_MAX = 64 << 10
-MARKER_BYTES_MAX = 8_192
-"""Limit for reading `DataDir.moved`: room for the longest path and a few numbers."""
+MARKER_BYTES_MAX = 4 << 20
+"""Limit for reading `DataDir.moved`: room for a path and about 100 bytes for each table."""
 DEFAULT_LISTEN = "0.0.0.0:0"
 PORTS = range(20_000, 32_000)
 """Ports to choose from when the configured port is 0. They lie below the ephemeral range for
 outgoing connections, so the port is likely to be free when the node restarts.
 """
 PORT_ATTEMPTS = 64
-SEAT_FILES = (
-    "identity.key", "bitcraps.toml", "table.bin", "peers.bin", "store.db", "store.db-wal",
-    "steps.bin", "sign.mark", "limits.json", "day.json", "statistics.json",
-)  # fmt: skip
+SEAT_FILES = ("identity.key", "bitcraps.toml", "current.txt", "limits.json", "day.json")
 """The files that move with a seat. The key is first, so that a partial import is recognizable."""
+SEAT_DIRS = ("tables", "results")
+"""The subdirectories that move with a seat."""
 LOCAL_FILES = (
-    "store.db-shm", "control.sock", "lobby.txt", "guests.txt", "guests.invite", "moved.txt",
-    "recorder", "node.log", "node.log.1", "node.log.2", "node.log.3", "bitcraps-import",
+    "control.sock", "lobby.txt", "port.txt", "guests.txt", "guests.invite", "moved.txt",
+    "node.log", "node.log.1", "node.log.2", "node.log.3", "bitcraps-import",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
+TABLE_FILES = (
+    "table.bin", "peers.bin", "store.db", "store.db-wal", "steps.bin", "sign.mark",
+    "statistics.json",
+)  # fmt: skip
+"""The files of a table directory that move with a seat."""
+LOCAL_TABLE_FILES = ("store.db-shm", "store.db-journal", "store.lock")
+"""The other files of a table directory, apart from the recording."""
+CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
+
+
+@dataclass(frozen=True, slots=True)
+class TableDir:
+    """The directory with one table's file, address book, store, watermark and recording."""
+
+    root: Path
+
+    @property
+    def table(self) -> Path:
+        """The path of the table file. It is missing if the table was deleted or never started."""
+        return self.root / "table.bin"
+
+    @property
+    def address_book(self) -> Path:
+        """The path of the address book, which updates the addresses in the table file."""
+        return self.root / "peers.bin"
 
 
 @dataclass(frozen=True, slots=True)
 class DataDir:
-    """The paths of the files in the data directory of one node at one table."""
+    """The paths of the files in one player's data directory."""
 
     root: Path
 
@@ -57,9 +85,24 @@ class DataDir:
         return self.root / "bitcraps.toml"
 
     @property
-    def table(self) -> Path:
-        """The path of the table file, which exists once the lobby has created the table."""
-        return self.root / "table.bin"
+    def tables_root(self) -> Path:
+        """The path of the directory that holds the table directories."""
+        return self.root / "tables"
+
+    @property
+    def results(self) -> Path:
+        """The path of the directory that holds the results of all games."""
+        return self.root / "results"
+
+    @property
+    def current_marker(self) -> Path:
+        """The path of the file with the current table's chain id, in hexadecimal."""
+        return self.root / "current.txt"
+
+    @property
+    def port(self) -> Path:
+        """The path of the file with the port that the node picked, which later tables reuse."""
+        return self.root / "port.txt"
 
     @property
     def lobby(self) -> Path:
@@ -92,10 +135,75 @@ class DataDir:
         """The path of the file with the secret in the guests' QR code, which has mode 0600."""
         return self.root / "guests.invite"
 
-    @property
-    def address_book(self) -> Path:
-        """The path of the address book, which updates the addresses in the table file."""
-        return self.root / "peers.bin"
+    def table_dir(self, chain_id: bytes) -> TableDir:
+        """Return the directory of the table with this chain id, which need not exist."""
+        return TableDir(self.tables_root / chain_id.hex())
+
+    def table_ids(self) -> list[bytes]:
+        """Return the sorted chain ids of all table directories, including deleted tables."""
+        names = sorted(path.name for path in self.tables_root.glob("*/"))
+        return [bytes.fromhex(name) for name in names if CHAIN_ID_HEX.fullmatch(name)]
+
+    def tables(self) -> list[TableDir]:
+        """Return the directories that have a table file, in the order of their chain ids."""
+        return [found for found in map(self.table_dir, self.table_ids()) if found.table.exists()]
+
+    def current(self) -> TableDir | None:
+        """Return the current table's directory, or None if there is none or it was deleted.
+
+        Raises:
+            OperatorError: The file that names the current table is unreadable or damaged.
+        """
+        path = self.current_marker
+        try:
+            with open_regular(path) as stream:
+                name = stream.read(128).decode(errors="replace").strip()
+        except FileNotFoundError:
+            return None
+        except OSError as error:
+            raise OperatorError(f"cannot read {path}: {error.strerror}") from None
+        if not CHAIN_ID_HEX.fullmatch(name):
+            raise OperatorError(f"{path} is damaged: delete it, then `host` or `join` your table")
+        table_dir = self.table_dir(bytes.fromhex(name))
+        return table_dir if table_dir.table.exists() else None
+
+    def require_current(self) -> TableDir:
+        """Return the current table's directory.
+
+        Raises:
+            OperatorError: There is no current table. The message names the next step.
+        """
+        if (table_dir := self.current()) is not None:
+            return table_dir
+        if lobby_status := read_status_file(self.lobby):
+            raise OperatorError(lobby_status)
+        problem = (
+            "has a table from an earlier version of BitCraps, which this version cannot read"
+            if TableDir(self.root).table.exists()
+            else "has no table yet"
+        )
+        raise OperatorError(
+            f"{self.root} {problem}: open one with `host`, or use an invite with `join`"
+        )
+
+    def make_current(self, chain_id: bytes) -> None:
+        """Make a stored table the current one, atomically. Raises `OperatorError`."""
+        write_file(self.current_marker, f"{chain_id.hex()}\n".encode(), replace=True)
+
+
+def find_table_dir(path: Path, chain_id: bytes | None = None) -> TableDir:
+    """Return the table directory for a path that a user gave.
+
+    For a data directory, this is the table with `chain_id` if it has that, else its current table.
+    Any other path is taken as a table directory.
+
+    Raises:
+        OperatorError: The data directory's current table cannot be determined.
+    """
+    data_dir = DataDir(path)
+    if chain_id is not None and data_dir.table_dir(chain_id).table.exists():
+        return data_dir.table_dir(chain_id)
+    return data_dir.current() or TableDir(path)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -116,7 +224,7 @@ def require_unused(data_dir: DataDir, *, ignore: Path | None = None) -> None:
 
     Call this before creating a seat, because names such as `guests.txt` may be the user's own.
     """
-    for path in (data_dir.root / name for name in (*SEAT_FILES, *LOCAL_FILES)):
+    for path in (data_dir.root / name for name in (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES)):
         if path != ignore and os.path.lexists(path):
             raise OperatorError(
                 f"{path} already exists and will not be overwritten: choose another data directory"
@@ -141,11 +249,20 @@ def require_no_links(data_dir: DataDir) -> None:
     files. The key, the settings and the table file may be links: they are verified when read, and
     never written in place.
     """
-    verified = {data_dir.identity.name, data_dir.config.name, data_dir.table.name}
-    not_files = {"control.sock", "recorder", "bitcraps-import"}
+    exempt = {data_dir.identity.name, data_dir.config.name, "control.sock", "bitcraps-import"}
     for name in (*SEAT_FILES, *LOCAL_FILES):
-        if name not in verified | not_files:
+        if name not in exempt:
             require_regular(data_dir.root / name)
+    table_dirs = [data_dir.table_dir(chain_id) for chain_id in data_dir.table_ids()]
+    for directory in (data_dir.tables_root, *(table_dir.root for table_dir in table_dirs)):
+        if directory.is_symlink():
+            raise OperatorError(f"{directory} is a link, but must be a directory")
+    for table_dir in table_dirs:
+        for name in {*TABLE_FILES, *LOCAL_TABLE_FILES} - {table_dir.table.name}:
+            require_regular(table_dir.root / name)
+    for path in (data_dir.results, *data_dir.results.rglob("*")):
+        if path.is_symlink() or not path.is_dir():
+            require_regular(path)
 
 
 def read_config(data_dir: DataDir) -> Config:

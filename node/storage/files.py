@@ -86,12 +86,24 @@ def _rename_without_replacing(source: Path, path: Path) -> None:
         source.unlink()
 
 
-def write_file(path: Path, data: bytes, *, replace: bool) -> None:
-    """Write `data` with `atomic_file`, creating missing directories. Raises `OperatorError`."""
+def make_directory(path: Path) -> None:
+    """Durably create a directory and its missing parents, with mode 0700.
+
+    Raises:
+        OperatorError: A directory cannot be created.
+    """
     try:
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for directory in (*reversed(path.parents), path):
+            if not directory.is_dir():
+                directory.mkdir(mode=0o700, exist_ok=True)
+                sync_directory(directory.parent)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
+
+
+def write_file(path: Path, data: bytes, *, replace: bool) -> None:
+    """Write `data` with `atomic_file`, creating missing directories. Raises `OperatorError`."""
+    make_directory(path.parent)
     with atomic_file(path, replace=replace) as stream:
         stream.write(data)
 

@@ -43,6 +43,10 @@ TABLE_BYTES_MAX = 64 << 10
 TABLE_TAG = "table-file"
 
 
+class OtherVersionError(OperatorError):
+    """A table file is intact, but was made for another version of the rules."""
+
+
 class Accept(Record, frozen=True):
     """The payload that each genesis member signs to accept the descriptor with this hash."""
 
@@ -169,13 +173,13 @@ def load_table(path: Path) -> Table:
     """Read a table file and verify every genesis member's acceptance.
 
     Raises:
-        OperatorError: The file is missing or corrupted, has another rules version, or has an
-            invalid descriptor or acceptance.
+        OtherVersionError: The file has another rules version.
+        OperatorError: The file is missing or corrupted, or has an invalid descriptor or acceptance.
     """
     data = read_checksummed(path, TABLE_TAG, TABLE_BYTES_MAX)
     try:
-        if (version := rules_version(data)) != RULES_VERSION:
-            raise OperatorError(_version_mismatch_message(path.parent, version))
+        if (version := _rules_version(data)) != RULES_VERSION:
+            raise OtherVersionError(_version_mismatch_message(path.parent, version))
         record = decode_as(data, _TableFile)
     except DecodeError as error:
         raise OperatorError(f"{path} is not a table file: {error}") from None
@@ -185,7 +189,7 @@ def load_table(path: Path) -> Table:
     return table
 
 
-def rules_version(data: bytes) -> int:
+def _rules_version(data: bytes) -> int:
     """Return the rules version from a table file of any version. Raises `DecodeError`."""
     match decode(data):
         case [_, [int(version), *_], *_]:
@@ -194,17 +198,10 @@ def rules_version(data: bytes) -> int:
             raise DecodeError("it has no descriptor")
 
 
-def _version_mismatch_message(data_dir: Path, version: int) -> str:
-    advice = (
-        "update BitCraps"
-        if version > RULES_VERSION
-        else (
-            f"run `bitcraps status --data {data_dir}` to see everyone's chips, then start a "
-            "new table"
-        )
-    )
+def _version_mismatch_message(directory: Path, version: int) -> str:
+    advice = "update BitCraps" if version > RULES_VERSION else "start a new game with `host`"
     return (
-        f"the table in {data_dir} uses rules version {version}, but this version of "
+        f"the table in {directory} uses rules version {version}, but this version of "
         f"BitCraps uses {RULES_VERSION}: {advice}"
     )
 

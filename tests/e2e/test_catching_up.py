@@ -109,7 +109,7 @@ async def test_node_that_missed_many_blocks_catches_up_by_state_sync_and_votes_a
                 lagging_view, reference_view = await lagging.view(), await nodes[0].view()
             assert lagging_view.state_root == reference_view.state_root
             nursery.cancel_scope.cancel()
-    with open_store(lagging.data_dir) as store:
+    with open_store(lagging.data_dir.require_current()) as store:
         assert store.final(height + LAG_BLOCKS) is None  # state sync skipped these blocks
-    summary = read_node_summary(lagging.data_dir)
+    summary = read_node_summary(lagging.data_dir.require_current())
     assert sum(summary.chips.values()) + summary.bank + summary.layout == summary.minted

@@ -130,7 +130,8 @@ def test_validator_set_grows_from_four_to_six_and_shrinks_again_during_play(
     assert last.own.seated  # a former validator keeps playing
     nodes.stop()
     summaries = [
-        read_node_summary(DataDir(nodes.data_dir(name))) for name in (*FOUR, "elena", "farid")
+        read_node_summary(DataDir(nodes.data_dir(name)).require_current())
+        for name in (*FOUR, "elena", "farid")
     ]
     height = min(summary.height for summary in summaries)
     assert len({summary.roots[height] for summary in summaries}) == 1
@@ -209,7 +210,7 @@ def test_data_directory_hosting_a_lobby_cannot_host_or_join_a_second_table(
     nodes.stop()
     nodes.start("ben", "join", invite)  # Ben's lobby is no longer running
     assert nodes.processes["ben"].wait(TIMEOUT_SECONDS) == 1
-    assert not DataDir(nodes.data_dir("ben")).table.exists()
+    assert DataDir(nodes.data_dir("ben")).current() is None
 
 
 def test_table_closed_to_new_players_refuses_to_create_invites(nodes: NodeProcesses) -> None:
@@ -232,7 +233,7 @@ def test_table_can_start_with_a_non_voting_player_and_keeps_its_last_validator(
     assert "ask another player to start voting" in nodes.cli("anna", "vote", "off", code=1)
     nodes.stop()
     data_dir = DataDir(nodes.data_dir("anna"))
-    keys, table = load_keys(data_dir.identity), load_table(data_dir.table)
+    keys, table = load_keys(data_dir.identity), load_table(data_dir.require_current().table)
     with closing(
         NodeJournal(data_dir.root, table.chain_id, key_id(keys.identity.public_key))
     ) as store:

@@ -34,7 +34,7 @@ def test_nodes_killed_at_random_times_recover_and_agree_on_one_history(tmp_path:
     seed = time.time_ns()
     rolls = trio.run(kill_and_restart, plan, nodes, random.Random(seed))
     print("seed", seed, "rolls", rolls)
-    summaries = {node.name: read_node_summary(node.data_dir) for node in nodes}
+    summaries = {node.name: read_node_summary(node.data_dir.require_current()) for node in nodes}
     assert find_inconsistency(summaries, rolls) is None
     for node in nodes:
         log = node.log.read_text()

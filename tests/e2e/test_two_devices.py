@@ -71,5 +71,5 @@ async def test_duplicate_node_stops_voting_with_a_reason_and_the_table_keeps_pla
                 await wait_for_rolls(other, (await fetch_view(other.data_dir.root)).rolls + 3)
             finally:
                 await duplicate.stop()
-    table = load_table(other.data_dir.table)
+    table = load_table(other.data_dir.require_current().table)
     assert audit_data_dir(other.data_dir.root, table.chain_id).convictions == ()

@@ -107,6 +107,11 @@ def new_data_dir(path: Path, passphrase: str = "") -> Path:
     return path
 
 
+def table_root(data_dir: Path) -> Path:
+    """Return the directory of a data directory's current table."""
+    return DataDir(data_dir).require_current().root
+
+
 def read_files(directory: Path) -> dict[Path, bytes]:
     """Return the contents of every file under `directory`, by path."""
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}

@@ -14,9 +14,10 @@ from node.proofs.prover import PlacedBet, find_receipt, list_bets, prove_bet, pr
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import ReplayedBlock, StoredChain, chain_of_records, replay
 from node.replica.membership import Member
+from node.runtime.startup import store_new_table
 from node.storage.config import DataDir
 from node.storage.store import NodeStore
-from node.storage.table_file import Table, save_table
+from node.storage.table_file import Table
 
 
 class SignedTable(CrapsCluster):
@@ -69,7 +70,10 @@ def write_data_dir(
 
     Pass `chain_id` to create a store that belongs to a different table than the table file.
     """
-    with closing(NodeStore(root, chain_id or table.chain_id, b"any host")) as journal:
+    data_dir = DataDir(root)
+    store_new_table(data_dir, table)
+    with closing(
+        NodeStore(data_dir.require_current().root, chain_id or table.chain_id, b"any host")
+    ) as journal:
         journal.append(records)
-    save_table(DataDir(root).table, table)
     return root

@@ -19,6 +19,7 @@ from netsim.stress.crash_recovery import (
 from netsim.tiers.process import ManagedNode
 from node.cli.demo_table import NodeProcess
 from node.storage.config import DataDir
+from node.storage.files import write_file
 from node.storage.store import NodeStore
 from tests.node.storage.store_child import CHAIN_ID, OWNER
 from tests.tracing import needs_strace
@@ -48,11 +49,14 @@ def test_crash_recovery_check_detects_conflicting_vote_in_same_view(tmp_path: Pa
         ("a", 1, does_not_raise()),
         ("b", 2, pytest.raises(InvariantViolationError)),
     ):
-        with closing(NodeStore(tmp_path / dir_name, CHAIN_ID, OWNER)) as store:
+        data_dir = DataDir(tmp_path / dir_name)
+        data_dir.make_current(CHAIN_ID)
+        write_file(data_dir.table_dir(CHAIN_ID).table, b"", replace=False)
+        with closing(NodeStore(data_dir.table_dir(CHAIN_ID).root, CHAIN_ID, OWNER)) as store:
             store.append(
                 [VoteLogged(kind=1, epoch=0, view=7, digest=bytes([digest] * 32), envelope=b"")]
             )
-        node = ManagedNode(0, NodeProcess("anna", DataDir(tmp_path / dir_name), ()))
+        node = ManagedNode(0, NodeProcess("anna", data_dir, ()))
         with expectation:
             table._check_votes(node)
 

@@ -24,8 +24,9 @@ from netsim.runner.report import write_report
 from netsim.scenario.schema import ScenarioError, parse_scenario
 from netsim.tiers.proxies import LOOPBACK, Proxies
 from node.runtime.inspection import read_node_summary
-from node.storage.config import DataDir
+from node.storage.config import TableDir
 from tests.netsim.test_cli import run_netsim
+from tests.node.processes import table_root
 
 SCENARIO_HEADER = 'name = "x"\ntier = "process"\nduration = "9s"\n'
 PAUSE_SCENARIO = SCENARIO_HEADER + (
@@ -49,7 +50,7 @@ def test_node_processes_agree_after_kills_pauses_wipe_and_partition(tmp_path: Pa
     assert result["counters"]["bets_settled"] > 0
     assert "not the same run" in result["note"]
     run_dir = Path(result["run"])
-    stores = [run_dir / "nodes" / f"node-{index}" for index in range(4)]
+    stores = [table_root(run_dir / "nodes" / f"node-{index}") for index in range(4)]
     assert all((store / "store.db").exists() for store in stores)
     assert running_pids(run_dir) == []
     assert '"encrypted"' in write_report(run_dir).read_text(encoding="utf-8")
@@ -73,7 +74,7 @@ def assert_checks_detect_violations(stores: list[Path]) -> None:
         checker.poll(1, stores[1])
     code, verification = trio.run(verify_data_dir, stores[0], bytes(32))
     assert (code, "data belongs to table" in verification["reason"]) == (1, True)
-    summary = read_node_summary(DataDir(stores[0]))
+    summary = read_node_summary(TableDir(stores[0]))
     check_summary(0, summary, [])
     with pytest.raises(InvariantViolationError, match="evidence: node 0 has convicted anna"):
         check_summary(0, summary, ["anna"])

@@ -21,6 +21,7 @@ from node.game.params import decode_params
 from node.network.invite import Invite, format_invite
 from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
+from node.storage.files import write_file
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table
 from tests.node.processes import (
@@ -119,8 +120,10 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
         "closed=fire",
     )
     host, joiner, invite = start_two_player_table(data_dirs, processes, *options)
-    assert load_table(DataDir(anna).table) == load_table(DataDir(ben).table)
-    params = decode_params(load_table(DataDir(anna).table).descriptor.params)
+    assert load_table(DataDir(anna).require_current().table) == load_table(
+        DataDir(ben).require_current().table
+    )
+    params = decode_params(load_table(DataDir(anna).require_current().table).descriptor.params)
     assert params.bank == 5000
     status, _ = run_checked("status", "--data", ben)
     assert "rules   craps, bank 5,000, buy-in 10,000, odds=2.5x, closed=fire, field=5-50" in status
@@ -395,13 +398,15 @@ def test_join_with_unreachable_host_exits_with_1_and_saves_no_table(data_dirs: l
     _, errors = run_checked("join", invite, "--data", data_dirs[1], code=1)
     assert errors.startswith("bitcraps: the host is not responding")
     assert len(errors.splitlines()) == 1
-    assert not DataDir(data_dirs[1]).table.exists()
+    assert DataDir(data_dirs[1]).current() is None
 
 
 def test_damaged_table_file_is_reported_by_name(
     data_dirs: list[Path], usage_error_of: UsageErrorRunner
 ) -> None:
-    DataDir(data_dirs[0]).table.write_bytes(b"x" * 100)
+    data_dir = DataDir(data_dirs[0])
+    write_file(data_dir.table_dir(bytes(32)).table, b"x" * 100, replace=False)
+    data_dir.make_current(bytes(32))
     assert "table.bin is damaged" in usage_error_of("run", "--data", data_dirs[0])
 
 

@@ -21,6 +21,7 @@ from tests.node.processes import (
     is_node_running,
     run_checked,
     start,
+    table_root,
     usage_error,
     wait_until,
 )
@@ -129,7 +130,7 @@ def test_node_that_joins_the_running_demo_reaches_the_same_state() -> None:
 def test_keep_option_preserves_data_dirs_and_refuses_a_non_empty_directory(tmp_path: Path) -> None:
     keep_dir = tmp_path / "kept"
     run_checked("demo", "--nodes", 1, "--rolls", 1, "--keep", keep_dir)
-    assert (keep_dir / "anna" / "store.db").exists()
+    assert (table_root(keep_dir / "anna") / "store.db").exists()
     assert "is not an empty directory" in usage_error(
         "demo", "--nodes", 1, "--rolls", 1, "--keep", keep_dir
     )

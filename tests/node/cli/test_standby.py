@@ -14,7 +14,7 @@ from node.cli.standby import HEARTBEAT_SECONDS, MISSED_HEARTBEATS_MAX
 from node.runtime.log_setup import LOG_FILE
 from node.storage.files import LOCK_FILE
 from node.storage.store import STORE_FILE
-from tests.node.processes import is_node_running, new_data_dir, start, wait_until
+from tests.node.processes import is_node_running, new_data_dir, start, table_root, wait_until
 
 pytestmark = pytest.mark.process
 
@@ -65,7 +65,7 @@ def test_slow_startup_is_not_mistaken_for_a_hang(tmp_path: Path) -> None:
         wait_until(lambda: is_node_running(anna))
         host.terminate()
     with (
-        closing(sqlite3.connect(anna / STORE_FILE, isolation_level=None)) as blocker,
+        closing(sqlite3.connect(table_root(anna) / STORE_FILE, isolation_level=None)) as blocker,
         start("run", "--standby", "--exit-on-eof", "--data", anna) as node,
     ):
         blocker.execute("BEGIN IMMEDIATE")  # blocks the node's startup

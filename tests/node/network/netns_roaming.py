@@ -15,6 +15,7 @@ from pathlib import Path
 from node.network.channel import SIMULTANEOUS_DIAL_SECONDS
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
+from tests.node.processes import table_root
 from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT, SECOND_IP, ip
 
 BLOCKS = 5
@@ -33,6 +34,7 @@ def start_node(data_dir: Path) -> "subprocess.Popen[bytes]":
 
 
 def height(data_dir: Path) -> int:
+    data_dir = table_root(data_dir)
     if not (data_dir / STORE_FILE).exists():
         return 0
     with closing(open_for_reading(data_dir)) as store:

@@ -45,6 +45,7 @@ from node.replica.membership import Member
 from node.replica.state import ActionReceipts
 from node.storage.store import STORE_FILE, FinalBlock, _put_meta
 from node.storage.table_file import Table
+from tests.node.processes import table_root
 from tests.node.proof_fixtures import (
     FIELD,
     ProofSamples,
@@ -723,7 +724,7 @@ def test_malformed_store_checksum_is_reported_as_corrupt(
 ) -> None:
     root = tmp_path / "node"
     shutil.copytree(intact_dir, root)
-    with closing(sqlite3.connect(root / STORE_FILE)) as db:
+    with closing(sqlite3.connect(table_root(root) / STORE_FILE)) as db:
         _put_meta(db, "seal", seal)
         db.commit()
     with pytest.raises(MissingError, match=match):
@@ -754,13 +755,13 @@ def test_newest_block_with_malformed_header_is_reported_as_unreadable(
 def test_corrupted_store_file_never_changes_a_successful_audit_result(
     intact_dir: Path, expected_audit: AuditResult | None, position: int, bit: int, cut: int
 ) -> None:
-    data = bytearray((intact_dir / STORE_FILE).read_bytes())
+    data = bytearray((table_root(intact_dir) / STORE_FILE).read_bytes())
     index = position % len(data)
     data[index] ^= 1 << bit
     with tempfile.TemporaryDirectory() as root:
         data_dir = Path(root) / "node"
         shutil.copytree(intact_dir, data_dir)
-        (data_dir / STORE_FILE).write_bytes(data if cut else data[:index])
+        (table_root(data_dir) / STORE_FILE).write_bytes(data if cut else data[:index])
         assert audit_or_none(data_dir) in (None, expected_audit)
 
 

@@ -42,11 +42,11 @@ from node.proofs.replay import (
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.epoch_change import EpochChange
 from node.replica.membership import EPOCH_MS_MIN, SetVote
+from node.runtime.startup import store_new_table
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, FinalBlock
-from node.storage.table_file import save_table
-from tests.node.processes import ROOT, command, run_checked
+from tests.node.processes import ROOT, command, run_checked, table_root
 from tests.node.signed_table import SignedTable
 
 RollForge: TypeAlias = Callable[[RollResult], RollResult]
@@ -410,7 +410,7 @@ def test_block_with_another_blocks_certificate_is_refuted(played_table: SignedTa
 
 
 def execute_sql(root: Path, statement: str, *values: object) -> None:
-    with closing(sqlite3.connect(root / STORE_FILE)) as db:
+    with closing(sqlite3.connect(table_root(root) / STORE_FILE)) as db:
         db.execute(statement, values)
         db.commit()
 
@@ -498,8 +498,8 @@ def test_verify_warns_if_a_proof_belongs_to_a_table_other_than_the_users(
     path, other = tmp_path / "bet.proof", tmp_path / "other"
     path.write_bytes(bundle)
     other.mkdir()
-    save_table(
-        DataDir(other).table, build_signed_table([Keys(bytes(32))], encode_params(GameParams()))
+    store_new_table(
+        DataDir(other), build_signed_table([Keys(bytes(32))], encode_params(GameParams()))
     )
     for root, is_own in ((write_data_dir(), True), (other, False)):
         assert run_command(["verify", str(path), "--data", str(root)]) == 0

@@ -25,7 +25,7 @@ SNAPSHOT_INTERVAL = 12
 
 
 def count_runs(node: RestartableNode) -> int:
-    entries = read_entries(ring_files(node.data_dir.root / RING_DIR))
+    entries = read_entries(ring_files(node.data_dir.require_current().root / RING_DIR))
     return sum(isinstance(entry, RunStart) for entry in entries)
 
 
@@ -58,7 +58,7 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
             assert "no problems found" in capsys.readouterr().out
             nursery.cancel_scope.cancel()
     for node in nodes:  # The saved reports equal those from a replay.
-        source = Recording(node.data_dir.root)
+        source = Recording(node.data_dir.require_current().root)
         assert all(run.recorded.saved_reports() for run in source.runs())
         assert node_reports([source]) == node_reports([source], force_replay=True)
         # No addresses are recorded.
@@ -66,7 +66,7 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
     sent: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
     received: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
     for me, node in enumerate(nodes):
-        entries = list(read_entries(ring_files(node.data_dir.root / RING_DIR)))
+        entries = list(read_entries(ring_files(node.data_dir.require_current().root / RING_DIR)))
         replayed_height = 0
         for playback, entry, effects in replay_inputs(entries):
             replayed_height = playback.replica.final.height
@@ -94,6 +94,6 @@ async def test_link_down_and_up_in_one_event_loop_turn_are_recorded_in_order(
             mesh._record_link_change(mesh._peers[1], up=up)
         await wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
-    [report] = node_reports([Recording(node.data_dir.root)])
+    [report] = node_reports([Recording(node.data_dir.require_current().root)])
     [(since_ms, until_ms)] = report.offline[1]
     assert until_ms == since_ms

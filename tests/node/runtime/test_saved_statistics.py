@@ -30,7 +30,7 @@ async def running_node(data_dir: DataDir) -> AsyncIterator[ControlClient]:
     table, keys, _ = make_table(1, ports=[0], params=encode_params(PARAMS))
     table = type(table)(table.descriptor, table.accepts, ((f"{HOST}:0",),))
     data_dir.root.mkdir(exist_ok=True)
-    if not data_dir.table.exists():
+    if data_dir.current() is None:
         store_new_table(data_dir, table)
     with trio.fail_after(30):
         async with trio.open_nursery() as nursery:
@@ -84,7 +84,7 @@ async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after
 ) -> None:
     async with running_node(data_dir) as client:
         await play(client, 2)
-    old = (data_dir.root / STATISTICS_FILE).read_bytes()
+    old = (data_dir.require_current().root / STATISTICS_FILE).read_bytes()
     async with running_node(data_dir) as client:
         before, status = await play(client, 2), await client.status()
         killed = DataDir(data_dir.root.with_name("killed"))
@@ -95,9 +95,9 @@ async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after
         "truncated": old[: len(old) // 2],
         "from another table": old.replace(b'"chain_id":"', b'"chain_id":"00'),
     }
-    (killed.root / STATISTICS_FILE).write_bytes(contents[file_state])
+    (killed.require_current().root / STATISTICS_FILE).write_bytes(contents[file_state])
     if file_state == "missing":
-        (killed.root / STATISTICS_FILE).unlink()
+        (killed.require_current().root / STATISTICS_FILE).unlink()
     async with running_node(killed) as client:
         after, status_after = await client.view(), await client.status()
     assert after.recent_rolls == before.recent_rolls

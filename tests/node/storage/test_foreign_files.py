@@ -17,12 +17,22 @@ from node.cli.options import unlock
 from node.errors import OperatorError
 from node.runtime import control_socket, log_setup, personal_limits, saved_statistics
 from node.runtime.seat_export import export_seat, import_seat
-from node.storage.config import LOCAL_FILES, SEAT_FILES, DataDir, read_config, write_config
+from node.runtime.startup import store_new_table
+from node.storage.config import (
+    LOCAL_FILES,
+    LOCAL_TABLE_FILES,
+    SEAT_DIRS,
+    SEAT_FILES,
+    TABLE_FILES,
+    DataDir,
+    read_config,
+    write_config,
+)
 from node.storage.files import LOCK_FILE, read_status_file
 from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import load_keys
-from node.storage.table_file import load_table, save_table
-from tests.node.processes import new_data_dir, read_files
+from node.storage.table_file import load_table
+from tests.node.processes import new_data_dir, read_files, table_root
 
 OWN_FILES = ("taxes.db", "server.key", "package.json", "bitcraps.new", "seat.part")
 
@@ -32,8 +42,8 @@ def new_seat(path: Path) -> DataDir:
     data_dir = DataDir(new_data_dir(path))
     keys = load_keys(data_dir.identity)
     table = build_signed_table([keys], b"params", addresses=[("127.0.0.1:7000",)])
-    save_table(data_dir.table, table)
-    NodeJournal(path, table.chain_id, keys.identity.public_key).close()
+    store_new_table(data_dir, table)
+    NodeJournal(table_root(path), table.chain_id, keys.identity.public_key).close()
     return data_dir
 
 
@@ -69,7 +79,7 @@ def test_export_and_import_neither_pack_nor_change_other_files(tmp_path: Path) -
     assert new.identity.read_bytes() == old.identity.read_bytes()
 
 
-@pytest.mark.parametrize("name", ["store.db", "statistics.json", "guests.txt", "moved.txt"])
+@pytest.mark.parametrize("name", ["tables", "results", "guests.txt", "moved.txt"])
 def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwrite(
     name: str, seat_file: Path, tmp_path: Path
 ) -> None:
@@ -82,12 +92,16 @@ def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwr
 def test_lists_of_file_names_are_complete(tmp_path: Path) -> None:
     data_dir = new_seat(tmp_path / "anna")
     properties = (name for name, value in vars(DataDir).items() if isinstance(value, property))
-    assert {*SEAT_FILES, *LOCAL_FILES, LOCK_FILE} >= {
+    assert {*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, LOCK_FILE} >= {
         *(path.name for path in data_dir.root.iterdir()),
         *(getattr(data_dir, name).name for name in properties),
-        personal_limits.LIMITS_FILE, personal_limits.DAY_FILE, saved_statistics.STATISTICS_FILE,
+        personal_limits.LIMITS_FILE, personal_limits.DAY_FILE,
         control_socket.SOCKET_FILE, f"{log_setup.LOG_FILE}.{log_setup.LOG_FILES_KEPT}",
     }  # fmt: skip
+    assert {*TABLE_FILES, *LOCAL_TABLE_FILES} >= {
+        *(path.name for path in table_root(data_dir.root).iterdir()),
+        saved_statistics.STATISTICS_FILE,
+    }
 
 
 def test_import_does_not_replace_another_exported_seat(seat_file: Path, tmp_path: Path) -> None:
@@ -109,6 +123,8 @@ def test_import_does_not_replace_another_exported_seat(seat_file: Path, tmp_path
         (lambda files: files.update({"sign.mark": b"x"}), "sign.mark is missing or damaged"),
         (lambda files: files.update({"store.db-wal": b"x" * 99}), "store.db-wal is damaged"),
         (lambda files: files.update({"taxes.db": b""}), "unexpected file 'taxes.db'"),
+        (lambda files: files.update({"results/../taxes.db": b""}), "unexpected file"),
+        (lambda files: files.update({"current.txt": b"../.."}), "current.txt is damaged"),
         (lambda files: files.update({"../table.bin": b""}), "unexpected file"),
     ],
 )
@@ -116,11 +132,12 @@ def test_invalid_seat_archive_changes_nothing(
     change: Callable[[dict[str, bytes]], object], reason: str, seat_file: Path, tmp_path: Path
 ) -> None:
     with zipfile.ZipFile(seat_file) as archive:
-        files = {name: archive.read(name) for name in archive.namelist()}
+        files = {Path(name).name: archive.read(name) for name in archive.namelist()}
+    table = f"tables/{table_root(tmp_path / 'anna').name}/"
     change(files)
     with zipfile.ZipFile(seat_file, "w") as archive:
         for name, content in files.items():
-            archive.writestr(name, content)
+            archive.writestr(table + name if name in TABLE_FILES else name, content)
     for target in ("anna", "new/nested"):
         assert_refused_without_change(tmp_path, tmp_path / target, seat_file, reason)
 
@@ -136,7 +153,8 @@ def test_interrupted_import_leaves_the_directory_disabled_and_can_be_repeated(
     seat_file: Path, tmp_path: Path
 ) -> None:
     data_dir = DataDir(tmp_path / "anna")
-    (obstacle := data_dir.root / "day.json").mkdir()
+    (table_file := data_dir.require_current().table).unlink()
+    (obstacle := table_file).mkdir()
     with pytest.raises(OperatorError, match="cannot import"):
         import_seat(data_dir, seat_file)
     assert data_dir.moved.exists()
@@ -148,7 +166,7 @@ def test_interrupted_import_leaves_the_directory_disabled_and_can_be_repeated(
 @pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
 def test_compression_bomb_is_refused_unread(method: int, tmp_path: Path) -> None:
     with zipfile.ZipFile(tmp_path / "seat", "w", method) as archive:
-        archive.writestr("store.db", bytes(1 << 20))
+        archive.writestr("day.json", bytes(1 << 20))
     reason = "expand to 1,048,576" if method == zipfile.ZIP_DEFLATED else "compression method"
     assert_refused_without_change(tmp_path, tmp_path / "new", tmp_path / "seat", reason)
 
@@ -173,7 +191,7 @@ def test_deeply_nested_configuration_is_refused_in_little_memory(text: str, tmp_
 
 
 def test_huge_sqlite_log_is_checked_in_little_memory(tmp_path: Path) -> None:
-    root = new_seat(tmp_path / "anna").root
+    root = new_seat(tmp_path / "anna").require_current().root
     with (root / "store.db-wal").open("wb") as log:
         log.truncate(64 << 20)
     tracemalloc.start()
@@ -193,19 +211,23 @@ def test_table_file_must_be_a_regular_file(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["store.lock", "steps.bin"])
 def test_reading_a_data_directory_follows_no_link(name: str, tmp_path: Path) -> None:
-    root = new_seat(tmp_path / "anna").root
+    root = new_seat(tmp_path / "anna").require_current().root
     (root / name).replace(tmp_path / "target")
     (root / name).symlink_to(tmp_path / "target")
     with pytest.raises(OperatorError, match="is a link"), closing(open_for_reading(root)):
         pass
 
 
-@pytest.mark.parametrize("name", ["store.lock", "steps.bin", "limits.json", "peers.bin"])
+@pytest.mark.parametrize(
+    "name", ["store.lock", "steps.bin", "limits.json", "peers.bin", "results/a"]
+)
 def test_export_neither_packs_nor_changes_the_target_of_a_link(name: str, tmp_path: Path) -> None:
     data_dir = new_seat(tmp_path / "anna")
     (own := tmp_path / "target").write_text("my own file")
-    (data_dir.root / name).unlink(missing_ok=True)
-    (data_dir.root / name).symlink_to(own)
+    path = (table_root(data_dir.root) if name in TABLE_FILES else data_dir.root) / name
+    path.unlink(missing_ok=True)
+    path.parent.mkdir(exist_ok=True)
+    path.symlink_to(own)
     with pytest.raises(OperatorError, match="is a link"):
         export_seat(data_dir, tmp_path / "seat")
     assert own.read_text() == "my own file"
@@ -259,7 +281,7 @@ def test_unusable_path_is_reported_in_one_line(
     assert capsys.readouterr().err.count("\n") == 1
 
 
-@pytest.mark.parametrize("name", ["lobby.txt", "guests.txt", "node.log", "sign.mark", "moved.txt"])
+@pytest.mark.parametrize("name", ["lobby.txt", "guests.txt", "node.log", "tables", "moved.txt"])
 def test_keys_are_not_loaded_in_a_directory_with_a_link(name: str, tmp_path: Path) -> None:
     data_dir = DataDir(new_data_dir(tmp_path / "anna"))
     (data_dir.root / name).symlink_to(tmp_path / "target")
@@ -277,7 +299,7 @@ def test_status_file_that_is_a_pipe_is_not_opened(tmp_path: Path) -> None:
 def test_error_from_a_forged_store_is_one_printable_line(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    root = new_seat(tmp_path / "anna").root
+    root = new_seat(tmp_path / "anna").require_current().root
     with closing(sqlite3.connect(root / "store.db")) as db, db:
         db.execute("PRAGMA writable_schema = ON")
         db.execute(

@@ -18,7 +18,14 @@ from node.storage.journal import NodeJournal
 from node.storage.keystore import load_keys
 from node.storage.table_file import load_table
 from node.storage.watermark import SigningWatermark
-from tests.node.processes import is_node_running, new_data_dir, run_checked, start, wait_until
+from tests.node.processes import (
+    is_node_running,
+    new_data_dir,
+    run_checked,
+    start,
+    table_root,
+    wait_until,
+)
 from tests.node.storage.test_foreign_files import assert_refused_without_change, new_seat
 
 
@@ -49,7 +56,7 @@ def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_p
     assert "already has keys" in run_checked("import", file, "--data", new, code=1)[1]
     # When the seat returns, SQLite's stale log must not be applied to the imported store.
     run_checked("export", file, "--data", new)
-    stale = old / "store.db-wal"
+    stale = table_root(old) / "store.db-wal"
     stale.write_bytes(b"of an older store")
     run_checked("import", file, "--data", old)
     assert not stale.exists()
@@ -91,11 +98,11 @@ def files_with(content: bytes, root: Path) -> set[Path]:
 
 
 def store_vote(data_dir: DataDir, view: int) -> None:
-    chain_id = load_table(data_dir.table).chain_id
+    chain_id = load_table(data_dir.require_current().table).chain_id
     owner = load_keys(data_dir.identity).identity.public_key
-    watermark = SigningWatermark(data_dir.root, chain_id)
+    watermark = SigningWatermark(table_root(data_dir.root), chain_id)
     vote = VoteLogged(epoch=0, view=view, kind=1, digest=bytes(32), envelope=b"vote")
-    with closing(NodeJournal(data_dir.root, chain_id, owner, watermark)) as journal:
+    with closing(NodeJournal(table_root(data_dir.root), chain_id, owner, watermark)) as journal:
         journal.append([vote])
 
 
@@ -148,5 +155,7 @@ def test_imported_seat_needs_the_recovery_check_only_if_a_copy_was_exported(
     shutil.copytree(original.root, tmp_path / "backup")
     export_seat(DataDir(tmp_path / source), tmp_path / "seat")
     import_seat(DataDir(tmp_path / "new"), tmp_path / "seat")
-    watermark = SigningWatermark(tmp_path / "new", load_table(original.table).chain_id)
+    watermark = SigningWatermark(
+        table_root(tmp_path / "new"), load_table(original.require_current().table).chain_id
+    )
     assert watermark.signing_floor((0, 1)).view == (0 if source == "anna" else None)
