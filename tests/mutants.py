@@ -94,6 +94,7 @@ TESTS = (
     "tests/node/game/test_dice.py",
     "tests/node/game/test_sessions.py",
     "tests/node/game/test_pool.py",
+    "tests/node/game/test_rebuy.py",
     "tests/node/game/test_edge_cases.py",
     "tests/node/game/test_craps_table.py",
     "tests/node/game/test_treasury.py",

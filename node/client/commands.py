@@ -16,6 +16,7 @@ from node.game.operations import (
     Leave,
     PassDice,
     Ready,
+    Rebuy,
     Reduce,
     Roll,
     Sit,
@@ -37,6 +38,7 @@ SUGGESTION_CUTOFF = 0.7
 _COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "vote", "retire", "same",
+    "rebuy",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -131,6 +133,8 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return Play((Retire(),))
         case ["retire", *_]:
             return Message("this can't be undone: type `retire permanently` to confirm")
+        case ["rebuy"]:
+            return Play((Rebuy(),))
         case ["sit"]:
             return _sit(view)
         case [word, *_] if view.session < 0 or not view.own.seated:

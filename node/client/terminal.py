@@ -35,6 +35,7 @@ COMMAND_HELP = (
     ("down [BET [CHIPS]]", "take down removable bets, or part of one"),
     ("off BET, on BET", "turn a bet (or `all`) off or on; `default BET` resets"),
     ("same bet", "repeat your last bets"),
+    ("rebuy", "top your chips up to the buy-in, if the table allows"),
     ("decline", "pass the dice to the next player, when allowed"),
     ("sit, leave", "take a seat, or give it up"),
     ("games, players", "list the open games, or the players"),
@@ -122,13 +123,15 @@ def member_notices(view: TableView) -> list[str]:
         for player in view.players
         if player.votes and player.missed > 1
     ]
-    texts += [join_request_text(request) for request in view.join_requests]
+    texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
     return texts
 
 
-def join_request_text(request: JoinRequestView) -> str:
+def join_request_text(request: JoinRequestView, buy_in: int) -> str:
     """Return the notice for a request to join, with the command that approves it."""
     progress = f" ({request.approvals} of {request.needed} approvals)" if request.needed > 1 else ""
+    if request.stack != buy_in:
+        progress = f" with {request.stack:,} chips{progress}"
     if request.approved:
         return f"{request.name} wants to join{progress}: you approved."
     if request.uninvited:
@@ -154,6 +157,10 @@ def turn_text(view: TableView) -> str:
         return "You're watching: type `sit` to take a seat."
     if not view.betting:
         return "No more bets: the dice are out."
+    if not (view.own.rack or view.own.bets):
+        if not view.own.rebuy:
+            return "You're out of chips, and you can't rebuy in this game."
+        return f"You're out of chips: type `rebuy` for {view.own.rebuy:,} more."
     if view.shooter < 0:
         return f"No shooter yet: the shooter needs {view.shooter_requirement}."
     not_ready = [
@@ -283,6 +290,8 @@ def describe_changes(before: TableView, after: TableView, width: int = WIDTH) ->
         actions = [] if rolled else _bet_changes(old, new)
         if new.seated != old.seated:
             actions.insert(0, ("take", "a seat") if new.seated else ("leave", "the game"))
+        if new.bought_in > old.bought_in:
+            actions.insert(0, ("rebuy", f"for {new.bought_in - old.bought_in:,}"))
         if new.sits_out and not old.sits_out and index != after.me:
             actions.append(("sit", "out"))
         if index == after.me:
@@ -331,7 +340,9 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
         texts.append(f"From now on {_listed(after.voters)} {vote}.")
     previous = {request.name for request in before.join_requests}
     return texts + [
-        join_request_text(entry) for entry in after.join_requests if entry.name not in previous
+        join_request_text(entry, after.buy_in)
+        for entry in after.join_requests
+        if entry.name not in previous
     ]
 
 

@@ -170,8 +170,13 @@ class SharedState:
         They are the rack, the bets in all sessions and the pool share. A banker owns the bank.
         """
         account = self.accounts[player]
-        chips = account.chips + (self.bank if self.is_banker(player) else account.pooled)
-        for session in self.sessions if account.open_bets else ():
+        bank_share = self.bank if self.is_banker(player) else account.pooled
+        return account.chips + self.chips_at_stake(player) + bank_share
+
+    def chips_at_stake(self, player: int) -> int:
+        """Return the total of a player's bets in all sessions, including vig."""
+        chips = 0
+        for session in self.sessions if self.accounts[player].open_bets else ():
             if session is not None and player in session.seat_of:
                 seat = session.seats[session.seat_of[player]]
                 assert seat is not None, f"player {player} has an empty seat"

@@ -385,7 +385,7 @@ def _check_descriptor(descriptor: Descriptor, own_keys: MemberKeys, invite: Invi
     if lobby_id != invite.lobby_id:
         raise OperatorError("the host sent table parameters that do not match the invite")
     if not starts_group(descriptor):
-        raise OperatorError("the host sent a group or opening stacks that do not match the invite")
+        raise OperatorError("the host sent table parameters with unfair stacks or another group")
     if own_keys not in descriptor.members:
         raise OperatorError("the host sent table parameters that omit your seat or your keys")
     if all(member.identity != invite.host for member in descriptor.members):

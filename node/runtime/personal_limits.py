@@ -23,7 +23,6 @@ from node.replica.effects import Submission, SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.storage.files import write_file
-from node.views.players import chips_at_stake
 
 log = logging.getLogger(__name__)
 
@@ -146,7 +145,7 @@ class PersonalLimits:
         def cost(operation: AnyOperation) -> int:
             return sum(game.cost(player, bet) for bet in bets_of(operation))
 
-        at_stake = chips_at_stake(game, player) + sum(map(cost, pending))
+        at_stake = game.chips_at_stake(player) + sum(map(cost, pending))
         account, accepted = game.accounts[player], []
         for submission in batch:
             chips = cost(submission.operation)

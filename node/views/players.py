@@ -24,6 +24,8 @@ class ReplicatedPlayer:
         games: The sessions in which the player has a seat.
         at_stake: The total of the player's bets in all games.
         rolls: The number of settled rolls that decided one of the player's bets.
+        bought_in: The opening stack plus all rebuys.
+        net: The player's chips minus `bought_in`. Open bets count at face value.
         actions: The number of actions that the player has signed.
     """
 
@@ -41,6 +43,8 @@ class ReplicatedPlayer:
     rolls: int
     won: int
     lost: int
+    bought_in: int
+    net: int
     actions: int
     history: tuple[RollHistoryEntry, ...]
 
@@ -90,25 +94,15 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
         balance=account.chips,
         pooled=account.pooled,
         open_bets=account.open_bets,
-        at_stake=chips_at_stake(state, slot),
+        at_stake=state.chips_at_stake(slot),
         games=tuple(games),
         rolls=account.rolls,
         won=account.won,
         lost=account.lost,
+        bought_in=account.bought_in,
+        net=state.chips_of(slot) - account.bought_in,
         actions=account.seq,
         history=account.roll_history(),
-    )
-
-
-def chips_at_stake(state: GameState, player: int) -> int:
-    """Return the total of a player's bets in all games, including vig."""
-    seats = (
-        session.seats[session.seat_of[player]]
-        for session in state.sessions
-        if session is not None and player in session.seat_of
-    )
-    return sum(
-        bet.stake + bet.vig for seat in seats if seat is not None for bet in seat.bets.values()
     )
 
 
@@ -116,7 +110,8 @@ def players_text(players: Sequence[PlayerSession]) -> str:
     """Format the players as a text table with their chips and connection status."""
     width = max(len(player.agreed.name) for player in players)
     head = (
-        f"{'player':<{width}}  {'key':<{KEY_CHARS}} {'stack':>9} {'bets':>7} {'won':>8} {'lost':>8}"
+        f"{'player':<{width}}  {'key':<{KEY_CHARS}} {'stack':>9} {'bets':>7} "
+        f"{'buy-ins':>8} {'net':>8}"
     )
     lines = [f"  {head}  link"]
     for player in players:
@@ -124,6 +119,6 @@ def players_text(players: Sequence[PlayerSession]) -> str:
         link = "you" if player.local.is_local else "online" if player.local.connected else "offline"
         lines.append(
             f"  {account.name:<{width}}  {account.key} {account.balance:>9,} {account.at_stake:>7,}"
-            f" {account.won:>8,} {account.lost:>8,}  {link}"
+            f" {account.bought_in:>8,} {account.net:>+8,}  {link}"
         )
     return "\n".join(lines) + "\n"

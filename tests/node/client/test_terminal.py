@@ -25,6 +25,7 @@ from node.game.operations import (
     PlaceBet,
     PlaceBets,
     Ready,
+    Rebuy,
     Reduce,
     Roll,
     Sit,
@@ -149,6 +150,7 @@ def test_turn_text_describes_the_next_step_for_each_table_state(
         ("  READY ", (Ready(0),)),
         ("leave", (Leave(0),)),
         ("decline", (PassDice(0),)),
+        ("rebuy", (Rebuy(),)),
         ("down 8", (TakeDown(0, 9, 8),)),
         ("down place 8", (TakeDown(0, 9, 8),)),
         ("down place 8 6", (Reduce(0, 9, 8, 6),)),
@@ -479,3 +481,14 @@ def test_cheater_is_announced_once_with_the_offence_and_stays_listed_in_the_tabl
     assert describe_changes(after, after) == []
     notice = "carla was caught cheating and can no longer vote: carla dealt twice."
     assert f"  {notice}" in render_table(after, ()).splitlines()
+
+
+@pytest.mark.parametrize(
+    ("rebuy", "advice"), [(10_000, "type `rebuy` for 10,000 more"), (0, "you can't rebuy")]
+)
+def test_player_without_chips_is_told_to_rebuy_if_the_table_allows_it(
+    rebuy: int, advice: str
+) -> None:
+    broke = replace(TABLE.own, rack=0, bets=(), rebuy=rebuy)
+    players = tuple(broke if player is TABLE.own else player for player in TABLE.players)
+    assert advice in turn_text(replace(TABLE, players=players))

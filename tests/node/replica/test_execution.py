@@ -20,7 +20,7 @@ from consensus.protocol.messages import (
 )
 from consensus.simplex.engine import genesis
 from node.game.operations import CreateSession, PlaceBet, Ready, Sit
-from node.game.params import CHIPS_MAX, GameParams, JoinRule
+from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
 from node.replica import mempool
@@ -287,6 +287,34 @@ def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -
         assert validator.execute(*leader.build(admit)) is None
         [(_, _, [receipt])] = validator.execution.final.result.actions
         assert receipt.code == code
+
+
+def admit_with(harness: ExecutionHarness, player: int, stack: int) -> int:
+    """Execute one validator's approval of the same applicant, and return the receipt's code."""
+    keys = [SigningKey(digest("newcomer", name)) for name in (b"identity", b"vote")]
+    newcomer = MemberKeys(keys[0].public_key, keys[1].public_key, digest("box", b"new"), "carla")
+    request = sign_envelope(keys[0], Domain.JOIN, CHAIN, encode(Join(bytes(16), newcomer, ())))
+    seq = harness.execution.final.game.accounts[player].seq + 1
+    action = sign_action(KEYS[player], CHAIN, player, seq, [Admit(request, stack)])
+    assert harness.execute(*harness.build(action)) is None
+    [(_, _, [receipt])] = harness.execution.final.result.actions
+    return receipt.code
+
+
+@pytest.mark.parametrize("stack", [0, 8_400, OPENING_STACK_MAX])
+def test_opening_stack_other_than_the_buy_in_needs_a_majority_that_agrees_on_it(stack: int) -> None:
+    harness = ExecutionHarness(4, params=GameParams(join_rule=JoinRule.ANY_VOTER))
+    for player, approved_stack in ((0, stack), (1, 77), (2, stack)):
+        assert admit_with(harness, player, approved_stack) == ReceiptCode.DONE
+    assert len(harness.execution.final.game.accounts) == 4
+    assert admit_with(harness, 3, stack) == ReceiptCode.DONE
+    account = harness.execution.final.game.accounts[4]
+    assert (account.chips, account.bought_in) == (stack, stack)
+    assert not harness.execution.final.membership.join_requests
+
+
+def test_opening_stack_that_could_use_up_the_chip_limit_is_refused() -> None:
+    assert admit_with(ExecutionHarness(1), 0, OPENING_STACK_MAX + 1) == ReceiptCode.STACK_TOO_LARGE
 
 
 def test_block_with_evidence_from_an_epoch_with_unknown_validators_is_rejected() -> None:

@@ -8,6 +8,7 @@ import pytest
 from consensus.encoding import DecodeError, decode_as, encode
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.errors import OperatorError
+from node.game.params import CHIPS_MAX, GameParams, encode_params
 from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.genesis import (
     Descriptor,
@@ -17,6 +18,7 @@ from node.replica.genesis import (
     lobby_id_of,
     validate_descriptor,
 )
+from node.replica.membership import genesis_members
 from node.storage.keystore import create_keys, load_keys
 from node.storage.table_file import (
     Table,
@@ -216,3 +218,16 @@ def test_lobby_invite_with_an_expiry_or_table_invite_without_one_is_rejected() -
         invite = Invite(version, bytes(32), host, bytes(16), ("127.0.0.1:7000",), expires_s)
         with pytest.raises(OperatorError, match="expiry time does not match its type"):
             parse_invite(format_invite(invite))
+
+
+def test_descriptor_gives_the_buy_in_to_members_without_a_stack_and_limits_the_total() -> None:
+    def build(stack: int) -> Descriptor:
+        params = encode_params(GameParams(buy_in=50, bank=100))
+        return build_descriptor(
+            "t", bytes(16), MEMBERS[:2], params, stacks={MEMBERS[1].identity: stack}
+        )
+
+    stacks = {member.nickname: member.opening_stack for member in genesis_members(build(7))}
+    assert stacks == {"player 0": 50, "player 1": 7}
+    assert validate_descriptor(build(CHIPS_MAX - 150)) is None
+    assert "chips in total" in (validate_descriptor(build(CHIPS_MAX - 149)) or "")

@@ -64,6 +64,7 @@ export function buildGame({
     myName: me?.name,
     myIndex: view.me,
     stack: me ? me.rack : 0,
+    rebuy: me ? me.rebuy : 0,
     isMember: view.me >= 0,
     isSeated: Boolean(me && me.seated),
     isReady: Boolean(me && me.ready),

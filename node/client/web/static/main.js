@@ -34,7 +34,7 @@ import { TEXT, fill } from "./texts.js";
 import { verifyAccepted, verifyRoll } from "./verify.js";
 
 // Operation codes (docs/protocol.md 11.8).
-const SIT = 2, BET = 4, REDUCE = 5, TAKE_DOWN = 6, READY = 8, ROLL = 9, ADMIT = 20; // prettier-ignore
+const SIT = 2, BET = 4, REDUCE = 5, TAKE_DOWN = 6, READY = 8, ROLL = 9, REBUY = 16, ADMIT = 20; // prettier-ignore
 const LONG_PRESS_MS = 480;
 const SECOND_MS = 1000;
 
@@ -190,6 +190,8 @@ function performStep(step) {
       return placeBet(step, stakePerTap(game, step, chip));
     case "repeat":
       return repeatBets();
+    case "rebuy":
+      return submit([[REBUY]]);
     case "ready":
       return submit([[READY, game.session]]);
     case "roll":
@@ -582,7 +584,7 @@ function inviteSheet() {
     game.joinRequests.map((applicant) =>
       h(
         "button.secondary",
-        { onclick: () => submit([[ADMIT, applicant.join]]) },
+        { onclick: () => submit([[ADMIT, applicant.join, applicant.stack]]) },
         fill(applicant.uninvited ? uninvitedLabel : approveLabel, { name: applicant.name }),
       ),
     ),

@@ -204,7 +204,11 @@ export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
   if (!game.isSeated) return game.scene ? ["start"] : ["sit", { n: game.stack }];
-  const repeatable = repeatableBets(game);
+  const hasBets = Object.keys(myBets).length > 0;
+  const canBet = [...game.areas.values()].some(({ min_bet: min }) => Math.max(min, 1) <= game.stack);
+  if (!canBet && !hasBets) return game.rebuy ? ["rebuy", { n: game.rebuy }] : ["outOfChips"];
+  const isOpen = (name) => canBet && !closedReason(game, name);
+  const repeatable = canBet ? repeatableBets(game) : [];
   if ((game.decision || !game.hasPuck) && !hasBetSinceRoll && repeatable.length) {
     return [
       "repeat",
@@ -215,15 +219,14 @@ export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
       },
     ];
   }
-  const hasBets = Object.keys(myBets).length > 0;
   if (!game.hasPuck && !hasBets) return ["tapBet", {}, rejoinStep];
-  if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && !closedReason(game, "pass"))
+  if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && isOpen("pass"))
     return ["pass", { n: stakePerTap(game, "pass", chip) }, (!hasBets && rejoinStep) || skipStep];
   // With no bets on the layout, the betting timer is stopped and the shooter cannot roll.
-  if (game.point && !game.rollAllowedMs && !hasBets && !closedReason(game, "come"))
+  if (game.point && !game.rollAllowedMs && !hasBets && isOpen("come"))
     return ["come", { n: stakePerTap(game, "come", chip) }, rejoinStep || skipStep];
   if (isShooter && allReady) return ["roll"];
-  if (game.point && myBets.pass && !myBets.odds && !game.isReady && !closedReason(game, "odds")) {
+  if (game.point && myBets.pass && !myBets.odds && !game.isReady && isOpen("odds")) {
     return ["odds", { n: stakePerTap(game, "odds", chip) }, skipStep];
   }
   if (isShooter && isRollAllowed) return ["rollAnyway"];

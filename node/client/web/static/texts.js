@@ -69,6 +69,8 @@ export const TEXT = {
     playHere: ["Play here", "This takes over from the other tab"],
     start: ["Start the game", "Friends can join later"],
     sit: ["Sit down", "Your stack is {n} chips"],
+    rebuy: ["Rebuy {n}", "It counts as a buy-in"],
+    outOfChips: ["You’re out of chips", "You can’t rebuy in this game"],
     pass: ["Bet {n} on Pass", "The simplest first bet"],
     come: ["Bet {n} on Come", "Place a bet to roll"],
     odds: ["Take odds: {n}", "No house edge"],

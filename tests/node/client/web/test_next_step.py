@@ -237,3 +237,15 @@ def test_secrets_are_labeled_with_the_validators_of_the_rolls_epoch(
     state = page_state(replace(TABLE, epoch=5, validator_slots=(3, 1, 0)))
     section = static_page.evaluate(FAIRNESS_SECTION_JS, [state, epoch])
     assert re.findall(r'"([\w -]+)(?:\u2019s)? secret"', section) == labels
+
+
+def test_player_without_chips_is_offered_a_rebuy_and_never_a_bet(static_page: Page) -> None:
+    def step(**changes: Any) -> str:
+        me = replace(TABLE.own, rack=0, ready=False, **changes)
+        players = tuple(me if player is TABLE.own else player for player in TABLE.players)
+        view = replace(TABLE, players=players, shooter=(TABLE.me + 1) % len(players))
+        return PageTexts(*static_page.evaluate(PAGE_TEXTS_JS, [page_state(view), {}])).step
+
+    assert step(bets=(), rebuy=10_000) == "Rebuy 10,000"
+    assert step(bets=(), rebuy=0).endswith("out of chips")
+    assert step(bets=TABLE.own.bets[:1], rebuy=9_990).endswith("ready")
