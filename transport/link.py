@@ -59,9 +59,11 @@ WRITE_TIMEOUT_SECONDS = 45
 TIMEOUT_POLL_SECONDS = 1
 """Interval between checks of the idle and write timeouts, which may fire this much late."""
 REKEY_RECORDS = 1 << 20
-_PAYLOAD_VERSION = b"\x01"
-_PAYLOAD = struct.Struct(">c32s64s4H")
-"""Handshake payload: its format, the identity key, the signature and the software version."""
+NO_CHAIN = bytes(32)
+"""The chain id in the handshake of a link that belongs to no table, such as a link to a lobby."""
+_PAYLOAD_VERSION = b"\x02"
+_PAYLOAD = struct.Struct(">c32s64s32s4H")
+"""Handshake payload: its format, identity key, signature, chain id and software version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,8 @@ class Credentials:
     """Returns True if the signature is valid: `verify(identity, handshake_hash, signature)`."""
     version: tuple[int, ...]
     """The node's software version as four 16-bit numbers. The link only passes it to the peer."""
+    chain_id: bytes = NO_CHAIN
+    """The 32-byte id of the table that the node runs or wants to join. It is passed on likewise."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +125,9 @@ async def open_link(
                 ephemeral=os.urandom(32),
                 prologue=prologue,
             )
-            peer, version = await _run_handshake(carrier, credentials, handshake, roster, initiator)
+            peer, chain_id, version = await _run_handshake(
+                carrier, credentials, handshake, roster, initiator
+            )
     except trio.TooSlowError:
         raise await _refuse(carrier, counters, LinkRefused(LinkFault.HALF_OPEN)) from None
     except NoiseError as error:
@@ -136,7 +142,9 @@ async def open_link(
         raise
     counters.opened += 1
     sending, receiving = handshake.split()
-    return Link(carrier, peer, sending, receiving, counters, peer_version=version)
+    return Link(
+        carrier, peer, sending, receiving, counters, peer_chain_id=chain_id, peer_version=version
+    )
 
 
 async def _refuse(carrier: Carrier, counters: Counters, refusal: LinkRefused) -> LinkRefused:
@@ -153,27 +161,31 @@ async def _run_handshake(
     handshake: Handshake,
     roster: Callable[[bytes], bool],
     initiator: bool,
-) -> tuple[bytes, tuple[int, ...]]:
-    """Return the peer's authenticated identity key and software version."""
+) -> tuple[bytes, bytes, tuple[int, ...]]:
+    """Return the peer's authenticated identity key, chain id and software version."""
 
     def identity_payload(handshake_hash: bytes) -> bytes:
         signature = credentials.sign(handshake_hash)
         return _PAYLOAD.pack(
-            _PAYLOAD_VERSION, credentials.identity, signature, *credentials.version
+            _PAYLOAD_VERSION,
+            credentials.identity,
+            signature,
+            credentials.chain_id,
+            *credentials.version,
         )
 
-    def authenticate(message: bytes) -> tuple[bytes, tuple[int, ...]]:
+    def authenticate(message: bytes) -> tuple[bytes, bytes, tuple[int, ...]]:
         payload, handshake_hash = handshake.read(message)
         if len(payload) != _PAYLOAD.size or payload[:1] != _PAYLOAD_VERSION:
             raise LinkRefused(LinkFault.IDENTITY, f"malformed payload of {len(payload)} bytes")
-        _, peer, signature, *version = _PAYLOAD.unpack(payload)
+        _, peer, signature, chain_id, *version = _PAYLOAD.unpack(payload)
         if not credentials.verify(peer, handshake_hash, signature):
             raise LinkRefused(LinkFault.IDENTITY)
         if peer == credentials.identity:
             raise LinkRefused(LinkFault.SELF)
         if not roster(peer):
             raise LinkRefused(LinkFault.NOT_ON_ROSTER, peer[:8].hex())
-        return peer, tuple(version)
+        return peer, chain_id, tuple(version)
 
     if initiator:
         await carrier.send_frames([handshake.write(lambda _: b"")])
@@ -229,11 +241,14 @@ class Link:
         receiving: CipherState,
         counters: Counters,
         *,
+        peer_chain_id: bytes,
         peer_version: tuple[int, ...],
     ) -> None:
         """Wrap a carrier whose handshake is complete. Use `open_link` to create a link."""
         self.peer = peer
         """The peer's authenticated identity key."""
+        self.peer_chain_id = peer_chain_id
+        """The chain id that the peer stated in the handshake."""
         self.peer_version = peer_version
         """The software version that the peer stated in the handshake."""
         self.has_received = False

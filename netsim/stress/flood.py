@@ -201,10 +201,13 @@ class FloodRun:
 
     async def _attack(self, keys: Keys, address: Address) -> None:
         """Flood one node until cancelled, and reconnect whenever the link closes."""
-        chain_id, credentials = self._table.chain_id, credentials_of(keys)
+        group, credentials = (
+            self._table.descriptor.group,
+            credentials_of(keys, self._table.chain_id),
+        )
         while True:
             try:
-                link = await dial(address, credentials, chain_id, lambda _: True, Counters())
+                link = await dial(address, credentials, group, lambda _: True, Counters())
             except LinkRefused:
                 await trio.sleep(0.1)
                 continue

@@ -160,8 +160,9 @@ class AdmissionServer:
                 if self._send_now(member, bytes((DELEGATED_INVITE_FRAME,)) + secret):
                     host, addresses = member, (address,)
                     break
+        chain_id, group = self._table.chain_id, self._table.descriptor.group
         return format_invite(
-            Invite(TABLE_INVITE, self._table.chain_id, host, secret, addresses, expires_s)
+            Invite(TABLE_INVITE, chain_id, host, secret, addresses, expires_s, group)
         )
 
     def _add_invite(self, secret: bytes, inviter: bytes, limit: int) -> None:
@@ -191,6 +192,7 @@ class AdmissionServer:
             self._nearby_secret,
             (address,),
             EXPIRES_S_MAX,
+            self._table.descriptor.group,
         )
 
     def refused_version(self) -> dict[str, Version]:

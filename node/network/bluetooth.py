@@ -5,6 +5,7 @@ import math
 import operator
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 import trio
@@ -46,13 +47,13 @@ STABLE_LINK_SECONDS = 10.0
 """A link that lasted this long resets the dial backoff."""
 
 
-def advertised_name(table_id: bytes, identity: bytes) -> str:
+def advertised_name(prologue: bytes, identity: bytes) -> str:
     """Return the Bluetooth name that a member or lobby host advertises.
 
-    The name is a hash of the table or lobby ID and the identity key, so only nodes that have both
-    can recognize it.
+    The name is a hash of the group id or lobby ID and the identity key, so only nodes that have
+    both can recognize it.
     """
-    name_hash = digest("bluetooth", table_id + identity).hex()
+    name_hash = digest("bluetooth", prologue + identity).hex()
     return f"{SERVICE_UUID_PREFIX}{name_hash[:4]}-{name_hash[4:16]}"
 
 
@@ -131,14 +132,18 @@ class BleDialSchedule:
 class BleLinks:
     """Dials and accepts Bluetooth links for one node at one table or lobby."""
 
-    def __init__(self, bluetooth: Bluetooth, credentials: Credentials, table_id: bytes) -> None:
-        """Use the adapter `bluetooth` for the table or lobby with the ID `table_id`."""
-        self._bluetooth, self._credentials, self._table_id = bluetooth, credentials, table_id
+    def __init__(
+        self, bluetooth: Bluetooth, credentials: Credentials, prologue: bytes, chain_id: bytes
+    ) -> None:
+        """Use the adapter `bluetooth` for links with this Noise prologue and this chain id."""
+        self._bluetooth, self._prologue = bluetooth, prologue
+        self._credentials = replace(credentials, chain_id=chain_id)
 
     def advertise(
         self, listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
     ) -> None:
-        """Advertise a table and its open invite over Bluetooth, if `invite` returns one."""
+        """Advertise a table and its open invite over Bluetooth, or stop if `invite` has none."""
+        self._bluetooth.table_info = b""
         if open_invite := invite(str(announced_addresses(listen, ())[0])):
             advertisement = "\n".join((format_invite(open_invite), name, member)).encode()
             self._bluetooth.table_info = (
@@ -153,7 +158,7 @@ class BleLinks:
                 nursery.start_soon(listener.accept_bluetooth, StreamCarrier(stream, stream.remote))
 
             await self._bluetooth.advertise(
-                advertised_name(self._table_id, self._credentials.identity), admit
+                advertised_name(self._prologue, self._credentials.identity), admit
             )
 
     async def run(self, mesh: Mesh, listener: LinkListener) -> None:
@@ -166,7 +171,7 @@ class BleLinks:
                 if not due:
                     await trio.sleep(PAUSE_SECONDS_MIN)
                     continue
-                names = {advertised_name(self._table_id, identity): identity for identity in due}
+                names = {advertised_name(self._prologue, identity): identity for identity in due}
                 device = await self._bluetooth.find_device(names)
                 if device is None:
                     schedule.on_empty_scan(trio.current_time())
@@ -186,13 +191,13 @@ class BleLinks:
     async def _connect(self, device: DiscoveredDevice, identity: bytes, counters: Counters) -> Link:
         stream = await self._bluetooth.connect(device)
         return await open_link(
-            StreamCarrier(stream, stream.remote), self._credentials, self._table_id,
+            StreamCarrier(stream, stream.remote), self._credentials, self._prologue,
             partial(operator.eq, identity), counters, initiator=True,
         )  # fmt: skip
 
     async def dial(self, identity: bytes) -> Link:
         """Scan for the node with this identity key and connect to it. Raises `LinkRefused`."""
-        device = await self._bluetooth.find_device({advertised_name(self._table_id, identity)})
+        device = await self._bluetooth.find_device({advertised_name(self._prologue, identity)})
         if device is None:
             raise LinkRefused(LinkFault.BROKEN, "not in Bluetooth range")
         return await self._connect(device, identity, Counters())

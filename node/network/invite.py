@@ -32,7 +32,7 @@ class Invite(Record, frozen=True):
 
     Version 1 is for a lobby and is valid while the lobby is open; `expires_s` is 0. Version 2 is
     for a running table: `lobby_id` is the chain ID, `host` is the identity key of the member to
-    dial, and `expires_s` is a Unix time.
+    dial, `expires_s` is a Unix time, and `group` is the table's group id.
     """
 
     version: Annotated[int, msgspec.Meta(ge=LOBBY_INVITE, le=TABLE_INVITE)]
@@ -43,6 +43,12 @@ class Invite(Record, frozen=True):
         tuple[AddressText, ...], msgspec.Meta(min_length=1, max_length=ADDRESSES_MAX)
     ]
     expires_s: Annotated[int, msgspec.Meta(ge=0, le=EXPIRES_S_MAX)]
+    group: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
+
+    @property
+    def prologue(self) -> bytes:
+        """The Noise prologue of a link to the host: the group id, or else the lobby ID."""
+        return self.group or self.lobby_id
 
 
 class OtherRulesError(OperatorError):
@@ -117,6 +123,8 @@ def _decode_fields(text: str) -> Invite:
         raise OperatorError(f"the invite has an unsupported format: {error}") from None
     if (invite.version == LOBBY_INVITE) != (invite.expires_s == 0):
         raise OperatorError("the invite is invalid: its expiry time does not match its type")
+    if len(invite.group) != (0 if invite.version == LOBBY_INVITE else 16):
+        raise OperatorError("the invite is invalid: its group id does not match its type")
     if problem := validate_addresses(invite.addresses):
         raise OperatorError(f"the invite is invalid: {problem}")
     if not is_acceptable_key(invite.host):

@@ -51,7 +51,7 @@ from node.storage.table_file import Table, member_of, sign_accept, sign_join
 from node.views.versions import versions_text
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, parse_address
 from transport.endpoint import dial, dial_first
-from transport.link import Link
+from transport.link import NO_CHAIN, Link
 
 log = logging.getLogger(__name__)
 
@@ -192,6 +192,9 @@ async def join_running_table(
         except OperatorError as error:
             failure = error
         else:
+            if link.peer_chain_id != invite.lobby_id:
+                await link.aclose()
+                raise OperatorError("the member has moved on to another game: ask for a new invite")
             client.reset()
             outcome = await _run_exchange(link, "member", envelope, client.handle, save_and_confirm)
             if isinstance(outcome, Admitted):
@@ -223,14 +226,15 @@ async def report_version(nickname: str, invite: Invite) -> None:
 async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory | None) -> Link:
     """Dial the invite's addresses, then try Bluetooth. Raises `OperatorError`."""
     failures, may_be_host = [], True
+    chain_id = invite.lobby_id if invite.group else NO_CHAIN
 
     async def dial_one(text: str) -> Link:
         nonlocal may_be_host
         try:
             return await dial(
                 parse_address(text),
-                credentials_of(keys),
-                invite.lobby_id,
+                credentials_of(keys, chain_id),
+                invite.prologue,
                 lambda key: key == invite.host,
                 Counters(),
             )
@@ -243,7 +247,7 @@ async def _dial_inviter(keys: Keys, invite: Invite, bluetooth: LocalLinkFactory 
         return await dial_first(invite.addresses, dial_one)
     if bluetooth is not None:
         try:
-            return await bluetooth(invite.lobby_id).dial(invite.host)
+            return await bluetooth(invite.prologue, chain_id).dial(invite.host)
         except LinkRefused as error:
             failures.append(f"Bluetooth: {error.fault}")
             may_be_host = True
@@ -431,6 +435,8 @@ class _AdmissionClient:
                     raise OperatorError(
                         "the member sent a different table than the one in the invite"
                     )
+                if descriptor.group != self.invite.group:
+                    raise OperatorError("the member sent a table of a different group")
                 await _check_params(descriptor, self.validate_params)
                 self.descriptor = descriptor
             case LobbyFrameType.TABLE:
@@ -467,6 +473,6 @@ class _AdmissionClient:
         if len({entry.identity for entry in self.entries}) < len(self.entries):
             raise OperatorError("the member sent a member list with a duplicate member")
         own_identity = self.keys.identity.public_key
-        if all(entry.identity != own_identity for entry in self.entries[len(genesis_members) :]):
+        if all(entry.identity != own_identity for entry in self.entries):
             raise OperatorError("the member sent a member list that omits you")
         return Admitted(table, tuple(self.entries))

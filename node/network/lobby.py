@@ -59,7 +59,7 @@ from node.storage.table_file import (
 from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
 from transport.base import Address, Counters, LinkClosed
 from transport.endpoint import LinkListener
-from transport.link import Link
+from transport.link import NO_CHAIN, Link
 
 log = logging.getLogger(__name__)
 
@@ -138,7 +138,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         try:
             bound = await nursery.start(listener.serve, listen)
             if bluetooth is not None:
-                local_links = bluetooth(lobby.lobby_id)
+                local_links = bluetooth(lobby.lobby_id, NO_CHAIN)
                 if next_approval is not None:
                     local_links.advertise(bound[0], lobby.nearby_invite, name, nickname)
                 nursery.start_soon(local_links.receive, listener)

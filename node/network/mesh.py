@@ -6,12 +6,13 @@ of these calls block. No peer or unauthenticated client can make this node excee
 below, delay other peers, or crash the node. NAT traversal is in `nat_traversal.py`.
 """
 
+import contextlib
 import logging
 import math
 import operator
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol, TypeAlias
 
@@ -23,12 +24,14 @@ from node.network import backoff
 from node.network.address_book import AddressBook
 from node.network.admission import DELEGATED_INVITE_FRAME
 from node.network.channel import FRAME_COST_BYTES, PROBE_TIMEOUT_SECONDS, Channel, PathRank
+from node.network.group_links import GroupLinks
 from node.network.hole_punching import OBSERVED_ADDRESSES_FRAME, parse_observed_addresses
 from node.network.invite import Invite
 from node.network.nat_traversal import NatTraversal
 from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
 from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX, RELAY_FRAME
 from node.replica.effects import PeerId
+from node.storage.table_file import Table
 from transport.base import (
     Address,
     Counters,
@@ -129,8 +132,8 @@ class LocalLinkProvider(Protocol):
         ...
 
 
-LocalLinkFactory: TypeAlias = Callable[[bytes], LocalLinkProvider]
-"""Creates the local link provider for the table or lobby with the given ID."""
+LocalLinkFactory: TypeAlias = Callable[[bytes, bytes], LocalLinkProvider]
+"""Creates the local link provider for the given Noise prologue and chain id."""
 
 
 class Mesh:
@@ -138,7 +141,7 @@ class Mesh:
 
     def __init__(  # noqa: PLR0917  (independent dependencies)
         self,
-        chain_id: bytes,
+        table: Table,
         contacts: Sequence[Contact],
         book: AddressBook,
         credentials: Credentials,
@@ -148,7 +151,7 @@ class Mesh:
         """Create the mesh. It opens no links until `run` is called.
 
         Args:
-            chain_id: The ID of the table, which links are bound to.
+            table: The table. Links are bound to its group, and handshakes name its chain id.
             contacts: The members, including this node.
             book: The members' addresses.
             credentials: This node's keys for link handshakes.
@@ -163,9 +166,11 @@ class Mesh:
         self.local_links: LocalLinkProvider | None = None
         self.wakeup: Wakeup | None = None
         """The event loop's wakeup. If set, the event loop reads link sockets directly."""
-        self._chain_id = chain_id
+        self.group_links = GroupLinks()
+        """Runs the links to nodes of the same group that are at another table."""
+        self._chain_id, self._group = table.chain_id, table.descriptor.group
         self._book = book
-        self._credentials = credentials
+        self._credentials = credentials = replace(credentials, chain_id=table.chain_id)
         self._wake = wake
         self._peers: dict[int, PeerState] = {}
         self.other_peers: list[PeerState] = []
@@ -182,10 +187,10 @@ class Mesh:
         # tasks for `run` to start
         self._queued_tasks: deque[Callable[[], Awaitable[object]]] = deque()
         self._listener = LinkListener(
-            credentials, chain_id, self._may_connect, self.counters, self._accept,
+            credentials, self._group, self._may_connect, self.counters, self._accept,
             is_member=self.peers_by_identity.__contains__,
         )  # fmt: skip
-        self.nat = NatTraversal(self, self._listener, credentials, chain_id)
+        self.nat = NatTraversal(self, self._listener, credentials, self._group)
         self.update(contacts)
 
     def update(self, contacts: Sequence[Contact]) -> None:
@@ -405,9 +410,12 @@ class Mesh:
 
     def _may_connect(self, identity: bytes) -> bool:
         is_newcomer = self.admission is not None and self.admission.expects(identity)
-        return is_newcomer or identity in self.peers_by_identity
+        return is_newcomer or identity in self.peers_by_identity or self.group_links.knows(identity)
 
     async def _accept(self, link: Link) -> None:
+        if link.peer_chain_id != self._chain_id:
+            await self.group_links.run(link)
+            return
         first_frames: list[bytes] = []
         if self.admission is not None and self.admission.expects(link.peer):
             first_frames = await self.admission.receive(link)
@@ -439,6 +447,8 @@ class Mesh:
                 await trio.sleep(backoff.SECOND_DIAL_SECONDS)
                 if peer.is_direct:
                     continue
+            if await self.group_links.wait_closed(peer.identity):
+                continue
             peer.unreachable_since = min(peer.unreachable_since, trio.current_time())
             if await self._dial_all(peer) >= backoff.SECONDS_MAX:
                 delay = backoff.SECONDS_MIN
@@ -477,7 +487,7 @@ class Mesh:
             is_trusted = text == verified or not are_announced
             try:
                 return await dial(
-                    parse_address(text), self._credentials, self._chain_id,
+                    parse_address(text), self._credentials, self._group,
                     partial(operator.eq, peer.identity), self.counters, is_trusted=is_trusted,
                 )  # fmt: skip
             except LinkRefused as error:
@@ -504,6 +514,23 @@ class Mesh:
         """
         peer = self.peers_by_identity.get(identity)
         return 0.0 if peer is None else await self.run_link_attempt(peer, connect(), dialed=True)
+
+    async def dial_group_member(self, identity: bytes, address: Address) -> None:
+        """Dial a known member of the group at an unverified address, and run a group link."""
+        try:
+            link = await dial(
+                address, self._credentials, self._group, partial(operator.eq, identity),
+                self.counters, is_trusted=False,
+            )  # fmt: skip
+            async with contextlib.aclosing(link):
+                if link.peer_chain_id != self._chain_id:
+                    await self.group_links.run(link)
+        except LinkRefused as error:
+            log.debug("no group link opened address=%s reason=%s", address, error)
+        except Exception:
+            # No error on a single link may crash the node (PROTOCOL 14).
+            self.counters.faults[LinkFault.CRASHED] += 1
+            log.exception("group link failed address=%s", address)
 
     def send_now(self, identity: bytes, frame: bytes) -> bool:
         """Send a frame to a member at once. Return False if it has no link or a long send queue."""
@@ -550,6 +577,9 @@ class Mesh:
 
         `first_frames` are frames that were already received on the link.
         """
+        if link.peer_chain_id != self._chain_id:
+            await self.group_links.run(link)
+            return
         dialed_by_smaller = dialed == (self._credentials.identity < peer.identity)
         channel = Channel(link, peer.counters, dialed_by_smaller=dialed_by_smaller)
         if (old := peer.channel) is not None and old.is_idle and old.rank > channel.rank:

@@ -80,7 +80,7 @@ class NatTraversal:
     """Discovers this node's observed addresses, selects relays and punches holes for a mesh."""
 
     def __init__(
-        self, mesh: LinkOwner, listener: LinkListener, credentials: Credentials, chain_id: bytes
+        self, mesh: LinkOwner, listener: LinkListener, credentials: Credentials, prologue: bytes
     ) -> None:
         """Hand new links to `mesh`. All UDP probes leave through the socket of `listener`."""
         self.relays = Relays(mesh.send_now, mesh.peers_by_identity.__contains__)
@@ -90,7 +90,7 @@ class NatTraversal:
         self._follower_relays = backoff.Pacer(backoff.FOLLOWER_RELAY_SECONDS)
         self._listener = listener
         self._credentials = credentials
-        self._chain_id = chain_id
+        self._prologue = prologue
 
     def accept_relayed_links(self, nursery: trio.Nursery) -> None:
         """Start a handshake task for each incoming relayed link that is waiting."""
@@ -143,7 +143,7 @@ class NatTraversal:
     ) -> float:
         """Run the handshake and the link over a relayed carrier. Return its lifetime in seconds."""
         opening = open_link(
-            carrier, self._credentials, self._chain_id, partial(operator.eq, peer.identity),
+            carrier, self._credentials, self._prologue, partial(operator.eq, peer.identity),
             self._mesh.counters, initiator=initiator,
         )  # fmt: skip
         return await self._mesh.run_link_attempt(peer, opening, dialed=initiator)

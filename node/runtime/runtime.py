@@ -147,7 +147,7 @@ class ProtocolRuntime:
             Contact(slot, identity, nickname)
             for slot, (identity, nickname) in enumerate(self.book.members)
         ]
-        self.mesh = Mesh(table.chain_id, contacts, self.book, credentials, self._wakeup.wake)
+        self.mesh = Mesh(table, contacts, self.book, credentials, self._wakeup.wake)
         self.events = EventDispatcher()
         self.admission = AdmissionServer(
             table,

@@ -147,7 +147,7 @@ async def serve_node(
             on_link_down=partial(tape.record_event, InputKind.PEER_DOWN),
             counters=restored.counters, rolls=restored.rolls,
         )  # fmt: skip
-        runtime.mesh.local_links = bluetooth and bluetooth(table.chain_id)
+        runtime.mesh.local_links = bluetooth and bluetooth(table.descriptor.group, table.chain_id)
         runtime.sync_members()
         if table.slot_of(keys.identity.public_key) is None:
             # So far only the inviting member has this newcomer's address.

@@ -32,7 +32,7 @@ from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.errors import OperatorError
 from node.replica.genesis import RULES_VERSION
 from node.storage.files import read_checksummed, write_atomic
-from transport.link import Credentials
+from transport.link import NO_CHAIN, Credentials
 
 VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", metadata.version("bitcraps"))[:3]))
 """The rules version and the three release numbers, which a node states in each link handshake."""
@@ -187,8 +187,13 @@ def _check_passphrase(passphrase: str) -> None:
         )
 
 
-def credentials_of(keys: Keys) -> Credentials:
+def credentials_of(keys: Keys, chain_id: bytes = NO_CHAIN) -> Credentials:
     """Return the credentials with which a node authenticates its links."""
     return Credentials(
-        keys.link_secret, keys.identity.public_key, keys.sign_link, verify_link_signature, VERSION
+        keys.link_secret,
+        keys.identity.public_key,
+        keys.sign_link,
+        verify_link_signature,
+        VERSION,
+        chain_id,
     )

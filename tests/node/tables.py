@@ -46,4 +46,4 @@ def make_mesh(table: Table, keys: Keys, wake: Callable[[], None]) -> Mesh:
     entries = genesis_entries(table)
     contacts = [Contact(slot, entry.identity, entry.nickname) for slot, entry in enumerate(entries)]
     book = AddressBook(table.chain_id, entries)
-    return Mesh(table.chain_id, contacts, book, credentials_of(keys), wake)
+    return Mesh(table, contacts, book, credentials_of(keys), wake)

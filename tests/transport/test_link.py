@@ -29,6 +29,7 @@ from transport.link import (
     HANDSHAKE_TIMEOUT_SECONDS,
     IDLE_TIMEOUT_SECONDS,
     MESSAGE_BYTES_MAX,
+    NO_CHAIN,
     PING_SECONDS,
     REKEY_RECORDS,
     TIMEOUT_POLL_SECONDS,
@@ -242,9 +243,9 @@ async def dial_raw(
 IDENTITY = A.identity.public_key
 PAYLOADS: dict[str, Callable[[bytes], bytes]] = {
     "empty": lambda _: b"",
-    "unknown version": lambda h: b"\x02" + IDENTITY + A.sign_link(h) + bytes(8),
-    "too short": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + bytes(7),
-    "too long": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + bytes(9),
+    "unknown version": lambda h: b"\x01" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(8),
+    "too short": lambda h: b"\x02" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(7),
+    "too long": lambda h: b"\x02" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(9),
 }
 
 
@@ -271,7 +272,7 @@ async def test_records_sent_together_with_the_last_handshake_message_are_deliver
         nursery.start_soon(
             dial_raw,
             other,
-            lambda h: b"\x01" + IDENTITY + A.sign_link(h) + bytes(8),
+            lambda h: b"\x02" + IDENTITY + A.sign_link(h) + NO_CHAIN + bytes(8),
             b"one",
             b"two",
         )

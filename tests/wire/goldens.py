@@ -466,6 +466,7 @@ def objects() -> list[Golden]:
             example.join.secret,
             ADDRESSES[1],
             1_800_086_400,
+            example.descriptor.group,
         ),
     }
     encoded = [

@@ -19,7 +19,7 @@ from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, member_of, sign_join
 from transport.base import Address, Counters, LinkClosed
 from transport.endpoint import LinkListener, dial
-from transport.link import Link
+from transport.link import NO_CHAIN, Link
 
 LOOPBACK = Address("127.0.0.1", 0)
 KEYS = [Keys(bytes([i]) * 32) for i in range(6)]
@@ -53,13 +53,15 @@ Result = TypeVar("Result")
 @asynccontextmanager
 async def listening(
     keys: Keys,
-    chain_id: bytes,
+    prologue: bytes,
     serve: LinkHandler,
     expects: Callable[[bytes], bool] = lambda _: True,
     listener_scope: trio.CancelScope | None = None,
+    *,
+    chain_id: bytes = NO_CHAIN,
 ) -> AsyncIterator[Address]:
     """Accept links on loopback and yield the address. Cancelling `closing` stops the listener."""
-    listener = LinkListener(credentials_of(keys), chain_id, expects, Counters(), serve)
+    listener = LinkListener(credentials_of(keys, chain_id), prologue, expects, Counters(), serve)
 
     async def listen(task_status: "trio.TaskStatus[list[Address]]") -> None:
         with listener_scope or trio.CancelScope():

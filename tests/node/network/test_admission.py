@@ -88,7 +88,11 @@ class AdmissionHarness:
     async def dial(self, keys: Keys) -> Link:
         """Open a link to the server with these keys."""
         link = await dial(
-            self.address, credentials_of(keys), self.table.chain_id, lambda _: True, Counters()
+            self.address,
+            credentials_of(keys, self.table.chain_id),
+            self.table.descriptor.group,
+            lambda _: True,
+            Counters(),
         )
         self.links.append(link)
         return link
@@ -140,7 +144,9 @@ def make_join_request(
 async def serving(harness: AdmissionHarness) -> AsyncIterator[AdmissionHarness]:
     """Run the admission server on loopback for the duration of the block."""
     chain_id, expects = harness.table.chain_id, harness.server.expects
-    async with listening(harness.keys[0], chain_id, harness.serve, expects) as harness.address:
+    async with listening(
+        harness.keys[0], harness.table.descriptor.group, harness.serve, expects, chain_id=chain_id
+    ) as harness.address:
         try:
             yield harness
         finally:

@@ -141,7 +141,9 @@ async def test_five_members_play_when_two_are_out_of_range_and_need_a_relay(tmp_
         members = [MemberNode(tmp_path, table, keys, [0] * 5, index) for index in range(5)]
         rules = rules_of(table)
         for member, adapter in zip(members, adapters, strict=True):
-            member.local_links = BleLinks(adapter, credentials_of(member.keys), table.chain_id)
+            member.local_links = BleLinks(
+                adapter, credentials_of(member.keys), table.descriptor.group, table.chain_id
+            )
             await nursery.start(member.run)
             strategy = STRATEGIES[CRAPS]["pass"].make(rules, member.index)
             bot = Bot(

@@ -134,12 +134,12 @@ def in_dial_order(peer: MeshPeer, other: MeshPeer) -> tuple[MeshPeer, MeshPeer]:
     return (peer, other) if peer_key < other_key else (other, peer)
 
 
-async def connect(keys: Keys, peer: MeshPeer, chain_id: bytes | None = None) -> Link:
+async def connect(keys: Keys, peer: MeshPeer, group: bytes | None = None) -> Link:
     """Open a raw link to `peer` with these keys."""
     link = await dial(
         peer.address,
-        credentials_of(keys),
-        chain_id or peer.table.chain_id,
+        credentials_of(keys, peer.table.chain_id),
+        group or peer.table.descriptor.group,
         lambda _: True,
         Counters(),
     )
@@ -349,7 +349,7 @@ async def test_invalid_connection_is_closed_and_counted_without_affecting_other_
             )
         elif attack == "wrong table":
             with pytest.raises(LinkRefused):
-                await connect(peers[1].keys, peer, chain_id=bytes(32))
+                await connect(peers[1].keys, peer, group=b"another group id")
         else:
             stream = await trio.open_tcp_stream(*peer.address)
             await stream.send_all(b"\xff" * 5000 if attack == "garbage" else b"\x7f\xff\xff\xff")
@@ -593,7 +593,7 @@ async def test_added_member_can_connect_and_is_disconnected_if_its_number_is_rea
         first, _, last = peers
         contacts = contacts_of(first.table)
         first.mesh = Mesh(
-            first.table.chain_id, contacts[:2],
+            first.table, contacts[:2],
             AddressBook(first.table.chain_id, genesis_entries(first.table)[:2]),
             credentials_of(first.keys), first.wake,
         )  # fmt: skip

@@ -69,13 +69,16 @@ async def join_scripted_member(
     """
     saved, remaining = list[Admitted](), list(scripts)
     host, chain_id = handover.harness.keys[0], handover.harness.table.chain_id
+    group = handover.harness.table.descriptor.group
 
     async def serve(link: Link) -> None:
         await link.receive()
         await remaining.pop(0)(link)
 
-    async with listening(host, chain_id, serve, lambda _: bool(remaining)) as address:
-        invite = Invite(2, chain_id, host.identity.public_key, bytes(16), (str(address),), 0)
+    async with listening(
+        host, group, serve, lambda _: bool(remaining), chain_id=chain_id
+    ) as address:
+        invite = Invite(2, chain_id, host.identity.public_key, bytes(16), (str(address),), 0, group)
         outcome, seconds = await timed_outcome(
             join_running_table(
                 NEWCOMER, "elena", invite, (), on_wait=lambda _: None, save=saved.append,

@@ -32,10 +32,10 @@ RELEASE = ".".join(map(str, VERSION[1:]))
 async def refusal_with_newer_rules(invite: Invite, nickname: str) -> str:
     """Request a seat with new keys as a node with newer rules, and return the refusal."""
     keys = Keys(nickname.encode().ljust(32))
-    credentials = replace(credentials_of(keys), version=NEWER_RULES)
+    credentials = replace(credentials_of(keys, invite.lobby_id), version=NEWER_RULES)
     address = parse_address(invite.addresses[0])
     request = sign_join(keys, invite.lobby_id, Join(invite.secret, member_of(keys, nickname), ()))
-    link = await dial(address, credentials, invite.lobby_id, lambda _: True, Counters())
+    link = await dial(address, credentials, invite.prologue, lambda _: True, Counters())
     async with aclosing(link):
         await link.send([lobby_frame(LobbyFrameType.JOIN, request)])
         return refusal_reason(await link.receive())

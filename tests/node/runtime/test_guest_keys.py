@@ -29,8 +29,8 @@ async def admit_guest_and_follower(host: MemberNode) -> None:
 
 
 async def connect(keys: Keys, host: MemberNode) -> Link:
-    chain_id = host.table.chain_id
-    return await dial(host.address, credentials_of(keys), chain_id, lambda _: True, Counters())
+    credentials, group = credentials_of(keys, host.table.chain_id), host.table.descriptor.group
+    return await dial(host.address, credentials, group, lambda _: True, Counters())
 
 
 def announcement(keys: Keys, chain_id: bytes) -> bytes:

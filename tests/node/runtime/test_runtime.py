@@ -151,8 +151,8 @@ async def connect_as_peer(runtime: ProtocolRuntime) -> Link:
     peer_keys = make_table(2, ports=[1, 2])[1][1]
     return await dial(
         Address(HOST, runtime.bound_addresses[0].port),
-        credentials_of(peer_keys),
-        runtime.table.chain_id,
+        credentials_of(peer_keys, runtime.table.chain_id),
+        runtime.table.descriptor.group,
         lambda _: True,
         Counters(),
     )

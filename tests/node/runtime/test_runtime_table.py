@@ -182,8 +182,8 @@ async def test_member_that_floods_garbage_is_banned_and_does_not_stall_the_table
             while True:
                 with contextlib.suppress(Exception):
                     link = await dial(
-                        target.address, credentials_of(hostile.keys), hostile.table.chain_id,
-                        lambda _: True, Counters(),
+                        target.address, credentials_of(hostile.keys, hostile.table.chain_id),
+                        hostile.table.descriptor.group, lambda _: True, Counters(),
                     )  # fmt: skip
                     try:
                         while True:

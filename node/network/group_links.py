@@ -1,0 +1,141 @@
+"""Group links: links between nodes of one group that are at different tables (PROTOCOL 14.5).
+
+The mesh hands over every link whose handshake names another chain id. No frame of such a link
+reaches the replica or the relay. This module limits the number, rate, lifetime and traffic of group
+links. `node/runtime/rejoining.py` decides who gets one and what is sent on it.
+"""
+
+import contextlib
+import logging
+import math
+from typing import Protocol
+
+import trio
+
+from consensus.encoding import DecodeError
+from transport.base import LinkClosed
+from transport.link import Link
+
+log = logging.getLogger(__name__)
+
+GROUP_LINKS_MAX = 8
+"""Maximum number of open group links, with at most one per identity key."""
+GROUP_LINK_SECONDS = 30.0
+"""Lifetime of a group link. Others then get their turn, and the next link brings newer results."""
+RECONNECT_SECONDS = 2.0
+"""Minimum time between the starts of two group links with the same identity key."""
+POLL_SECONDS = 0.5
+"""Interval between checks for something new to send."""
+FRAMES_PER_SECOND = 50
+BYTES_PER_SECOND = 1 << 20
+"""The rates at which a group link is read, so that it cannot slow down the table."""
+
+
+class GroupSession(Protocol):
+    """What one end of a group link sends, and what it does with the frames that it receives."""
+
+    def poll(self) -> list[bytes]:
+        """Return the frames to send now. Called when the link opens, and then periodically."""
+        ...
+
+    def receive(self, frame: bytes) -> list[bytes]:
+        """Handle a frame and return the responses. Raises `DecodeError` to close the link."""
+        ...
+
+
+class GroupHandler(Protocol):
+    """Decides who may have a group link, and creates the session of each link."""
+
+    def knows(self, identity: bytes) -> bool:
+        """Return True if the node with this identity key may have a group link."""
+        ...
+
+    def open_session(self, link: Link) -> GroupSession:
+        """Return the session for a new group link."""
+        ...
+
+
+class GroupLinks:
+    """The open group links of one node."""
+
+    def __init__(self) -> None:
+        """Start without a handler, and therefore refuse every group link."""
+        self.handler: GroupHandler | None = None
+        self.opened = 0
+        """The number of group links that have been accepted."""
+        self._closed: dict[bytes, trio.Event] = {}
+        self._started_at: dict[bytes, float] = {}
+
+    def knows(self, identity: bytes) -> bool:
+        """Return True if the node with this identity key may have a group link."""
+        return self.handler is not None and self.handler.knows(identity)
+
+    async def wait_closed(self, identity: bytes) -> bool:
+        """Wait until the group link with this node closes. Return False if there is none."""
+        if (closed := self._closed.get(identity)) is None:
+            return False
+        await closed.wait()
+        return True
+
+    async def run(self, link: Link) -> None:
+        """Run a group link until it ends, or return at once to refuse it. The caller closes it."""
+        if self.handler is None or not self.handler.knows(link.peer) or not self._admit(link.peer):
+            log.debug("group link refused peer=%s", link.remote)
+            return
+        log.debug("group link up peer=%s chain=%s", link.remote, link.peer_chain_id[:8].hex())
+        self.opened += 1
+        self._closed[link.peer] = trio.Event()
+        try:
+            session = self.handler.open_session(link)
+            with trio.move_on_after(GROUP_LINK_SECONDS):
+                async with trio.open_nursery() as nursery:
+                    # A task of its own sends, so that two ends that both have much to send still
+                    # read. Its queue is bounded, because `_receive` waits for a free place.
+                    responses, queued = trio.open_memory_channel[list[bytes]](FRAMES_PER_SECOND)
+                    nursery.start_soon(link.keep_alive)
+                    nursery.start_soon(_send, link, session, queued, nursery.cancel_scope)
+                    await _receive(link, session, responses)
+                    nursery.cancel_scope.cancel()
+        finally:
+            self._closed.pop(link.peer).set()
+
+    def _admit(self, identity: bytes) -> bool:
+        """Return True and record the start of a link, if the limits allow it."""
+        now = trio.current_time()
+        if identity in self._closed or len(self._closed) >= GROUP_LINKS_MAX:
+            return False
+        if now < self._started_at.get(identity, -math.inf) + RECONNECT_SECONDS:
+            return False
+        self._started_at[identity] = now  # Bounded, because only known identities get here.
+        return True
+
+
+async def _send(
+    link: Link,
+    session: GroupSession,
+    queued: trio.MemoryReceiveChannel[list[bytes]],
+    scope: trio.CancelScope,
+) -> None:
+    with contextlib.suppress(LinkClosed):
+        while True:
+            if frames := session.poll():
+                await link.send(frames)
+            frames = []
+            with trio.move_on_after(POLL_SECONDS):
+                frames = await queued.receive()
+            if frames:
+                await link.send(frames)
+    scope.cancel()
+
+
+async def _receive(
+    link: Link, session: GroupSession, responses: trio.MemorySendChannel[list[bytes]]
+) -> None:
+    try:
+        while True:
+            for frame in await link.receive():
+                if frames := session.receive(frame):
+                    await responses.send(frames)
+                await trio.sleep(max(1 / FRAMES_PER_SECOND, len(frame) / BYTES_PER_SECOND))
+    except (LinkClosed, DecodeError) as error:
+        log.debug("group link down peer=%s reason=%s", link.remote, error)
