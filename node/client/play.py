@@ -276,6 +276,7 @@ class AutoApprover:
                     Admit(request.join, view.buy_in)
                     for request in view.join_requests
                     if not (request.join in approved or request.uninvited)
+                    and request.returning_stack is None
                 ]
                 if approvals and view.own.votes:
                     await _try_submit(self._node, approvals)

@@ -38,7 +38,7 @@ from node.network.lobby_messages import (
 )
 from node.replica.execution import approvals_needed
 from node.replica.genesis import RULES_VERSION, SECRET_BYTES, Join
-from node.replica.membership import Membership, verify_join_request
+from node.replica.membership import Member, Membership, new_member, verify_join_request
 from node.replica.names import name_key, validate_name
 from node.storage.table_file import Table, validate_addresses, verify_join
 from node.views.table import JoinRequestView
@@ -118,6 +118,8 @@ class AdmissionServer:
             send_now: Sends a frame to a member, and returns False if that is not possible.
             public_peers: Returns the identity key and address of each publicly reachable member.
         """
+        self.returning_stack: Callable[[Member], int | None] = lambda _: None
+        """Returns the stack with which an applicant is approved automatically, or None."""
         self._send_now, self._public_peers = send_now, public_peers
         self._on_requests_changed = on_requests_changed
         self._table = table
@@ -220,7 +222,6 @@ class AdmissionServer:
         membership = self._membership
         if membership is None:
             return ()
-        buy_in = self._params.buy_in
         proposed = [
             JoinRequestView(
                 name=newcomer.member.nickname,
@@ -229,18 +230,12 @@ class AdmissionServer:
                 approved=me in newcomer.approvers,
                 join=newcomer.member.identity,
                 stack=newcomer.member.opening_stack,
+                returning_stack=self.returning_stack(newcomer.member),
             )
             for newcomer in membership.join_requests
         ]
         unproposed = [
-            JoinRequestView(
-                name=request.join.member.nickname,
-                approvals=0,
-                needed=self._approvals_needed(membership, buy_in),
-                approved=False,
-                join=request.envelope,
-                stack=buy_in,
-            )
+            self._unproposed_view(membership, request)
             for identity, request in sorted(
                 self._requests.items(), key=lambda item: self._is_nearby(item[1].join)
             )
@@ -249,6 +244,19 @@ class AdmissionServer:
             and membership.slot_of(key_id(identity)) is None
         ]
         return (*proposed, *unproposed)
+
+    def _unproposed_view(self, membership: Membership, request: _JoinRequest) -> JoinRequestView:
+        returning_stack = self.returning_stack(_applicant_of(request.join))
+        stack = self._params.buy_in if returning_stack is None else returning_stack
+        return JoinRequestView(
+            name=request.join.member.nickname,
+            approvals=0,
+            needed=self._approvals_needed(membership, stack),
+            approved=False,
+            join=request.envelope,
+            stack=stack,
+            returning_stack=returning_stack,
+        )
 
     def is_waiting(self, identity: bytes) -> bool:
         """Return True if the newcomer with this identity key is connected and asks to join."""
@@ -510,3 +518,11 @@ class AdmissionServer:
     def _notify(self) -> None:
         self._changed.set()
         self._changed = trio.Event()
+
+
+def _applicant_of(join: Join) -> Member:
+    """Return the member record that the join request of a computer would create."""
+    keys = join.member
+    return new_member(
+        keys.identity, keys.nickname, keys.consensus_key, keys.dealing_key, votes=False
+    )

@@ -59,6 +59,7 @@ from node.runtime.guest_admission import GuestAdmission
 from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
 from node.runtime.personal_limits import PersonalLimits
+from node.runtime.readmission import Readmission, returning_stack
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs
@@ -185,6 +186,12 @@ class ProtocolRuntime:
         self.guest_admission = GuestAdmission(
             table, lambda: self.replica, self.admission, self.submit, self._publish_join_requests
         )
+        self.admission.returning_stack = lambda applicant: returning_stack(
+            self.results, table, self.replica.final.membership, applicant
+        )
+        self._readmission = Readmission(
+            lambda: self.replica, self.admission.pending_requests, self.submit
+        )
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self.player_views = PlayerViews()
         self._scope = trio.CancelScope()
@@ -212,6 +219,7 @@ class ProtocolRuntime:
                     task_status.started(bound_addresses)
                     nursery.start_soon(self._wakeup.run_timer)
                     nursery.start_soon(self._checkpoint_periodically)
+                    nursery.start_soon(self._readmission.run)
                     await self._event_loop()
                     self._journal.checkpoint()
                     nursery.cancel_scope.cancel()  # A halted node closes all of its links.
@@ -327,6 +335,7 @@ class ProtocolRuntime:
             for slot, (identity, nickname) in enumerate(hints, len(contacts))
         ]
         self.admission.update_membership(membership)
+        self._readmission.wake()
         self.mesh.update(contacts)
 
     @property
@@ -537,6 +546,7 @@ class ProtocolRuntime:
         self.events.publish(executed)
 
     def _publish_join_requests(self) -> None:
+        self._readmission.wake()
         requests = self.admission.pending_requests(self.replica.player)
         requests += self.guest_admission.pending_requests()
         self.events.publish(JoinRequestsChanged(tuple(request.name for request in requests)))

@@ -84,6 +84,7 @@ class JoinRequestView:
     `join` and `stack` are the fields of the `Admit` operation. `approved` is true if this node has
     approved it.
     `uninvited` marks a guest without the guest invite, whom only a person may approve.
+    `returning_stack` is set if this node approves the player by itself, with that opening stack.
     """
 
     name: str
@@ -93,6 +94,7 @@ class JoinRequestView:
     join: bytes
     stack: int
     uninvited: bool = False
+    returning_stack: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
