@@ -51,7 +51,6 @@ PARAMS = GameParams(
     operations_per_block=65_536,
     betting_min_ms=0,
     betting_max_ms=TIMER_MS_MAX,
-    shooter_ms=TIMER_MS_MAX,
     absent_ms=TIMER_MS_MAX,
 )
 

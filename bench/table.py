@@ -18,7 +18,6 @@ PARAMS = GameParams(
     operations_per_block=65_536,
     betting_min_ms=3_000,
     betting_max_ms=TIMER_MS_MAX,
-    shooter_ms=TIMER_MS_MAX,
     absent_ms=TIMER_MS_MAX,
 )
 """Game parameters with all timeouts at their maximum, so that no timer triggers a roll."""

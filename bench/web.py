@@ -48,7 +48,7 @@ PACE_SECONDS = 1.0
 """Delay between the bots' bets and their roll. This is still faster than human play."""
 PLAYERS = 8
 ROLLS_PER_SECOND = 10
-QUICK_RULES = ("betting_min_ms=1000", "shooter_ms=2000")
+QUICK_RULES = ("betting_min_ms=1000", "betting_max_ms=2000")
 """Short timers, so that guests who only watch do not delay the game for long."""
 FAST_RULES = ("betting_min_ms=0",)
 BETS = tuple(

@@ -99,7 +99,6 @@ PAIRS = {
         NOTARIZATION_TIMEOUT_DELTAS * DELTA_MS_MAX,
         TIMER_MS_MAX,
     ),
-    "shooter timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.shooter_ms),
     "betting timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.betting_max_ms),
     "absence timer tolerates a fast clock": (TABLE_TIMER_MS_MIN, PARAMS.absent_ms),
     "minimum epoch length tolerates a fast clock": (TABLE_TIMER_MS_MIN, EPOCH_MS_MIN),

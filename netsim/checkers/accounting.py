@@ -14,6 +14,7 @@ from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from netsim.checkers import craps_reference, house_edge
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.pauses import PauseChecker
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult, ReturnedBet, RollResult
 
@@ -22,6 +23,7 @@ CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DIC
 )
 PLACE_BETS, REBUY = 15, 16
 ADMIT = 20
+SET_PAUSED = 26
 DONE = 0
 SECRETS_PER_DEALING = 64
 OPERATION_COST_MS, BURST_ALLOWANCE_MS = 10, 1_000
@@ -52,10 +54,14 @@ class _Session:
     last_ms: dict[int, int] = field(default_factory=dict)
     since_ms: int = 0
     """The block time at which the current betting window opened."""
+    ready: dict[int, None] = field(default_factory=dict)
+    idle: dict[int, None] = field(default_factory=dict)
+    """Players who did nothing in the betting window of the pending roll."""
     sitting_out: dict[int, None] = field(default_factory=dict)
-    """Players known from closing blocks to be sitting out. The real session may have more."""
-    active: dict[int, None] = field(default_factory=dict)
-    """Players who have acted since the last tick, and so are certainly not sitting out."""
+    slow_shooter: int | None = None
+    """The shooter of the last roll, if that player did nothing in its betting window."""
+    is_called: bool = False
+    """True from the call of a roll until it is paid."""
 
 
 @dataclass(slots=True)
@@ -98,6 +104,8 @@ class AccountingChecker:
         self._rate_clocks_ms: dict[int, int] = {}
         self.bank = params.bank
         self.tally = PlayCounts()
+        self._pauses = PauseChecker()
+        self._closing: Sequence[int] = ()  # the sessions that close in the current block
         self.height = self._time_ms = 0
         self._sessions: dict[int, _Session] = {}
         self._closes: dict[int, bytes] = {}  # height -> block hash
@@ -154,7 +162,7 @@ class AccountingChecker:
                 f"ledger: block {height} has {len(actions)} actions but reports "
                 f"{len(result.actions)}"
             )
-        index = 0
+        index, self._closing = 0, result.closed
         rate_clocks_ms = dict(self._rate_clocks_ms)
         for envelope, (player, seq, receipts) in zip(actions, result.actions, strict=True):
             operations = self._verify_action(envelope, player, seq)
@@ -181,24 +189,57 @@ class AccountingChecker:
                 self._apply(player, operation, receipt.code, receipt.values, index, time_ms)
                 index += 1
         for slot in result.closed:
-            self._close(self._sessions[slot], time_ms)
+            self._sessions[slot].closed_at = height
         if result.closed:
+            self._pauses.on_close()
             self._check_cover()
             self._closes[height] = block_hash
             self._dealers_at[height] = self._consume_secrets()
         self._check_conservation()
 
-    def _close(self, session: _Session, time_ms: int) -> None:
-        """Close betting, and mark players who were idle for the whole window (PROTOCOL 12.4)."""
-        session.closed_at = self.height
-        for player in session.seats:
-            last_action_ms = session.last_ms.get(player, 0)
-            if (
-                last_action_ms < session.since_ms
-                and last_action_ms + self._params.shooter_ms <= time_ms
-            ):
-                session.sitting_out[player] = None
-                session.active.pop(player, None)
+    def _call_roll(self, session: _Session, caller: int | None) -> None:
+        """Check that a roll is not early, and note the idle players (PROTOCOL 12.4).
+
+        `caller` is the shooter, or None for an automatic roll.
+        """
+        self._pauses.on_roll(is_automatic=caller is None)
+        waiting = [
+            player
+            for player in session.seats
+            if player != caller and player not in session.departed and player not in session.ready
+        ]
+        needed_ms = self._params.betting_min_ms if waiting else 0
+        if caller is None:
+            needed_ms = self._params.betting_max_ms
+        if (open_ms := self._time_ms - session.since_ms) < needed_ms:
+            raise InvariantViolationError(
+                f"window: a roll was called after {open_ms} ms of block time instead of {needed_ms}"
+            )
+        session.is_called = True
+        session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
+
+    def _restart_timers(self) -> None:
+        for session in self._sessions.values():
+            session.active_ms = self._time_ms
+            if not session.is_called:
+                session.since_ms = self._time_ms
+
+    def _check_next_shooter(self, session: _Session, roll: RollResult, *, seven_out: bool) -> None:
+        """Update who sits out, and check that the dice skip those players."""
+        spared = [p for p in roll.shooter if p in session.idle and p != session.slow_shooter]
+        session.sitting_out |= {p: None for p in session.idle if p not in spared}
+        session.slow_shooter = spared[0] if spared and not seven_out else None
+        # Only players who acted in this window are certain not to be sitting out.
+        active = [
+            player
+            for player, last_ms in session.last_ms.items()
+            if last_ms >= session.since_ms and player not in session.departed
+        ]
+        if active and any(player in session.sitting_out for player in roll.next_shooter):
+            raise InvariantViolationError(
+                f"dice: the next shooter {roll.next_shooter} is sitting out, while "
+                f"players {active} are active"
+            )
 
     def _verify_action(self, envelope: bytes, player: int, seq: int) -> Sequence[Any]:
         """Verify an action's signature and sequence number, and return its operations."""
@@ -287,6 +328,7 @@ class AccountingChecker:
             self.tally.refusals += 1
             return
         tag, *rest = operation
+        self._follow_pauses(player, tag, rest)
         if tag == CREATE:
             (slot,) = values
             self._sessions[slot] = _Session(self.height << 16 | index)
@@ -323,18 +365,39 @@ class AccountingChecker:
                 session.seats[player][rest[1], rest[2]].working = rest[3]
             case k if k == LEAVE:
                 self._leave(player, session)
-            case k if k == TICK and values and values[0]:
+            case k if k == ROLL:
+                self._call_roll(session, player)
+            case k if k == TICK:
                 self._remove_absent(session, values[0], time_ms)
+                is_over = session.since_ms + self._params.betting_max_ms <= time_ms
+                # A tick that removes players succeeds even if it cannot call the roll.
+                if not values[0] or (is_over and rest[0] in self._closing):
+                    self._call_roll(session, None)
             case _:
                 pass
 
+    def _follow_pauses(self, player: int, tag: int, fields: Sequence[Any]) -> None:
+        if tag == SET_PAUSED:
+            self._pauses.on_set_paused(player, fields[0])
+            if not fields[0]:
+                self._restart_timers()
+        elif tag == TICK:
+            self._pauses.on_tick()
+        elif tag < ADMIT and self._pauses.on_player_operation():
+            if tag == ROLL:  # The roll keeps its window, which has been open all along.
+                self._sessions[fields[0]].is_called = True
+            self._restart_timers()
+
     def _record_activity(self, player: int, session: _Session, tag: int, time_ms: int) -> None:
         if tag == TICK:
-            session.active.clear()
             return
         session.last_ms[player] = time_ms
         session.sitting_out.pop(player, None)
-        session.active[player] = None
+        session.idle.pop(player, None)
+        if tag == READY:
+            session.ready[player] = None
+        elif tag not in {ROLL, PASS_DICE}:
+            session.ready.pop(player, None)
 
     def _place_bet(
         self, player: int, session: _Session, key: Key, amount: int, time_ms: int
@@ -342,6 +405,7 @@ class AccountingChecker:
         bets = session.seats[player]
         if not any(session.seats.values()):
             session.active_ms = session.since_ms = time_ms
+            session.is_called = False
         bet = bets.setdefault(key, _Bet())
         flat_kind = craps_reference.flat_of(key[0])
         flat = bets.get((flat_kind, key[1])) if flat_kind else None
@@ -384,6 +448,7 @@ class AccountingChecker:
         for key in [key for key in bets if not craps_reference.is_contract(*key, session.point)]:
             self._refund(player, bets, key)
         session.departed[player] = None
+        session.ready.pop(player, None)
 
     def _remove_absent(self, session: _Session, count: int, time_ms: int) -> None:
         absent = [
@@ -538,14 +603,9 @@ class AccountingChecker:
         for returned in roll.returned:
             self._refund_returned(returned)
         session.point, seven_out = craps_reference.next_point(point, sum(dice))
-        session.closed_at = 0
+        self._check_next_shooter(session, roll, seven_out=seven_out)
+        session.closed_at, session.is_called, session.ready = 0, False, {}
         session.since_ms = self._time_ms
-        waiting = [player for player in session.active if player not in session.departed]
-        if waiting and any(player in session.sitting_out for player in roll.next_shooter):
-            raise InvariantViolationError(
-                f"dice: the next shooter {roll.next_shooter} is sitting out, while "
-                f"players {waiting} are active"
-            )
         self._count_roll(point, session.point, seven_out=seven_out)
 
     def _update_edge_sums(self, session: _Session, dice: tuple[int, int]) -> None:

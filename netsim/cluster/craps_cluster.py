@@ -76,6 +76,10 @@ def _seed(chain_id: bytes, purpose: str, index: int) -> bytes:
     return digest(purpose, chain_id + bytes((index,)))
 
 
+SCRIPTED_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=60_000)
+"""Default timers of a cluster: a script can roll soon, and is rarely overtaken by the timer."""
+
+
 class CrapsCluster:
     """A simulated craps table whose `n` genesis members are all validators."""
 
@@ -123,7 +127,7 @@ class CrapsCluster:
             self.verify = caching_verifier(verify)
         self._parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
         self._adversaries = dict(adversaries or {})
-        self.params = params or GameParams()
+        self.params = params or SCRIPTED_PARAMS
         self._make_members(chain_id, n, newcomers)
         self._validator_slots = tuple(range(n))
         keys = tuple(PublicKey(member.consensus_key) for member in self._members)

@@ -13,21 +13,29 @@ from node.game.operations import (
     Ready,
     Reduce,
     Roll,
+    SetPaused,
     Sit,
     TakeDown,
     Working,
 )
+from node.game.params import GameParams
 from node.game.seat import Seat
 from node.game.session import GameSession, Phase
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 
 CRAPS = 1
+PLAYER_PARAMS = GameParams(betting_min_ms=3_000, betting_max_ms=10_000)
+"""Table parameters for simulated players, who decide faster than people. An offline shooter delays
+two rolls until `betting_max_ms`.
+"""
 _PASS, _DONT_PASS, _COME, _DONT_COME = 1, 2, 3, 4
 _PLACE, _BUY, _LAY, _FIELD, _HARD = 9, 11, 12, 16, 17
 _PLACE_SIX = (_PLACE, 6)
 CREATE_SESSION_PROBABILITY = 0.2
 """The probability per decision that a player creates a session while there are too few."""
+RESUME_PROBABILITY = 0.2
+"""The probability per decision that a player resumes a paused table."""
 BETS_MAX = 8
 """A simulated player with this many bets adds only line bets."""
 _SIDE_BETS = (
@@ -50,6 +58,7 @@ class Player:
         self._rng = rng
         self._workload = workload
         self._leave_probability = workload.leave_per_min * workload.think.us / 60_000_000
+        self._pause_probability = workload.pause_per_min * workload.think.us / 60_000_000
 
     def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the player's next operations, based on the finalized state of its node."""
@@ -72,6 +81,10 @@ class Player:
             return (Sit(slot),)
         if self._leave_probability and self._rng.random() < self._leave_probability:
             return (Leave(slot),)
+        if game.pause.manual and self._rng.random() < RESUME_PROBABILITY:
+            return (SetPaused(0),)
+        if self._pause_probability and self._rng.random() < self._pause_probability:
+            return (SetPaused(1),)
         if game.shooter(slot) == self.slot and seat.bets:
             if not session.board[POINT] and self._rng.random() < 0.02:
                 return (PassDice(slot),)

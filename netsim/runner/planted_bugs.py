@@ -52,7 +52,7 @@ from node.game.craps.board import POINT
 from node.game.craps.rules import rules_for
 from node.game.players import Account
 from node.game.rules import Odds
-from node.game.session import GameSession
+from node.game.session import GameSession, SessionEffect
 from node.game.shared_state import SharedState
 from node.game.state import GameState
 from node.game.treasury import TreasuryManager
@@ -438,7 +438,12 @@ def _no_spam_delay(patcher: Patcher) -> None:
 
 
 def _absent_shooter(patcher: Patcher) -> None:
-    patcher.patch(GameSession, "_sit_out", lambda *_args: None)
+    handlers = {**GameSession._EFFECT_HANDLERS, SessionEffect.SIT_OUT_IDLE: lambda *_args: None}
+    patcher.patch(GameSession, "_EFFECT_HANDLERS", handlers)
+
+
+def _short_window_after_pause(patcher: Patcher) -> None:
+    patcher.patch(GameSession, "restart_timers", lambda *_args: None)
 
 
 def _early_close(patcher: Patcher) -> None:
@@ -868,6 +873,7 @@ BUGS: tuple[Bug, ...] = (
         "offline-player",
         4,
     ),
+    Bug("short-window", "a pause uses up betting time", _short_window_after_pause, "churn", 4),
     Bug(
         "early-close",
         "the leader's clock alone can close betting",

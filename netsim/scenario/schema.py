@@ -160,6 +160,8 @@ class WorkloadSection(_Section, frozen=True):
     sessions: Annotated[int, msgspec.Meta(ge=1, le=32)] = 1
     bets_per_s: Annotated[float, msgspec.Meta(gt=0, le=1_000)] = 1.0
     leave_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
+    pause_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
+    """How often each player tries to pause the table. The players soon resume it."""
     bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
     """Chips in the table's bank. A small bank has to reject bets that it could not pay."""
 
@@ -732,6 +734,8 @@ def _validate_process_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         yield "$.workload.kind", "workload idle needs tier core or node"
     if workload.sessions > 1 or workload.leave_per_min:
         yield "$.workload", "sessions and leave_per_min need tier core or node"
+    if workload.pause_per_min:
+        yield "$.workload", "pause_per_min needs tier core or node"
     if scenario.nodes.faulty == "f+1":
         yield "$.nodes.faulty", "more than f faulty nodes need tier core"
 

@@ -9,6 +9,8 @@ import random
 from collections.abc import Callable
 from functools import partial
 
+import msgspec
+
 from consensus.crypto.signing import PublicKey
 from consensus.encoding import Digest, decode_as, digest
 from consensus.protocol.effects import CertificateLogged, FinalLogged
@@ -19,6 +21,7 @@ from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.cluster.event_loop import Network
+from netsim.cluster.players import PLAYER_PARAMS
 from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import FullMesh, NetworkModel, Rates
@@ -98,7 +101,9 @@ class CoreTierRun:
         self._faults_at_heal = ""
         self._work_done_us: dict[int, tuple[Replica, int]] = {}
 
-        params = GameParams(join_rule=JoinRule.ANY_VOTER, bank=scenario.workload.bank)
+        params = msgspec.structs.replace(
+            PLAYER_PARAMS, join_rule=JoinRule.ANY_VOTER, bank=scenario.workload.bank
+        )
         key_label = scenario.key_label or scenario.name
         chain_id = digest("simulated", f"{key_label} {seed} {table}".encode())
         self.cluster = cluster = self._build_cluster(chain_id, params)

@@ -28,7 +28,7 @@ from consensus.protocol.effects import FinalLogged, LogRecord, Persist, SealLogg
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.cluster.network_faults import build_network_model, inject_network_fault
-from netsim.cluster.players import Player
+from netsim.cluster.players import PLAYER_PARAMS, Player
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard
 from netsim.model.distributions import US_PER_MS
@@ -41,7 +41,7 @@ from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe
 from netsim.tiers.frame_capture import CapturingReplica, FrameCapture
 from netsim.tiers.outcome import Run, RunResult, Violation, rule_of
 from node.errors import OperatorError
-from node.game.params import GameParams, encode_params
+from node.game.params import encode_params
 from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import RecordingRing
 from node.replica.replica import Replica
@@ -165,7 +165,7 @@ class NodeTierRun:
         )
         self.table = build_signed_table(
             self._keys,
-            encode_params(GameParams()),
+            encode_params(PLAYER_PARAMS),
             name="simulated",
             addresses=[(f"{address_of(i)}:{PORT}",) for i in range(n)],
         )

@@ -59,8 +59,7 @@ GAME_PARAMS = GameParams(
     buy_in=1_000_000,
     bank=1_000_000_000,
     betting_min_ms=500,
-    betting_max_ms=10_000,
-    shooter_ms=2_000,
+    betting_max_ms=2_000,
 )
 """Table parameters for process tests.
 

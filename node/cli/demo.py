@@ -29,15 +29,15 @@ ROLLS_MAX = 10_000
 YOU = "you"
 HOST = "host"
 """The user's nickname when guests are allowed, so that they do not read "waiting for you"."""
-SLOW_RULES = ("shooter_ms=600000", "betting_max_ms=600000", "absent_ms=3600000")
+SLOW_RULES = ("betting_min_ms=3000", "betting_max_ms=600000", "absent_ms=3600000")
 """Long timeouts for a table with a human player."""
 PACE_SECONDS = 2.0
 """Delay between a bot's bets and its roll, so that a human player can follow the game."""
 QUIT_ENDS_DEMO = QuitTexts(
     "end the demo and stop its bots", "Game over. The demo table is closed.", ends_table=True
 )
-QUICK_RULES = ("shooter_ms=6000",)
-"""Short timeout for a bots-only table, so that an offline shooter delays play only briefly."""
+QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000")
+"""Short timers for a bots-only table, so that an offline shooter delays play only briefly."""
 
 
 @click.command()

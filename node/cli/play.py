@@ -340,8 +340,8 @@ async def _run_player(runtime: ProtocolRuntime, seat: SeatOptions, read: ReadLin
     """Run the bot, or else the terminal if there is input to `read`, at one table."""
     rules = rules_of(runtime.table)
     if seat.bot:
-        # Wait for other players for half of the shooter timeout, converted to seconds.
-        ready_timeout = params_of(runtime.table).shooter_ms / 2000
+        # Wait for other players for half of the time until the automatic roll, in seconds.
+        ready_timeout = params_of(runtime.table).betting_max_ms / 2000
         bot = Bot(
             Control(runtime), _make_strategy(rules, seat.bot), rules,
             pace_seconds=seat.pace, ready_timeout_seconds=ready_timeout,

@@ -29,7 +29,7 @@ from node.runtime.inspection import (
 from node.runtime.saved_statistics import outcomes_above
 from node.storage.config import DataDir, TableDir
 from node.storage.table_file import Table, load_table, params_of, rules_of
-from node.views.diagnosis import diagnosis_to_dict
+from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 
 
@@ -206,6 +206,8 @@ def _status_text(status: dict[str, Any], table: Table) -> str:
         f"node    {_node_text(status['live'])}",
     ]
     if status["live"] is not None:
+        if status["live"]["paused"]:
+            lines.append(f"paused  {pause_text(status['live']['paused_by'])}")
         unlisted = {status["me"], *(member["name"] for member in members if member["guest"])}
         others = [peer for peer in status["live"]["peers"] if peer["name"] not in unlisted]
         lines += [f"link    {link_text(peer)}" for peer in others]

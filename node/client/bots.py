@@ -41,7 +41,7 @@ def next_moves(
         return ()
     if rolls_at_last_bet < view.rolls:
         return (*_with_shooter_bet(strategy(view), view, rules), "ready")
-    if view.shooter != view.me:
+    if view.shooter != view.me or view.paused_by:
         return ()
     not_ready = [player for player in view.players if player.seated and not player.ready]
     # Players who sit out are not waited for, but they still get the minimum betting time.

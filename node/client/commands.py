@@ -19,6 +19,7 @@ from node.game.operations import (
     Rebuy,
     Reduce,
     Roll,
+    SetPaused,
     Sit,
     TakeDown,
     Working,
@@ -38,7 +39,7 @@ SUGGESTION_CUTOFF = 0.7
 _COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "vote", "retire", "same",
-    "rebuy",
+    "rebuy", "pause", "resume",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -135,6 +136,8 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return Message("this can't be undone: type `retire permanently` to confirm")
         case ["rebuy"]:
             return Play((Rebuy(),))
+        case ["pause" | "resume" as word]:
+            return Play((SetPaused(int(word == "pause")),))
         case ["sit"]:
             return _sit(view)
         case [word, *_] if view.session < 0 or not view.own.seated:

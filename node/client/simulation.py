@@ -14,7 +14,7 @@ from consensus.encoding import Digest, digest
 from node.client.bots import operations_of
 from node.client.strategies import SHOOTER_BETS, STRATEGIES
 from node.client.strategies.moves import Strategy
-from node.game.operations import CreateSession, Operation, Sit, Tick
+from node.game.operations import CreateSession, Operation, SetPaused, Sit, Tick
 from node.game.params import CHIPS_MAX, TIMER_MS_MAX, GameParams
 from node.game.receipts import ReceiptCode, RollResult
 from node.game.registry import NUMBERS, encode_choice
@@ -133,6 +133,8 @@ class _SimulatedSession:
             if self._session().phase == Phase.CLOSED:
                 self._settle()
             index = self._bet()
+            if self._state.pause.is_paused:  # No strategy has bet during the last rolls.
+                self._apply(len(self._names) - 1, SetPaused(0), index)
             self._apply(len(self._names) - 1, Tick(0), index)
             self._state.end_block()
 
@@ -211,7 +213,6 @@ def _simulation_params(plan: SimulationPlan, game: int, players: int) -> GamePar
         banker=0,
         betting_min_ms=0,
         betting_max_ms=0,
-        shooter_ms=0,
         absent_ms=TIMER_MS_MAX,
         rules=encode_choice(game, plan.rules.options),
     )

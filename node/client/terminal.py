@@ -17,6 +17,7 @@ from node.client.status_text import (
 from node.game.parsing import tokenize
 from node.game.rules import GameRules
 from node.replica.membership import conviction_text
+from node.views.diagnosis import pause_text
 from node.views.table import BetView, JoinRequestView, PayoutView, PlayerView, RollView, TableView
 
 WIDTH = 78
@@ -37,6 +38,7 @@ COMMAND_HELP = (
     ("same bet", "repeat your last bets"),
     ("rebuy", "top your chips up to the buy-in, if the table allows"),
     ("decline", "pass the dice to the next player, when allowed"),
+    ("pause, resume", "stop or restart the dice for everyone"),
     ("sit, leave", "take a seat, or give it up"),
     ("games, players", "list the open games, or the players"),
     ("open, finish N", "open another game, or end an empty one"),
@@ -151,6 +153,8 @@ def turn_text(view: TableView) -> str:
         return "You have left the table. Type `quit` to exit."
     if view.quorum_shortfall:
         return waiting_text(view.quorum_shortfall, view.offline)
+    if view.paused and (view.betting or view.session < 0):
+        return as_sentence(pause_text(view.paused_by))
     if view.session < 0:
         return "No game is open yet: type `sit` to open one."
     if not view.own.seated:
@@ -305,6 +309,8 @@ def describe_changes(before: TableView, after: TableView, width: int = WIDTH) ->
     lines += [f"  {text}" for text in _membership_changes(before, after)]
     lines += [f"  {text}" for text in game_changes(before, after)]
     lines += [f"  {text}" for text in waiting_changes(before, after)]
+    if before.paused and not after.paused:
+        lines.append("  Play resumes.")
     concerns_me = after.shooter == after.me or not after.betting
     shooter_decided = before.shooter_tentative and not after.shooter_tentative
     prompt_changed = turn_text(after) != turn_text(before) and not after.quorum_shortfall
@@ -312,6 +318,7 @@ def describe_changes(before: TableView, after: TableView, width: int = WIDTH) ->
     was_shooter = before.own.seated and before.shooter == before.me
     if prompt_changed and (
         was_waiting
+        or (before.paused, before.paused_by) != (after.paused, after.paused_by)
         or was_shooter
         or (after.own.seated and (rolled or concerns_me or shooter_decided))
     ):

@@ -124,6 +124,12 @@ class Rebuy(Record, frozen=True, tag=16):
     """Top the player's stack, bets and pool share up to the buy-in. It counts as a buy-in."""
 
 
+class SetPaused(Record, frozen=True, tag=26):
+    """Pause (1) or resume (0) all games at the table. Only a validator may (PROTOCOL 12.4)."""
+
+    paused: Annotated[int, msgspec.Meta(ge=0, le=1)]
+
+
 Operation: TypeAlias = (
     CreateSession
     | Sit
@@ -141,6 +147,7 @@ Operation: TypeAlias = (
     | Withdraw
     | PlaceBets
     | Rebuy
+    | SetPaused
 )
 StakeOperation: TypeAlias = PlaceBet | Reduce | TakeDown
 """An operation that changes the stake of one bet. Most operations at a busy table do."""

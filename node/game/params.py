@@ -99,13 +99,10 @@ class GameParams(Record, frozen=True):
     ] = 64
     betting_min_ms: Annotated[
         Timer, RuleHelp("ms", "Time to bet before the shooter may roll, unless everyone is ready.")
-    ] = 3_000
+    ] = 15_000
     betting_max_ms: Annotated[
-        Timer, RuleHelp("ms", "Time after which the dice are rolled automatically.")
-    ] = 60_000
-    shooter_ms: Annotated[
-        Timer, RuleHelp("ms", "Time the shooter has to roll before the dice pass on (R5).")
-    ] = 20_000
+        Timer, RuleHelp("ms", "Time after which the dice are rolled for a slow shooter (R5).")
+    ] = 30_000
     absent_ms: Annotated[
         Timer,
         RuleHelp("ms", "Idle time, while bets are up, after which a player loses the seat (R30)."),
@@ -150,14 +147,9 @@ def validate_params(params: GameParams, players: int) -> str | None:
         return f"player {params.banker} is the bank, but there are only {players} players"
     if params.banker and params.bank_mode != BankMode.BANKER:
         return f"player {params.banker} is named as the banker, but this bank mode has no banker"
-    if params.betting_min_ms > params.shooter_ms:
+    if params.betting_min_ms > params.betting_max_ms:
         return (
-            f"the shooter timeout of {params.shooter_ms} ms is shorter than the "
-            f"minimum betting time of {params.betting_min_ms} ms"
-        )
-    if params.shooter_ms > params.betting_max_ms:
-        return (
-            f"the shooter timeout of {params.shooter_ms} ms never expires: the dice are rolled "
-            f"automatically after {params.betting_max_ms} ms"
+            f"betting_max_ms is {params.betting_max_ms}, but the automatic roll cannot come before "
+            f"the minimum betting time: raise it, or lower betting_min_ms ({params.betting_min_ms})"
         )
     return None

@@ -63,6 +63,10 @@ class ReceiptCode(enum.IntEnum):
     POOL_RESERVED = 35
     POOL_LOCKED = 36
     EXCEEDS_BANK_SHARE = 37
+    PAUSED = 45
+    NOT_PAUSED = 46
+    PAUSE_USED = 47
+    PAUSE_NEEDS_VOTE = 48
     NO_REBUYS_LEFT = 50
     REBUY_NOT_NEEDED = 51
     TOO_MANY_CHIPS = 52
@@ -242,6 +246,12 @@ _MESSAGES: Mapping[int, str] = {
     ),
     ReceiptCode.NOT_DUE: "no timer has expired in this game: the next one expires in {} ms",
     ReceiptCode.NO_TIMER: "no timer is running in this game: timers run only while there are bets",
+    ReceiptCode.PAUSED: "the table is paused: wait until a voting player resumes it",
+    ReceiptCode.NOT_PAUSED: "the table is not paused: keep playing",
+    ReceiptCode.PAUSE_USED: (
+        "you have already paused before this roll: wait for the roll, or ask another voting player"
+    ),
+    ReceiptCode.PAUSE_NEEDS_VOTE: "only voting players can pause or resume: ask one of them",
     ReceiptCode.NOT_EMPTY: "the game is not empty: it has {} occupied seats and {} chips in bets",
     ReceiptCode.NOT_IDLE: (
         "only the player who opened this game can end it now; anyone can in {} ms"

@@ -33,7 +33,7 @@ class Seat(msgspec.Struct, gc=False):
     riding: bool = False
     ready: bool = False
     sitting_out: bool = False
-    """True if the player missed a betting window, so the game does not wait for them
+    """True if the player missed a betting window, so the dice skip them
     (PROTOCOL 12.4).
     """
     bets: dict[BetKey, Bet] = {}

@@ -6,13 +6,13 @@ reports chip movements to `GameState`, which records them in the ledger.
 One seat has the dice. After rolling once, that seat keeps them until the hand ends, even while it
 has no bet (R4). Before that, the shooter is the first seat clockwise from there that has a
 qualifying bet (R2). If no seat qualifies, the dice stay where they are. They move on when the hand
-ends, or when the shooter passes them, leaves or times out (R5). A player who is sitting out gets
-the dice only if all players are sitting out.
+ends, or when the shooter passes them or leaves (R5). A player who is sitting out gets the dice only
+if all players are sitting out.
 
-Timers use block time, and run only while there are bets on the layout:
+Timers use block time, and run only while there are bets on the layout and the table is not paused:
 
-- The betting window starts at the last payout or the first bet, whichever is later.
-- The shooter's timer starts with the window, or later when the seat receives the dice.
+- The betting window starts at the last payout, the first bet or the end of a pause, whichever is
+  latest. When it is over, the dice are rolled automatically.
 - A player's absence timer starts at their last operation.
 """
 
@@ -75,7 +75,6 @@ class SessionEvent(enum.Enum):
     EMPTIED = "emptied"
     ROLL = "roll"
     WINDOW_OVER = "window over"
-    SHOOTER_TIMEOUT = "shooter timeout"
     DECLINE = "decline"
     BLOCK_END = "block end"
     DICE = "dice"
@@ -94,7 +93,6 @@ class SessionEffect(enum.Enum):
     SET_CALLER = "set caller"
     CLEAR_CALLER = "clear caller"
     MOVE_DICE = "move dice"
-    SKIP_SHOOTER = "skip shooter"
     SIT_OUT_IDLE = "sit out idle"
     OPEN_WINDOW = "open window"
 
@@ -145,20 +143,10 @@ def guard_min_betting_time(context: GuardContext) -> Refusal | None:
 
 def guard_window_over(context: GuardContext) -> Refusal | None:
     """Refuse the automatic roll until the maximum betting time is over."""
-    return _check_deadline(context, context.session.window_over_ms(context.params))
-
-
-def guard_shooter_timeout(context: GuardContext) -> Refusal | None:
-    """Refuse to skip the shooter unless they timed out and another player can shoot (R5)."""
-    return _check_deadline(context, context.session.shooter_timeout_ms(context.params))
-
-
-def _check_deadline(context: GuardContext, due_ms: int | None) -> Refusal | None:
-    if due_ms is not None and due_ms <= context.time_ms:
-        return None
-    next_ms = context.session.due_ms(context.params)
-    assert next_ms is not None, "a timer always runs in the BETTING phase"
-    return Refusal(ReceiptCode.NOT_DUE, (next_ms - context.time_ms,))
+    over_ms = context.session.window_over_ms(context.params)
+    assert over_ms is not None, "the betting window is open in the BETTING phase"
+    wait_ms = over_ms - context.time_ms
+    return Refusal(ReceiptCode.NOT_DUE, (wait_ms,)) if wait_ms > 0 else None
 
 
 def guard_may_pass(context: GuardContext) -> Refusal | None:
@@ -196,7 +184,6 @@ TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
     (Phase.OPEN, SessionEvent.BET): Transition(Phase.BETTING, (), (SessionEffect.START_TIMERS,)),
     (Phase.OPEN, SessionEvent.ROLL): _EMPTY_LAYOUT,
     (Phase.OPEN, SessionEvent.WINDOW_OVER): _NO_TIMER,
-    (Phase.OPEN, SessionEvent.SHOOTER_TIMEOUT): _NO_TIMER,
     (Phase.OPEN, SessionEvent.DECLINE): Transition(
         Phase.OPEN, _PASS_GUARDS, (SessionEffect.MOVE_DICE,)
     ),
@@ -212,9 +199,6 @@ TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
         (guard_window_over, guard_dice_ready),
         (SessionEffect.TAKE_DICE, SessionEffect.SIT_OUT_IDLE),
     ),
-    (Phase.BETTING, SessionEvent.SHOOTER_TIMEOUT): Transition(
-        Phase.BETTING, (guard_shooter_timeout,), (SessionEffect.SKIP_SHOOTER,)
-    ),
     (Phase.BETTING, SessionEvent.DECLINE): Transition(
         Phase.BETTING, _PASS_GUARDS, (SessionEffect.MOVE_DICE,)
     ),
@@ -224,7 +208,6 @@ TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
     ),
     (Phase.CLOSING, SessionEvent.ROLL): _ROLL_CALLED,
     (Phase.CLOSING, SessionEvent.WINDOW_OVER): _ROLL_CALLED,
-    (Phase.CLOSING, SessionEvent.SHOOTER_TIMEOUT): _ROLL_CALLED,
     (Phase.CLOSING, SessionEvent.DECLINE): _ROLL_CALLED,
     (Phase.CLOSING, SessionEvent.BLOCK_END): Transition(
         Phase.CLOSED, (), (SessionEffect.CLEAR_CALLER,)
@@ -232,7 +215,6 @@ TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
     (Phase.CLOSING, SessionEvent.FINISH): _NOT_EMPTY,
     (Phase.CLOSED, SessionEvent.ROLL): _NO_MORE_BETS,
     (Phase.CLOSED, SessionEvent.WINDOW_OVER): _NO_MORE_BETS,
-    (Phase.CLOSED, SessionEvent.SHOOTER_TIMEOUT): _NO_MORE_BETS,
     (Phase.CLOSED, SessionEvent.DECLINE): _NO_MORE_BETS,
     (Phase.CLOSED, SessionEvent.DICE): Transition(Phase.SETTLING),
     (Phase.CLOSED, SessionEvent.FINISH): _NOT_EMPTY,
@@ -257,7 +239,7 @@ class _SessionLeaf(Record, frozen=True):
     rolls: Uint
     dice: Uint
     since_ms: Uint
-    dice_ms: Uint
+    missed: Bit
     active_ms: Uint
     idle_ms: Uint
     seats_root: Bytes32
@@ -293,10 +275,10 @@ class GameSession(msgspec.Struct, gc=False):
     """The seat that called the roll in the current block, or NOBODY."""
     since_ms: int = 0
     """The block time at which the current betting window started."""
-    dice_ms: int = 0
-    """The block time at which the dice last moved to another seat."""
+    missed: bool = False
+    """True if the seat that has the dice did nothing in the last betting window."""
     active_ms: int = 0
-    """The block time at which a bet was last placed on an empty layout."""
+    """The block time at which a bet was last placed on an empty layout, or a pause ended."""
     idle_ms: int = 0
     """The block time at which the session was opened or a player last left."""
     layout: int = 0
@@ -363,7 +345,7 @@ class GameSession(msgspec.Struct, gc=False):
     def _take_dice(self, context: GuardContext) -> None:
         shooter = self.shooter_seat()
         if shooter != NOBODY:
-            self._give_dice(shooter, context.time_ms)
+            self._give_dice(shooter)
             self.held = self.can_shoot(shooter)
 
     def _set_caller(self, context: GuardContext) -> None:
@@ -372,50 +354,28 @@ class GameSession(msgspec.Struct, gc=False):
     def _clear_caller(self, _context: GuardContext) -> None:
         self.caller = NOBODY
 
-    def _move_dice(self, context: GuardContext) -> None:
-        self._give_dice(self.next_seat(self.shooter_seat()), context.time_ms)
+    def _move_dice(self, _context: GuardContext) -> None:
+        self._give_dice(self.next_seat(self.shooter_seat()))
 
-    def _skip_shooter(self, context: GuardContext) -> None:
-        """Make the timed-out shooter sit out, and give the dice to the next seat.
+    def _sit_out_idle(self, _context: GuardContext) -> None:
+        """Make the players who did nothing in this betting window sit out (R5).
 
-        If some player was active in the last half of the shooter timeout, the players who were not
-        also sit out, so that the dice skip them.
+        A slow shooter keeps the dice, and sits out only after a second such window in a row.
         """
-        timed_out = self.shooter_seat()
-        self.writable_seat(timed_out).sitting_out = True
-        idle_seats = self._idle_seats(context.time_ms - context.params.shooter_ms // 2)
-        if len(idle_seats) < sum(
-            seat is not None and not (seat.sitting_out or seat.riding) for seat in self.seats
-        ):
-            self._sit_out(idle_seats)
-        self._give_dice(self.next_seat(timed_out), context.time_ms)
+        missed_before, self.missed = self.missed, False
+        for index, seat in enumerate(self.seats):
+            if seat is None or seat.last_ms >= self.since_ms or index == self.caller:
+                continue
+            if seat.sitting_out or seat.ready or seat.riding:
+                continue
+            if index == self.dice and not missed_before:
+                self.missed = True
+            else:
+                self.writable_seat(index).sitting_out = True
 
-    def _sit_out_idle(self, context: GuardContext) -> None:
-        """Make players sit out if idle since betting opened and for at least a shooter timeout."""
-        self._sit_out(
-            self._idle_seats(min(self.since_ms - 1, context.time_ms - context.params.shooter_ms))
-        )
-
-    def _idle_seats(self, cutoff_ms: int) -> Sequence[int]:
-        """Return the seats with no operation after `cutoff_ms`.
-
-        Seats that are ready, sitting out or riding are excluded.
-        """
-        return [
-            index
-            for index, seat in enumerate(self.seats)
-            if seat is not None
-            and seat.last_ms <= cutoff_ms
-            and not (seat.sitting_out or seat.ready or seat.riding)
-        ]
-
-    def _sit_out(self, idle_seats: Sequence[int]) -> None:
-        for index in idle_seats:
-            self.writable_seat(index).sitting_out = True
-
-    def _give_dice(self, index: int, time_ms: int) -> None:
+    def _give_dice(self, index: int) -> None:
         if index != self.dice:
-            self.dice, self.dice_ms, self.held = index, time_ms, False
+            self.dice, self.held, self.missed = index, False, False
 
     def _open_window(self, context: GuardContext) -> None:
         """Start the next betting window: clear the ready flags and free vacated seats (R7)."""
@@ -436,7 +396,6 @@ class GameSession(msgspec.Struct, gc=False):
         SessionEffect.SET_CALLER: _set_caller,
         SessionEffect.CLEAR_CALLER: _clear_caller,
         SessionEffect.MOVE_DICE: _move_dice,
-        SessionEffect.SKIP_SHOOTER: _skip_shooter,
         SessionEffect.SIT_OUT_IDLE: _sit_out_idle,
         SessionEffect.OPEN_WINDOW: _open_window,
     }
@@ -479,8 +438,7 @@ class GameSession(msgspec.Struct, gc=False):
         """
         seat = self.writable_seat(index)
         if self.dice == index:
-            self._give_dice(self.next_seat(index), time_ms)
-            self.held = False
+            self.end_hand()
         removable = [key for key in seat.bets if not self.rules.is_contract(self.board, key)]
         refunded = [self.remove(seat, key) for key in removable]
         seat.riding, seat.ready, seat.sitting_out = True, False, False
@@ -557,10 +515,9 @@ class GameSession(msgspec.Struct, gc=False):
         """Return True if a seated player holds the dice. Otherwise, a timer rolls them."""
         return self.dice < len(self.seats) and self.is_seated(self.dice)
 
-    def end_hand(self, time_ms: int) -> None:
+    def end_hand(self) -> None:
         """End the shooter's hand and give the dice to the next seat (R4)."""
-        self._give_dice(self.next_seat(self.dice), time_ms)
-        self.held = False
+        self.dice, self.held, self.missed = self.next_seat(self.dice), False, False
 
     def next_seat(self, index: int) -> int:
         """Return the next seated player clockwise from `index`, preferring active players.
@@ -707,27 +664,23 @@ class GameSession(msgspec.Struct, gc=False):
         """Return the block time of the automatic roll, or None if no timers are running."""
         return self.since_ms + params.betting_max_ms if self.phase == _BETTING else None
 
-    def shooter_timeout_ms(self, params: GameParams) -> int | None:
-        """Return when the shooter times out, or None if no other player could take the dice."""
-        if self.phase != _BETTING:
-            return None
-        eligible = [
-            index
-            for index, seat in enumerate(self.seats)
-            if seat
-            and not (seat.sitting_out or seat.riding)
-            and self.rules.may_shoot(self.board, seat.bets)
-        ]
-        if not eligible or eligible == [self.shooter_seat()]:
-            return None
-        return max(self.since_ms, self.dice_ms) + params.shooter_ms
+    def restart_timers(self, time_ms: int) -> None:
+        """Restart the absence timers and an open betting window, at the end of a pause.
+
+        The window of a called roll keeps its start, which validators check (PROTOCOL 12.5).
+        """
+        self.active_ms = time_ms
+        if self.phase == _BETTING:
+            self.since_ms = time_ms
 
     def _absent_ms(self, last_ms: int, params: GameParams) -> int:
         """Return the time at which a player who last acted at `last_ms` counts as absent."""
         return max(last_ms, self.active_ms) + params.absent_ms
 
-    def _first_absent_ms(self, params: GameParams) -> int | None:
+    def first_absent_ms(self, params: GameParams) -> int | None:
         """Return the earliest time at which a seated player becomes absent, or None."""
+        if self.phase != _BETTING:
+            return None
         last_ms = [seat.last_ms for seat in self.seats if seat is not None and not seat.riding]
         return self._absent_ms(min(last_ms), params) if last_ms else None
 
@@ -753,25 +706,8 @@ class GameSession(msgspec.Struct, gc=False):
         due = self.window_over_ms(params)
         if due is None:
             return None
-        timeout_ms = self.shooter_timeout_ms(params)
-        if timeout_ms is not None and timeout_ms < due:
-            due = timeout_ms
-        absent = self._first_absent_ms(params)
+        absent = self.first_absent_ms(params)
         return due if absent is None else min(due, absent)
-
-    def due_without_roll_ms(self, time_ms: int, params: GameParams) -> int | None:
-        """Return the next timer deadline for a table that cannot roll at present, or None.
-
-        Only the absence timers and the shooter timeout apply. The shooter timeout applies only
-        until the betting window is over.
-        """
-        over_ms = self.window_over_ms(params)
-        if over_ms is None:
-            return None
-        absent_ms, timeout_ms = self._first_absent_ms(params), self.shooter_timeout_ms(params)
-        if timeout_ms is None or max(timeout_ms, time_ms) >= over_ms:
-            return absent_ms
-        return timeout_ms if absent_ms is None else min(absent_ms, timeout_ms)
 
     def is_idle(self, time_ms: int, params: GameParams) -> bool:
         """Return True if the session has no bets and no activity for `params.absent_ms`."""
@@ -794,7 +730,7 @@ class GameSession(msgspec.Struct, gc=False):
                 encode_items(self.game, self.serial, self.creator),
                 array_head(len(self.board)),
                 encode_items(*self.board, self.phase, self.rolls, self.dice),
-                encode_items(self.since_ms, self.dice_ms, self.active_ms, self.idle_ms),
+                encode_items(self.since_ms, self.missed, self.active_ms, self.idle_ms),
                 _ROOT_HEAD,
                 self.tree.root(),
                 encode_items(self.held),
@@ -836,7 +772,7 @@ def parse_session(
         bool(fields.held),
         NOBODY,
         fields.since_ms,
-        fields.dice_ms,
+        bool(fields.missed),
         fields.active_ms,
         fields.idle_ms,
         seats=[parse_seat(seat) for seat in seats],

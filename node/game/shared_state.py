@@ -11,11 +11,12 @@ slot under a new serial number.
 from collections.abc import Mapping, Sequence
 from typing import Self
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, BankMode, Chips, GameParams, validate_params
+from node.game.pause import Pause
 from node.game.players import Account, parse_account
 from node.game.position_cache import PositionCache, position_cache_for
 from node.game.registry import GAMES, GameFactory, load_games
@@ -48,6 +49,7 @@ class SharedState:
         "failures",
         "height",
         "params",
+        "pause",
         "sessions",
         "time_ms",
         "treasury",
@@ -68,6 +70,7 @@ class SharedState:
         self.treasury = treasury
         self.height = self.time_ms = 0
         self.can_close = False
+        self.pause = Pause()
         self.failures: list[str] = []
         """Exceptions raised by game rules in this block, formatted for the local log."""
         self._operation_counts: dict[int, int] = {}
@@ -105,7 +108,7 @@ class SharedState:
         clone: Self = type(self).__new__(type(self))
         clone.params, clone._games = self.params, self._games
         clone.accounts, clone.sessions = list(self.accounts), list(self.sessions)
-        clone.treasury = self.treasury.fork()
+        clone.treasury, clone.pause = self.treasury.fork(), self.pause
         clone.height, clone.time_ms, clone.can_close = self.height, self.time_ms, False
         clone.failures, clone._operation_counts, clone._seqs = [], {}, self._seqs
         clone._account_tree, clone._session_tree = self._account_tree, self._session_tree
@@ -192,14 +195,12 @@ class SharedState:
 
         If `can_close` is False, the table cannot roll, so the automatic roll is ignored.
         """
-        params, now_ms, earliest = self.params, self.time_ms, None
+        if self.pause.is_paused:
+            return None
+        params, earliest = self.params, None
         for slot, session in enumerate(self.sessions):
             if session is not None and session.layout:
-                due_ms = (
-                    session.due_ms(params)
-                    if can_close
-                    else session.due_without_roll_ms(now_ms, params)
-                )
+                due_ms = session.due_ms(params) if can_close else session.first_absent_ms(params)
                 if due_ms is not None and (earliest is None or due_ms < earliest[0]):
                     earliest = due_ms, slot
         return earliest
@@ -314,11 +315,10 @@ class SharedState:
         return self._session_tree.root()
 
     def leaf(self) -> bytes:
-        """Encode the treasury leaf: height, time, bank, minted chips, total vig and total rake."""
+        """Encode the treasury leaf: height, time, bank, minted chips, vig, rake and pause state."""
         treasury = self.treasury
-        return encode_values(
-            (self.height, self.time_ms, treasury.bank, treasury.minted, treasury.vig, treasury.rake)
-        )
+        totals = treasury.bank, treasury.minted, treasury.vig, treasury.rake
+        return encode_values((self.height, self.time_ms, *totals, astuple(self.pause)))
 
     def leaves(self) -> GameLeaves:
         """Serialize the whole state. `from_leaves` restores an identical state from the result."""
@@ -345,15 +345,15 @@ class SharedState:
         Raises:
             DecodeError: A leaf is malformed, or the chips do not add up to the minted total.
         """
-        height, time_ms, bank, minted, vig, rake = decode_as(
-            leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint]
+        height, time_ms, bank, minted, vig, rake, pause = decode_as(
+            leaves.treasury, tuple[Uint, Uint, Chips, Chips, Uint, Uint, Pause]
         )
         treasury = TreasuryManager(bank, minted, params.reserve_bp)
         treasury.vig, treasury.rake = vig, rake
         loaded = _load_position_caches(params, games)
         rules = {number: game.rules for number, game in loaded.items()}
         state = cls(params, loaded, [parse_account(leaf) for leaf in leaves.accounts], treasury)
-        state.height, state.time_ms = height, time_ms
+        state.height, state.time_ms, state.pause = height, time_ms, pause
         for slot, (leaf, seats) in enumerate(leaves.sessions):
             session = parse_session(rules, leaf, seats) if leaf else None
             state._put_session(slot, session)

@@ -40,6 +40,7 @@ _STAKE_OPERATIONS = frozenset(get_args(op.StakeOperation))
 _NOT_SEATED = Receipt(ReceiptCode.NOT_SEATED)
 _NO_MORE_BETS = Receipt(ReceiptCode.NO_MORE_BETS)
 _OWN_ROLL = Receipt(ReceiptCode.OWN_ROLL)
+_PAUSED = Receipt(ReceiptCode.PAUSED)
 _NO_BET = Receipt(ReceiptCode.NO_BET)
 
 
@@ -75,7 +76,10 @@ class GameState(SharedState):
         if count >= self.params.operations_per_block:
             return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (self.params.operations_per_block,))
         self._operation_counts[player] = count + 1
-        return handler(self, player, operation, index)
+        receipt = handler(self, player, operation, index)
+        if self.pause.automatic_rolls and not receipt.code and type(operation) is not op.Tick:
+            self._end_automatic_pause()
+        return receipt
 
     def apply_batch(
         self, player: int, operations: Sequence[Any], first: int
@@ -89,8 +93,10 @@ class GameState(SharedState):
 
         Returns:
             One receipt per operation. None, with nothing applied, if any operation is not a
-            `StakeOperation` or a block limit would be exceeded.
+            `StakeOperation`, a block limit would be exceeded, or the last roll was automatic.
         """
+        if self.pause.automatic_rolls:
+            return None
         count = self._operation_counts.get(player, 0) + len(operations)
         fits = count <= self.params.operations_per_block and first + len(operations) <= INDEX_MAX
         if not (fits and _STAKE_OPERATIONS.issuperset(map(type, operations))):
@@ -113,6 +119,8 @@ class GameState(SharedState):
                     closed.append(slot)
         for slot in closed:
             self._force(slot, SessionEvent.BLOCK_END)
+        if closed and self.pause.pausers:
+            self._renew_pauses()
         racks, minted = 0, self.params.bank
         for account in self.accounts:
             racks += account.chips
@@ -141,15 +149,9 @@ class GameState(SharedState):
             return _NO_MORE_BETS
         return _OWN_ROLL if session.caller == index else (session, index, seat)
 
-    def _mark_active(self, session: GameSession, index: int, seat: Seat) -> None:
-        """Record a player's activity, and clear the seat's ready and sitting-out flags.
-
-        If the seat was sitting out and has the dice, its shooter timer restarts.
-        """
-        if seat.sitting_out or seat.ready:
-            if seat.sitting_out and session.dice == index:
-                session.dice_ms = self.time_ms
-            seat.ready = seat.sitting_out = False
+    def _mark_active(self, seat: Seat) -> None:
+        """Record a player's activity, and clear the seat's ready and sitting-out flags."""
+        seat.ready = seat.sitting_out = False
         seat.last_ms = self.time_ms
 
     # Sessions and seats.
@@ -302,7 +304,7 @@ class GameState(SharedState):
                 session = self._writable_session(slot)
                 seat = session.writable_seat(index)
                 open_count[slot] = session, index, seat
-                self._mark_active(session, index, seat)
+                self._mark_active(seat)
             if session.exposure_cache is not None:
                 session.set_exposure(session.exposure_after_stake_change(seat, change))
             treasury.stake(account, change.chips, change.prize)
@@ -433,7 +435,7 @@ class GameState(SharedState):
                 return refused
         session = self._writable_session(slot)
         seat = session.writable_seat(index)
-        self._mark_active(session, index, seat)
+        self._mark_active(seat)
         seat.bets[key], seat.position = Bet(bet.stake, bet.id, working, bet.vig), None
         if exposure is not None:
             session.set_exposure(exposure)
@@ -448,7 +450,7 @@ class GameState(SharedState):
             return seat_or_refusal
         session, index = self._writable_session(slot), seat_or_refusal[1]
         seat = session.writable_seat(index)
-        self._mark_active(session, index, seat)
+        self._mark_active(seat)
         seat.ready = True
         return DONE
 
@@ -465,6 +467,8 @@ class GameState(SharedState):
         index = session.seat_of.get(player)
         if index is None or not session.is_seated(index):
             return _NOT_SEATED
+        if event is SessionEvent.ROLL and self.pause.manual:
+            return _PAUSED
         if refusal := self._fire(slot, event, index):
             return Receipt(refusal.code, refusal.values)
         seat = self._writable_session(slot).writable_seat(index)
@@ -472,11 +476,13 @@ class GameState(SharedState):
         return DONE
 
     def _tick(self, player: int, operation: op.Tick, _index: int) -> Receipt:
-        """Fire the expired timers: remove absent players, then auto-roll or skip the shooter."""
+        """Fire the expired timers: remove absent players, then roll automatically."""
         slot = operation.session
         session = self._session(slot)
         if session is None:
             return Receipt(ReceiptCode.NO_SESSION, (max(slot, 0),))
+        if self.pause.is_paused:
+            return _PAUSED
         due_ms = session.due_ms(self.params)
         if due_ms is not None and due_ms > self.time_ms:
             # The session caches its deadline, so a flood of early ticks is cheap to refuse.
@@ -485,8 +491,8 @@ class GameState(SharedState):
         for index in absent:
             self._vacate(slot, index)
         refusal = self._fire(slot, SessionEvent.WINDOW_OVER)
-        if refusal is not None and refusal.code == ReceiptCode.NOT_DUE:
-            refusal = self._fire(slot, SessionEvent.SHOOTER_TIMEOUT)
+        if refusal is None:
+            self.pause = replace(self.pause, automatic_rolls=self.pause.automatic_rolls + 1)
         if refusal is None or absent:
             return Receipt(ReceiptCode.DONE, (len(absent),))
         return Receipt(refusal.code, refusal.values)
@@ -518,6 +524,50 @@ class GameState(SharedState):
 
     def _are_dice_out(self) -> bool:
         return any(s is not None and s.phase == Phase.CLOSED for s in self.sessions)
+
+    # Pauses.
+
+    def _set_paused(self, player: int, operation: op.SetPaused, _index: int) -> Receipt:
+        """Pause or resume the table. The caller has checked that the player is a validator."""
+        pause = self.pause
+        if not operation.paused:
+            if not pause.is_paused:
+                return Receipt(ReceiptCode.NOT_PAUSED)
+            self._resume()
+        elif pause.manual:
+            return _PAUSED
+        elif player in pause.pausers:
+            return Receipt(ReceiptCode.PAUSE_USED)
+        else:
+            self.pause = replace(
+                pause, manual=1, automatic_rolls=0, pausers=(*pause.pausers, player)
+            )
+        return DONE
+
+    def _end_automatic_pause(self) -> None:
+        """Record that a player has acted since an automatic roll."""
+        if self.pause.is_paused:  # never a manual pause, during which the count stays 0
+            self._resume()
+        else:
+            self.pause = replace(self.pause, automatic_rolls=0)
+
+    def _resume(self) -> None:
+        self.pause = replace(self.pause, manual=0, automatic_rolls=0, resumed_ms=self.time_ms)
+        for slot, session in enumerate(self.sessions):
+            if session is not None and session.layout:
+                self._writable_session(slot).restart_timers(self.time_ms)
+
+    def _renew_pauses(self) -> None:
+        """Let every validator pause again, once each window that a pause restarted has ended.
+
+        A roll in any one session is not enough. A validator could otherwise roll in a session of
+        its own, and restart another session's window forever to keep a bet there undecided.
+        """
+        if not self.pause.manual and not any(
+            session.phase == Phase.BETTING and session.since_ms <= self.pause.resumed_ms
+            for session in filter(None, self.sessions)
+        ):
+            self.pause = replace(self.pause, pausers=())
 
     # The pool.
 
@@ -574,6 +624,7 @@ class GameState(SharedState):
         op.Roll: _roll,
         op.PassDice: _pass_dice,
         op.Tick: _tick,
+        op.SetPaused: _set_paused,
         op.Finish: _finish,
         op.Fund: _fund,
         op.Withdraw: _withdraw,
@@ -624,7 +675,7 @@ class GameState(SharedState):
         assert self.is_solvent(), f"{rules.name} paid more than its declared exposure"
         self._distribute_pool()
         if ended:
-            session.end_hand(self.time_ms)
+            session.end_hand()
         self._force(slot, SessionEvent.PAID if session.layout else SessionEvent.EMPTIED)
         next_seat = session.shooter_seat()
         return RollResult(

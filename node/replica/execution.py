@@ -17,7 +17,15 @@ from consensus.evidence import ITEM_EVIDENCE, OffenceKind, epoch_of, verify_evid
 from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import BuiltBlock
-from node.game.operations import CreateSession, PlaceBet, PlaceBets, Reduce, TakeDown, weight
+from node.game.operations import (
+    CreateSession,
+    PlaceBet,
+    PlaceBets,
+    Reduce,
+    SetPaused,
+    TakeDown,
+    weight,
+)
 from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.replica.batch_wait import BatchWait
@@ -424,6 +432,8 @@ class _Transition:
             return self._apply_member(player, operation)
         if type(operation) is CreateSession and self.membership.members[player].guest:
             return Receipt(ReceiptCode.GUEST)
+        if type(operation) is SetPaused and not self.membership.may_approve(player):
+            return Receipt(ReceiptCode.PAUSE_NEEDS_VOTE)
         receipt = self.game.apply(player, operation, index)
         if receipt.code == ReceiptCode.NO_DICE and self._is_validator_change_due():
             return Receipt(ReceiptCode.VALIDATORS_CHANGING)

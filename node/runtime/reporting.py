@@ -96,6 +96,9 @@ def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
     status["quorum_shortfall"], status["offline"] = _absent_validators(runtime)
     status["games"] = [asdict(game) for game in games_of(runtime.replica.final.game)]
     status["players"] = [asdict(player) for player in _player_sessions(runtime)]
+    pause, members = runtime.replica.final.game.pause, runtime.replica.final.membership.members
+    status["paused"] = pause.is_paused
+    status["paused_by"] = "" if pause.paused_by is None else members[pause.paused_by].nickname
     status["halted"] = runtime.halted or ""
     status["clock"] = runtime.health.clock_text
     status["listening"] = [str(address) for address in runtime.bound_addresses]

@@ -128,6 +128,7 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
         or _no_quorum_connected(status)
         or _missing_dealings(status)
         or _consensus_in_progress(status)
+        or _paused(status)
         or _waiting_for_player(status)
     )
     return _with_offenders(
@@ -452,6 +453,26 @@ def _no_quorum_connected(status: ReplicaStatus) -> Diagnosis | None:
             f"{_idle_text(status)}; need {q} for the next block, "
             f"no link to {_names(status, offline)}"
         ),
+    )
+
+
+def pause_text(paused_by: str) -> str:
+    """Return why a table is paused and how to resume it. `paused_by` is a name, or "" if none."""
+    if paused_by:
+        return f"the table was paused by {paused_by}: any voting player can type `resume`"
+    return "the table is paused because nobody was playing: any bet or roll resumes it"
+
+
+def _paused(status: ReplicaStatus) -> Diagnosis | None:
+    pause = status.final.game.pause
+    if not pause.is_paused:
+        return None
+    slots = () if pause.paused_by is None else (pause.paused_by,)
+    return Diagnosis(
+        cause=Cause.PLAYERS,
+        slots=slots,
+        player=pause_text(status.names[slots[0]] if slots else ""),
+        developer=_idle_text(status),
     )
 
 

@@ -12,7 +12,6 @@ from operator import is_not
 import msgspec
 
 from consensus.encoding import Digest
-from consensus.protocol.timing import earliest
 from consensus.protocol.validators import faults_tolerated
 from node.game.operations import bets_of
 from node.game.players import Account
@@ -47,7 +46,7 @@ class PlayerView:
 
     Attributes:
         rack: The chips in the player's stack, not counting bets.
-        sits_out: The table does not wait for this player (PROTOCOL 12.4).
+        sits_out: This player is passed over as shooter (PROTOCOL 12.4).
         missed: The number of consecutive turns that the player's node has missed.
         offence: A description of the proven offence, if `cheated` is set.
         left: The player has left the table permanently.
@@ -148,8 +147,8 @@ class GameView:
 class TableView:
     """One game at a table after the finalized block `height`, as seen by the player `me`.
 
-    Times are in milliseconds on the table's agreed clock. The two deadlines are 0 while no timer
-    runs.
+    Times are in milliseconds on the table's agreed clock. The two deadlines are 0 while no
+    betting window is open, and `due_ms` also during a pause.
 
     Attributes:
         chain: The table's id in hexadecimal. It changes when the node moves to the next game.
@@ -177,7 +176,9 @@ class TableView:
         guest_servers: The name and address of each member that admits browser guests.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
         due_ms: At this time, the dice are rolled automatically.
-        due_passes_dice: If true, the dice pass to the next shooter at `due_ms` instead.
+        paused: The timers are stopped (PROTOCOL 12.4).
+        paused_by: The name of the player who paused the table. It is "" if the table has paused by
+            itself, in which case any bet or roll resumes it.
         clock_ms: The table's clock when this view was built.
     """
 
@@ -216,7 +217,8 @@ class TableView:
     guest_servers: tuple[tuple[str, str], ...] = ()
     roll_allowed_ms: int = 0
     due_ms: int = 0
-    due_passes_dice: bool = False
+    paused: bool = False
+    paused_by: str = ""
     clock_ms: int = field(default=0, compare=False)
 
     @property
@@ -356,6 +358,8 @@ def build_view(
         version_text=version_text,
         pending=tuple(_bet_texts(pending, state)),
         guest_servers=tuple(guest_servers),
+        paused=state.pause.is_paused,
+        paused_by="" if state.pause.paused_by is None else names[state.pause.paused_by],
         clock_ms=clock_ms,
     )
     if session is None or rules is None:
@@ -367,10 +371,7 @@ def build_view(
 def _with_game(view: TableView, state: GameState, session: GameSession) -> TableView:
     """Return `view` with the board, shooter and timers of the displayed game filled in."""
     rules, shooter = session.rules, state.shooter(view.session)
-    window_end_ms, shooter_timeout_ms = (
-        session.window_over_ms(state.params),
-        session.shooter_timeout_ms(state.params),
-    )
+    window_end_ms = session.window_over_ms(state.params)
     return replace(
         view,
         betting=session.phase in {Phase.OPEN, Phase.BETTING},
@@ -384,9 +385,7 @@ def _with_game(view: TableView, state: GameState, session: GameSession) -> Table
         roll_allowed_ms=0
         if window_end_ms is None
         else session.since_ms + state.params.betting_min_ms,
-        due_ms=earliest(window_end_ms, shooter_timeout_ms) or 0,
-        due_passes_dice=shooter_timeout_ms is not None
-        and shooter_timeout_ms == earliest(window_end_ms, shooter_timeout_ms),
+        due_ms=0 if view.paused else window_end_ms or 0,
     )
 
 

@@ -44,6 +44,8 @@ class NodeProcesses:
     def open_table(self, names: list[str], *argv: str, bot: tuple[str, ...]) -> None:
         """Start a table that the first player hosts and the others join, and wait for all."""
         first, *others = names
+        if bot:  # A stopped bot is never ready, and does not roll.
+            argv += ("--rule", "betting_min_ms=2000", "--rule", "betting_max_ms=4000")
         host = self.start(
             first, "host", "--name", "friday", "--seats", str(len(names)), *argv, *bot
         )

@@ -28,7 +28,7 @@ DOWN_SECONDS = (0.0, 0.6)
 def test_nodes_killed_at_random_times_recover_and_agree_on_one_history(tmp_path: Path) -> None:
     plan = DemoPlan(
         root=tmp_path, names=NAMES[:4], you=None, rolls=None,
-        rules=("shooter_ms=1000", "betting_min_ms=200"),
+        rules=("betting_max_ms=1000", "betting_min_ms=200"),
     )  # fmt: skip
     nodes = prepare(plan)
     seed = time.time_ns()

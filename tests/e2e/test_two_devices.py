@@ -46,7 +46,7 @@ async def test_duplicate_node_stops_voting_with_a_reason_and_the_table_keeps_pla
     """
     plan = DemoPlan(
         root=tmp_path, names=NAMES[:4], you=None, rolls=None,
-        rules=("shooter_ms=1000", "betting_min_ms=200"),
+        rules=("betting_max_ms=1000", "betting_min_ms=200"),
     )  # fmt: skip
     nodes = prepare(plan)
     nodes.sort(key=lambda node: load_keys(node.data_dir.identity).identity.public_key)

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from netsim.cluster.craps_cluster import CRAPS, CrapsCluster
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
-from node.game.params import GameParams
 from node.game.receipts import DONE
 from node.replica.membership import SetVote
 
@@ -49,7 +48,7 @@ def test_betting_timer_is_suspended_while_validator_change_waits_for_pending_rol
     while not replica.final.closed:
         table.network.run(table.network.now_ms + 1)
     state = replica.final
-    params, second_session = GameParams(), state.game.sessions[1]
+    params, second_session = state.game.params, state.game.sessions[1]
     assert second_session is not None
     assert state.next_due() == (second_session.since_ms + params.betting_max_ms, 1)
     membership = state.membership.fork()

@@ -116,13 +116,13 @@ class CrapsParams(Record, frozen=True):
     line: Annotated[
         StakeLimits,
         RuleHelp("chips", "Min-max bet on pass, don't pass, come, don't come and put (R10)."),
-    ] = StakeLimits(1, 10_000)
+    ] = StakeLimits(1, 2_000)
     number: Annotated[
         StakeLimits,
         RuleHelp("chips", "Min-max bet on place, place to lose, buy, lay, big 6/8, Yes and No."),
-    ] = StakeLimits(1, 10_000)
+    ] = StakeLimits(1, 2_000)
     field: Annotated[StakeLimits, RuleHelp("chips", "Min-max bet on the field.")] = StakeLimits(
-        1, 10_000
+        1, 2_000
     )
     center: Annotated[
         StakeLimits,

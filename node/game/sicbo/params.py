@@ -32,7 +32,7 @@ class SicboParams(Record, frozen=True):
     odd_even: Annotated[Bit, RuleHelp("0 or 1", "1: the odd and even bets are offered.")] = 1
     even_money: Annotated[
         StakeLimits, RuleHelp("chips", "Min-max bet on small, big, odd and even.")
-    ] = StakeLimits(1, 10_000)
+    ] = StakeLimits(1, 2_000)
     number: Annotated[
         StakeLimits, RuleHelp("chips", "Min-max bet on totals, single numbers, pairs and doubles.")
     ] = StakeLimits(1, 2_000)

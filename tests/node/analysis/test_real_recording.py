@@ -11,8 +11,8 @@ from node.recording import run_summary
 from tests.netsim.test_cli import run_netsim
 from tests.node.analysis.recordings import LogCommand, pseudonymized
 
-# The pause is longer than the longest possible idle period, which ends when the shooter times out
-# after `shooter_ms`.
+# The pause is longer than the longest possible idle period, which ends when the dice are rolled
+# after `betting_max_ms`.
 SCENARIO = """
 name = "recorded"
 key_label = "evening"

@@ -326,7 +326,7 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         ([*HOST_ALONE, "--rule", "bar=x"], "'x' is not a whole number"),
         ([*HOST_ALONE, "--rule", "line=9-5"], "line limits of 9 to 5 chips"),
         ([*HOST_ALONE, "--rule", "field_12=9"], "house edge"),
-        ([*HOST_ALONE, "--rule", "shooter_ms=1"], "shooter timeout"),
+        ([*HOST_ALONE, "--rule", "betting_max_ms=1"], "minimum betting time"),
         ([*HOST_ALONE, "--listen", "here"], "'here' is not host:port"),
         ([*HOST_ALONE, "--public", "0.0.0.0"], "wildcard address"),
         ([*HOST_ALONE, "--bot", "lucky"], "'lucky' is not one of"),

@@ -34,7 +34,7 @@ def test_rules_prints_one_line_per_rule_with_default_unit_and_meaning(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     output = output_of(capsys, "rules")
-    assert re.search(r"^  shooter_ms +20000 +ms +Time the shooter has", output, re.MULTILINE)
+    assert re.search(r"^  betting_min_ms +15000 +ms +Time to bet", output, re.MULTILINE)
     assert re.search(r"^  odds +3-4-5x +times flat +Maximum odds", output, re.MULTILINE)
     names = re.findall(r"^  (?!rule )(\w+)", output, re.MULTILINE)
     kinds: list[type[Record]] = [GameParams, *OPTIONS.values()]
@@ -46,7 +46,7 @@ def test_game_option_leaves_out_the_rules_of_other_games(
 ) -> None:
     output = output_of(capsys, "rules", "--game", "sicbo")
     assert "triple_pay" in output
-    assert "shooter_ms" in output
+    assert "betting_max_ms" in output
     assert "crapless" not in output
 
 
@@ -64,4 +64,4 @@ def test_command_help_points_to_rules_command_instead_of_listing_rules(
 ) -> None:
     output = " ".join(output_of(capsys, command, "--help").split())
     assert "`bitcraps rules` lists the rules" in output
-    assert "shooter_ms" not in output
+    assert "betting_max_ms" not in output

@@ -28,6 +28,7 @@ from node.game.operations import (
     Rebuy,
     Reduce,
     Roll,
+    SetPaused,
     Sit,
     TakeDown,
     Working,
@@ -151,6 +152,8 @@ def test_turn_text_describes_the_next_step_for_each_table_state(
         ("leave", (Leave(0),)),
         ("decline", (PassDice(0),)),
         ("rebuy", (Rebuy(),)),
+        ("pause", (SetPaused(1),)),
+        ("resume", (SetPaused(0),)),
         ("down 8", (TakeDown(0, 9, 8),)),
         ("down place 8", (TakeDown(0, 9, 8),)),
         ("down place 8 6", (Reduce(0, 9, 8, 6),)),
@@ -191,6 +194,15 @@ def test_new_member_is_prompted_to_sit_after_catching_up() -> None:
         "  You're watching: type `sit` to take a seat.",
     ]
     assert describe_changes(catching_up, replace(catching_up, height=TABLE.height + 1)) == []
+
+
+def test_start_and_end_of_a_pause_are_announced() -> None:
+    paused = replace(TABLE, paused=True, paused_by="ben")
+    assert describe_changes(TABLE, paused) == [
+        "  The table was paused by ben: any voting player can type `resume`."
+    ]
+    assert "any bet or roll resumes it" in turn_text(replace(paused, paused_by=""))
+    assert describe_changes(paused, TABLE) == ["  Play resumes.", f"  {turn_text(TABLE)}"]
 
 
 def test_shooter_without_a_bet_is_prompted_to_bet_before_rolling() -> None:

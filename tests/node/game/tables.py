@@ -10,6 +10,7 @@ from consensus.crypto.merkle import merkle_root
 from consensus.encoding import Digest, decode_as, digest
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit
 from node.game.params import BankMode, GameParams
+from node.game.pause import Pause
 from node.game.receipts import Receipt, RollResult
 from node.game.registry import GameFactory
 from node.game.session import GameSession, Phase, seats_root_of
@@ -17,9 +18,7 @@ from node.game.snapshot import GameLeaves
 from node.game.state import GameState
 from tests.node.game.tiny import GAME, GAMES
 
-SHORT_TIMERS = GameParams(
-    betting_min_ms=2_000, betting_max_ms=30_000, shooter_ms=10_000, absent_ms=90_000
-)
+SHORT_TIMERS = GameParams(betting_min_ms=2_000, betting_max_ms=30_000, absent_ms=90_000)
 
 
 def count_chips(state: GameState) -> int:
@@ -56,7 +55,7 @@ def roots_of(leaves: GameLeaves) -> tuple[Digest, Digest] | None:
     return merkle_root(leaves.accounts), merkle_root([leaf for leaf, _ in leaves.sessions])
 
 
-Roots: TypeAlias = tuple[bytes, bytes, tuple[int, ...]]
+Roots: TypeAlias = tuple[bytes, bytes, tuple[object, ...]]
 
 
 def roots(state: GameState) -> Roots:
@@ -64,9 +63,9 @@ def roots(state: GameState) -> Roots:
     return state.accounts_root(), state.sessions_root(), treasury_totals(state.leaf())
 
 
-def treasury_totals(leaf: bytes) -> tuple[int, ...]:
-    """Return the bank, minted chips, vig and rake stored in a treasury leaf."""
-    _height, _time_ms, *totals = decode_as(leaf, tuple[int, ...])
+def treasury_totals(leaf: bytes) -> tuple[object, ...]:
+    """Return the bank, minted chips, vig, rake and pause state stored in a treasury leaf."""
+    _height, _time_ms, *totals = decode_as(leaf, tuple[int, int, int, int, int, int, Pause])
     return tuple(totals)
 
 

@@ -126,13 +126,11 @@ def test_shooter_who_made_the_point_keeps_the_dice_when_another_player_bets_firs
     game.expect_ok((0, Roll(0)))
 
 
-def test_shooter_who_does_not_bet_again_loses_the_dice_after_the_timeout() -> None:
+def test_shooter_who_does_not_bet_again_loses_the_dice_after_an_automatic_come_out_roll() -> None:
     game = game_after_point_made()
-    due_ms = game.session().due_ms(SHORT_TIMERS)
-    assert due_ms == game.session().since_ms + SHORT_TIMERS.shooter_ms
-    game.expect_ok((1, Tick(0)), ms=due_ms - game.state.time_ms)
+    game.expect_ok((1, Tick(0)), ms=SHORT_TIMERS.betting_max_ms)
+    assert game.closed == (0,)
     assert game.state.shooter(0) == 1
-    game.expect_ok((1, Roll(0)))
 
 
 def test_first_player_to_bet_after_a_seven_out_becomes_the_shooter() -> None:

@@ -211,36 +211,9 @@ def test_next_betting_window_starts_at_the_payout() -> None:
     game.bet(0, RIDE, 1)
     game.roll(2)
     paid_ms = game.state.time_ms
-    # Mid-hand, every seat qualifies to shoot, so the shooter timeout applies.
-    assert game.state.due() == (paid_ms + 10_000, 0)
-    game.bet(1, FIELD, 1)
-    assert game.state.due() == (paid_ms + 10_000, 0), "a new bet must not extend the timer"
-    game.expect_ok((1, Leave(0)))
     assert game.state.due() == (paid_ms + 30_000, 0)
-
-
-def test_shooter_timeout_passes_the_dice_to_the_next_seat_with_a_qualifying_bet() -> None:
-    game = GameHarness().open_session(0, 1, 2)
-    game.bet(0, RIDE, 1)
-    started_ms = game.state.time_ms
-    game.bet(2, RIDE, 1)
-    assert game.state.due() == (started_ms + 10_000, 0)
-    game.expect_ok((1, Tick(0)), ms=9_000)
-    assert not game.closed
-    assert game.state.shooter(0) == 2
-    game.expect_ok((0, Ready(0)), ms=0)
-    assert game.state.due() == (started_ms + 20_000, 0), "the next shooter gets the full timeout"
-    game.expect_ok((1, Tick(0)), ms=10_000)
-    assert game.state.shooter(0) == 0
-    game.expect_ok((1, Tick(0)), ms=10_000)
-    assert game.closed == (0,), "the end of the betting window forces a roll"
-
-
-def test_shooter_does_not_time_out_when_no_other_seat_has_a_qualifying_bet() -> None:
-    game = GameHarness().open_session(0, 1)
-    game.bet(0, RIDE, 1)
-    assert game.expect_refusal(1, Tick(0), ms=29_999).code == ReceiptCode.NOT_DUE
-    assert game.state.shooter(0) == 0
+    game.bet(1, FIELD, 1)
+    assert game.state.due() == (paid_ms + 30_000, 0), "a new bet must not extend the timer"
 
 
 def test_automatic_roll_is_credited_to_the_current_shooter() -> None:

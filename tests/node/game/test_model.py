@@ -24,6 +24,7 @@ from node.game.operations import (
     Ready,
     Reduce,
     Roll,
+    SetPaused,
     Sit,
     TakeDown,
     Tick,
@@ -77,7 +78,7 @@ class ModelSession:
     closed: bool = False
     window_start_ms: int = 0
     first_bet_ms: int = 0
-    dice_moved_ms: int = 0
+    shooter_missed: bool = False
 
     def find_seat(self, player: int) -> ModelSeat | None:
         return next((seat for seat in self.seats if seat and seat.player == player), None)
@@ -112,38 +113,31 @@ class ModelSession:
         eligible = [i for i, seat in active if RULES.may_shoot(self.board, seat.rule_bets())]
         return eligible[0] if eligible else active[0][0] if active else None
 
-    def move_dice(self, index: int, now: int) -> None:
+    def move_dice(self, index: int) -> None:
         if index != self.dice:
-            self.dice, self.dice_held, self.dice_moved_ms = index, False, now
+            self.dice, self.dice_held, self.shooter_missed = index, False, False
 
-    def sit_out_idle(self, now: int) -> None:
-        """Sit out each player who missed the whole window and has been idle for `shooter_ms`."""
-        for seat in self.seats:
-            if (
-                seat
-                and not (seat.has_left or seat.ready)
-                and seat.last_active_ms < self.window_start_ms
-            ):
-                seat.sitting_out |= now - seat.last_active_ms >= PARAMS.shooter_ms
+    def end_turn(self) -> None:
+        self.move_dice(self.next_seat(self.dice))
+        self.dice_held = self.shooter_missed = False
 
-    def skip_shooter(self, shooter: ModelSeat, now: int) -> None:
-        """Sit out a shooter who timed out, and also the idle players if any player is active."""
-        shooter.sitting_out = True
-        active = [seat for seat in self.seats if seat and not (seat.has_left or seat.sitting_out)]
-        responsive = [
-            s for s in active if s.ready or 2 * (now - s.last_active_ms) < PARAMS.shooter_ms
-        ]
-        for seat in active if responsive else ():
-            seat.sitting_out = seat not in responsive
-
-    def close(self, now: int) -> None:
+    def close(self) -> None:
         shooter_index = self.shooter_index()
         if shooter_index is not None:
-            self.move_dice(shooter_index, now)
+            self.move_dice(shooter_index)
             shooter = self.seats[shooter_index]
             assert shooter
             self.dice_held = RULES.may_shoot(self.board, shooter.rule_bets())
-        self.sit_out_idle(now)
+        idle = {
+            index: seat
+            for index, seat in enumerate(self.seats)
+            if seat
+            and not (seat.has_left or seat.ready or seat.sitting_out)
+            and seat.last_active_ms < self.window_start_ms
+        }
+        self.shooter_missed = self.dice in idle and not self.shooter_missed
+        for index, seat in idle.items():
+            seat.sitting_out = not (index == self.dice and self.shooter_missed)
         self.closed = True
 
     def bets_at(self, index: int) -> dict[BetKey, ModelBet]:
@@ -172,7 +166,9 @@ class ReferenceModel:
         self.racks = [BUY_IN] * PLAYERS
         self.bank = BANK
         self.tables: list[ModelSession | None] = []
-        self.now = self.bet_counter = 0
+        self.now = self.bet_counter = self.automatic_rolls = self.resumed_ms = 0
+        self.is_paused_manually = False
+        self.pausers: set[int] = set()
 
     def is_covered(self) -> bool:
         return sum(table.worst_case() for table in self.tables if table) <= self.bank
@@ -256,13 +252,6 @@ class ReferenceModel:
         return True
 
     def record_activity(self, seat: ModelSeat, *, ready: bool = False) -> None:
-        for table in self.tables:
-            if (
-                table
-                and seat.sitting_out
-                and any(seat is dice_seat for dice_seat in table.seats[table.dice :][:1])
-            ):
-                table.dice_moved_ms = self.now
         seat.last_active_ms, seat.sitting_out, seat.ready = self.now, False, ready
 
     def leave(self, player: int, slot: int) -> bool:
@@ -276,8 +265,7 @@ class ReferenceModel:
         seat = table.seats[index]
         assert seat
         if table.dice == index:
-            table.move_dice(table.next_seat(index), self.now)
-            table.dice_held = False
+            table.end_turn()
         for key in list(seat.bets):
             if not RULES.is_contract(table.board, key):
                 self.refund(table, index, key)
@@ -365,12 +353,14 @@ class ReferenceModel:
         early = self.now < table.window_start_ms + PARAMS.betting_min_ms
         if (
             not table.all_bets()
+            or self.is_paused_manually
             or table.shooter_index() != index
             or not RULES.may_shoot(table.board, shooter.rule_bets())
             or (early and not all(seat.ready for seat in others))
         ):
             return False
-        table.close(self.now)
+        shooter.last_active_ms = self.now
+        table.close()
         self.record_activity(shooter, ready=shooter.ready)
         return True
 
@@ -382,13 +372,13 @@ class ReferenceModel:
         next_index = table.next_seat(index)
         if next_index == index or table.is_sitting_out(next_index):
             return False
-        table.move_dice(next_index, self.now)
+        table.move_dice(next_index)
         self.record_activity(shooter, ready=shooter.ready)
         return True
 
     def tick(self, slot: int) -> bool:
         table = self.table(slot)
-        if not table or table.closed or not table.all_bets():
+        if not table or table.closed or not table.all_bets() or self.is_paused():
             return False
         absent = [
             index
@@ -402,27 +392,47 @@ class ReferenceModel:
         if not table.all_bets():
             return True
         if self.now - table.window_start_ms >= PARAMS.betting_max_ms:
-            table.close(self.now)
+            table.close()
+            self.automatic_rolls += 1
             return True
-        shooter_index = table.shooter_index()
-        has_other_shooter = any(
-            seat
-            and not (seat.has_left or seat.sitting_out)
-            and RULES.may_shoot(table.board, seat.rule_bets())
-            for index, seat in enumerate(table.seats)
-            if index != shooter_index
-        )
-        if (
-            not has_other_shooter
-            or self.now - max(table.window_start_ms, table.dice_moved_ms) < PARAMS.shooter_ms
-        ):
-            return bool(absent)
-        assert shooter_index is not None
-        shooter = table.seats[shooter_index]
-        assert shooter
-        table.skip_shooter(shooter, self.now)
-        table.move_dice(table.next_seat(shooter_index), self.now)
+        return bool(absent)
+
+    def is_paused(self) -> bool:
+        return self.is_paused_manually or self.automatic_rolls == 2
+
+    def set_paused(self, player: int, paused: int) -> bool:
+        if paused:
+            if self.is_paused_manually or player in self.pausers:
+                return False
+            self.pausers.add(player)
+        elif self.is_paused():
+            self.restart_timers()
+        else:
+            return False
+        self.is_paused_manually, self.automatic_rolls = bool(paused), 0
         return True
+
+    def restart_timers(self) -> None:
+        self.resumed_ms = self.now
+        for table in filter(None, self.tables):
+            table.first_bet_ms = self.now
+            if not table.closed:
+                table.window_start_ms = self.now
+
+    def after_success(self, operation: Operation, closed_before: int) -> None:
+        """End an automatic pause, and let the players pause again after a roll."""
+        if not isinstance(operation, Tick):
+            if self.automatic_rolls == 2:
+                self.restart_timers()
+            self.automatic_rolls = 0
+        if self.count_closed() > closed_before and all(
+            table.closed or not table.all_bets() or table.window_start_ms > self.resumed_ms
+            for table in filter(None, self.tables)
+        ):
+            self.pausers.clear()
+
+    def count_closed(self) -> int:
+        return sum(table.closed for table in self.tables if table)
 
     def finish(self, player: int, slot: int) -> bool:
         table = self.table(slot)
@@ -446,8 +456,7 @@ class ReferenceModel:
                 # A bet that wins and stays up counts as a new bet.
                 table.bets_at(index)[key].order = self.bet_counter
         if face == 1:
-            table.move_dice(table.next_seat(table.dice), self.now)
-            table.dice_held = False
+            table.end_turn()
         for seat in table.seats:
             if seat:
                 seat.ready = False
@@ -510,9 +519,12 @@ class ModelComparison(RuleBasedStateMachine):
         roots_before = roots(self.game.state)
         self.model.now = self.game.state.time_ms + ms
         (receipt,) = self.game.run_block((player, operation), ms=ms)
+        closed_before = self.model.count_closed()
         succeeded = apply_to_model()
         assert (receipt.code == 0) == succeeded, (operation, receipt)
-        if not succeeded:
+        if succeeded:
+            self.model.after_success(operation, closed_before)
+        else:
             assert roots(self.game.state) == roots_before
 
     @rule(player=Players)
@@ -584,6 +596,16 @@ class ModelComparison(RuleBasedStateMachine):
     @rule(player=Players, slot=Slots)
     def finish(self, player: int, slot: int) -> None:
         self.step(player, Finish(slot), lambda: self.model.finish(player, slot))
+
+    @rule(player=Players, paused=st.sampled_from([0, 0, 1]))
+    def set_paused(self, player: int, paused: int) -> None:
+        self.step(player, SetPaused(paused), lambda: self.model.set_paused(player, paused))
+
+    @rule(slot=Slots, faces=st.lists(st.sampled_from(SIDES), min_size=1, max_size=3))
+    def leave_unattended(self, slot: int, faces: list[int]) -> None:
+        for face in faces:
+            self.wait(0, slot, PARAMS.betting_max_ms)
+            self.settle(face)
 
     @rule(player=Players, slot=Slots, ms=st.sampled_from([300, 2_500, 10_000, 31_000]))
     def wait(self, player: int, slot: int, ms: int) -> None:
@@ -658,6 +680,7 @@ class ModelComparison(RuleBasedStateMachine):
         model, state = self.model, self.game.state
         assert self.game.racks == model.racks
         assert state.bank == model.bank
+        assert state.pause.is_paused == model.is_paused()
         assert len(state.sessions) == len(model.tables)
         for session, table in zip(state.sessions, model.tables, strict=True):
             assert (session is None) == (table is None)

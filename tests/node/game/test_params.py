@@ -2,8 +2,11 @@
 
 import msgspec
 import pytest
+from msgspec.structs import astuple
 
 from consensus.encoding import DecodeError, encode
+from node.game.craps.params import CrapsParams
+from node.game.options import StakeLimits
 from node.game.params import (
     CHIPS_MAX,
     BankMode,
@@ -12,6 +15,7 @@ from node.game.params import (
     encode_params,
     validate_params,
 )
+from node.game.sicbo.params import SicboParams
 
 DEFAULTS = GameParams()
 
@@ -62,8 +66,7 @@ def test_table_parameters_out_of_bounds_fail_to_decode(changes: dict[str, object
         ({"bank_mode": BankMode.POOL}, 2, "must be 0 when players fund"),
         ({"bank_mode": BankMode.BANKER, "bank": 0, "banker": 2}, 2, "only 2"),
         ({"banker": 1}, 2, "bank mode has no banker"),
-        ({"betting_min_ms": 21_000}, 2, "20000 ms is shorter"),
-        ({"shooter_ms": 61_000}, 2, "never expires"),
+        ({"betting_min_ms": 30_001}, 2, "betting_max_ms is 30000"),
     ],
 )
 def test_invalid_table_parameters_return_an_error_message(
@@ -87,3 +90,9 @@ def test_invalid_table_parameters_return_an_error_message(
 )
 def test_valid_table_parameters_pass_validation(changes: dict[str, object], players: int) -> None:
     assert validate_params(params_with(**changes), players) is None
+
+
+@pytest.mark.parametrize("options", [CrapsParams(), CrapsParams(crapless=1), SicboParams()])
+def test_no_default_limit_allows_a_bet_of_the_whole_buy_in(options: msgspec.Struct) -> None:
+    limits = [value for value in astuple(options) if isinstance(value, StakeLimits)]
+    assert max(limit.maximum for limit in limits) <= DEFAULTS.buy_in // 5

@@ -46,7 +46,6 @@ def params(options: CrapsParams) -> GameParams:
         operations_per_block=64,
         betting_min_ms=0,
         betting_max_ms=TIMER_MS_MAX,
-        shooter_ms=TIMER_MS_MAX,
         absent_ms=TIMER_MS_MAX,
         rules=encode_choice(CRAPS, options),
     )

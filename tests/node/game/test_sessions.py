@@ -224,18 +224,6 @@ def test_contract_bets_are_rolled_automatically_and_paid_after_all_players_left(
     assert game.session().seats == [None]
 
 
-def test_bet_between_two_timer_operations_in_one_block_starts_the_shooter_timer() -> None:
-    game = GameHarness().open_session(0, 1)
-    game.bet(0, RIDE, 10)
-    # This bet qualifies another seat to shoot, which starts the shooter timeout.
-    bet = PlaceBet(0, RIDE, 0, 10)
-    receipts = game.run_block((0, Ready(0)), (2, Tick(0)), (1, bet), (2, Tick(0)))
-    assert [(receipt.code, receipt.values) for receipt in receipts[1::2]] == [
-        (ReceiptCode.NOT_DUE, (29_000,)),
-        (ReceiptCode.NOT_DUE, (9_000,)),
-    ]
-
-
 @pytest.mark.parametrize(
     "operation",
     [

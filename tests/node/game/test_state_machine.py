@@ -60,17 +60,17 @@ def test_firing_an_event_missing_from_the_transition_table_fails_an_assertion() 
 OP, BE, CL, XX, SE, FI = Phase
 R = ReceiptCode
 # Rows are phases and columns are events. An entry is the target phase, the refusal code, or None
-# for an impossible pair. The columns are BET, EMPTIED, ROLL, WINDOW_OVER, SHOOTER_TIMEOUT, DECLINE,
+# for an impossible pair. The columns are BET, EMPTIED, ROLL, WINDOW_OVER, DECLINE,
 # BLOCK_END, DICE, PAID and FINISH.
 EXPECTED: dict[Phase, tuple[Phase | ReceiptCode | None, ...]] = {
-    OP: (BE, None, R.NO_BETS_PLACED, R.NO_TIMER, R.NO_TIMER, OP, None, None, None, FI),
-    BE: (None, OP, CL, CL, BE, BE, None, None, None, R.NOT_EMPTY),
-    CL: (None, OP, R.ROLL_CALLED, R.ROLL_CALLED, R.ROLL_CALLED, R.ROLL_CALLED, XX, None, None,
+    OP: (BE, None, R.NO_BETS_PLACED, R.NO_TIMER, OP, None, None, None, FI),
+    BE: (None, OP, CL, CL, BE, None, None, None, R.NOT_EMPTY),
+    CL: (None, OP, R.ROLL_CALLED, R.ROLL_CALLED, R.ROLL_CALLED, XX, None, None,
          R.NOT_EMPTY),
-    XX: (None, None, R.NO_MORE_BETS, R.NO_MORE_BETS, R.NO_MORE_BETS, R.NO_MORE_BETS, None, SE,
+    XX: (None, None, R.NO_MORE_BETS, R.NO_MORE_BETS, R.NO_MORE_BETS, None, SE,
          None, R.NOT_EMPTY),
-    SE: (None, OP, None, None, None, None, None, None, BE, None),
-    FI: (None,) * 10,
+    SE: (None, OP, None, None, None, None, None, BE, None),
+    FI: (None,) * 9,
 }  # fmt: skip
 
 
@@ -95,7 +95,6 @@ def test_every_pair_of_session_phase_and_event_has_the_expected_transition(
     [
         SessionEvent.ROLL,
         SessionEvent.WINDOW_OVER,
-        SessionEvent.SHOOTER_TIMEOUT,
         SessionEvent.DECLINE,
         SessionEvent.FINISH,
     ],
@@ -137,7 +136,7 @@ def test_session_performs_the_effects_of_a_transition_in_order() -> None:
         ),
         context,
     )
-    assert (session.phase, session.dice, session.dice_ms) == (Phase.CLOSING, 0, 900)
+    assert (session.phase, session.dice) == (Phase.CLOSING, 0)
     assert session.caller == 1
     session.perform(Transition(Phase.CLOSED, (), (SessionEffect.CLEAR_CALLER,)), context)
     assert session.caller == NOBODY

@@ -19,7 +19,7 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.simplex.engine import genesis
-from node.game.operations import CreateSession, PlaceBet, Ready, Sit
+from node.game.operations import CreateSession, PlaceBet, Ready, SetPaused, Sit
 from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
@@ -274,6 +274,18 @@ def test_admitting_a_member_is_refused_if_table_closed_sender_non_voting_or_requ
     assert validator.execute(*leader.build(admit)) is None
     [(_, _, [receipt])] = validator.execution.final.result.actions
     assert receipt.code == code
+
+
+@pytest.mark.parametrize(
+    ("player", "code"), [(2, ReceiptCode.DONE), (3, ReceiptCode.PAUSE_NEEDS_VOTE)]
+)
+def test_only_a_validator_can_pause_the_table(player: int, code: ReceiptCode) -> None:
+    validator, leader = (ExecutionHarness(4, validators=3) for _ in range(2))
+    pause = sign_action(KEYS[player], CHAIN, player, 1, [SetPaused(1)])
+    assert validator.execute(*leader.build(pause)) is None
+    [(_, _, [receipt])] = validator.execution.final.result.actions
+    assert receipt.code == code
+    assert validator.execution.final.game.pause.is_paused == (code == ReceiptCode.DONE)
 
 
 def test_new_member_is_refused_if_another_buy_in_would_exceed_the_chip_limit() -> None:

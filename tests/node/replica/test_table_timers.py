@@ -20,7 +20,7 @@ LATE_MS_MAX = 500
 
 def cluster_with_place_bet(players: int) -> CrapsCluster:
     """Return a cluster with two sessions, where only the timer rolls the dice in session 0."""
-    params = GameParams(betting_min_ms=1_000, shooter_ms=WINDOW_MS, betting_max_ms=WINDOW_MS)
+    params = GameParams(betting_min_ms=1_000, betting_max_ms=WINDOW_MS)
     table = CrapsCluster(
         players, seed=1, params=params, links=Links(latency=DurationDistribution("1ms"))
     )
@@ -56,6 +56,18 @@ def test_automatic_roll_happens_on_time_while_another_session_keeps_producing_bl
             table.network.run(table.network.now_ms + 10)
     assert len(table.results) > 200
     assert any(0 in result.closed for result in table.results)
+
+
+def test_unattended_table_pauses_and_stays_idle_until_a_player_bets() -> None:
+    table = cluster_with_place_bet(1)
+    table.network.run(table.network.now_ms + 10 * WINDOW_MS)
+    [replica] = table.replicas
+    assert sum(len(result.rolls) for result in table.results) == 2
+    assert replica.final.game.pause.is_paused
+    assert replica.final.next_due() is None
+    table.submit_and_wait(0, PlaceBet(0, CrapsBet.FIELD, 0, 5))
+    table.network.run(table.network.now_ms + WINDOW_MS + LATE_MS_MAX)
+    assert sum(len(result.rolls) for result in table.results) == 3
 
 
 def test_lone_node_schedules_a_consensus_deadline_as_soon_as_it_admits_a_member() -> None:

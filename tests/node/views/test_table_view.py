@@ -89,7 +89,7 @@ def test_table_view_has_the_earliest_roll_time_and_the_shooter_deadline() -> Non
         state.apply(player, PlaceBet(0, CrapsBet.PASS, 0, 10), index + 2)
     view, params = make_view(state, [], clock_ms=1_500), state.params
     assert view.roll_allowed_ms == state.time_ms + params.betting_min_ms
-    assert (view.due_ms, view.due_passes_dice) == (state.time_ms + params.shooter_ms, True)
+    assert view.due_ms == state.time_ms + params.betting_max_ms
     assert view == make_view(state, [], clock_ms=1_600), (
         "views that differ only in the clock must be equal"
     )

@@ -71,7 +71,8 @@ export function buildGame({
     sitsOut: Boolean(me && me.sits_out),
     rollAllowedMs: view.roll_allowed_ms,
     dueMs: view.due_ms,
-    duePassesDice: view.due_passes_dice,
+    isPaused: view.paused,
+    pausedBy: view.paused_by,
     session: view.session,
     rolls: view.rolls,
     hasPuck,
@@ -136,7 +137,6 @@ export function detectShooterChange(game, before) {
   if (previous.name === current.name) return before.shooterChange;
   const previousNow = game.players.find((player) => player.name === previous.name);
   const currentBefore = before.players.find((player) => player.name === current.name);
-  if (previousNow?.sitsOut) return { reason: "timedOut", previous };
   if (before.isShooterTentative) return null; // That player never held the dice.
   if (!previousNow?.seated) return { reason: "left", previous };
   return current.betCount === (currentBefore?.betCount ?? 0) && !currentBefore?.sitsOut

@@ -112,6 +112,7 @@ const PASSIVE_STEPS = [
   "reconnecting",
   "expired",
   "paused",
+  "pausedByPlayer",
 ];
 
 function drawRail() {

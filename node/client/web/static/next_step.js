@@ -91,6 +91,7 @@ export function statusTexts(game) {
   const [request] = game.joinRequests;
   const values = {
     host: game.host,
+    pausedBy: game.pausedBy,
     approvals: request?.approvals,
     needed: request?.needed,
     name: name ?? "",
@@ -101,9 +102,8 @@ export function statusTexts(game) {
   const s = Math.ceil(msUntil(key === "ready" ? game.rollAllowedMs : game.dueMs) / 1000);
   const isPlaying = game.isSeated && !blockedReason(game);
   const isCountingDown = s > 0 && s <= COUNTDOWN_SECONDS && isPlaying;
-  const dueKey = !game.duePassesDice ? "autoRoll" : isMyRoll ? "myRoll" : "dicePass";
   const countdown = isCountingDown
-    ? fill(TEXT.countdown[key] ?? TEXT.countdown[dueKey], { s })
+    ? fill(TEXT.countdown[key] ?? TEXT.countdown.autoRoll, { s })
     : "";
   if (key.startsWith("point")) {
     if (shooter && last !== game.point) headline = fill(TEXT.pointStillOn, values);
@@ -112,6 +112,7 @@ export function statusTexts(game) {
   }
   if (!game.hasPuck && last && key.startsWith("nextRoll"))
     headline = `${fill(TEXT.rolled, values)} ${headline}`;
+  if (game.isPaused) return [headline, hint, ""];
   const result = resultText(game);
   if (isPlaying && game.sitsOut && !isMyRoll) hint = TEXT.hint.sittingOut;
   else if (isPlaying && game.shooterChange) {
@@ -161,6 +162,7 @@ function statusKey(game, shooter, stillBetting) {
   if (game.waitingFor.length) return "paused";
   if (game.session < 0) return "empty";
   if (game.rolling) return "rolling";
+  if (game.isPaused) return game.pausedBy ? "pausedByPlayer" : "pausedIdle";
   if (!game.isSeated) return "watching";
   if (game.decision && shooter) return game.decision + suffix;
   if (game.decision === "sevenOut") return "sevenOutNoShooter";
@@ -207,6 +209,7 @@ export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
   const hasBets = Object.keys(myBets).length > 0;
   const canBet = [...game.areas.values()].some(({ min_bet: min }) => Math.max(min, 1) <= game.stack);
   if (!canBet && !hasBets) return game.rebuy ? ["rebuy", { n: game.rebuy }] : ["outOfChips"];
+  if (game.pausedBy) return ["pausedByPlayer"];
   const isOpen = (name) => canBet && !closedReason(game, name);
   const repeatable = canBet ? repeatableBets(game) : [];
   if ((game.decision || !game.hasPuck) && !hasBetSinceRoll && repeatable.length) {

@@ -23,6 +23,8 @@ export const TEXT = {
     pointMe: ["Point is {n}. Your roll.", "{n} wins for Pass, 7 for Don’t Pass."],
     pointNoShooter: ["The point is {n}.", "{n} wins for Pass, 7 for Don’t Pass."],
     paused: ["Waiting for {name}.", "Disconnected for now. All bets are safe."],
+    pausedByPlayer: ["{pausedBy} paused the game.", "No rolls until a voting player resumes it."],
+    pausedIdle: ["Paused: nobody was playing.", "Any bet or roll resumes the game."],
     otherTab: ["You’re playing in another tab.", "Your seat and your chips are there."],
     reconnecting: ["Reconnecting…", "Your bets are safe."],
     expired: ["This link has expired.", "Open the new link shown in the terminal."],
@@ -52,12 +54,9 @@ export const TEXT = {
   countdown: {
     ready: "The shooter can roll in {s}s.",
     autoRoll: "Auto-roll in {s}s.",
-    dicePass: "The dice pass to the next player in {s}s.",
-    myRoll: "Roll within {s}s or the dice pass on.",
   },
   shooterChange: {
     left: "{previous} left. New shooter.",
-    timedOut: "{previous} timed out. New shooter.",
     passed: "{previous} passed the dice.",
   },
   // [label, caption] of the primary button for each result of `nextStep`.
@@ -66,6 +65,7 @@ export const TEXT = {
     full: ["The table is full", "Ask {host} to add a seat"],
     tapBet: ["Tap a bet", "That puts your chip on it"],
     joining: ["Joining…", "Waiting for the other players to approve"],
+    pausedByPlayer: ["Paused", "You can still change your bets"],
     playHere: ["Play here", "This takes over from the other tab"],
     start: ["Start the game", "Friends can join later"],
     sit: ["Sit down", "Your stack is {n} chips"],

@@ -15,7 +15,6 @@ from playwright.sync_api import Page, expect
 
 from consensus.crypto.signing import PublicKey, key_id
 from consensus.encoding import encode
-from node.game.craps.bets import CrapsBet
 from node.game.operations import Leave, PlaceBet, Sit, TakeDown
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import SetVote
@@ -244,21 +243,18 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(visit: Visit, par
 def test_unresponsive_guests_sit_out_and_do_not_block_the_game(
     visit: Visit, tmp_path: Path
 ) -> None:
-    with single_node_table(tmp_path / "anna", "--rule", "shooter_ms=1500") as (address, _):
+    with single_node_table(tmp_path / "anna") as (address, _):
         guest_url = start_guest_server(address)
         idle_guests = [Guest(guest_url, Keys(bytes([number]) * 32)) for number in range(3)]
         for guest, name in zip(idle_guests, ("Max", "Zoe", "Ida"), strict=True):
             assert guest.join(name)[1][0]["refused"] == ""
             assert guest.post_action(guest.sign(1, Sit(0)))[1][0]["refused"] == ""
         phone = sit_down(visit, guest_url, "Dan")
-        for guest in idle_guests:
-            bet = guest.sign(2, PlaceBet(0, CrapsBet.PASS, 0, 10))
-            assert guest.post_action(bet)[1][0]["refused"] == ""
         phone.locator("#bet-pass").click()
+        throw_once(phone)
         expect(phone.locator("#players .sitting-out")).to_have_count(3)
         expect(phone.locator("#players .sitting-out").first).to_contain_text("sits out")
-        expect(phone.locator("#hint")).to_contain_text("timed out. New shooter.")
-        for _ in range(5):
+        for _ in range(4):
             throw_once(phone)  # Every roll that the page offers must be accepted.
         expect(phone.locator("#players .sitting-out")).to_have_count(3)
         phone.close()

@@ -122,12 +122,16 @@ def test_next_shooter_is_not_named_while_it_could_still_change(texts: GetTexts) 
     assert texts(replace(tentative, board=TABLE.board)).headline == "The point is 6."
 
 
-def test_countdown_distinguishes_automatic_roll_from_passing_the_dice(texts: GetTexts) -> None:
-    soon = replace(TABLE, due_ms=4_500)
-    assert texts(soon).countdown == "Auto-roll in 5s."
-    slow = replace(soon, due_passes_dice=True)
-    assert texts(slow).countdown == "The dice pass to the next player in 5s."
-    assert texts(replace(slow, shooter=1)).countdown == "Roll within 5s or the dice pass on."
+def test_countdown_shows_the_automatic_roll_and_a_pause_replaces_it(texts: GetTexts) -> None:
+    assert texts(replace(TABLE, due_ms=4_500)).countdown == "Auto-roll in 5s."
+    paused = replace(TABLE, me=0, paused=True, roll_allowed_ms=1_500)
+    assert texts(paused)[:3] == (
+        "Paused: nobody was playing.",
+        "Any bet or roll resumes the game.",
+        "",
+    )
+    manual = texts(replace(paused, paused_by="ben"))
+    assert (manual.headline, manual.step) == ("ben paused the game.", "Paused")
 
 
 def test_shooter_sees_which_players_are_still_betting_and_for_how_long(texts: GetTexts) -> None:

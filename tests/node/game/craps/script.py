@@ -12,7 +12,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.craps.board import POINT
 from node.game.craps.dice import outcome_of
 from node.game.craps.params import CrapsParams
-from node.game.operations import Operation, PlaceBet, Reduce, TakeDown, Tick, Working, place
+from node.game.operations import Operation, PlaceBet, Ready, Reduce, TakeDown, Tick, Working, place
 from node.game.options import parse_options
 from node.game.params import TIMER_MS_MAX, GameParams
 from node.game.receipts import describe
@@ -34,7 +34,7 @@ class ScriptRunner:
     def _open(self, options: CrapsParams) -> None:
         rules = encode_choice(CRAPS, options)
         params = GameParams(
-            buy_in=RACK, betting_min_ms=0, betting_max_ms=WINDOW_MS, shooter_ms=WINDOW_MS,
+            buy_in=RACK, betting_min_ms=0, betting_max_ms=WINDOW_MS,
             absent_ms=TIMER_MS_MAX, rules=rules,
         )  # fmt: skip
         self._game = GameHarness(2, params, GAMES).open_session(0, 1, game=CRAPS)
@@ -93,7 +93,7 @@ class ScriptRunner:
 
     def _roll(self, low: int, high: int) -> str:
         # This bet is refused if a point is set, but then the earlier line bet is still up.
-        self._game.run_block((1, self._line_bet))
+        self._game.run_block((1, self._line_bet), (1, Ready(0)))  # `Ready` prevents a pause.
         self._game.expect_ok((1, Tick(0)), ms=WINDOW_MS)
         self._game.run_block(outcomes=[(0, outcome_of(low, high))])
         result, descriptions = self._game.results[-1], []

@@ -1,0 +1,53 @@
+"""An independent model of a table's pauses (PROTOCOL 12.4)."""
+
+from netsim.checkers.invariants import InvariantViolationError
+
+UNATTENDED_ROLLS = 2
+
+
+class PauseChecker:
+    """Follows the successful operations of a table, and checks that a paused table does not roll.
+
+    The methods raise `InvariantViolationError` for an operation that should have been refused.
+    """
+
+    def __init__(self) -> None:
+        """Start with a running table."""
+        self._is_manual = False
+        self._automatic_rolls = 0
+        self._pausers: set[int] = set()
+
+    def on_set_paused(self, player: int, paused: int) -> None:
+        """Record a `set-paused` operation."""
+        if paused and player in self._pausers:
+            raise InvariantViolationError(f"pause: player {player} paused twice before one roll")
+        if not paused and not self._is_paused():
+            raise InvariantViolationError(f"pause: player {player} resumed a running table")
+        if paused:
+            self._pausers.add(player)
+        self._is_manual, self._automatic_rolls = bool(paused), 0
+
+    def on_player_operation(self) -> bool:
+        """Record another game operation than a tick. Return True if it ends an automatic pause."""
+        ends_pause = self._automatic_rolls >= UNATTENDED_ROLLS
+        self._automatic_rolls = 0
+        return ends_pause
+
+    def on_tick(self) -> None:
+        """Record that a timer fired."""
+        if self._is_paused():
+            raise InvariantViolationError("pause: a timer fired while the table was paused")
+
+    def on_roll(self, *, is_automatic: bool) -> None:
+        """Record the call of a roll."""
+        if self._is_manual:
+            raise InvariantViolationError("pause: a roll was called while the table was paused")
+        self._automatic_rolls += is_automatic
+
+    def on_close(self) -> None:
+        """Record the end of a block that closed betting."""
+        if not self._is_manual:
+            self._pausers.clear()
+
+    def _is_paused(self) -> bool:
+        return self._is_manual or self._automatic_rolls >= UNATTENDED_ROLLS

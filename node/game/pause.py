@@ -1,0 +1,35 @@
+"""The replicated pause state of a table (PROTOCOL 12.4)."""
+
+from consensus.encoding import Record, Uint
+from node.game.options import Bit
+
+AUTOMATIC_ROLLS_MAX = 2
+"""The table pauses after this many automatic rolls in a row without a player's operation. One such
+roll may be a slow shooter's; two mean that nobody is watching.
+"""
+
+
+class Pause(Record, frozen=True):
+    """Whether a table is paused, and which validators may not pause it again yet.
+
+    Attributes:
+        manual: 1 if the last player in `pausers` has paused the table and nobody has resumed it.
+        automatic_rolls: The number of automatic rolls since a player's last operation.
+        resumed_ms: The block time at which a pause last ended.
+        pausers: The players who have used their pause for the coming roll, oldest first.
+    """
+
+    manual: Bit = 0
+    automatic_rolls: Uint = 0
+    resumed_ms: Uint = 0
+    pausers: tuple[Uint, ...] = ()
+
+    @property
+    def is_paused(self) -> bool:
+        """True if the timers are stopped, by a validator or because nobody is playing."""
+        return bool(self.manual) or self.automatic_rolls >= AUTOMATIC_ROLLS_MAX
+
+    @property
+    def paused_by(self) -> int | None:
+        """The player who paused the table, or None if it is running or has paused by itself."""
+        return self.pausers[-1] if self.manual else None

@@ -1,0 +1,130 @@
+"""Manual and automatic pauses (PROTOCOL 12.4)."""
+
+import pytest
+
+from node.game.operations import (
+    CreateSession,
+    Operation,
+    PlaceBet,
+    Ready,
+    Roll,
+    SetPaused,
+    Sit,
+    TakeDown,
+    Tick,
+    place,
+)
+from node.game.receipts import DONE, ReceiptCode
+from tests.node.game.tables import SHORT_TIMERS, GameHarness
+from tests.node.game.tiny import FIELD, GAME, RIDE
+
+MIN_MS, MAX_MS = SHORT_TIMERS.betting_min_ms, SHORT_TIMERS.betting_max_ms
+HOUR_MS = 3_600_000
+PAUSE, RESUME = SetPaused(1), SetPaused(0)
+FIELD_BET = PlaceBet(0, FIELD, 0, 1)
+
+
+@pytest.fixture
+def game() -> GameHarness:
+    """Return a game in the middle of player 0's hand, with a contract bet at both seats."""
+    game = GameHarness().open_session(0, 1)
+    for player in range(2):
+        game.bet(player, RIDE, 10)
+    game.roll(2)
+    return game
+
+
+def roll_automatically(game: GameHarness, count: int = 1) -> None:
+    for _ in range(count):
+        game.expect_ok((2, Tick(0)), ms=MAX_MS)
+        game.run_block(outcomes=[(0, 2)])
+
+
+def test_manual_pause_stops_rolls_and_timers_and_no_bet_ends_it(game: GameHarness) -> None:
+    roll_automatically(game)
+    game.expect_ok((2, PAUSE), (1, FIELD_BET), (1, Ready(0)))
+    assert (game.state.due(), game.state.pause.paused_by) == (None, 2)
+    for player, operation in (0, Roll(0)), (2, Tick(0)), (3, PAUSE):
+        assert game.expect_refusal(player, operation, ms=HOUR_MS).code == ReceiptCode.PAUSED
+    assert game.expect_refusal(1, TakeDown(0, RIDE, 0)).code, "a contract bet stays up"
+
+
+def test_resuming_restarts_the_betting_window_and_the_absence_timers(game: GameHarness) -> None:
+    game.expect_ok((0, PAUSE))
+    game.expect_ok((3, RESUME), ms=HOUR_MS)
+    assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
+    assert game.expect_refusal(0, Roll(0), ms=MIN_MS - 1).code == ReceiptCode.TOO_EARLY
+
+
+def test_running_table_cannot_be_resumed_to_restart_its_timers(game: GameHarness) -> None:
+    assert game.expect_refusal(0, RESUME).code == ReceiptCode.NOT_PAUSED
+
+
+@pytest.mark.parametrize("operations", [(PAUSE,), (PAUSE, RESUME)])
+def test_called_roll_closes_and_is_paid_despite_a_pause_in_the_same_block(
+    game: GameHarness, operations: tuple[Operation, ...]
+) -> None:
+    since_ms = game.session().since_ms
+    game.expect_ok((0, Roll(0)), *((1, operation) for operation in operations), ms=MIN_MS)
+    assert game.closed == (0,)
+    assert game.session().since_ms == since_ms, "validators check the window's real start"
+    game.run_block(outcomes=[(0, 0)])
+    assert game.racks[:2] == [9_990, 9_990]
+    assert game.state.pause.paused_by == (1 if operations == (PAUSE,) else None)
+
+
+def test_each_validator_can_pause_once_per_roll(game: GameHarness) -> None:
+    game.expect_ok((0, PAUSE), (0, RESUME), (1, PAUSE), (0, RESUME))
+    for player in range(2):
+        assert game.expect_refusal(player, PAUSE).code == ReceiptCode.PAUSE_USED
+    game.roll(2)
+    game.expect_ok((0, PAUSE))
+
+
+def test_roll_in_another_session_does_not_renew_the_pause(game: GameHarness) -> None:
+    game.expect_ok((1, CreateSession(GAME)), (1, Sit(1)), (1, PAUSE), (1, RESUME))
+    game.expect_ok((1, PlaceBet(1, RIDE, 0, 1)), (1, Roll(1)))
+    assert game.expect_refusal(1, PAUSE).code == ReceiptCode.PAUSE_USED
+
+
+def test_table_pauses_after_two_automatic_rolls_without_an_operation(game: GameHarness) -> None:
+    roll_automatically(game)
+    assert game.state.due() is not None
+    assert game.expect_refusal(1, Roll(0)).code == ReceiptCode.NOT_SHOOTER
+    roll_automatically(game)
+    assert (game.state.due(), game.state.pause.paused_by) == (None, None)
+    assert game.expect_refusal(2, Tick(0), ms=HOUR_MS).code == ReceiptCode.PAUSED
+
+
+def test_operation_between_automatic_rolls_prevents_the_pause_without_extending_the_window(
+    game: GameHarness,
+) -> None:
+    for _ in range(3):
+        roll_automatically(game)
+        due = game.state.due()
+        game.expect_ok((0, Ready(0)), (1, Ready(0)))
+        assert game.state.due() == due is not None
+
+
+@pytest.mark.parametrize(
+    "operation", [FIELD_BET, place(0, [((FIELD, 0), 1)] * 2), Ready(0), RESUME]
+)
+def test_any_operation_ends_an_automatic_pause_with_a_full_window(
+    game: GameHarness, operation: Operation
+) -> None:
+    roll_automatically(game, 2)
+    game.expect_ok((1, operation), ms=HOUR_MS)
+    assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
+
+
+def test_roll_ends_an_automatic_pause(game: GameHarness) -> None:
+    roll_automatically(game, 2)
+    game.expect_ok((0, Roll(0)), ms=HOUR_MS)
+    game.run_block(outcomes=[(0, 2)])
+    assert game.state.due() == (game.state.time_ms + MAX_MS, 0)
+
+
+def test_batch_of_bets_is_left_to_the_path_that_ends_an_automatic_pause(game: GameHarness) -> None:
+    assert game.state.fork().apply_batch(1, [FIELD_BET], 0) == [DONE]
+    roll_automatically(game, 2)
+    assert game.state.fork().apply_batch(1, [FIELD_BET], 0) is None
