@@ -31,11 +31,11 @@ from node.cli.table_options import (
     TableArguments,
     house_rules,
     table_options,
-    validate_offered_params,
 )
 from node.client.status_text import as_sentence
 from node.client.terminal import fault_tolerance_text
 from node.errors import OperatorError
+from node.game.registry import validate_offered_params
 from node.network.address_book import AddressBook, load_address_book
 from node.network.interfaces import announced_addresses
 from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, OtherRulesError, format_invite

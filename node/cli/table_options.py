@@ -16,9 +16,8 @@ import msgspec
 
 from consensus.encoding import DecodeError, Record, convert_as
 from node.errors import OperatorError
-from node.game import odds
 from node.game.options import OptionFormat, StakeLimits, format_field_error, rule_help
-from node.game.params import GameParams, decode_params, encode_params, validate_params
+from node.game.params import GameParams, encode_params, validate_params
 from node.game.registry import (
     NUMBERS,
     OPTION_FORMATS,
@@ -26,6 +25,7 @@ from node.game.registry import (
     encode_choice,
     named_options,
     rules_of_table,
+    validate_edges,
 )
 from node.game.rules import GameRules
 from node.storage.config import DataDir
@@ -72,30 +72,11 @@ class TableArguments:
         Computing the edge of every bet takes about a second. The default rules are not checked.
         """
         params, rules = self._parse()
-        if error := _validate_edges(params, rules):
+        if error := validate_edges(params, rules):
             raise OperatorError(f"house rules: {error}")
 
     def _parse(self) -> tuple[GameParams, GameRules]:
         return parse_params(self.game, self.rules, buy_in=self.buy_in, bank=self.bank)
-
-
-def validate_offered_params(data: bytes) -> str | None:
-    """Return the reason why a joining node should reject these encoded `GameParams`, or None."""
-    try:
-        params = decode_params(data)
-    except DecodeError as error:
-        return f"they cannot be decoded: {error}"
-    rules = rules_of_table(params.rules)
-    return rules if isinstance(rules, str) else _validate_edges(params, rules)
-
-
-def _validate_edges(params: GameParams, rules: GameRules) -> str | None:
-    """Return an error message if a bet's house edge is out of bounds, else None.
-
-    The default rules are skipped, because the test suite checks them.
-    """
-    is_default = rules.options == type(rules.options)() and not params.rake_bp
-    return None if is_default else odds.validate_house_edge(rules, params.rake_bp)
 
 
 def game_option(command: C) -> C:

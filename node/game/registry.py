@@ -14,7 +14,9 @@ from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
+from node.game.odds import validate_house_edge
 from node.game.options import OptionFormat, parse_options
+from node.game.params import GameParams, decode_params
 from node.game.rules import GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
@@ -88,3 +90,22 @@ def named_options(game: int, overrides: Mapping[str, object]) -> Record | str:
     """Build a game's options from values by name and defaults, or return an error message."""
     name = next(name for name, number in NUMBERS.items() if number == game)
     return parse_options(OPTIONS[game], name, overrides)
+
+
+def validate_offered_params(data: bytes) -> str | None:
+    """Return the reason why a joining node should reject these encoded `GameParams`, or None."""
+    try:
+        params = decode_params(data)
+    except DecodeError as error:
+        return f"they cannot be decoded: {error}"
+    rules = rules_of_table(params.rules)
+    return rules if isinstance(rules, str) else validate_edges(params, rules)
+
+
+def validate_edges(params: GameParams, rules: GameRules) -> str | None:
+    """Return an error message if a bet's house edge is out of bounds, else None.
+
+    The default rules are skipped, because the test suite checks them.
+    """
+    is_default = rules.options == type(rules.options)() and not params.rake_bp
+    return None if is_default else validate_house_edge(rules, params.rake_bp)

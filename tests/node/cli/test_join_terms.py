@@ -3,11 +3,10 @@
 import pytest
 
 from consensus.encoding import encode
-from node.cli.table_options import validate_offered_params
 from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
 from node.game.params import GameParams, encode_params
-from node.game.registry import CRAPS, SICBO, GameChoice, encode_choice
+from node.game.registry import CRAPS, SICBO, GameChoice, encode_choice, validate_offered_params
 from node.game.sicbo.params import SicboParams
 from tests.node.network.lobbies import lobby
 
