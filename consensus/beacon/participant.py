@@ -21,7 +21,7 @@ from consensus.beacon.block_items import (
     recompute_seed,
 )
 from consensus.beacon.dealer import Backoff, Dealer
-from consensus.beacon.reconstruction import RollReconstruction
+from consensus.beacon.reconstruction import KnownShares, RollReconstruction
 from consensus.beacon.state import UNUSED_BATCHES_MAX, BeaconState, PendingRoll, SettledRoll
 from consensus.crypto.signing import (
     Domain,
@@ -302,6 +302,10 @@ class Beacon:
                     RollWaiting(roll.roll.roll, roll.roll.height, tuple(sorted(holders)))
                 )
         return tuple(waiting)
+
+    def known_shares(self) -> tuple[KnownShares, ...]:
+        """Return what this node knows of each roll whose close is final and that is not settled."""
+        return tuple(in_progress.roll.known_shares() for in_progress in self._rolls.values())
 
     def items(self, state: BeaconState) -> tuple[bytes, ...]:
         """Return the deal certificates, then the roll settlements, for a block on `state`.

@@ -21,11 +21,12 @@ from consensus.beacon.block_items import (
 )
 from consensus.beacon.state import PendingRoll
 from consensus.crypto.merkle import MerkleTree
-from consensus.crypto.signing import Envelope
-from consensus.encoding import Digest, encode
+from consensus.crypto.signing import Envelope, build_envelope
+from consensus.encoding import Bytes32, Digest, Record, Uint, encode
 from consensus.protocol.validators import ValidatorIndex, bitmap
 from consensus.vss.dealing import (
     HeldShares,
+    Holder,
     is_dealt,
     is_field_element,
     path_length,
@@ -34,6 +35,30 @@ from consensus.vss.dealing import (
 from consensus.vss.reveal import RevealPayload, SecretId, secrets_digest
 
 Path = tuple[bytes, ...]
+
+
+class ProvenShare(Record, frozen=True):
+    """A holder's share of a roll's `secret`-th secret, with its concatenated Merkle path."""
+
+    secret: Uint
+    holder: Holder
+    value: Bytes32
+    path: bytes
+
+
+class KnownShares(Record, frozen=True):
+    """All that is known of the secrets of the roll that block `close_hash` closed (PROTOCOL 16).
+
+    Attributes:
+        settle: The settle item if every secret is reconstructed. The other fields are then empty.
+        proven: The shares with Merkle paths, except those published on the chain.
+        reveals: The signed reveals without paths, at most one per holder.
+    """
+
+    close_hash: Bytes32
+    settle: bytes
+    proven: tuple[ProvenShare, ...]
+    reveals: tuple[bytes, ...]
 
 
 class _Secret:
@@ -313,6 +338,31 @@ class RollReconstruction:
                 invalid_positions.append(secret.position)
         self._try_reconstruct()
         return tuple(invalid_positions)
+
+    def add_proven_shares(self, shares: Sequence[ProvenShare]) -> None:
+        """Add those of `shares` whose Merkle paths are valid, and ignore the others."""
+        for share in shares:
+            if share.secret < len(self._secrets) and share.holder < self._context.validators.n:
+                path = split_digests(share.path)
+                self._secrets[share.secret].add_proven_share(share.holder, share.value, path)
+        self._try_reconstruct()
+
+    def known_shares(self) -> KnownShares:
+        """Return all that this node knows of the roll. Signatures of reveals are not verified."""
+        if self.item is not None:
+            return KnownShares(self.roll.close_hash, self.item, (), ())
+        proven = tuple(
+            ProvenShare(at, holder, value, b"".join((secret.root, *inner, *secret.outer)))
+            for at, secret in enumerate(self._secrets)
+            for holder, (value, inner) in sorted(secret.proven.items())
+            if secret.root is not None and holder not in secret.dealing.published.holders
+        )
+        reveals = tuple(
+            build_envelope(signed.kid, signed.payload, signed.signature)
+            for (_, has_paths), (_, signed) in self._unchecked_reveals.items()
+            if not has_paths
+        )
+        return KnownShares(self.roll.close_hash, b"", proven, reveals)
 
     def _try_reconstruct(self) -> None:
         if self.item is not None:

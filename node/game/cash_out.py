@@ -232,7 +232,9 @@ class _DecisionSolver:
         for state in component:
             weights = {decision: Fraction(weight) for decision, weight in decided[state].items()}
             for after, weight in moves[state].items():
-                for decision, probability in self._solved.get(after, {}).items():
+                # Another thread may have solved this component in the meantime.
+                solved = {} if after in component else self._solved[after]
+                for decision, probability in solved.items():
                     weights[decision] = weights.get(decision, 0) + weight * probability
             exits.append(weights)
         decisions = list({decision: None for weights in exits for decision in weights})

@@ -115,6 +115,13 @@ class SharedState:
         clone._touched_accounts, clone._touched_sessions = {}, {}
         return clone
 
+    def use_private_caches(self) -> None:
+        """Stop sharing the process-wide position caches, so that another thread may play on."""
+        self._games = {
+            number: PositionCache(cache.rules, self.params.rake_bp)
+            for number, cache in self._games.items()
+        }
+
     @property
     def bank(self) -> int:
         """The number of chips in the bank."""

@@ -83,6 +83,11 @@ class ResultStore:
         held = self.best(chain_id)
         return None if held is None else held.result
 
+    def verified(self, chain_id: bytes) -> Result | None:
+        """Return the best result of a table if this node computed its summary, otherwise None."""
+        held = self.best(chain_id)
+        return held.result if held is not None and held.is_verified else None
+
     def last_entry(
         self, group: bytes, identity: bytes, *, before: bytes | None = None
     ) -> PlayerResult | None:

@@ -30,6 +30,7 @@ from node.network.invite import Invite
 from node.network.nat_traversal import NatTraversal
 from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, PeerState, PeerStatus
 from node.network.relay import BYTES_PER_SECOND, QUEUE_BYTES_MAX, RELAY_FRAME
+from node.network.result_exchange import CHUNK_BYTES, RESULT_FRAME, ResultExchange, ResultSession
 from node.replica.effects import PeerId
 from node.storage.table_file import Table
 from transport.base import (
@@ -63,17 +64,25 @@ Socket buffers hold many minutes of requests, and only closing the link empties 
 """
 ANNOUNCEMENT_DELAY_SECONDS = 0.001
 """Pause in reading from a peer per announcement; several times the processing cost."""
+RESULT_WAIT_SECONDS = 0.05
+"""How long a frame of the result exchange waits before it checks a busy send queue again."""
 DEPARTED_LINK_SECONDS = 60.0
 """How long a link to a member that has left stays open, so that it sees its departure finalized."""
 
 
 _FRAME_TYPE = operator.itemgetter(0)
 _MESH_FRAME_TYPES = frozenset(
-    {int(FrameType.PEER_ADDRS), RELAY_FRAME, OBSERVED_ADDRESSES_FRAME, DELEGATED_INVITE_FRAME}
+    {
+        int(FrameType.PEER_ADDRS),
+        RELAY_FRAME,
+        OBSERVED_ADDRESSES_FRAME,
+        DELEGATED_INVITE_FRAME,
+        RESULT_FRAME,
+    }
 )
 """Frame types that the mesh handles itself and does not pass to the replica."""
 _THROTTLED_FRAME_TYPES = frozenset(
-    {int(FrameType.PEER_ADDRS), OBSERVED_ADDRESSES_FRAME, DELEGATED_INVITE_FRAME}
+    {int(FrameType.PEER_ADDRS), OBSERVED_ADDRESSES_FRAME, DELEGATED_INVITE_FRAME, RESULT_FRAME}
 )
 """Mesh frame types that are expensive to process, so each one delays reading from its sender."""
 
@@ -136,6 +145,14 @@ LocalLinkFactory: TypeAlias = Callable[[bytes, bytes], LocalLinkProvider]
 """Creates the local link provider for the given Noise prologue and chain id."""
 
 
+async def _send_when_free(channel: Channel, frame: bytes) -> None:
+    """Send a frame of the result exchange once the send queue is short. It is never dropped."""
+    while channel.queued_bytes > CHUNK_BYTES:  # noqa: ASYNC110  (the queue has no such event)
+        await trio.sleep(RESULT_WAIT_SECONDS)
+    channel.queue(frame)
+    channel.flush()
+
+
 class Mesh:
     """Maintains one link to every other reachable member: direct, Bluetooth or relayed."""
 
@@ -164,6 +181,9 @@ class Mesh:
         self.admission: AdmissionHandler | None = None
         """Handles links from newcomers. If None, only members may connect."""
         self.local_links: LocalLinkProvider | None = None
+        self.results: ResultExchange | None = None
+        """Exchanges the group's results on every link. If None, such frames are dropped."""
+        self._result_sessions: dict[Link, ResultSession] = {}
         self.wakeup: Wakeup | None = None
         """The event loop's wakeup. If set, the event loop reads link sockets directly."""
         self.group_links = GroupLinks()
@@ -622,15 +642,23 @@ class Mesh:
                     nursery.start_soon(link.keep_alive)
                     nursery.start_soon(channel.run)
                     nursery.start_soon(self.nat.watch_link, peer, channel)
+                    self._start_result_session(nursery, channel)
                     await self._read_link(peer, link, first_frames)
                     nursery.cancel_scope.cancel()
         finally:
+            self._result_sessions.pop(link, None)
             is_disconnected = peer.channel is channel
             peer.unlinked.set()
             if is_disconnected:
                 peer.channel = None
                 self._record_link_change(peer, up=False)
             self.nat.relays.on_link_closed(link, is_disconnected=is_disconnected)
+
+    def _start_result_session(self, nursery: trio.Nursery, channel: Channel) -> None:
+        if self.results is not None:
+            session = self.results.open(channel.link.peer, is_at_table=True)
+            self._result_sessions[channel.link] = session
+            nursery.start_soon(session.run, partial(_send_when_free, channel))
 
     async def _read_link(self, peer: PeerState, link: Link, first_frames: Sequence[bytes]) -> None:
         """Move frames from a link into the peer's inbox until it closes, applying backpressure."""
@@ -709,6 +737,10 @@ class Mesh:
                 and self.admission.receive_delegation(peer.identity, frame)
             ):
                 continue
+            if frame[0] == RESULT_FRAME:
+                session = self._result_sessions.get(link)
+                if session is None or session.receive(frame):
+                    continue
             if frame[0] != FrameType.PEER_ADDRS:
                 remaining.append(frame)
                 continue

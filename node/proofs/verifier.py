@@ -196,6 +196,26 @@ def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, 
     return params, rules
 
 
+def prove_epochs(table: Table, changes: Sequence[bytes], verify: Verify) -> list[TrustedEpoch]:
+    """Verify a table and its encoded epoch change proofs, and return all epochs from the first.
+
+    Raises:
+        RefutedError: The descriptor, an acceptance or a proof is invalid.
+        DecodeError: A proof is malformed.
+    """
+    if problem := table.validate():
+        raise RefutedError(f"the table: {problem}")
+    trusted = trust_genesis(table.chain_id, table.validators().keys)
+    assert isinstance(trusted, TrustedEpoch), "a valid table has validators"
+    epochs = [trusted]
+    for encoded in changes:
+        next_epoch = verify_epoch_change(epochs[-1], decode_as(encoded, EpochChange), verify)
+        if isinstance(next_epoch, str):
+            raise RefutedError(next_epoch)
+        epochs.append(next_epoch[0])
+    return epochs
+
+
 class _BundleVerifier:
     """Verifies one bundle. Every method may raise `RefutedError` or `DecodeError`."""
 
@@ -209,9 +229,7 @@ class _BundleVerifier:
     def run(self) -> VerifiedBundle:
         bundle = self._bundle
         table = Table(bundle.descriptor, bundle.accepts, ((),) * len(bundle.descriptor.members))
-        if problem := table.validate():
-            raise RefutedError(f"the table: {problem}")
-        self._epochs = self._prove_epochs()
+        self._epochs = prove_epochs(table, bundle.epochs, self._verify)
         rolls = tuple(self._check_roll(part) for part in bundle.rolls)
         bet = self._check_bet(bundle.bet[0], rolls) if bundle.bet else None
         if bet is None and (len(rolls) != 1 or bundle.down or bundle.part):
@@ -228,20 +246,6 @@ class _BundleVerifier:
         )
 
     # Epochs and blocks.
-
-    def _prove_epochs(self) -> list[TrustedEpoch]:
-        descriptor = self._bundle.descriptor
-        keys = sorted(descriptor.members[slot].consensus_key for slot in descriptor.validators)
-        trusted = trust_genesis(self._chain_id, keys)
-        assert isinstance(trusted, TrustedEpoch), "a valid table has validators"
-        epochs = [trusted]
-        for encoded in self._bundle.epochs:
-            change = decode_as(encoded, EpochChange)
-            next_epoch = verify_epoch_change(epochs[-1], change, self._verify)
-            if isinstance(next_epoch, str):
-                raise RefutedError(next_epoch)
-            epochs.append(next_epoch[0])
-        return epochs
 
     def _check_final(self, proof: FinalHeader) -> tuple[TrustedEpoch, Header]:
         epoch = decode_as(proof.header, Header).epoch

@@ -17,6 +17,7 @@ precedes all effects that depend on it (PROTOCOL 9).
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
+from consensus.beacon.reconstruction import KnownShares
 from consensus.crypto.signing import Envelope, Signer, Verify, key_id
 from consensus.encoding import Digest, encode
 from consensus.light_client import TrustedEpoch
@@ -314,6 +315,11 @@ class Replica:
             accused=self._epoch.accused(),
             is_connected=is_connected,
         )
+
+    def known_shares(self) -> tuple[KnownShares, ...]:
+        """Return the shares that this node has of the pending rolls in the final state."""
+        beacon = self._epoch.beacon
+        return () if beacon is None else beacon.known_shares()
 
     @property
     def final(self) -> ChainState:

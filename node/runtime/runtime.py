@@ -60,6 +60,7 @@ from node.runtime.health import HealthMonitor
 from node.runtime.peer_limits import PeerLimits
 from node.runtime.personal_limits import PersonalLimits
 from node.runtime.readmission import Readmission, returning_stack
+from node.runtime.result_keeper import ResultKeeper
 from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs
@@ -169,6 +170,8 @@ class ProtocolRuntime:
         """The results of this player's games, or None if the node has no data directory."""
         self.next_table: Table | None = None
         """The table that replaces this one, once `move_to` has been called."""
+        self.result_keeper: ResultKeeper | None = None
+        """Writes this table's result to `results`, and is set together with it."""
         self.replica = replica
         self._resume = resume
         self._is_restart_due = is_restart_due
@@ -473,6 +476,8 @@ class ProtocolRuntime:
                     case Committed():
                         envelopes = effect.body.actions
                         self.counters.count_block(effect)
+                        if self.result_keeper is not None:
+                            self.result_keeper.newest_block = effect
                         self.events.publish(
                             BlockFinalized(
                                 effect.height,

@@ -2,18 +2,20 @@
 
 import logging
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing
 from functools import partial
 
 import trio
 
 from consensus.crypto.signing import SigningKey, key_id, verify
-from consensus.protocol.effects import Now
+from consensus.protocol.effects import NOTHING_RECOVERED, Now, Recovered
 from consensus.vss.keys import BoxKey
 from node.errors import LeftTableError, OperatorError
+from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, load_address_book
 from node.network.mesh import LocalLinkFactory
+from node.network.result_exchange import ResultExchange
 from node.network.upnp import maintain_port_mapping
 from node.recording.entries import InputKind, describe_error
 from node.recording.recorder import RecordedReplica, RecordingTape
@@ -26,15 +28,17 @@ from node.runtime.clock import wall_clock_ms
 from node.runtime.control_socket import serve_control
 from node.runtime.log_setup import logging_to
 from node.runtime.personal_limits import PersonalLimits
+from node.runtime.result_keeper import ResultKeeper, is_stored
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.saved_statistics import load_statistics, save_statistics_periodically
-from node.runtime.status_log import CLEAN_SHUTDOWN, log_start, run_status_log
+from node.runtime.status_log import CLEAN_SHUTDOWN, is_blocked, log_start, run_status_log
 from node.storage.config import Config, DataDir
-from node.storage.encryption import EncryptedJournal
+from node.storage.encryption import EncryptedJournal, read_own_shares, without_secrets
 from node.storage.files import lock_data_dir, make_directory
-from node.storage.journal import NodeJournal
+from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import Table, params_of, rules_of, save_table
+from node.storage.store import Store
+from node.storage.table_file import Table, load_table, params_of, rules_of, save_table
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from transport.base import Address, parse_address
 
@@ -97,6 +101,63 @@ def store_new_table(data_dir: DataDir, table: Table) -> None:
     data_dir.make_current(table.chain_id)
 
 
+def load_results(data_dir: DataDir, keys: Keys, running: bytes = b"") -> ResultStore:
+    """Load the player's results, and add what a crash left only in the store of a table.
+
+    The caller must hold the lock of the data directory. The table whose chain id is `running` is
+    skipped. A table that cannot be read is logged, and keeps its stored result.
+    """
+    results = ResultStore(data_dir.results, keys.identity.public_key)
+    for message in results.damaged:
+        log.warning("result skipped reason=%s", message)
+    for chain_id in data_dir.table_ids():
+        table_dir = data_dir.table_dir(chain_id)
+        if chain_id == running or not table_dir.table.exists():
+            continue
+        try:
+            with closing(open_for_reading(table_dir.root)) as store:
+                if not is_stored(results, chain_id, store.final_height()):
+                    _write_result(results, load_table(table_dir.table), store, data_dir, keys)
+        except OperatorError as error:
+            log.info("result not updated table=%s reason=%s", chain_id[:4].hex(), error)
+    return results
+
+
+def _write_result(
+    results: ResultStore, table: Table, store: Store, data_dir: DataDir, keys: Keys
+) -> None:
+    """Write the result of a table that is not running. Its replica only executes stored blocks."""
+    replica = Replica(replica_setup(table, keys), without_secrets(store.load()), store.block)
+    load = partial(_own_shares, data_dir, keys, table.chain_id)
+    ResultKeeper(results, table, store, lambda: replica, load).write_now()
+
+
+def _own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
+    """Return the seals and shares in this node's store of a table; none if it has no store."""
+    try:
+        return read_own_shares(data_dir.table_dir(chain_id).root, keys)
+    except OperatorError as error:
+        log.warning("shares not available table=%s reason=%s", chain_id[:4].hex(), error)
+        return NOTHING_RECOVERED
+
+
+def _keep_results(
+    runtime: ProtocolRuntime, data_dir: DataDir, keys: Keys, store: NodeJournal
+) -> Callable[[], Awaitable[None]]:
+    """Give the runtime its results, write its own, and return the task that keeps it current."""
+    table, load = runtime.table, partial(_own_shares, data_dir, keys)
+    runtime.results = results = load_results(data_dir, keys, running=table.chain_id)
+    runtime.result_keeper = keeper = ResultKeeper(
+        results, table, store, lambda: runtime.replica, partial(load, table.chain_id)
+    )
+    keeper.write_now()
+    runtime.mesh.results = exchange = ResultExchange(
+        results, table.descriptor.group, keys.identity.public_key, load
+    )
+    exchange.live_table = table.chain_id
+    return partial(keeper.run, exchange, partial(is_blocked, runtime))
+
+
 async def serve_node(
     data_dir: DataDir,
     table: Table,
@@ -154,6 +215,7 @@ async def serve_node(
             own_addresses = book.addresses_of(keys.identity.public_key)
             book.announce(keys.identity, own_addresses, wall_clock_ms())
         log_start(runtime, table_dir.root)
+        keep_results = _keep_results(runtime, data_dir, keys, store)
         async with _recording_shutdown(tape, runtime), trio.open_nursery() as nursery:
             nursery.start_soon(ring.run)
             nursery.start_soon(runtime.announcer.run, keys.identity, listen, config.public)
@@ -163,6 +225,7 @@ async def serve_node(
                 )
             await nursery.start(runtime.run, listen)
             nursery.start_soon(save_statistics_periodically, runtime, table_dir.root)
+            nursery.start_soon(keep_results)
             nursery.start_soon(run_status_log, runtime, data_dir.root)
             await nursery.start(serve_control, runtime, data_dir.root)
             task_status.started(runtime)
@@ -178,7 +241,7 @@ def _now() -> Now:
 async def _recording_shutdown(tape: RecordingTape, runtime: ProtocolRuntime) -> AsyncIterator[None]:
     """On exit, write the reason for stopping to the recording and the log.
 
-    After a clean stop, also flush the replica's deferred records.
+    After a clean stop, also flush the replica's deferred records and write the table's result.
     """
     failure = ""
     try:
@@ -194,5 +257,10 @@ async def _recording_shutdown(tape: RecordingTape, runtime: ProtocolRuntime) -> 
     finally:
         if not failure:
             runtime.flush()
+            try:
+                if runtime.result_keeper is not None:
+                    runtime.result_keeper.write_now()
+            except OperatorError as error:  # The next start writes it from the journal.
+                log.warning("result not written reason=%s", error)
         tape.record_event(InputKind.END, _now(), error=failure)
         log.info("stop height=%d reason=%s", runtime.progress[0], failure or CLEAN_SHUTDOWN)

@@ -93,6 +93,11 @@ class StatusLog:
             yield logging.WARNING, "stall height=%d reason=%s", (sample.height, sample.reason)
 
 
+def is_blocked(runtime: ProtocolRuntime) -> bool:
+    """Return True if the table waits for something other than its players or normal consensus."""
+    return diagnose(runtime).cause not in _NORMAL_CAUSES
+
+
 async def run_status_log(runtime: ProtocolRuntime, data_dir: Path) -> None:
     """Sample the node's status every 2 s and log notable changes, until cancelled."""
     status_log = StatusLog(_take_sample(runtime, data_dir))

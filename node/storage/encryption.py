@@ -6,7 +6,9 @@ protects these secrets in a copy of the data directory.
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
 from typing import TypeAlias, TypeVar
 
 import msgspec
@@ -14,10 +16,17 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
 from consensus.encoding import encode
-from consensus.protocol.effects import EpochKeysLogged, LogRecord, Recovered, SharesLogged
+from consensus.protocol.effects import (
+    EpochKeysLogged,
+    LogRecord,
+    Recovered,
+    SealLogged,
+    SharesLogged,
+)
 from node.errors import OperatorError
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys
+from node.storage.store import Store
 
 SecretRecord: TypeAlias = EpochKeysLogged | SharesLogged
 Secret = TypeVar("Secret", bound=SecretRecord)
@@ -25,11 +34,27 @@ _SECRET_FIELDS: dict[type, tuple[str, ...]] = {
     EpochKeysLogged: ("vote_seed", "box_secret"),
     SharesLogged: ("shares",),
 }
+_CANNOT_DECRYPT = "cannot decrypt the secrets in {} with the keys in this data directory"
 
 
 def without_secrets(recovered: Recovered) -> Recovered:
     """Return the journal contents without the records that need the node's keys to decrypt."""
     return replace(recovered, epoch_keys=(), shares=())
+
+
+def read_own_shares(directory: Path, keys: Keys) -> Recovered:
+    """Return the seals and the decrypted shares in a table's store, which may be in use.
+
+    Raises:
+        OperatorError: The store is missing or corrupted, or belongs to other keys.
+    """
+    with closing(Store(directory)) as store:
+        seals, shares = store.all_records(SealLogged), store.all_records(SharesLogged)
+    decrypt = AESSIV(keys.storage_secret).decrypt
+    try:
+        return Recovered.of((*seals, *(_transform_secrets(record, decrypt) for record in shares)))
+    except InvalidTag:
+        raise OperatorError(_CANNOT_DECRYPT.format(store.path)) from None
 
 
 class EncryptedJournal:
@@ -82,10 +107,7 @@ class EncryptedJournal:
                 shares=tuple(map(self._decrypt, recovered.shares)),
             )
         except InvalidTag:
-            raise OperatorError(
-                f"cannot decrypt the secrets in {self._store.path} with the keys in this "
-                "data directory"
-            ) from None
+            raise OperatorError(_CANNOT_DECRYPT.format(self._store.path)) from None
 
     def _is_plaintext(self, record: SecretRecord) -> bool:
         try:

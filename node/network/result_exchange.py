@@ -1,0 +1,320 @@
+"""Exchange of a group's results over a link to another computer (PROTOCOL 16.5).
+
+Each side offers the results that count for it, and offers a result again when it improves. The
+other side fetches what it lacks, one chunk at a time, then verifies, merges and stores it.
+
+A peer can delay only its own session. It occupies at most one upload, one download and
+`OFFERS_QUEUED_MAX` offers of memory. Its results are verified in a worker thread, and the time that
+this takes is charged to it.
+"""
+
+import logging
+import time
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Annotated, TypeAlias
+
+import msgspec
+import trio
+
+from consensus.crypto.signing import verify
+from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
+from consensus.protocol.effects import Recovered
+from node.errors import OperatorError
+from node.group.evidence import merge_result, verify_result
+from node.group.result_store import FILE_BYTES_MAX, ResultStore, Source
+from node.group.summary import Result, Status, summary_id
+from node.replica.genesis import RULES_VERSION
+
+log = logging.getLogger(__name__)
+
+RESULT_FRAME = 140
+CHUNK_BYTES = 16 << 10
+"""Size of a chunk. On a slow link, a vote waits for at most one chunk."""
+OFFERS_PER_FRAME = 12
+"""Offers in one frame. It stays below 1 KiB, so frames with offers never overtake each other."""
+OFFERS_QUEUED_MAX = 4_096
+"""Offers from one peer that wait to be fetched; far more games than a group plays."""
+UPLOAD_BYTES_PER_SECOND = 1 << 20
+ENCODING_SPEEDUP = 16
+"""Encoding a result for an upload is charged like sending this fraction of it."""
+WORK_BURST_SECONDS = 1.0
+"""The processing time that a peer's results may take before the peer has to wait."""
+WORK_PAUSE_FACTOR = 10
+"""After the burst, a peer waits this many times as long as its results took to process."""
+RESCAN_SECONDS = 5
+"""Interval at which a session looks for results that count because the player confirmed them."""
+
+SendFrame: TypeAlias = Callable[[bytes], Awaitable[None]]
+
+
+class ResultOffer(Record, frozen=True):
+    """A result that the sender can supply, with the hash of its summary."""
+
+    chain_id: Bytes32
+    height: Uint
+    id: Bytes32
+
+
+class ResultOffers(Record, frozen=True, tag=0):
+    """Offers of results that are new to this link, or better than when they were last offered."""
+
+    offers: Annotated[tuple[ResultOffer, ...], msgspec.Meta(max_length=OFFERS_PER_FRAME)]
+
+
+class GetResult(Record, frozen=True, tag=1):
+    """A request for one chunk of a table's encoded result. Offset 0 starts a transfer."""
+
+    chain_id: Bytes32
+    offset: Uint
+
+
+class ResultChunk(Record, frozen=True, tag=2):
+    """The response to `GetResult`. A chunk shorter than `CHUNK_BYTES` ends the transfer."""
+
+    data: Annotated[bytes, msgspec.Meta(max_length=CHUNK_BYTES)]
+
+
+ResultMessage: TypeAlias = ResultOffers | GetResult | ResultChunk
+
+
+def result_frame(message: ResultMessage) -> bytes:
+    """Encode a message of the result exchange as a link frame."""
+    return bytes((RESULT_FRAME,)) + encode(message)
+
+
+@dataclass(slots=True)
+class _Work:
+    """Seconds of processing that a peer has caused. Each field is written by only one thread."""
+
+    in_worker: float = 0.0
+    in_event_loop: float = 0.0
+    waited_for: float = 0.0
+
+    @property
+    def excess(self) -> float:
+        return self.in_worker + self.in_event_loop - self.waited_for - WORK_BURST_SECONDS
+
+
+class ResultExchange:
+    """Verifies and stores the results of one group that peers send, and supplies this node's.
+
+    Attributes:
+        live_table: The chain id of this node's table while it makes progress, otherwise empty. Its
+            result is not offered to the nodes at that table, which compute it themselves.
+        work: The processing time of each peer's results. It outlasts the peer's links.
+    """
+
+    def __init__(
+        self,
+        store: ResultStore,
+        group: bytes,
+        identity: bytes,
+        load_own_shares: Callable[[bytes], Recovered],
+    ) -> None:
+        """Create the exchange. It does nothing until a session runs.
+
+        Args:
+            store: This node's results.
+            group: The group whose results are exchanged.
+            identity: This node's identity key.
+            load_own_shares: Returns the seals and shares in this node's journal of the table with
+                the given chain id. It is called in a worker thread.
+        """
+        self.live_table = b""
+        self.changed = trio.Event()
+        self.work: dict[bytes, _Work] = defaultdict(_Work)
+        self._store, self._group, self._identity = store, group, identity
+        self._load_own_shares = load_own_shares
+        self._worker = trio.CapacityLimiter(1)
+
+    def open(self, peer: bytes, *, is_at_table: bool = False) -> "ResultSession":
+        """Return the session for a new link to the computer with the identity key `peer`."""
+        return ResultSession(self, peer, is_at_table=is_at_table)
+
+    def announce(self) -> None:
+        """Make all sessions offer the results that have changed."""
+        changed, self.changed = self.changed, trio.Event()
+        changed.set()
+
+    def supplied(self) -> list[Result]:
+        """Return the results that this node supplies: those of the group that count for it."""
+        return self._store.results(self._group)
+
+    def wants(self, offer: ResultOffer) -> bool:
+        """Return True if an offered result may add something to the stored one."""
+        best = self._store.best(offer.chain_id)
+        if best is None:
+            return True
+        summary = best.summary
+        if summary.rules_version != RULES_VERSION:
+            return not best.is_verified and best.id != offer.id
+        if not best.is_verified:
+            return True
+        # Even a result from an earlier block can have the shares that a pending roll lacks.
+        return offer.height > summary.height or summary.status == Status.ROLL_PENDING
+
+    async def accept(self, peer: bytes, chain_id: bytes, data: bytes) -> None:
+        """Verify, merge and store an encoded result. One that is invalid is logged and dropped."""
+        work = self.work[peer]
+        while True:
+            while (seconds := min(work.excess, WORK_BURST_SECONDS)) > 0:
+                await trio.sleep(seconds * WORK_PAUSE_FACTOR)
+                work.waited_for += seconds + 1e-6  # The margin absorbs rounding.
+            stored = self._store.verified(chain_id)
+            outcome = await trio.to_thread.run_sync(
+                self._check_timed, work, chain_id, data, stored,
+                limiter=self._worker, abandon_on_cancel=True,
+            )  # fmt: skip
+            # Merge again if another task has stored a result of this table in the meantime.
+            if outcome is not None and self._store.verified(chain_id) == stored:
+                break
+        if isinstance(outcome, str):
+            log.info("result refused peer=%s reason=%s", peer[:4].hex(), outcome)
+            return
+        started = time.perf_counter()
+        try:
+            if self._store.add(*outcome, peer):
+                self.announce()
+        except OperatorError as error:
+            log.warning("result not stored reason=%s", error)
+        work.in_event_loop += time.perf_counter() - started
+
+    def _check_timed(
+        self, work: _Work, chain_id: bytes, data: bytes, stored: Result | None
+    ) -> tuple[Result, Source] | str | None:
+        """Call `_check` and charge its time. Return None if the peer has to wait first."""
+        if work.excess > 0:  # The peer reconnected while its previous result was being verified.
+            return None
+        started = time.perf_counter()
+        try:
+            return self._check(chain_id, data, stored)
+        finally:
+            work.in_worker += time.perf_counter() - started
+
+    def _check(
+        self, chain_id: bytes, data: bytes, stored: Result | None
+    ) -> tuple[Result, Source] | str:
+        try:
+            result = decode_as(data, Result)
+        except DecodeError as error:
+            return f"it is malformed: {error}"
+        summary = result.summary
+        if (summary.group, summary.chain_id) != (self._group, chain_id):
+            return "it belongs to another group or table"
+        if summary.rules_version != RULES_VERSION:
+            return result, Source.UNVERIFIED
+        proved = verify_result(result, verify)
+        if isinstance(proved, str):
+            return proved
+        load = partial(self._load_own_shares, chain_id)
+        merged = merge_result(proved, stored, self._identity, load)
+        return merged if isinstance(merged, str) else (merged, Source.VERIFIED)
+
+
+class ResultSession:
+    """The exchange of results on one link. The link must deliver every frame, or close."""
+
+    def __init__(self, exchange: ResultExchange, peer: bytes, *, is_at_table: bool) -> None:
+        """Create a session. `is_at_table` is True if the peer is at this node's current table."""
+        self._exchange, self._peer, self._is_at_table = exchange, peer, is_at_table
+        self._offers: dict[bytes, ResultOffer] = {}
+        self._offered = trio.Event()
+        self._request_sender, self._requests = trio.open_memory_channel[GetResult](1)
+        self._chunk_sender, self._chunks = trio.open_memory_channel[bytes](1)
+        self._expects_chunk = False
+
+    def receive(self, frame: bytes) -> bool:
+        """Handle a frame without blocking. Return False if it is malformed or out of turn."""
+        if len(frame) > CHUNK_BYTES + 16:
+            return False
+        try:
+            message: ResultMessage = decode_as(frame[1:], ResultMessage)  # type: ignore[arg-type]
+            match message:
+                case ResultOffers(offers):
+                    for offer in offers[: OFFERS_QUEUED_MAX - len(self._offers)]:
+                        self._offers[offer.chain_id] = offer
+                    self._offered.set()
+                case GetResult():
+                    self._request_sender.send_nowait(message)
+                case ResultChunk(data):
+                    if not self._expects_chunk:
+                        return False
+                    self._expects_chunk = False
+                    self._chunk_sender.send_nowait(data)
+        except (DecodeError, trio.WouldBlock):
+            return False
+        return True
+
+    async def run(self, send: SendFrame) -> None:
+        """Offer, upload and download results until cancelled. Calls of `send` do not overlap."""
+        lock = trio.Lock()
+
+        async def send_message(message: ResultMessage) -> None:
+            async with lock:
+                await send(result_frame(message))
+
+        async with trio.open_nursery() as nursery:
+            for task in (self._offer, self._upload, self._download):
+                nursery.start_soon(task, send_message)
+
+    async def _offer(self, send: Callable[[ResultMessage], Awaitable[None]]) -> None:
+        exchange = self._exchange
+        offered: dict[bytes, Result] = {}
+        while True:
+            changed = exchange.changed
+            skipped = exchange.live_table if self._is_at_table else b""
+            new = [
+                result
+                for result in exchange.supplied()
+                if (chain_id := result.summary.chain_id) != skipped
+                if offered.get(chain_id) != result
+            ]
+            offered.update((result.summary.chain_id, result) for result in new)
+            for start in range(0, len(new), OFFERS_PER_FRAME):
+                summaries = (result.summary for result in new[start : start + OFFERS_PER_FRAME])
+                offers = (ResultOffer(s.chain_id, s.height, summary_id(s)) for s in summaries)
+                await send(ResultOffers(tuple(offers)))
+            with trio.move_on_after(RESCAN_SECONDS):
+                await changed.wait()
+
+    async def _upload(self, send: Callable[[ResultMessage], Awaitable[None]]) -> None:
+        data = b""  # kept during a transfer, because the stored result can change
+        async for request in self._requests:
+            cost_bytes = CHUNK_BYTES
+            if request.offset == 0:
+                results = self._exchange.supplied()
+                found = (r for r in results if r.summary.chain_id == request.chain_id)
+                data = next(map(encode, found), b"")
+                cost_bytes += len(data) // ENCODING_SPEEDUP
+            chunk = data[request.offset : request.offset + CHUNK_BYTES]
+            if len(chunk) < CHUNK_BYTES:
+                data = b""
+            await send(ResultChunk(chunk))
+            await trio.sleep(cost_bytes / UPLOAD_BYTES_PER_SECOND)
+
+    async def _download(self, send: Callable[[ResultMessage], Awaitable[None]]) -> None:
+        while True:
+            await self._offered.wait()
+            self._offered = trio.Event()
+            while self._offers:
+                offer = self._offers.pop(next(iter(self._offers)))
+                if self._exchange.wants(offer):
+                    data = await self._fetch(send, offer.chain_id)
+                    await self._exchange.accept(self._peer, offer.chain_id, data)
+
+    async def _fetch(
+        self, send: Callable[[ResultMessage], Awaitable[None]], chain_id: bytes
+    ) -> bytes:
+        """Return a table's encoded result, or nothing if the peer exceeds the size limit."""
+        data = bytearray()
+        while len(data) <= FILE_BYTES_MAX:
+            self._expects_chunk = True
+            await send(GetResult(chain_id, len(data)))
+            chunk = await self._chunks.receive()
+            data += chunk
+            if len(chunk) < CHUNK_BYTES:
+                return bytes(data)
+        return b""

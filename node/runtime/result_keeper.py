@@ -1,0 +1,171 @@
+"""Write this node's result of its table to the result store (PROTOCOL 16.4).
+
+The result is written at start-up, every minute if it has changed, as soon as the table ends or
+stalls, and when the node stops.
+"""
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import trio
+
+from consensus.crypto.signing import verify
+from consensus.encoding import DecodeError, encode
+from consensus.light_client import FinalHeader
+from consensus.protocol.effects import Committed, Recovered, SealLogged
+from node.errors import OperatorError
+from node.group.evidence import build_evidence, merge_result, read_evidence, result_of
+from node.group.result_store import ResultStore, Source
+from node.group.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summarize
+from node.network.result_exchange import ResultExchange
+from node.proofs.replay import RefutedError, StoredChain, finality_of
+from node.replica.replica import Replica
+from node.replica.state import ChainState
+from node.storage.store import Store
+from node.storage.table_file import Table
+
+log = logging.getLogger(__name__)
+
+WRITE_INTERVAL_SECONDS = 60
+POLL_SECONDS = 1
+"""Interval at which the keeper checks whether the table has ended or stalled."""
+
+
+def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
+    """Return True if this node's block at `height` can add nothing to a table's stored result."""
+    best = results.best(chain_id)
+    return (
+        best is not None
+        and best.source == Source.OWN
+        and best.summary.height >= height
+        and best.summary.status != Status.ROLL_PENDING
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Draft:
+    """A final state and its evidence, which is empty if the journal cannot prove the state yet."""
+
+    state: ChainState
+    evidence: bytes
+    stored: Result | None
+
+
+class ResultKeeper:
+    """Keeps the stored result of one of this node's tables up to date.
+
+    Attributes:
+        newest_block: The block that the replica finalized last. The journal may not have its
+            certificate yet.
+    """
+
+    def __init__(
+        self,
+        results: ResultStore,
+        table: Table,
+        store: Store,
+        replica: Callable[[], Replica],
+        load_own_shares: Callable[[], Recovered],
+    ) -> None:
+        """Create the keeper. It writes nothing until `write_now` or `run` is called.
+
+        Args:
+            results: The player's results.
+            table: The table.
+            store: The table's journal.
+            replica: Returns the table's replica, which need not be started.
+            load_own_shares: Returns the journal's seals and decrypted shares, in any thread.
+        """
+        self.newest_block: Committed | None = None
+        self._results, self._table, self._store = results, table, store
+        self._replica, self._load_own_shares = replica, load_own_shares
+        self._identity = replica().setup.identity.public_key
+        self._written: object = None
+        if is_stored(results, table.chain_id, replica().final.height):
+            self._written = self._version()
+
+    def write_now(self) -> Summary:
+        """Store the result of the newest final block, and return the table's best summary.
+
+        That can be better than this node's own, if a peer has sent a later block or more shares.
+
+        Raises:
+            OperatorError: The journal cannot be read, or the result cannot be written.
+        """
+        if (version := self._version()) != self._written:
+            self._results.add(self._complete(self._draft()), Source.OWN)
+            self._written = version
+        best = self._results.get(self._table.chain_id)
+        assert best is not None, "the store accepts every result of this node's own tables"
+        return best.summary
+
+    async def run(self, exchange: ResultExchange, is_blocked: Callable[[], bool]) -> None:
+        """Write the result whenever that is due, until cancelled. Write errors are only logged.
+
+        Args:
+            exchange: Offers the result to peers.
+            is_blocked: Returns True if the table has ended, or waits for something other than its
+                players and the normal course of consensus.
+        """
+        height, due = self._replica().final.height, trio.current_time() + WRITE_INTERVAL_SECONDS
+        while True:
+            await trio.sleep(POLL_SECONDS)
+            final = self._replica().final
+            is_stalled = final.height == height and (bool(final.closed) or is_blocked())
+            height = final.height
+            exchange.live_table = b"" if is_stalled else self._table.chain_id
+            if is_stalled or trio.current_time() >= due:
+                due = trio.current_time() + WRITE_INTERVAL_SECONDS
+                await self._write_in_background()
+                exchange.announce()
+
+    async def _write_in_background(self) -> None:
+        """Like `write_now`, but value the bets in a worker thread, because that can be slow."""
+        if (version := self._version()) == self._written:
+            return
+        try:
+            draft = self._draft()
+            result = await trio.to_thread.run_sync(self._complete, draft, abandon_on_cancel=True)
+            if self._results.verified(self._table.chain_id) == draft.stored:  # else merge again
+                self._results.add(result, Source.OWN)
+                self._written = version
+        except OperatorError as error:
+            log.warning("result not written reason=%s", error)
+
+    def _version(self) -> object:
+        """Return a value that changes whenever this node's result does."""
+        replica = self._replica()
+        return replica.final.height, replica.known_shares()
+
+    def _draft(self) -> _Draft:
+        replica, store = self._replica(), self._store
+        state, seals = replica.final, store.all_records(SealLogged)
+        newest = self.newest_block
+        if newest is not None and newest.height == state.height and newest.certificate:
+            block: FinalHeader | None = FinalHeader(encode(newest.header), (), newest.certificate)
+        else:
+            certificates = {seal.epoch: seal.certificate for seal in seals}
+            chain = StoredChain(
+                newest=state.height, final=store.final, block=store.block, seals=certificates
+            )
+            block = finality_of(chain, state.height) if state.height else None
+        evidence = b""
+        if block is not None or not state.height:
+            evidence = build_evidence(self._table, state, block, seals, replica.known_shares())
+        return _Draft(state, evidence, self._results.verified(self._table.chain_id))
+
+    def _complete(self, draft: _Draft) -> Result:
+        """Merge a draft with the stored result. Without usable evidence, keep only the summary."""
+        try:
+            proved = read_evidence(draft.evidence, verify, is_trusted=True)
+        except (DecodeError, RefutedError) as error:
+            log.warning("result has no evidence height=%d reason=%s", draft.state.height, error)
+            summary, stored = summarize(self._table.descriptor, draft.state), draft.stored
+            return stored if stored and stored.summary == summary else Result(summary, b"")
+        stored = draft.stored if draft.state.closed else None
+        result = merge_result(proved, stored, self._identity, self._load_own_shares)
+        if isinstance(result, str):
+            log.error("a peer's result conflicts with this node's chain reason=%s", result)
+            result = result_of(proved)
+        return result if len(result.evidence) <= EVIDENCE_BYTES_MAX else Result(result.summary, b"")
