@@ -16,13 +16,12 @@ sign any state. Commands that inspect such files report these exceptions as a da
 
 
 class LeftTableError(OperatorError):
-    """Raised when a node exits normally because its member has left the table."""
+    """Raised when a node exits normally because the validators have removed its member."""
 
     def __init__(self, table: str) -> None:
         """Build the message for the table named `table`."""
         super().__init__(
-            f"you have left {table!r} permanently and the table continues without you; "
-            "this node is no longer needed"
+            f"the other players have removed you from {table!r}; your result stays in the standings"
         )
 
 

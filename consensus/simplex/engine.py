@@ -299,6 +299,11 @@ class Engine:
         )
         return reporting >= self._validators.q
 
+    def reported_final_views(self) -> list[tuple[ValidatorIndex, int]]:
+        """Return each peer that has told this node that it is in this epoch, and its final view."""
+        peers = self._dissemination.peers.others
+        return [(index, peer.final_view) for index, peer in peers if peer.sent_status]
+
     def progress(self) -> EngineProgress:
         """Return a read-only snapshot of views and votes, for diagnosing a stall."""
         return engine_progress(

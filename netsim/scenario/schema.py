@@ -63,9 +63,9 @@ StrategyName: TypeAlias = Literal[
 COUNTERS = (
     "bets_settled", "rolls", "points_made", "seven_outs", "refusals", "view_changes", "crashes",
     "restarts", "partitions", "epochs", "evidence", "dealings", "reveals_requested",
-    "blocks_fetched", "joins", "retired", "records_lost", "disk_errors", "equivocations", "pauses",
-    "resets", "corruptions", "wipes", "forks", "offenders_identified", "required_convictions",
-    "convicted_for_votes", "convicted_for_dealings", "convicted_for_shares",
+    "blocks_fetched", "joins", "departures", "records_lost", "disk_errors", "equivocations",
+    "pauses", "resets", "corruptions", "wipes", "forks", "offenders_identified",
+    "required_convictions", "convicted_for_votes", "convicted_for_dealings", "convicted_for_shares",
     "convicted_for_false_dealings", "stalls", "quarantines", "mtu_drops", "skewed_messages",
     "hole_punches", "flood_responses",
 )  # fmt: skip
@@ -370,8 +370,8 @@ class NewMember(Fault, tag="join", frozen=True):
     """A new member is admitted to the table, catches up, and requests to become a validator."""
 
 
-class Departure(Fault, tag="retire", frozen=True):
-    """A member leaves the table permanently."""
+class Departure(Fault, tag="leave", frozen=True):
+    """A member gives up its seats and its vote. Its node keeps running."""
 
     nodes: Nodes = "random"
 

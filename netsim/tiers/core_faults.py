@@ -15,12 +15,12 @@ from netsim.scenario import schema as s
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe_fault
 from node.game.operations import Leave
-from node.replica.membership import Retire, SetVote
+from node.replica.membership import SetVote
 
 ADMISSION_POLL_MS = 250
 """Interval at which the injector checks whether a joining member has been admitted."""
-RETIRE_RETRY_MS = 1_000
-"""Interval at which a departing member repeats its request to retire until it succeeds."""
+LEAVE_RETRY_MS = 1_000
+"""Interval at which a departing member repeats its request to leave until it succeeds."""
 REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
 
@@ -40,7 +40,7 @@ class FaultInjector:
         Args:
             scenario: The resolved scenario.
             cluster: The table's replicas and network.
-            players: Gains a player when a member joins, and loses one when a member retires.
+            players: Gains a player when a member joins, and loses one when a member leaves.
             make_rng: Returns the seeded random generator for a label.
         """
         self._scenario = scenario
@@ -275,7 +275,7 @@ class FaultInjector:
             return
         if isinstance(fault, s.Departure):
             for node in s.listed_nodes(fault):
-                self._retire(node)
+                self._leave(node)
             return
         if isinstance(fault, s.FollowerFlood):
             start_follower_flood(cluster, running[0], end_ms)
@@ -286,16 +286,17 @@ class FaultInjector:
             cluster.submit(running[0], cluster.admission_of(index))
             self._complete_join(index)
 
-    def _retire(self, node: int) -> None:
-        """Make a member leave its game sessions and retire; retry until its bets are settled."""
+    def _leave(self, node: int) -> None:
+        """Make a member give up its seats and its vote, and retry until both are done."""
         network, cluster = self._network, self._cluster
         self._players.remove_player(node)
         if network.is_up(node) and not cluster.replicas[node].pending:
-            if cluster.replicas[node].final.membership.members[node].retired:
-                self._trace.count("retired")
+            final = cluster.replicas[node].final
+            if final.game.seated_in(node) is None and not final.membership.members[node].wants_vote:
+                self._trace.count("departures")
                 return
-            cluster.submit(node, *self._leave_operations(node), Retire())
-        network.at(network.now_ms + RETIRE_RETRY_MS, lambda: self._retire(node))
+            cluster.submit(node, *self._leave_operations(node), SetVote(0))
+        network.at(network.now_ms + LEAVE_RETRY_MS, lambda: self._leave(node))
 
     def _leave_operations(self, node: int) -> Sequence[Leave]:
         sessions = self._cluster.replicas[node].final.game.sessions

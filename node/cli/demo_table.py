@@ -20,7 +20,6 @@ from node.client.strategies import STRATEGIES
 from node.client.terminal import render_roll
 from node.errors import OperatorError
 from node.game.registry import NUMBERS
-from node.replica.membership import SetVote
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.storage.config import DataDir, write_config
@@ -233,8 +232,6 @@ async def _add_validators(nodes: Sequence[NodeProcess], newcomers: Sequence[Node
             await newcomer.start(f"{invite}\n")
             await _wait_until_seated([newcomer])
             async with await open_control(newcomer.data_dir.root) as client:
-                await client.wait_for_view(lambda view: view.me >= 0)
-                await client.submit((SetVote(1),))
                 await client.wait_for_view(lambda view: view.own.votes)
             continue
         raise OperatorError(

@@ -24,7 +24,10 @@ _SUMMARY_CHARS_MAX = 66
 """The longest summary that fits next to a command name on an 80-column terminal."""
 COMMAND_GROUPS = (
     ("Playing", ("demo", "init", "host", "join", "play", "status", "limits")),
-    ("Managing your table and seat", ("invite", "admit", "vote", "retire", "export", "import")),
+    (
+        "Managing your table and seat",
+        ("invite", "admit", "remove", "lock", "unlock", "end", "leave", "export", "import"),
+    ),
     ("Rules, odds and strategies", ("rules", "odds", "simulate")),
     ("Verifying results", ("fairness", "verify", "prove", "receipt")),
     ("Running and debugging a node", ("run", "doctor", "log")),
@@ -33,7 +36,8 @@ COMMAND_GROUPS = (
 _MODULES = MappingProxyType({
     "demo": "demo", "init": "init", "host": "lobby", "join": "lobby", "play": "play",
     "status": "status", "run": "play", "limits": "limits", "invite": "members",
-    "admit": "members", "vote": "members", "retire": "members", "export": "seat_export",
+    "admit": "members", "remove": "members", "lock": "members", "unlock": "members",
+    "end": "members", "leave": "members", "export": "seat_export",
     "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",
     "fairness": "fairness", "verify": "proofs", "prove": "proofs", "receipt": "proofs",
     "log": "log", "doctor": "doctor",

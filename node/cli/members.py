@@ -1,22 +1,21 @@
-"""`bitcraps invite`, `admit`, `vote` and `retire`: change the membership of a running table.
+"""`bitcraps invite`, `admit`, `remove`, `lock`, `unlock`, `end` and `leave`: manage a table.
 
 These commands use the control socket of the running node. Those that submit an operation exit once
 it is finalized.
 """
-
-import sys
 
 import click
 import trio
 
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import data_option, input_validation, print_invite, qr_option, require_table
-from node.client.commands import Message, parse_admit
+from node.client.commands import Message, parse_admit, parse_remove
+from node.client.status_text import leave_text, motion_text
 from node.errors import OperatorError
 from node.game.receipts import describe
 from node.network.invite import parse_invite
 from node.network.upnp import unreachable_warning
-from node.replica.membership import MemberOperation, Retire, SetVote
+from node.replica.membership import EndGame, MemberOperation, Remove, SetLocked
 from node.replica.names import name_key, normalize_name
 from node.runtime.control_socket import ControlClient, open_control
 from node.storage.config import DataDir
@@ -91,33 +90,87 @@ def admit(data_dir: DataDir, name: str) -> int | None:
 
 @click.command()
 @data_option
-@click.argument("setting", type=click.Choice(("on", "off")))
-def vote(data_dir: DataDir, setting: str) -> int | None:
-    """Start (on) or stop (off) voting on blocks as a validator.
+@click.argument("name")
+def remove(data_dir: DataDir, name: str) -> int | None:
+    """Vote to remove player NAME from the table for good.
 
-    You can keep playing either way. The change takes effect in the next epoch, which starts soon;
-    there are no rolls until then.
+    It takes a majority of the validators within five minutes, or a quorum if the player is a
+    validator. The player's removable bets are taken down, and their result stays.
     """
-    return _submit(
-        data_dir, SetVote(int(setting == "on")), f"vote {setting}: takes effect in the next epoch"
-    )
+    _check_table(data_dir)
+
+    async def approve() -> int:
+        async with await open_control(data_dir.root) as client:
+            command = parse_remove(name, await client.view())
+            if isinstance(command, Message):
+                raise OperatorError(command.text)
+            (motion,) = command.operations
+            assert isinstance(motion, Remove), f"unexpected operation {motion}"
+            await _submit_and_wait(client, motion)
+            await _print_progress(client, motion.slot, f"{name} was removed from the table")
+        return 0
+
+    return run_until_ended(approve)
 
 
 @click.command()
 @data_option
-def retire(data_dir: DataDir) -> int | None:
-    """Leave the table permanently.
+def end(data_dir: DataDir) -> int | None:
+    """Vote to end the game for everyone.
 
-    This can't be undone. Your balance stays in the table's ledger. Leave your current game first.
-    In a terminal, you are asked to confirm.
+    It takes a majority of the validators within five minutes. A roll in progress is settled first.
     """
     _check_table(data_dir)
-    is_interactive = sys.stdin.isatty()
-    if is_interactive and not click.confirm(
-        "Leave the table permanently and give up your chips?", err=True
-    ):
-        raise OperatorError("canceled: you are still at the table")
-    return _submit(data_dir, Retire(), "you have left the table")
+
+    async def approve() -> int:
+        async with await open_control(data_dir.root) as client:
+            await _submit_and_wait(client, EndGame())
+            await _print_progress(client, -1, "the game is over")
+        return 0
+
+    return run_until_ended(approve)
+
+
+async def _print_progress(client: ControlClient, removes: int, passed_message: str) -> None:
+    view = await client.view()
+    texts = [motion_text(motion, view) for motion in view.motions if motion.removes == removes]
+    click.echo(texts[0] if texts else passed_message)
+
+
+@click.command()
+@data_option
+def lock(data_dir: DataDir) -> int | None:
+    """Stop letting new players in."""
+    return _submit(data_dir, SetLocked(1), "the table is locked")
+
+
+@click.command()
+@data_option
+def unlock(data_dir: DataDir) -> int | None:
+    """Let new players in again."""
+    return _submit(data_dir, SetLocked(0), "the table is unlocked")
+
+
+@click.command()
+@data_option
+@click.option("--force", is_flag=True, help="Leave even if the table stops without this node.")
+def leave(data_dir: DataDir, *, force: bool) -> int | None:
+    """Give up your seat and your vote, and stop your node.
+
+    Your chips stay at the table, and starting the node again rejoins it.
+    """
+    _check_table(data_dir)
+
+    async def request() -> int:
+        async with await open_control(data_dir.root) as client:
+            reply = await client.leave(force=force)
+        text = leave_text(reply, override="Add --force to leave anyway.")
+        if reply.stalls_on:
+            raise OperatorError(text)
+        click.echo(text)
+        return 0
+
+    return run_until_ended(request)
 
 
 def _submit(data_dir: DataDir, operation: MemberOperation, success_message: str) -> int | None:

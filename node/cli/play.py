@@ -63,6 +63,7 @@ class SeatOptions:
         pace: Seconds between the bot's bets and its roll.
         exit_on_eof: Stop the node when standard input closes.
         admit_all: Approve every request to join. Always true for a bot.
+        votes: Ask for a vote, so that this node is a validator.
         page_port: Serve the web UI on this loopback port, or on any free one if it is 0.
         guests: The number of seats for players who have only a browser.
         bluetooth: Also connect to nearby peers over Bluetooth.
@@ -75,6 +76,7 @@ class SeatOptions:
     pace: float
     exit_on_eof: bool
     admit_all: bool
+    votes: bool = True
     page_port: int | None = None
     guests: int | None = None
     bluetooth: bool = False
@@ -100,6 +102,13 @@ _MONITORING_OPTIONS = (
 """Options for monitoring a node."""
 
 
+_no_vote_option = click.option(
+    "--no-vote",
+    is_flag=True,
+    help="Play without voting on blocks, so that the table never waits for this computer.",
+)
+
+
 def seat_options(command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `SeatOptions` to a command, collected in the parameter `seat`."""
 
@@ -111,6 +120,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
         pace: float,
         exit_on_eof: bool,
         admit_all: bool,
+        no_vote: bool,
         page_port: int | None,
         guests: int | None,
         bluetooth: bool,
@@ -124,7 +134,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
             raise click.UsageError("--rolls and --pace need a bot: choose one with --bot")
         seat = SeatOptions(
             bot=bot, rolls=rolls, pace=pace, exit_on_eof=exit_on_eof,
-            admit_all=admit_all or bot is not None,
+            admit_all=admit_all or bot is not None, votes=not no_vote,
             page_port=page_port, guests=guests, bluetooth=bluetooth,
             json_log=log_format == "json", metrics=metrics,
         )  # fmt: skip
@@ -133,6 +143,7 @@ def seat_options(command: Callable[..., R]) -> Callable[..., R]:
     for option in (
         guests_option,
         bluetooth_option,
+        _no_vote_option,
         *_MONITORING_OPTIONS,
         click.option(
             "--admit-all",
@@ -213,8 +224,9 @@ def run(data_dir: DataDir, seat: SeatOptions, standby: bool) -> int | None:
 @page_options
 @guests_option
 @bluetooth_option
+@_no_vote_option
 def play(
-    data_dir: DataDir, *, page_port: int | None, guests: int | None, bluetooth: bool
+    data_dir: DataDir, *, page_port: int | None, guests: int | None, bluetooth: bool, no_vote: bool
 ) -> int | None:
     """Play in the terminal, starting your node if necessary.
 
@@ -230,7 +242,7 @@ def play(
         except OperatorError:
             with input_validation():
                 _, keys, config = _load(data_dir)
-            seat = replace(DEFAULT_SEAT, bluetooth=bluetooth)
+            seat = replace(DEFAULT_SEAT, bluetooth=bluetooth, votes=not no_vote)
             return await run_seat(data_dir, table, keys, config, seat, interactive=True)
         await _attach_terminal(data_dir, client)
         return 0
@@ -316,6 +328,7 @@ async def run_seat(
                 monitored.follow(runtime)
                 if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
                     nursery.start_soon(_advertise, runtime, config.nickname)
+                nursery.start_soon(_request_vote, runtime, seat)
                 if seat.admit_all:
                     nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
                 await _run_player(runtime, seat, read if interactive else None)
@@ -352,6 +365,15 @@ async def _run_player(runtime: ProtocolRuntime, seat: SeatOptions, read: ReadLin
             partial(run_terminal, Control(runtime), rules, quit_texts=QUIT_STOPS_NODE, read=read)
         )
         runtime.stop()
+
+
+async def _request_vote(runtime: ProtocolRuntime, seat: SeatOptions) -> None:
+    """Ask for a vote, or give it up with --no-vote, unless the node stops first."""
+    async with trio.open_nursery() as nursery:
+        request = partial(runtime.departure.request_vote, votes=seat.votes)
+        nursery.start_soon(_run_until_node_stops, request)
+        await runtime.ended.wait()
+        nursery.cancel_scope.cancel()
 
 
 async def _advertise(runtime: ProtocolRuntime, nickname: str) -> None:

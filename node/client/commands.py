@@ -28,7 +28,7 @@ from node.game.operations import (
 from node.game.parsing import example_command, parse_amount, tokenize
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
-from node.replica.membership import Admit, Retire, SetVote
+from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
 from node.views.table import PayoutView, TableView
@@ -38,8 +38,8 @@ SUGGESTION_CUTOFF = 0.7
 """Minimum `difflib` similarity for a "did you mean" hint: allows one typo, but not two."""
 _COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
-    "help", "games", "players", "open", "finish", "game", "admit", "vote", "retire", "same",
-    "rebuy", "pause", "resume",
+    "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
+    "end", "same", "rebuy", "pause", "resume",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -89,7 +89,7 @@ class ListPlayers:
 
 @dataclass(frozen=True, slots=True)
 class Quit:
-    """Command that exits the terminal. The player's bets stay on the layout."""
+    """Command that exits the terminal, and leaves the table if the node runs in this process."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +107,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
     if len(line) > LINE_CHARS_MAX:
         return Message(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
     words = line.lower().split()
-    if words[:1] not in (["admit"], ["vote"], ["help"], ["?"]):
+    if words[:1] not in (["admit"], ["remove"], ["help"], ["?"]):
         words = _verb_first(tokenize(line))
     match words:
         case [] | ["table"]:
@@ -126,14 +126,14 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return _parse_game_command(word, number, view)
         case ["admit", *name]:
             return parse_admit(" ".join(name), view)
-        case ["vote", "on" | "off" as setting]:
-            return Play((SetVote(int(setting == "on")),))
-        case ["vote", *_]:
-            return Message("type `vote on` to vote on blocks, or `vote off` to just play")
-        case ["retire", "permanently"]:
-            return Play((Retire(),))
-        case ["retire", *_]:
-            return Message("this can't be undone: type `retire permanently` to confirm")
+        case ["remove", *name]:
+            return parse_remove(" ".join(name), view)
+        case ["lock" | "unlock" as word]:
+            return Play((SetLocked(int(word == "lock")),))
+        case ["end", "game"] | ["end", "the", "game"]:
+            return Play((EndGame(),))
+        case ["end", *_]:
+            return Message("type `end game` to ask the voting players to end the game")
         case ["rebuy"]:
             return Play((Rebuy(),))
         case ["pause" | "resume" as word]:
@@ -197,7 +197,7 @@ def parse_admit(name: str, view: TableView) -> Play | Message:
     """Return the command that approves `name`'s request to join, or an error message."""
     for request in view.join_requests:
         if name_key(request.name) == name_key(normalize_name(name)):
-            return Play((Admit(request.join, request.stack),))
+            return Play((Admit(request.join, request.stack, request.replaces),))
     if any(name_key(person.name) == name_key(normalize_name(name)) for person in view.players):
         return Message(f"{name} is already at the table")
     if not view.join_requests:
@@ -207,6 +207,19 @@ def parse_admit(name: str, view: TableView) -> Play | Message:
     return Message(
         f"{name!r} has not asked to join; waiting: "
         f"{join_names([person.name for person in view.join_requests])}"
+    )
+
+
+def parse_remove(name: str, view: TableView) -> Play | Message:
+    """Return the command that approves the removal of player `name`, or an error message."""
+    for slot, player in enumerate(view.players):
+        if not player.left and name_key(player.name) == name_key(normalize_name(name)):
+            if slot == view.me:
+                return Message("you can't remove yourself: type `quit` to leave")
+            return Play((Remove(slot),))
+    return Message(
+        f"nobody at the table is named {name!r}: `players` lists the names, and `down` takes down "
+        "a bet"
     )
 
 

@@ -24,7 +24,7 @@ from node.client.commands import (
     WatchGame,
     parse_line,
 )
-from node.client.status_text import QuitTexts, as_sentence, quit_messages
+from node.client.status_text import QuitTexts, as_sentence, leave_text, quit_messages
 from node.client.strategies.moves import Move, Strategy
 from node.client.terminal import WIDTH, describe_changes, help_text, render_table, wrap_lines
 from node.errors import NodeEndedError, OperatorError
@@ -88,6 +88,8 @@ class Terminal:
         """Commands from this terminal that are still in progress, with the line that was typed."""
         self._changed = trio.Event()
         self._shown_session = -1
+        self._was_warned = False
+        """True if the previous command was a `quit` that would have stalled the table."""
 
     async def run(
         self, read_line: Callable[[], Awaitable[str]], *, first: str = "", sequential: bool
@@ -111,10 +113,11 @@ class Terminal:
             while True:
                 if line:
                     command = parse_line(line, self._view, self._rules)
-                    if isinstance(command, Quit):
-                        self._print_quit_texts()
+                    if not isinstance(command, Quit):
+                        self._was_warned = False
+                        self._dispatch(line.strip(), command, nursery)
+                    elif await self._quit():
                         break
-                    self._dispatch(line.strip(), command, nursery)
                     if sequential:
                         with trio.move_on_after(COMMAND_TIMEOUT_SECONDS):
                             await self._wait_until_idle()
@@ -210,9 +213,18 @@ class Terminal:
         else:
             await self._catch_up(max(answer.height for answer in answers))
 
-    def _print_quit_texts(self) -> None:
+    async def _quit(self) -> bool:
+        """Leave the table if `quit` does that here. Return False after a warning instead."""
+        if self._quit_texts.leaves_table:
+            self._show("  Leaving the table...\n")
+            reply = await self._node.leave(force=self._was_warned)
+            self._show(f"  {leave_text(reply, override='Type `quit` again to leave anyway.')}\n")
+            if reply.stalls_on:
+                self._was_warned = True
+                return False
         texts = quit_messages(self._view, self._pending_lines, self._quit_texts)
         self._show("".join(f"  {text}\n" for text in texts))
+        return True
 
     def _rejection_text(self, receipt: Receipt) -> str:
         """Return the rejection message for a receipt, with a player index replaced by the name."""
@@ -224,7 +236,9 @@ class Terminal:
 
     async def _wait_until_idle(self) -> None:
         """Wait until no command is pending and no roll is in progress."""
-        while self._pending or (self._view.session >= 0 and not self._view.betting):
+        while self._pending or not (
+            self._view.session < 0 or self._view.betting or self._view.ended
+        ):
             self._changed = trio.Event()
             await self._changed.wait()
 
@@ -275,7 +289,7 @@ class AutoApprover:
                 approvals = [
                     Admit(request.join, view.buy_in)
                     for request in view.join_requests
-                    if not (request.join in approved or request.uninvited)
+                    if not (request.join in approved or request.uninvited or request.replaces)
                     and request.returning_stack is None
                 ]
                 if approvals and view.own.votes:

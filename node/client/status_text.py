@@ -3,7 +3,10 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from node.views.table import GameView, TableView
+from node.runtime.control import LeaveReply
+from node.views.table import GameView, MotionView, TableView
+
+GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,24 +16,24 @@ class QuitTexts:
     Attributes:
         help: The description of `quit` in the help.
         farewell: The message that is printed on quitting.
-        stops_node: Whether quitting also stops the node.
+        leaves_table: Whether quitting gives up the seat and the vote, and stops the node.
         ends_table: Whether quitting ends the table.
     """
 
     help: str
     farewell: str
-    stops_node: bool = True
+    leaves_table: bool = False
     ends_table: bool = False
 
 
 QUIT_DETACHES = QuitTexts(
     "close this terminal; your node keeps running and your bets stay up",
     "Your node keeps running. Come back with `bitcraps play`.",
-    stops_node=False,
 )
 QUIT_STOPS_NODE = QuitTexts(
-    "stop your node; your bets stay up, and the same command rejoins",
+    "leave the table and stop your node; the same command rejoins",
     "Your node is stopping. Run the same command to rejoin.",
+    leaves_table=True,
 )
 
 
@@ -39,21 +42,60 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
 
     `pending` lists the player's commands that have not been finalized yet.
     """
-    if view.me >= 0 and not quit_texts.ends_table:
+    if view.me >= 0 and not (quit_texts.ends_table or view.ended):
         player = view.own
         bets = join_names([f"{bet.name} {bet.stake:,}" for bet in player.bets])
         and_bets = f" and your bets, {bets}," if bets else ""
         yield f"Your {player.rack:,} chips{and_bets} stay at the table."
-        if bets:
+        if bets and player.seated:
             yield (
                 "Idle players lose their seat. Removable bets then go back to your "
                 "stack, and the others are paid to you if they win."
             )
         if pending:
             yield f"Still pending, and will go through when play resumes: {', '.join(pending)}."
-        if quit_texts.stops_node and player.votes and not view.tolerated and len(view.voters) > 1:
-            yield "This table needs every voting player, so the game pauses until you are back."
     yield quit_texts.farewell
+
+
+def leave_text(reply: LeaveReply, *, override: str) -> str:
+    """Return the outcome of a request to leave. `override` tells how to ignore a warning."""
+    if reply.stalls_on:
+        verb = "is" if len(reply.stalls_on) == 1 else "are"
+        return (
+            f"{join_names(reply.stalls_on)} {verb} offline, so the table would stop without you. "
+            f"The others could then only wait, or `continue` in a new game. {override}"
+        )
+    if reply.ended:
+        return "The game is over."
+    if reply.handed_over:
+        return "You have left the table, and it no longer needs your computer."
+    return "Too few players responded, so the table may wait for you until the others `continue`."
+
+
+def table_notices(view: TableView) -> list[str]:
+    """Return the notices about a sole validator, a locked table and open motions."""
+    if view.ended:
+        return []
+    texts = []
+    if len(view.voters) == 1 and len(view.players) > 1:
+        (house,) = view.voters
+        texts.append(
+            f"{house} is the house: that computer alone makes the dice and could fix them."
+        )
+    if view.locked:
+        texts.append("The table is locked: nobody can join until a voting player types `unlock`.")
+    return texts + [motion_text(motion, view) for motion in view.motions]
+
+
+def motion_text(motion: MotionView, view: TableView) -> str:
+    """Return the progress of a motion, with the command by which a validator approves it."""
+    command = "end game" if motion.removes < 0 else f"remove {view.players[motion.removes].name}"
+    goal = "end the game" if motion.removes < 0 else command
+    names = join_names([view.players[slot].name for slot in motion.approvers])
+    verb = "wants" if len(motion.approvers) == 1 else "want"
+    text = f"{names} {verb} to {goal} ({len(motion.approvers)} of {motion.needed} approvals)"
+    may_agree = view.own.votes and view.me not in (*motion.approvers, motion.removes)
+    return f"{text}: type `{command}` to agree." if may_agree else f"{text}."
 
 
 def waiting_text(waits_for: int, away: Sequence[str]) -> str:

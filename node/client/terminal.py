@@ -8,9 +8,11 @@ import textwrap
 from collections.abc import Sequence
 
 from node.client.status_text import (
+    GAME_OVER,
     QUIT_DETACHES,
     as_sentence,
     game_changes,
+    table_notices,
     waiting_changes,
     waiting_text,
 )
@@ -44,8 +46,9 @@ COMMAND_HELP = (
     ("open, finish N", "open another game, or end an empty one"),
     ("sit N, game N", "take a seat in game N, or just watch it"),
     ("admit NAME", "let in a player who asked to join"),
-    ("vote on, vote off", "vote on blocks, or just play"),
-    ("retire permanently", "leave this table; your balance stays in its ledger"),
+    ("remove NAME", "vote to remove a player from the table for good"),
+    ("lock, unlock", "stop letting new players in, or start again"),
+    ("end game", "vote to end the game for everyone"),
     ("table", "show the table again (or just press Enter)"),
 )
 
@@ -56,6 +59,7 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
     `pending` lists the player's commands that are not finalized yet; everything else shown is
     final.
     """
+    tolerance = fault_tolerance_text(len(view.players), view.tolerated, len(view.voters))
     parts = [
         *_header(view, width),
         *_board(view, width),
@@ -63,9 +67,7 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
         *_players(view, width),
         *_rolls(view, width),
         *(_wrap_labeled("  pending  ", " · ".join(pending), width) if pending else ()),
-        *_wrap_labeled(
-            "  ", fault_tolerance_text(len(view.players), view.tolerated, len(view.voters)), width
-        ),
+        *(() if view.ended else _wrap_labeled("  ", tolerance, width)),
         *(line for text in member_notices(view) for line in _wrap_labeled("  ", text, width)),
         *_wrap_labeled("  ", turn_text(view), width),
     ]
@@ -105,13 +107,15 @@ def member_notices(view: TableView) -> list[str]:
     """Return notices about players who do not vote, cheated, missed turns or want to join."""
     warnings = view.no_vote_text, view.clock_text, view.version_text
     texts = [as_sentence(text) for text in warnings if text]
+    if view.ended:
+        return texts
     active = [player for player in view.players if not player.left]
     for names, predicates in (
         ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],
          ("is playing without voting", "are playing without voting")),
         ([p.name for p in active if p.wants_vote and not p.votes],
          ("is waiting to vote", "are waiting to vote")),
-        ([p.name for p in view.players if p.left], ("has left the table", "have left the table")),
+        ([p.name for p in view.players if p.left], ("was removed", "were removed")),
     ):  # fmt: skip
         if names:
             texts.append(f"{_listed(names)} {predicates[len(names) > 1]}.")
@@ -126,13 +130,15 @@ def member_notices(view: TableView) -> list[str]:
         if player.votes and player.missed > 1
     ]
     texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
-    return texts
+    return [*texts, *table_notices(view)]
 
 
 def join_request_text(request: JoinRequestView, buy_in: int) -> str:
     """Return the notice for a request to join, with the command that approves it."""
     progress = f" ({request.approvals} of {request.needed} approvals)" if request.needed > 1 else ""
-    if request.stack != buy_in:
+    if request.replaces:
+        progress = f" with a new key, to get a lost seat back{progress}"
+    elif request.stack != buy_in:
         progress = f" with {request.stack:,} chips{progress}"
     if request.approved:
         return f"{request.name} wants to join{progress}: you approved."
@@ -150,7 +156,9 @@ def turn_text(view: TableView) -> str:
     if view.me < 0:
         return "You're not at the table yet: your node is catching up."
     if view.own.left:
-        return "You have left the table. Type `quit` to exit."
+        return "The other players have removed you from the table."
+    if view.ended:
+        return GAME_OVER
     if view.quorum_shortfall:
         return waiting_text(view.quorum_shortfall, view.offline)
     if view.paused and (view.betting or view.session < 0):
@@ -319,6 +327,7 @@ def describe_changes(before: TableView, after: TableView, width: int = WIDTH) ->
     if prompt_changed and (
         was_waiting
         or (before.paused, before.paused_by) != (after.paused, after.paused_by)
+        or after.ended
         or was_shooter
         or (after.own.seated and (rolled or concerns_me or shooter_decided))
     ):
@@ -341,10 +350,13 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
         if new.cheated and not old.cheated:
             texts.append(f"{conviction_text(new.name, new.offence, votes=True)}.")
         if new.left and not old.left:
-            texts.append(f"{new.name} has left the table permanently.")
-    if after.epoch != before.epoch:
+            texts.append(f"{new.name} was removed from the table.")
+    if after.epoch != before.epoch and not after.ended:
         vote = "votes" if len(after.voters) == 1 else "vote"
         texts.append(f"From now on {_listed(after.voters)} {vote}.")
+    if before.locked and not after.locked:
+        texts.append("The table is unlocked.")
+    texts += [text for text in table_notices(after) if text not in table_notices(before)]
     previous = {request.name for request in before.join_requests}
     return texts + [
         join_request_text(entry, after.buy_in)

@@ -73,7 +73,6 @@ class ReceiptCode(enum.IntEnum):
     BANK_LOCKED = 53
     STACK_TOO_LARGE = 54
     CHEATED = 60
-    LAST_VALIDATOR = 61
     KEYS_FOR_WRONG_EPOCH = 62
     KEYS_IN_USE = 63
     NOT_A_VALIDATOR = 64
@@ -82,15 +81,21 @@ class ReceiptCode(enum.IntEnum):
     APPROVED_ALREADY = 67
     CLOSED_TABLE = 69
     JOIN_INVALID = 70
-    HAS_LEFT = 71
+    REMOVED = 71
     VALIDATORS_CHANGING = 72
-    STILL_SEATED = 73
     GUEST = 74
     VOTE_REQUESTED_TOO_OFTEN = 75
+    LOCKED = 76
+    NO_SUCH_PLAYER = 77
+    VOTE_IS_NEEDED = 78
+    BANKER_IS_NEEDED = 79
+    DICE_ARE_OUT = 80
+    NOT_A_GUEST = 81
     LOSS_LIMIT = 90
     """Codes from this one on are refusals by the player's own node, and never appear in a block."""
     TIME_LIMIT = 91
     OTHER_DEVICE = 92
+    GAME_OVER = 93
 
 
 @final
@@ -280,17 +285,13 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.CHEATED: (
         "this seat signed two conflicting votes, so it can no longer vote; it can still play"
     ),
-    ReceiptCode.LAST_VALIDATOR: (
-        "the table can't continue without this seat's vote: ask another player to start voting "
-        "first"
-    ),
     ReceiptCode.KEYS_FOR_WRONG_EPOCH: (
         "these keys are for epoch {}, but the next epoch is {}: send keys for that epoch"
     ),
     ReceiptCode.KEYS_IN_USE: (
         "these keys are invalid or already in use at this table: generate new ones"
     ),
-    ReceiptCode.NOT_A_VALIDATOR: "only voting players can admit new players: ask one of them",
+    ReceiptCode.NOT_A_VALIDATOR: "only voting players can decide that: ask one of them",
     ReceiptCode.TABLE_FULL: (
         "the table has reached its lifetime limit of {} members: start a new table"
     ),
@@ -303,7 +304,7 @@ _MESSAGES: Mapping[int, str] = {
     ),
     ReceiptCode.CLOSED_TABLE: "this table is closed to new players: start a new table",
     ReceiptCode.JOIN_INVALID: "the join request is not valid for this table: ask for a new invite",
-    ReceiptCode.HAS_LEFT: "this seat has left the table permanently: join again with new keys",
+    ReceiptCode.REMOVED: "the other players have removed this seat: play at another table",
     ReceiptCode.GUEST: (
         "guests can't vote or open additional games: join with your own node to do that"
     ),
@@ -311,7 +312,22 @@ _MESSAGES: Mapping[int, str] = {
         "voting has been switched on too often at this table: keep playing, and ask again in {} "
         "minutes"
     ),
-    ReceiptCode.STILL_SEATED: "you still have a seat in game {}: leave it first",
+    ReceiptCode.LOCKED: "this table is locked: ask a voting player to unlock it",
+    ReceiptCode.NO_SUCH_PLAYER: "player {} is not at this table: check the list of players",
+    ReceiptCode.VOTE_IS_NEEDED: (
+        "with fewer than four voting players, none of them can be removed: end the game and start "
+        "a new one without that player"
+    ),
+    ReceiptCode.BANKER_IS_NEEDED: (
+        "the banker can't be removed: end the game and start a new one without that player"
+    ),
+    ReceiptCode.DICE_ARE_OUT: (
+        "that player is waiting for the dice: try again after the roll, or pause the table first"
+    ),
+    ReceiptCode.NOT_A_GUEST: (
+        "only a guest's seat can be restored, and only for a guest: join as a new player"
+    ),
+    ReceiptCode.GAME_OVER: "the game is over: continue, or start a new game",
     ReceiptCode.LOSS_LIMIT: (
         "your loss limit is {} chips in 24 hours, and you have lost or bet {}, so a bet of {} "
         "would exceed it: bet less, or wait {} minutes"

@@ -218,6 +218,26 @@ class GameState(SharedState):
             return seat_or_refusal
         return Receipt(ReceiptCode.DONE, (self._vacate(operation.session, seat_or_refusal[1]),))
 
+    def awaits_dice(self, player: int) -> bool:
+        """Return True if a roll keeps the player from leaving a seat or the pool now (R7)."""
+        if self.accounts[player].pooled and self._check_pool_open():
+            return True
+        slots = range(len(self.sessions))
+        return any(
+            self._seat_for_change(player, slot) in (_NO_MORE_BETS, _OWN_ROLL) for slot in slots
+        )
+
+    def evict(self, player: int) -> None:
+        """Vacate all seats of a player who does not await dice, as `Leave` would (R30).
+
+        The player's share of the pool is withdrawn, as far as it does not cover bets.
+        """
+        for slot in range(len(self.sessions)):
+            self._leave(player, op.Leave(slot), 0)
+        if share := self.accounts[player].pooled:
+            amount = min(share, self.treasury.withdrawable(self.total_exposure()))
+            self._withdraw(player, op.Withdraw(amount), 0)
+
     def _vacate(self, slot: int, index: int) -> int:
         """Remove a seat's player, and return the number of chips refunded to their stack (R30)."""
         session = self._writable_session(slot)

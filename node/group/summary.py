@@ -119,7 +119,7 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
     """
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
-    status = Status.OPEN
+    status = Status.ENDED if membership.has_ended else Status.OPEN
     if any(session is not None and session.phase == Phase.CLOSED for session in game.sessions):
         status = Status.ROLL_PENDING
     return Summary(
@@ -140,7 +140,7 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
                 member.identity,
                 member.nickname,
                 member.guest,
-                member.retired,
+                member.removed,
                 account.bought_in,
                 stack,
             )

@@ -38,7 +38,7 @@ from node.network.lobby_messages import (
 )
 from node.replica.execution import approvals_needed
 from node.replica.genesis import RULES_VERSION, SECRET_BYTES, Join
-from node.replica.membership import Member, Membership, new_member, verify_join_request
+from node.replica.membership import Member, Membership, majority, new_member, verify_join_request
 from node.replica.names import name_key, validate_name
 from node.storage.table_file import Table, validate_addresses, verify_join
 from node.views.table import JoinRequestView
@@ -147,7 +147,7 @@ class AdmissionServer:
         """
         if self._is_closed():
             raise OperatorError("this table is closed to new players (join_rule=0)")
-        if me is None or membership.has_retired(me):
+        if me is None or membership.is_removed(me):
             raise OperatorError("only members can invite, and you are not a member of this table")
         addresses = self._book.addresses_of(self._identity)
         if not addresses:
@@ -183,7 +183,7 @@ class AdmissionServer:
 
         The invite is valid until this process exits.
         """
-        if self._is_closed() or me is None or membership.has_retired(me):
+        if self._is_closed() or me is None or membership.is_removed(me):
             return None
         self._membership = membership
         self._nearby_secret = self._nearby_secret or os.urandom(SECRET_BYTES)
@@ -226,11 +226,14 @@ class AdmissionServer:
             JoinRequestView(
                 name=newcomer.member.nickname,
                 approvals=len(newcomer.approvers),
-                needed=self._approvals_needed(membership, newcomer.member.opening_stack),
+                needed=majority(len(membership.validator_slots))
+                if newcomer.member.replaces
+                else self._approvals_needed(membership, newcomer.member.opening_stack),
                 approved=me in newcomer.approvers,
                 join=newcomer.member.identity,
                 stack=newcomer.member.opening_stack,
                 returning_stack=self.returning_stack(newcomer.member),
+                replaces=newcomer.member.replaces,
             )
             for newcomer in membership.join_requests
         ]
@@ -282,7 +285,8 @@ class AdmissionServer:
         membership = self._membership
         if membership is not None and (slot := self._slot_of(identity)) is not None:
             has_started = identity in self._genesis_members or self._book.has_announced(identity)
-            return not (has_started or membership.members[slot].guest)
+            member = membership.members[slot]
+            return not (has_started or member.guest or member.removed)
         self._expire_invites()
         return bool(self._invites or self._nearby_secret) or identity in self._requests
 

@@ -67,7 +67,7 @@ ANNOUNCEMENT_DELAY_SECONDS = 0.001
 RESULT_WAIT_SECONDS = 0.05
 """How long a frame of the result exchange waits before it checks a busy send queue again."""
 DEPARTED_LINK_SECONDS = 60.0
-"""How long a link to a member that has left stays open, so that it sees its departure finalized."""
+"""How long a removed member's link stays open, so that it sees its removal. It gets no new link."""
 
 
 _FRAME_TYPE = operator.itemgetter(0)
@@ -617,7 +617,7 @@ class Mesh:
         if old is not None:
             # If the same side dialed both links, the newer one wins.
             old.close("replaced by a newer link")
-        if peer.is_removed:
+        if peer.is_removed or peer.left:
             return
         peer.channel, peer.version = channel, link.peer_version
         peer.dial_schedule.reset()
@@ -636,8 +636,6 @@ class Mesh:
         log.info("link up peer=%d name=%s remote=%s", peer.index, peer.name, link.remote)
         try:
             with channel.scope:
-                if peer.left:
-                    channel.scope.deadline = trio.current_time() + DEPARTED_LINK_SECONDS
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(link.keep_alive)
                     nursery.start_soon(channel.run)

@@ -81,7 +81,7 @@ class Epoch:
         """Start an epoch on a final block, or resume it from the journal.
 
         The node votes if it is a validator and holds the consensus key that the membership lists
-        for it.
+        for it. No node votes at a table that has ended.
 
         Args:
             context: The chain id, table parameters and signature verifier.
@@ -106,7 +106,7 @@ class Epoch:
         consensus_key = (
             membership.members[slot].consensus_key if slot in membership.validator_slots else b""
         )
-        keys = me.keys.find(consensus_key)
+        keys = None if membership.has_ended else me.keys.find(consensus_key)
         self._peers = [*membership.validator_slots]
         self._index = {
             validator: ValidatorIndex(index) for index, validator in enumerate(self._peers)
@@ -168,6 +168,10 @@ class Epoch:
                 self._index[slot] = ValidatorIndex(len(self._peers))
                 self._peers.append(slot)
 
+    def reported_final_views(self) -> dict[int, int]:
+        """Map the slot of each peer that is known to be in this epoch to its newest final view."""
+        return {self._peers[index]: view for index, view in self.engine.reported_final_views()}
+
     def rolls_waiting(self) -> tuple[RollWaiting, ...]:
         """Return the closed rolls for which this node has not yet reconstructed all secrets."""
         return self.beacon.waiting() if self.beacon is not None else ()
@@ -177,13 +181,8 @@ class Epoch:
         if len(membership.members) > self._member_count:
             self._index_members(membership)
             self.engine.add_followers(len(self._peers))
-        own_slot = self.slot
-        self.has_retired = (
-            own_slot not in membership.validator_slots
-            and own_slot is not None
-            and membership.has_retired(own_slot)
-        )
-        """True if this node's member has retired and is no longer a validator."""
+        self.has_left = self.slot is not None and membership.has_left(self.slot)
+        """True if this node's member has been removed and is no longer a validator."""
         for slot in self._membership.validator_slots:
             if membership.members[slot].offence:
                 self.engine.mark_faulty(self._index[slot])

@@ -32,10 +32,14 @@ from node.replica.batch_wait import BatchWait
 from node.replica.membership import (
     MEMBER_OPERATIONS,
     Admit,
+    EndGame,
+    Member,
     Membership,
     NextKeys,
-    Retire,
+    Remove,
+    SetLocked,
     SetVote,
+    majority,
     verify_join_request,
 )
 from node.replica.mempool import OPERATIONS_PER_BLOCK_MAX, Action, AnyOperation, Mempool, rotation
@@ -146,6 +150,8 @@ class Execution:
         """Execute a block on its parent's state. Return an error message, or None if valid."""
         parent = BlockHash(Digest(header.parent_hash))
         parent_state = self._states[parent]
+        if parent_state.membership.has_ended and not parent_state.is_sealed:
+            return "the table has ended"
         if parent_state.is_sealed:
             if body.system or body.actions:
                 return "a block after the seal of an epoch must be empty"
@@ -264,7 +270,7 @@ class Execution:
         timers while the others stay idle (PROTOCOL 8).
         """
         state = self._states[tip]
-        if state.is_sealed:
+        if state.is_sealed or state.membership.has_ended:
             return False
         if self.has_actions(state):
             return True
@@ -277,6 +283,9 @@ class Execution:
         Call this with the tip's state. The result is cached until that state or the mempool
         changes.
         """
+        if self.final.membership.has_ended:
+            self._due_cache = (state, -1, None)
+            return False
         cached_state, cached_changes, due_ms = self._due_cache
         changes = self._mempool.changes
         if cached_state is not state or cached_changes != changes:
@@ -410,8 +419,8 @@ class _Transition:
     def _apply(self, action: Action, first: int) -> tuple[Receipt, ...]:
         """Apply an action's operations. `first` is the index of its first one in the block."""
         game, player, operations = self.game, action.player, action.operations
-        has_retired = self.membership.has_retired(player)
-        receipts = None if has_retired else game.apply_batch(player, operations, first)
+        is_removed = self.membership.is_removed(player)
+        receipts = None if is_removed else game.apply_batch(player, operations, first)
         if receipts is not None:
             charged_count = len([receipt for receipt in receipts if receipt.code])
         else:
@@ -426,8 +435,8 @@ class _Transition:
         return tuple(receipts)
 
     def _apply_one(self, player: int, operation: AnyOperation, index: int) -> Receipt:
-        if self.membership.has_retired(player):
-            return Receipt(ReceiptCode.HAS_LEFT)
+        if self.membership.is_removed(player):
+            return Receipt(ReceiptCode.REMOVED)
         if type(operation) in MEMBER_OPERATIONS:
             return self._apply_member(player, operation)
         if type(operation) is CreateSession and self.membership.members[player].guest:
@@ -445,16 +454,30 @@ class _Transition:
             return Receipt(ReceiptCode.TOO_MANY_OPERATIONS, (MEMBER_OPERATIONS_MAX,))
         self._member_operations[player] = count + 1
         match operation:
-            case Admit(join, stack):
-                return self._admit(player, join, stack)
-            case Retire() if (slot := self.game.seated_in(player)) is not None:
-                return Receipt(ReceiptCode.STILL_SEATED, (slot,))
-            case NextKeys() | SetVote() | Retire():
+            case Admit():
+                return self._admit(player, operation)
+            case Remove():
+                return self._remove(player, operation)
+            case NextKeys() | SetVote() | EndGame() | SetLocked():
                 return self.membership.apply(player, operation, self.time_ms)
             case _:
                 raise AssertionError(f"{operation} is not a membership operation")
 
-    def _admit(self, player: int, join: bytes, stack: int) -> Receipt:
+    def _remove(self, player: int, motion: Remove) -> Receipt:
+        if refusal := self.membership.validate_removal(player, motion.slot):
+            return refusal
+        if self.game.is_banker(motion.slot):
+            # The others could otherwise go on betting against a bank whose owner is shut out.
+            return Receipt(ReceiptCode.BANKER_IS_NEEDED)
+        if self.membership.would_pass(player, motion, self.time_ms):
+            if self.game.awaits_dice(motion.slot):
+                return Receipt(ReceiptCode.DICE_ARE_OUT)
+            self.game.evict(motion.slot)
+        self.membership.approve_motion(player, motion, self.time_ms)
+        return DONE
+
+    def _admit(self, player: int, operation: Admit) -> Receipt:
+        join, stack = operation.join, operation.stack
         params, validator_count = self._chain_context.params, len(self.membership.validator_slots)
         if params.join_rule == JoinRule.CLOSED:
             return Receipt(ReceiptCode.CLOSED_TABLE)
@@ -468,6 +491,9 @@ class _Transition:
             )
         if applicant is None:
             return Receipt(ReceiptCode.JOIN_INVALID)
+        applicant = replace(applicant, opening_stack=0, replaces=operation.replaces)
+        if applicant.replaces:
+            return self._restore_seat(player, applicant)
         if stack > (stack_max := max(params.buy_in, OPENING_STACK_MAX)):
             return Receipt(ReceiptCode.STACK_TOO_LARGE, (stack, stack_max))
         if not self.game.has_room(stack):
@@ -478,6 +504,29 @@ class _Transition:
             return slot
         admitted = self.game.admit(stack)
         assert admitted == slot, f"account {admitted} was created for member {slot}"
+        return DONE
+
+    def _restore_seat(self, player: int, applicant: Member) -> Receipt:
+        """Approve a guest's new key for an old seat. The last approval removes the old key."""
+        if refusal := self.membership.validate_applicant(applicant):
+            return refusal
+        (old,) = applicant.replaces
+        stack = self.game.chips_of(old)
+        if not self.game.has_room(stack):
+            return Receipt(ReceiptCode.TABLE_FULL, (len(self.game.accounts),))
+        membership = self.membership.fork()
+        slot = membership.approve(player, applicant, majority(len(membership.validator_slots)))
+        if isinstance(slot, Receipt):
+            self.membership = membership
+            return slot
+        if self.game.awaits_dice(old):
+            return Receipt(ReceiptCode.DICE_ARE_OUT)
+        self.membership = membership
+        self.game.evict(old)
+        admitted = self.game.admit(stack)
+        assert admitted == slot, f"account {admitted} was created for member {slot}"
+        # A new key must not renew the limit on rebuys. `admit` created this account in this block.
+        self.game.accounts[slot].rebuys = self.game.accounts[old].rebuys
         return DONE
 
     def finish(self) -> ChainState:
@@ -549,7 +598,7 @@ def approvals_needed(params: GameParams, validator_count: int, stack: int) -> in
     accomplice enough chips to outlast a banker, or admit a rival with none.
     """
     is_one_enough = params.join_rule == JoinRule.ANY_VOTER and stack == params.buy_in
-    return 1 if is_one_enough else validator_count // 2 + 1
+    return 1 if is_one_enough else majority(validator_count)
 
 
 def item_kind(item: bytes) -> int:

@@ -2,8 +2,8 @@
 
 Each member has a permanent slot, which is also its player number. Some members are validators. The
 validator set is fixed for an epoch. It changes only in the epoch's last block, the seal, and only
-while no roll is pending. All records are immutable, so a fork shares them with the original until
-one is replaced.
+while no roll is pending. A terminal seal ends the table: it keeps the validators, and no block may
+follow it. All records are immutable, so a fork shares them with the original until one is replaced.
 """
 
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ from consensus.crypto.signing import (
 )
 from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, encode
 from consensus.evidence import OffenceKind
-from consensus.protocol.validators import Validators, faults_tolerated
+from consensus.protocol.validators import Validators, faults_tolerated, quorum
 from node.game.params import PLAYERS_MAX, Chips
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import NO_INVITE, Descriptor, Join
@@ -49,6 +49,17 @@ epoch before the first roll.
 REQUESTS_PER_VALIDATOR = 4
 """Maximum pending join requests per validator. A further request replaces that validator's oldest
 one, so no validator can displace the requests of others.
+"""
+APPROVALS_PER_VALIDATOR = 4
+"""Maximum open approvals of motions per validator. A further one replaces that validator's oldest.
+"""
+APPROVAL_MS = 5 * 60_000
+"""Block time for which the approval of a motion counts. That is long enough to discuss it, and
+nobody ends the game hours later with an approval that the others have forgotten.
+"""
+VALIDATORS_MIN = 2
+"""A table that started with at least this many validators ends rather than continue with fewer,
+because a sole validator could choose the dice and forge every later block.
 """
 JOIN_BYTES_MAX = 1024
 NAME_BYTES_MAX = 96
@@ -82,6 +93,7 @@ Every validator can return at once after an outage, and six members cannot use t
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Slot = Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
+OptionalSlot = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=1)]
 
 
 class Admit(Record, frozen=True, tag=20):
@@ -90,10 +102,15 @@ class Admit(Record, frozen=True, tag=20):
     `join` is a `Join` signed for this chain. To approve a pending request, the applicant's 32-byte
     identity key is enough. `stack` is the applicant's opening stack, which counts as a buy-in. Only
     approvals with the same stack count together.
+
+    `replaces` names a guest whose seat a new guest key takes over. That always needs a majority,
+    and works at a locked table. The old key is removed as by `Remove`. `stack` is then ignored: the
+    opening stack equals the old key's chips, which stay with the old key and its result.
     """
 
     join: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
     stack: Chips
+    replaces: OptionalSlot = ()
 
 
 class NextKeys(Record, frozen=True, tag=21):
@@ -114,15 +131,30 @@ class SetVote(Record, frozen=True, tag=22):
     vote: Bit
 
 
-class Retire(Record, frozen=True, tag=23):
-    """Operation that leaves the table permanently.
+class Remove(Record, frozen=True, tag=23):
+    """Operation that approves the permanent removal of the member in `slot`.
 
-    The member must leave all sessions first (R30). A validator keeps voting until the next epoch.
+    It takes a majority of the validators, or a quorum if the member is a validator. The member's
+    seats are vacated as by `Leave` (R30), and its chips stay in the ledger.
     """
 
+    slot: Slot
 
-MemberOperation: TypeAlias = Admit | NextKeys | SetVote | Retire
-MEMBER_OPERATIONS = (Admit, NextKeys, SetVote, Retire)
+
+class EndGame(Record, frozen=True, tag=24):
+    """Operation that approves ending the table. It takes a majority of the validators."""
+
+
+class SetLocked(Record, frozen=True, tag=25):
+    """Operation by any validator that stops (1) or resumes (0) the admission of new members."""
+
+    locked: Bit
+
+
+Motion: TypeAlias = Remove | EndGame
+"""An operation that takes effect once enough validators have submitted it."""
+MemberOperation: TypeAlias = Admit | NextKeys | SetVote | Remove | EndGame | SetLocked
+MEMBER_OPERATIONS = (Admit, NextKeys, SetVote, Remove, EndGame, SetLocked)
 
 
 class Member(Record, frozen=True):
@@ -141,11 +173,12 @@ class Member(Record, frozen=True):
         missed_turns: The number of consecutive missed turns as leader.
         last_missed_ms: The block time of the last missed turn that counted.
         offence: The `OffenceKind` of a conviction, or 0. A convicted member never votes again.
-        retired: 1 if the member has left permanently. Its operations are then refused.
+        removed: 1 if the validators have removed the member. Its operations are then refused.
         guest: 1 if the member has no node. A guest never votes, because a phone that went offline
             could halt the table.
         vote_owed_ms: The state of `MEMBER_VOTE_REQUESTS`, or 0 before the first request.
         opening_stack: The chips with which the member started at this table.
+        replaces: The slot of the guest whose seat this member took over, if any.
     """
 
     identity: Bytes32
@@ -159,10 +192,11 @@ class Member(Record, frozen=True):
     missed_turns: Uint = 0
     last_missed_ms: Uint = 0
     offence: Annotated[int, msgspec.Meta(ge=0, le=OffenceKind.FALSE_DEALING.value)] = 0
-    retired: Bit = 0
+    removed: Bit = 0
     guest: Bit = 0
     vote_owed_ms: Uint = 0
     opening_stack: Chips = 0
+    replaces: OptionalSlot = ()
 
 
 def new_member(
@@ -201,11 +235,20 @@ class JoinRequest(Record, frozen=True):
     approvers: tuple[Slot, ...]
 
 
+class Approval(Record, frozen=True):
+    """One validator's approval of a motion, given at block time `time_ms`."""
+
+    approver: Slot
+    motion: Motion
+    time_ms: Uint
+
+
 class _EpochLeaf(Record, frozen=True):
     """The last leaf of the members tree: the epoch, its validators and pending join requests.
 
     `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
-    `TABLE_VOTE_REQUESTS`.
+    `TABLE_VOTE_REQUESTS`. `validators_min` is the size below which the table ends. `must_end` is 1
+    once a majority has approved `EndGame`, and `ended` is 1 after the terminal seal.
     """
 
     epoch: Uint
@@ -213,6 +256,11 @@ class _EpochLeaf(Record, frozen=True):
     validator_slots: tuple[Slot, ...]
     join_requests: tuple[JoinRequest, ...]
     vote_owed_ms: Uint
+    validators_min: Uint
+    approvals: tuple[Approval, ...] = ()
+    locked: Bit = 0
+    must_end: Bit = 0
+    ended: Bit = 0
 
 
 class Membership:
@@ -222,11 +270,16 @@ class Membership:
     """
 
     __slots__ = (
+        "_must_end",
         "_next_cache",
         "_root",
         "_slots_by_key_id",
+        "_validators_min",
         "_vote_owed_ms",
+        "approvals",
         "epoch",
+        "has_ended",
+        "is_locked",
         "join_requests",
         "members",
         "start_ms",
@@ -243,6 +296,13 @@ class Membership:
         """The slots of this epoch's validators, sorted by consensus key."""
         self.join_requests = epoch_leaf.join_requests
         self._vote_owed_ms = epoch_leaf.vote_owed_ms
+        self._validators_min, self._must_end = epoch_leaf.validators_min, bool(epoch_leaf.must_end)
+        self.approvals = epoch_leaf.approvals
+        """The approvals of open motions, oldest first. Some may have expired."""
+        self.is_locked = bool(epoch_leaf.locked)
+        """True while the table admits no new members."""
+        self.has_ended = bool(epoch_leaf.ended)
+        """True after the terminal seal. No later block is valid."""
         self._root: Digest | None = None
         # Cache: the members it was computed from, the next validators, and whether they differ from
         # the current ones.
@@ -255,7 +315,8 @@ class Membership:
     def genesis(cls, members: Sequence[Member], validator_slots: Sequence[int]) -> "Membership":
         """Return the membership of epoch 0, with the given slots as validators."""
         ordered = sorted(validator_slots, key=lambda slot: members[slot].consensus_key)
-        return cls(members, _EpochLeaf(0, 0, tuple(ordered), (), 0))
+        validators_min = min(VALIDATORS_MIN, len(ordered))
+        return cls(members, _EpochLeaf(0, 0, tuple(ordered), (), 0, validators_min))
 
     @classmethod
     def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
@@ -274,7 +335,9 @@ class Membership:
             self.join_requests,
         )
         clone.epoch, clone.start_ms = self.epoch, self.start_ms
-        clone._vote_owed_ms = self._vote_owed_ms
+        clone._vote_owed_ms, clone._validators_min = self._vote_owed_ms, self._validators_min
+        clone.approvals, clone.is_locked = self.approvals, self.is_locked
+        clone._must_end, clone.has_ended = self._must_end, self.has_ended
         clone._root, clone._next_cache, clone._slots_by_key_id = (
             self._root,
             self._next_cache,
@@ -285,8 +348,10 @@ class Membership:
     def leaves(self) -> tuple[bytes, ...]:
         """Return the leaves of the members tree: one per member, then the epoch leaf."""
         epoch_leaf = _EpochLeaf(
-            self.epoch, self.start_ms, self.validator_slots, self.join_requests, self._vote_owed_ms
-        )
+            self.epoch, self.start_ms, self.validator_slots, self.join_requests, self._vote_owed_ms,
+            self._validators_min, self.approvals, int(self.is_locked), int(self._must_end),
+            int(self.has_ended),
+        )  # fmt: skip
         return (*map(encode, self.members), encode(epoch_leaf))
 
     def root(self) -> Digest:
@@ -303,9 +368,13 @@ class Membership:
         """Return the public identity key of the member in `slot`."""
         return PublicKey(self.members[slot].identity)
 
-    def has_retired(self, slot: int) -> bool:
-        """Return True if the member in `slot` has left the table permanently."""
-        return bool(self.members[slot].retired)
+    def is_removed(self, slot: int) -> bool:
+        """Return True if the validators have removed the member in `slot`."""
+        return bool(self.members[slot].removed)
+
+    def has_left(self, slot: int) -> bool:
+        """Return True if the member is removed, and the table no longer needs its votes."""
+        return self.is_removed(slot) and (self.has_ended or slot not in self.validator_slots)
 
     def validators(self, leader_seed: Digest) -> Validators:
         """Return this epoch's validator set, with a leader order derived from `leader_seed`."""
@@ -321,10 +390,12 @@ class Membership:
 
     # Membership operations.
 
-    def apply(self, slot: int, operation: MemberOperation, time_ms: int) -> Receipt:
+    def apply(
+        self, slot: int, operation: NextKeys | SetVote | EndGame | SetLocked, time_ms: int
+    ) -> Receipt:
         """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
-        `Admit` operations must go through `approve` instead.
+        `Admit` and `Remove` also change the game, and go through `approve` and `approve_motion`.
         """
         member = self.members[slot]
         match operation:
@@ -337,17 +408,19 @@ class Membership:
             case SetVote(1) if slot not in self.validator_slots and not self._is_candidate(slot):
                 return self._request_vote(slot, time_ms)
             case SetVote(vote):
-                if not vote and self._is_indispensable(slot):
-                    return Receipt(ReceiptCode.LAST_VALIDATOR)
                 self._replace(slot, msgspec.structs.replace(member, wants_vote=vote))
                 return DONE
-            case Retire():
-                if self._is_indispensable(slot):
-                    return Receipt(ReceiptCode.LAST_VALIDATOR)
-                self._replace(slot, msgspec.structs.replace(member, wants_vote=0, retired=1))
+            case EndGame() | SetLocked() if not self.may_approve(slot):
+                return Receipt(ReceiptCode.NOT_A_VALIDATOR)
+            case EndGame():
+                self.approve_motion(slot, operation, time_ms)
                 return DONE
-            case Admit():
-                raise AssertionError("Admit must be verified by the caller and passed to approve()")
+            case SetLocked(locked):
+                self.is_locked, self._root = bool(locked), None
+                if locked:
+                    requests = self.join_requests
+                    self.join_requests = tuple(other for other in requests if other.member.replaces)
+                return DONE
 
     def _request_vote(self, slot: int, time_ms: int) -> Receipt:
         """Make a follower a candidate for the next validator set, if the rate limits allow it."""
@@ -418,7 +491,8 @@ class Membership:
         """
         if not self.may_approve(slot):
             return Receipt(ReceiptCode.NOT_A_VALIDATOR)
-        if refusal := self.validate_applicant(applicant):
+        refusal = None if applicant.replaces else self.admission_refusal()
+        if refusal := refusal or self.validate_applicant(applicant):
             return refusal
         pending = {request.member: request for request in self.join_requests}
         request = pending.pop(applicant, JoinRequest(applicant, ()))
@@ -435,6 +509,8 @@ class Membership:
                 if other.member.identity != applicant.identity
                 and name_key(other.member.nickname) != name_key(applicant.nickname)
             )
+            for replaced in applicant.replaces:
+                self._remove(replaced)
             self._slots_by_key_id = {
                 **self._slots_by_key_id,
                 key_id(applicant.identity): len(self.members),
@@ -451,17 +527,38 @@ class Membership:
         return DONE
 
     def may_approve(self, slot: int) -> bool:
-        """Return True if the member is a validator that is neither convicted nor retired."""
+        """Return True if the member is a validator that is neither convicted nor removed."""
         return slot in self.validator_slots and not self._is_barred(slot)
 
+    def admission_refusal(self) -> Receipt | None:
+        """Return a refusal if the table has ended or is locked, and thus admits nobody."""
+        if self.has_ended:
+            return Receipt(ReceiptCode.GAME_OVER)
+        return Receipt(ReceiptCode.LOCKED) if self.is_locked else None
+
     def validate_applicant(self, applicant: Member) -> Receipt | None:
-        """Return a refusal if the table is full or the applicant's name or keys are taken."""
+        """Return a refusal if the table is full or the applicant's name or keys are taken.
+
+        The name of a removed member is free, and so is that of the guest whom `applicant` replaces.
+        """
         if len(self.members) >= PLAYERS_MAX:
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.members),))
-        names = {name_key(member.nickname) for member in self.members}
+        slot = self.slot_of(key_id(applicant.identity))
+        if slot is not None and self.is_removed(slot):
+            return Receipt(ReceiptCode.REMOVED)
+        for old in applicant.replaces:
+            if old >= len(self.members) or self.is_removed(old):
+                return Receipt(ReceiptCode.NO_SUCH_PLAYER, (old,))
+            if not (applicant.guest and self.members[old].guest):
+                return Receipt(ReceiptCode.NOT_A_GUEST)
+        names = {
+            name_key(member.nickname)
+            for other, member in enumerate(self.members)
+            if not (member.removed or other in applicant.replaces)
+        }
         if (
             name_key(applicant.nickname) in names
-            or key_id(applicant.identity) in self._slots_by_key_id
+            or slot is not None
             or not self._are_keys_unused(applicant.consensus_key, applicant.dealing_key)
         ):
             return Receipt(ReceiptCode.DUPLICATE_MEMBER)
@@ -474,14 +571,75 @@ class Membership:
                 return request.member
         return None
 
-    def _is_indispensable(self, slot: int) -> bool:
-        """Return True if too few active validators would remain without the one in `slot`."""
-        if slot not in self.validator_slots:
-            return False
-        remaining = self._remaining_validators(without=slot)
-        return not remaining or len(self._inactive_among(remaining)) > faults_tolerated(
-            len(remaining)
+    # Motions.
+
+    def approvals_needed(self, motion: Motion) -> int:
+        """Return how many validators must approve a motion.
+
+        Removing a validator takes a quorum. Otherwise a bare majority could drop the validators
+        that keep it from finalizing blocks alone.
+        """
+        count = len(self.validator_slots)
+        if isinstance(motion, Remove) and motion.slot in self.validator_slots:
+            return quorum(count)
+        return majority(count)
+
+    def open_motions(self, time_ms: int) -> dict[Motion, tuple[int, ...]]:
+        """Map each motion that has valid approvals at block time `time_ms` to its approvers."""
+        motions: dict[Motion, tuple[int, ...]] = {}
+        for approval in self._valid_approvals(time_ms):
+            motions[approval.motion] = (*motions.get(approval.motion, ()), approval.approver)
+        return motions
+
+    def _valid_approvals(self, time_ms: int) -> tuple[Approval, ...]:
+        return tuple(
+            approval
+            for approval in self.approvals
+            if time_ms < approval.time_ms + APPROVAL_MS and self.may_approve(approval.approver)
         )
+
+    def validate_removal(self, slot: int, target: int) -> Receipt | None:
+        """Return a refusal unless the member in `slot` may approve the removal of `target`."""
+        if not self.may_approve(slot):
+            return Receipt(ReceiptCode.NOT_A_VALIDATOR)
+        if target >= len(self.members) or self.is_removed(target):
+            return Receipt(ReceiptCode.NO_SUCH_PLAYER, (target,))
+        if target in self.validator_slots and not faults_tolerated(len(self.validator_slots)):
+            return Receipt(ReceiptCode.VOTE_IS_NEEDED)
+        return None
+
+    def would_pass(self, slot: int, motion: Motion, time_ms: int) -> bool:
+        """Return True if an approval by the validator in `slot` would decide the motion."""
+        approvers = self.open_motions(time_ms).get(motion, ())
+        return len(approvers) + (slot not in approvers) >= self.approvals_needed(motion)
+
+    def approve_motion(self, slot: int, motion: Motion, time_ms: int) -> None:
+        """Record or renew a validator's approval, and carry the motion out if that decides it.
+
+        The caller has checked that the validator may approve the motion.
+        """
+        self._root = None
+        if self.would_pass(slot, motion, time_ms):
+            if isinstance(motion, Remove):
+                self._remove(motion.slot)
+            else:
+                self._must_end = True
+                self._drop_approvals(motion)
+            return
+        valid = self._valid_approvals(time_ms)
+        own = [other for other in valid if other.approver == slot and other.motion != motion]
+        kept = own[-(APPROVALS_PER_VALIDATOR - 1) :]
+        others = [other for other in valid if other.approver != slot or other in kept]
+        self.approvals = (*others, Approval(slot, motion, time_ms))
+
+    def _remove(self, slot: int) -> None:
+        self._replace(slot, msgspec.structs.replace(self.members[slot], wants_vote=0, removed=1))
+        self._drop_approvals(Remove(slot))
+        requests = self.join_requests
+        self.join_requests = tuple(other for other in requests if slot not in other.member.replaces)
+
+    def _drop_approvals(self, motion: Motion) -> None:
+        self.approvals = tuple(other for other in self.approvals if other.motion != motion)
 
     def _replace(self, slot: int, member: Member) -> None:
         if member != self.members[slot]:
@@ -531,10 +689,13 @@ class Membership:
     def next_validators(self) -> tuple[int, ...]:
         """Return the slots of the next validator set, in slot order, if the epoch ended now.
 
-        Convicted validators are removed. Inactive validators are removed all together, and only if
-        the smaller set tolerates more additional failures. At most max(1, f) candidates are added,
-        where f is the number of faults that the remaining validators tolerate, so that established
-        validators keep control. The order of the candidates rotates with each epoch.
+        Convicted and removed validators are dropped. Inactive validators are dropped all together:
+        if the smaller set tolerates more additional failures, or if a departure would leave them
+        blocking the quorum. At most max(1, f) candidates are added, where f is the number of faults
+        that the remaining validators tolerate, so that established validators keep control. The
+        order of the candidates rotates with each epoch.
+
+        The result is empty if too few validators would remain, so that the table has to end.
         """
         return self._cached_next_validators()[1]
 
@@ -554,10 +715,8 @@ class Membership:
         openings = min(
             max(1, faults_tolerated(len(remaining))), max(TABLE_VALIDATORS_MAX - len(remaining), 0)
         )
-        next_slots = sorted(
-            (*remaining, *candidates[:openings]) if remaining else self.validator_slots
-        )
-        return tuple(next_slots)
+        next_slots = tuple(sorted((*remaining, *candidates[:openings])))
+        return next_slots if remaining and len(next_slots) >= self._validators_min else ()
 
     def _is_candidate(self, slot: int) -> bool:
         """Return True if the member is a follower that is waiting to become a validator."""
@@ -568,23 +727,19 @@ class Membership:
             and not self.is_inactive(slot)
         )
 
-    def _remaining_validators(self, without: int = -1) -> list[int]:
-        """Return the current validators that stay in the next epoch if slot `without` leaves."""
+    def _remaining_validators(self) -> list[int]:
+        """Return the current validators that stay in the next epoch."""
         remaining = [
             slot
             for slot in self.validator_slots
-            if slot != without and self.members[slot].wants_vote and not self._is_barred(slot)
+            if self.members[slot].wants_vote and not self._is_barred(slot)
         ]
-        inactive = self._inactive_among(remaining)
-        n, inactive_count = len(remaining), len(inactive)
-        if n > inactive_count and faults_tolerated(n - inactive_count) > max(
-            faults_tolerated(n) - inactive_count, 0
-        ):
-            remaining = [slot for slot in remaining if slot not in inactive]
-        return remaining
-
-    def _inactive_among(self, slots: Sequence[int]) -> list[int]:
-        return [slot for slot in slots if self.is_inactive(slot)]
+        active = [slot for slot in remaining if not self.is_inactive(slot)]
+        if not active:
+            return remaining
+        spare = faults_tolerated(len(remaining)) - (len(remaining) - len(active))
+        is_blocked = spare < 0 and len(remaining) < len(self.validator_slots)
+        return active if is_blocked or faults_tolerated(len(active)) > max(spare, 0) else remaining
 
     def is_inactive(self, slot: int) -> bool:
         """Return True if the member has missed too many turns as leader.
@@ -595,28 +750,37 @@ class Membership:
 
     def _is_barred(self, slot: int) -> bool:
         member = self.members[slot]
-        return bool(member.offence or member.retired)
+        return bool(member.offence or member.removed)
 
     @property
     def next_set_differs(self) -> bool:
         """True if the next validator set differs from the current one."""
         return self._cached_next_validators()[2]
 
+    @property
+    def is_ending(self) -> bool:
+        """True if the next seal is terminal: a majority wants that, or too few validators stay."""
+        return self._must_end or not self._cached_next_validators()[1]
+
     def is_change_due(self, time_ms: int, *, in_play: bool) -> bool:
         """Return True if a validator change is due, which blocks new rolls until the epoch ends.
 
         If the epoch has bets or rolls (`in_play`), no change is due before `EPOCH_MS_MIN` has
-        passed.
+        passed. The end of the table is due at once, because it cannot be repeated.
         """
+        if self.is_ending:
+            return True
         return self.next_set_differs and not (in_play and time_ms < self.start_ms + EPOCH_MS_MIN)
 
     def seal(self, time_ms: int) -> None:
         """Start the next epoch: install its validators and keys, and reset their missed turns.
 
-        Approvals of join requests by members that are no longer validators are discarded.
+        Approvals by members that are no longer validators are discarded. A terminal seal keeps the
+        validators, so that it is proven like any other seal, and discards all approvals.
         """
-        next_slots = self.next_validators()
         previous_slots = self.validator_slots
+        self.has_ended = self.is_ending
+        next_slots = previous_slots if self.has_ended else self.next_validators()
         members = []
         for slot, member in enumerate(self.members):
             members.append(
@@ -640,7 +804,15 @@ class Membership:
             for request in self.join_requests
         ]
         self.join_requests = tuple(request for request in requests if request.approvers)
+        self.approvals = self._valid_approvals(time_ms)
+        if self.has_ended:
+            self.join_requests = self.approvals = ()
         self._root = None
+
+
+def majority(validator_count: int) -> int:
+    """Return the smallest number of validators that is more than half of them."""
+    return validator_count // 2 + 1
 
 
 OFFENCES = {
@@ -679,7 +851,7 @@ def member_to_dict(membership: Membership, slot: int) -> dict[str, object]:
         "missed": member.missed_turns,
         "cheated": bool(member.offence),
         "offence": offence_text(member),
-        "left": bool(member.retired),
+        "left": bool(member.removed),
     }
 
 

@@ -63,7 +63,7 @@ class Outbox:
         self._preview: tuple[ChainState, GameState] | None = None
         self._last_seq = 0 if player is None else final.game.accounts[player].seq
         for record in logged:
-            if record.seq > self._last_seq:
+            if record.seq > self._last_seq and not final.membership.has_ended:
                 action = mempool.verify_and_add(record.envelope, final.membership, trusted=True)
                 assert isinstance(action, Action), f"invalid own action in the journal: {action}"
                 self._signed[action.seq] = action
@@ -104,6 +104,9 @@ class Outbox:
                 SubmissionResult(submission.ticket, 0, Receipt(ReceiptCode.NOT_A_MEMBER, (0,)))
                 for submission in batch
             ]
+        if tip.membership.has_ended and not tip.is_sealed:  # The terminal seal is final.
+            self.queued += batch
+            return self.refuse_all()
         # After a skipped preview, none runs until those operations are final. The tip has changed
         # by then, so the preview state is rebuilt.
         if len(batch) + self._in_flight_count() > PREVIEWED_MAX:
@@ -121,6 +124,14 @@ class Outbox:
             else:
                 self.queued.append(submission)
         return refused
+
+    def refuse_all(self) -> list[SubmissionResult]:
+        """Drop all pending operations because the table has ended, and return their results."""
+        tickets = [ticket for tickets in self._tickets.values() for ticket in tickets]
+        tickets += [submission.ticket for submission in self.queued]
+        self._signed, self._tickets, self.queued = {}, {}, []
+        refusal = Receipt(ReceiptCode.GAME_OVER)
+        return [SubmissionResult(ticket, 0, refusal) for ticket in tickets if ticket != NO_TICKET]
 
     def submit_internal(self, operation: AnyOperation) -> None:
         """Queue an operation that the node generated itself, whose result is not reported."""

@@ -70,7 +70,7 @@ from node.replica.epoch import Epoch, LocalNode
 from node.replica.epoch_change import build_epoch_change
 from node.replica.inbound import MessageProcessor, Parse
 from node.replica.key_ring import EpochKeys, KeyRing
-from node.replica.membership import Member, Membership
+from node.replica.membership import Member, Membership, SetVote
 from node.replica.mempool import Action, AnyOperation, Mempool
 from node.replica.outbox import Outbox
 from node.replica.peer_budget import PeerBudget, Stopwatch
@@ -333,12 +333,28 @@ class Replica:
 
     @property
     def is_done(self) -> bool:
-        """True if this node's member has retired and a quorum has entered the new epoch.
+        """True if this node's member has been removed and a quorum has entered the new epoch.
 
         Until then the node must keep running, because it may hold the only copy of the finalization
         that ended the previous epoch.
         """
-        return self._epoch.has_retired and self.engine.has_quorum_in_epoch
+        return self._epoch.has_left and self.engine.has_quorum_in_epoch
+
+    @property
+    def peers_in_epoch(self) -> tuple[int, ...]:
+        """The slots of the peers that have reported this epoch, and so hold the last seal."""
+        return tuple(self._epoch.reported_final_views())
+
+    @property
+    def is_caught_up(self) -> bool:
+        """True if a quorum of validators, which may include this node, is not ahead of it."""
+        reported, final_view = self._epoch.reported_final_views(), self.engine.final.view
+        level = [
+            slot
+            for slot in self.final.membership.validator_slots
+            if slot == self.player or reported.get(slot, final_view + 1) <= final_view
+        ]
+        return self._transfer.sync is None and len(level) >= self.validators.q
 
     @property
     def is_quiet(self) -> bool:
@@ -444,8 +460,8 @@ class Replica:
             operation = self._timers.request_vote_back(
                 final.membership, self.player, self.engine.timing, now
             )
-            if operation is not None and operation in self._outbox.pending:
-                operation = None  # The table is stalled, and one request is enough.
+        if isinstance(operation, SetVote) and SetVote in map(type, self._outbox.pending):
+            operation = None  # One is enough, and this one must not undo the player's own.
         if operation is not None:
             self._outbox.submit_internal(operation)
         has_more = True
@@ -587,6 +603,8 @@ class Replica:
         self.budget.set_validators(state.membership.validator_slots)
         self._epoch.inherit(previous)
         self._epoch.start(now)
+        if state.membership.has_ended:
+            self._effects += self._outbox.refuse_all()
         self._effects += self._relay.send_pending(None, self._tip)
 
     def _trusted_epoch(self) -> TrustedEpoch:

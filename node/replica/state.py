@@ -101,6 +101,8 @@ class ChainState(msgspec.Struct, frozen=True, kw_only=True):
         effect yet are omitted, because validators would keep submitting ticks that blocks refuse.
         Such a timer reappears after the block that removes the obstacle.
         """
+        if self.membership.has_ended:
+            return None
         is_change_due = is_validator_change_due(
             self.game, self.beacon, self.membership, self.time_ms
         )

@@ -84,6 +84,7 @@ class TableTimers:
         """
         if (
             player is None
+            or membership.has_ended
             or not membership.is_inactive(player)
             or not membership.members[player].wants_vote
             or player in membership.validator_slots

@@ -112,6 +112,15 @@ class SetGuestAddress(_Request, frozen=True, tag="guest_address"):
     address: str
 
 
+class LeaveTable(_Request, frozen=True, tag="leave"):
+    """Give up the player's seats and vote, wait until the table can spare this node, and stop it.
+
+    If leaving would stall the other players, nothing happens unless `force` is set.
+    """
+
+    force: bool = False
+
+
 class Stop(_Request, frozen=True, tag="stop"):
     """Shut the node down gracefully."""
 
@@ -168,6 +177,21 @@ class GuestAddressReply(msgspec.Struct, frozen=True):
     address: str
 
 
+class LeaveReply(msgspec.Struct, frozen=True):
+    """Reply to `LeaveTable`.
+
+    Attributes:
+        stalls_on: If not empty, the node has not left, because the table would then have to wait
+            for these offline validators.
+        handed_over: The seats and the vote were given up in time.
+        ended: The game is over.
+    """
+
+    stalls_on: tuple[str, ...] = ()
+    handed_over: bool = False
+    ended: bool = False
+
+
 class StopReply(msgspec.Struct, frozen=True):
     """Reply to `Stop`: confirms that the node is shutting down."""
 
@@ -183,6 +207,7 @@ Request: TypeAlias = (
     | JoinAsGuest
     | GetInvite
     | SetGuestAddress
+    | LeaveTable
     | Stop
 )
 Reply: TypeAlias = (
@@ -193,6 +218,7 @@ Reply: TypeAlias = (
     | GuestJoinReply
     | InviteReply
     | GuestAddressReply
+    | LeaveReply
     | StopReply
 )
 REPLIES: dict[type[Request], type[Reply]] = {
@@ -204,6 +230,7 @@ REPLIES: dict[type[Request], type[Reply]] = {
     JoinAsGuest: GuestJoinReply,
     GetInvite: InviteReply,
     SetGuestAddress: GuestAddressReply,
+    LeaveTable: LeaveReply,
     Stop: StopReply,
 }
 _decode_request = msgspec.json.Decoder(Request | Watch).decode
@@ -275,6 +302,10 @@ class NodeAccess(ABC):
     async def set_guest_address(self, address: str) -> None:
         """Announce the address of this node's guest server to the other members."""
         await self.call(SetGuestAddress(address=address))
+
+    async def leave(self, *, force: bool) -> LeaveReply:
+        """Leave the table and stop the node. See `LeaveTable`."""
+        return await self._call_expecting(LeaveTable(force=force), LeaveReply)
 
     async def stop(self) -> None:
         """Shut the node down gracefully."""
@@ -351,10 +382,21 @@ class Control(NodeAccess):
                     raise OperatorError(f"{address[:40]!r} is not an IP address with a port")
                 runtime.announcer.set_guest_address(address)
                 return GuestAddressReply(address)
+            case LeaveTable(force=force):
+                return await self._leave(force=force)
             case Stop():
                 log.info("stop requested by a client")
                 runtime.stop()
                 return StopReply(stopping=True)
+
+    async def _leave(self, *, force: bool) -> LeaveReply:
+        runtime = self._runtime
+        if not force and (names := runtime.departure.would_stall_on()):
+            return LeaveReply(stalls_on=names)
+        handed_over = await runtime.departure.leave()
+        log.info("the local player has left handed_over=%s", handed_over)
+        runtime.stop()
+        return LeaveReply(handed_over=handed_over, ended=runtime.replica.final.membership.has_ended)
 
     def _check_rate(self, operations: int) -> None:
         now_ms = round(trio.current_time() * 1000)

@@ -194,11 +194,13 @@ class GuestAdmission:
             return describe(Receipt(ReceiptCode.CLOSED_TABLE))
         if me is None or not membership.may_approve(me):
             return describe(Receipt(ReceiptCode.NOT_A_VALIDATOR))
-        if receipt := membership.validate_applicant(request.guest):
+        if receipt := membership.admission_refusal() or membership.validate_applicant(
+            request.guest
+        ):
             return describe(receipt)
         others = [other for other in self._requests.values() if other is not request]
         invited = [other for other in others if other.is_invited]
-        guests = sum(member.guest and not member.retired for member in membership.members)
+        guests = sum(member.guest and not member.removed for member in membership.members)
         if guests + len(invited) >= seats:
             return f"the table is full: ask {membership.members[me].nickname} to add a seat"
         rivals = invited if request.is_invited else others

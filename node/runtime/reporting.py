@@ -74,13 +74,15 @@ def _version_text(runtime: ProtocolRuntime) -> str:
 def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
     """Yield the nickname and guest server address of each active member that runs one."""
     for member in runtime.replica.final.membership.members:
-        if not member.retired and (address := runtime.book.guest_address_of(member.identity)):
+        if not member.removed and (address := runtime.book.guest_address_of(member.identity)):
             yield member.nickname, address
 
 
 def _absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
     """Return how many more validators a quorum needs, and the names of the disconnected ones."""
     membership = runtime.replica.final.membership
+    if membership.has_ended:
+        return 0, ()
     validators = membership.validator_slots
     absent = (slot for slot in validators if not runtime.mesh.is_up(slot))
     offline = tuple(sorted(membership.members[slot].nickname for slot in absent))
@@ -99,6 +101,8 @@ def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
     pause, members = runtime.replica.final.game.pause, runtime.replica.final.membership.members
     status["paused"] = pause.is_paused
     status["paused_by"] = "" if pause.paused_by is None else members[pause.paused_by].nickname
+    membership = runtime.replica.final.membership
+    status["ended"], status["locked"] = membership.has_ended, membership.is_locked
     status["halted"] = runtime.halted or ""
     status["clock"] = runtime.health.clock_text
     status["listening"] = [str(address) for address in runtime.bound_addresses]

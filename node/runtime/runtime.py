@@ -26,7 +26,7 @@ from consensus.protocol.effects import (
     Send,
 )
 from node.errors import INVALID_ACTION, LeftTableError, NodeEndedError, OperatorError
-from node.game.receipts import RollResult
+from node.game.receipts import Receipt, ReceiptCode, RollResult
 from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.admission import AdmissionServer
@@ -46,6 +46,7 @@ from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.runtime.announcer import AddressAnnouncer
 from node.runtime.clock import wall_clock_ms
+from node.runtime.departure import Departure
 from node.runtime.events import (
     BlockFinalized,
     EventDispatcher,
@@ -195,6 +196,7 @@ class ProtocolRuntime:
         self._readmission = Readmission(
             lambda: self.replica, self.admission.pending_requests, self.submit
         )
+        self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self.player_views = PlayerViews()
         self._scope = trio.CancelScope()
@@ -212,7 +214,7 @@ class ProtocolRuntime:
 
         Raises:
             OperatorError: Listening or a disk write failed. It is wrapped in an exception group.
-            LeftTableError: The local member has left, and the table no longer needs this node.
+            LeftTableError: The local member was removed, and the table no longer needs this node.
         """
         try:
             with self._scope:
@@ -280,10 +282,12 @@ class ProtocolRuntime:
             raise OperatorError(f"{INVALID_ACTION}: {action}")
         if any(isinstance(operation, MEMBER_OPERATIONS) for operation in action.operations):
             raise OperatorError(
-                f"{INVALID_ACTION}: guests cannot admit players, change voting status or retire; "
+                f"{INVALID_ACTION}: guests cannot vote or manage the table; "
                 "ask a player who runs a node"
             )
         final_seq = self.replica.final.game.accounts[action.player].seq
+        if self.replica.final.membership.has_ended and action.seq > final_seq:
+            return 0, (Receipt(ReceiptCode.GAME_OVER),) * len(action.operations)
         return await self._guest_actions.relay(action, final_seq)
 
     def submit_nowait(self, operation: AnyOperation, callback: Callback) -> int:
@@ -325,7 +329,7 @@ class ProtocolRuntime:
                 slot,
                 member.identity,
                 member.nickname,
-                left=bool(member.retired) and slot not in membership.validator_slots,
+                left=membership.has_left(slot),
                 guest=bool(member.guest),
                 is_follower=slot not in membership.validator_slots,
             )
@@ -375,7 +379,7 @@ class ProtocolRuntime:
                     now = self.now()
                     self._perform(self._restart_replica(now), now)
             if self.halted is None:
-                log.info("stopping because the local member has left the table")
+                log.info("stopping because the local member was removed from the table")
                 await trio.sleep(SHUTDOWN_LINGER_SECONDS)
         except Exception:
             log.critical(
@@ -548,6 +552,8 @@ class ProtocolRuntime:
         self.counters.scan_games(self.replica.final.game.sessions, executed.result.time_ms)
         self.rolls.extend(executed.result.rolls)
         self.sync_members()
+        if self.replica.final.membership.has_ended:
+            self._guest_actions.fail_all()
         self.events.publish(executed)
 
     def _publish_join_requests(self) -> None:

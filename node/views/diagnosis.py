@@ -28,6 +28,7 @@ class Cause(enum.Enum):
 
     NOT_RUNNING = "not_running"
     HALTED = "halted"
+    ENDED = "ended"
     VOTING_DISABLED = "voting_disabled"
     NO_SIGNING_FLOOR = "no_signing_floor"
     BEHIND = "behind"
@@ -121,6 +122,13 @@ def explain(status: ReplicaStatus, stalling: Sequence[int] = ()) -> Diagnosis:
 
     `stalling` holds the slots of the members whose links keep stalling.
     """
+    if status.final.membership.has_ended:
+        return Diagnosis(
+            cause=Cause.ENDED,
+            slots=(),
+            player="the game is over",
+            developer=f"the table ended with the terminal seal at height {status.final.height}",
+        )
     waiting = (
         _behind(status)
         or _missing_votes(status)

@@ -90,7 +90,7 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
         key=member.identity.hex()[:KEY_CHARS],
         votes=slot in membership.validator_slots,
         cheated=bool(member.offence),
-        left=bool(member.retired),
+        left=bool(member.removed),
         balance=account.chips,
         pooled=account.pooled,
         open_bets=account.open_bets,

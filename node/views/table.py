@@ -20,7 +20,7 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.game.seat import Seat
 from node.game.session import NOBODY, GameSession, Phase
 from node.game.state import GameState
-from node.replica.membership import Membership, offence_text
+from node.replica.membership import Membership, Remove, offence_text
 from node.replica.mempool import AnyOperation
 
 ROLLS_SHOWN = 6
@@ -49,7 +49,7 @@ class PlayerView:
         sits_out: This player is passed over as shooter (PROTOCOL 12.4).
         missed: The number of consecutive turns that the player's node has missed.
         offence: A description of the proven offence, if `cheated` is set.
-        left: The player has left the table permanently.
+        left: The validators have removed the player.
         seq: The sequence number of the player's last signed action (PROTOCOL 11.8).
         guest: The player uses a browser and has no node.
         bought_in: The player's opening stack plus all rebuys.
@@ -80,8 +80,8 @@ class PlayerView:
 class JoinRequestView:
     """A pending request to join the table.
 
-    `join` and `stack` are the fields of the `Admit` operation. `approved` is true if this node has
-    approved it.
+    `join`, `stack` and `replaces` are the fields of the `Admit` operation. `approved` is true if
+    this node has approved it.
     `uninvited` marks a guest without the guest invite, whom only a person may approve.
     `returning_stack` is set if this node approves the player by itself, with that opening stack.
     """
@@ -94,6 +94,20 @@ class JoinRequestView:
     stack: int
     uninvited: bool = False
     returning_stack: int | None = None
+    replaces: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MotionView:
+    """A decision that some validators have approved, and that needs more approvals.
+
+    `removes` is the index of the player to be removed, or -1 if the motion is to end the game.
+    `approvers` lists player indexes, starting with the earliest approval.
+    """
+
+    removes: int
+    approvers: tuple[int, ...]
+    needed: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -166,6 +180,9 @@ class TableView:
         may_shoot: False if the shooter holds the dice but lacks the required bet (R2).
         shooter_tentative: Whether another player could still become the shooter by betting.
         validator_slots: The player index of each validator of `epoch`, by validator index.
+        ended: The game is over, and the table will never change again.
+        locked: The table admits no new players.
+        motions: The open motions to remove a player or to end the game.
         games: All open games at the table.
         quorum_shortfall: How many more validators must connect before a block can be finalized.
         offline: The names of the validators to which this node has no link.
@@ -207,6 +224,9 @@ class TableView:
     epoch: int = 0
     validator_slots: tuple[int, ...] = ()
     join_requests: tuple[JoinRequestView, ...] = ()
+    ended: bool = False
+    locked: bool = False
+    motions: tuple[MotionView, ...] = ()
     games: tuple[GameView, ...] = ()
     quorum_shortfall: int = 0
     offline: tuple[str, ...] = ()
@@ -350,6 +370,9 @@ def build_view(
         epoch=0 if membership is None else membership.epoch,
         validator_slots=() if membership is None else membership.validator_slots,
         join_requests=tuple(join_requests),
+        ended=membership is not None and membership.has_ended,
+        locked=membership is not None and membership.is_locked,
+        motions=() if membership is None else _motions(membership, max(clock_ms, state.time_ms)),
         games=tuple(games_of(state)),
         quorum_shortfall=quorum_shortfall,
         offline=tuple(offline),
@@ -365,7 +388,19 @@ def build_view(
     if session is None or rules is None:
         return base
     last = tuple(_roll(roll, rules) for roll in _recent_rolls(rolls, session, since))
-    return _with_game(replace(base, session=slot, recent_rolls=last), state, session)
+    view = _with_game(replace(base, session=slot, recent_rolls=last), state, session)
+    return replace(view, betting=False, roll_allowed_ms=0, due_ms=0) if view.ended else view
+
+
+def _motions(membership: Membership, time_ms: int) -> tuple[MotionView, ...]:
+    return tuple(
+        MotionView(
+            removes=motion.slot if isinstance(motion, Remove) else -1,
+            approvers=approvers,
+            needed=membership.approvals_needed(motion),
+        )
+        for motion, approvers in membership.open_motions(time_ms).items()
+    )
 
 
 def _with_game(view: TableView, state: GameState, session: GameSession) -> TableView:
@@ -470,7 +505,7 @@ def _with_vote(player: PlayerView, slot: int, membership: Membership) -> PlayerV
         missed=member.missed_turns,
         cheated=bool(member.offence),
         offence=offence_text(member),
-        left=bool(member.retired),
+        left=bool(member.removed),
         guest=bool(member.guest),
     )
 

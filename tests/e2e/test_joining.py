@@ -1,4 +1,4 @@
-"""Membership changes with node processes: invites, admission votes, refusals and retirement."""
+"""Membership changes with node processes: invites, admission, refusals, removal and leaving."""
 
 import json
 import time
@@ -117,14 +117,14 @@ def test_validator_set_grows_from_four_to_six_and_shrinks_again_during_play(
     for name, inviter in (("elena", "anna"), ("farid", "dmitri")):
         nodes.start(name, "join", nodes.cli(inviter, "invite"), *BOT)
     for name in ("elena", "farid"):
-        nodes.wait_for(name, lambda view: view.me >= 0)
-        nodes.cli(name, "vote", "on")
-    for name in ("elena", "farid"):
         nodes.wait_for(name, lambda view: view.own.votes)
     grown = nodes.wait_for("anna", lambda view: len(view.voters) == 6)
     nodes.wait_for("farid", lambda view: view.rolls > grown.rolls and view.own.seated)
     for name in ("anna", "ben"):
-        nodes.cli(name, "vote", "off")
+        assert "no longer needs your computer" in nodes.cli(name, "leave")
+        assert nodes.processes[name].wait(timeout=TIMEOUT_SECONDS) == 0
+        nodes.processes.pop(name).communicate()
+        nodes.start(name, "run", "--no-vote", *BOT)
     shrunk = nodes.wait_for("carla", lambda view: len(view.voters) == 4)
     assert shrunk.rolls > grown.rolls
     assert {"anna", "ben"}.isdisjoint(shrunk.voters)
@@ -220,19 +220,17 @@ def test_table_closed_to_new_players_refuses_to_create_invites(nodes: NodeProces
     assert "closed to new players" in nodes.cli("anna", "invite", code=1)
 
 
-def test_table_can_start_with_a_non_voting_player_and_keeps_its_last_validator(
-    nodes: NodeProcesses,
-) -> None:
-    nodes.open_table(["anna", "ben", "carla"], "--validators", "2", bot=("--bot", "pass"))
-    names = {"anna", "ben", "carla"}
-    view = nodes.wait_for("anna", lambda view: view.rolls >= 1)
-    (other,), (player,) = {*view.voters} - {"anna"}, names - {*view.voters}
-    assert len(view.voters) == 2
-    nodes.wait_for(player, lambda view: view.own.seated and not view.own.votes)
-    assert "2 of 3 players vote" in nodes.cli(player, "status")
-    nodes.cli(other, "vote", "off")
-    nodes.wait_for("anna", lambda view: view.voters == ("anna",))
-    assert "ask another player to start voting" in nodes.cli("anna", "vote", "off", code=1)
+def test_player_who_left_gets_the_vote_back_on_rejoining(nodes: NodeProcesses) -> None:
+    nodes.open_table(["anna", "ben", "carla"], bot=())
+    nodes.wait_for("anna", lambda view: not view.offline)
+    assert "no longer needs your computer" in nodes.cli("anna", "leave")
+    assert nodes.processes["anna"].wait(timeout=TIMEOUT_SECONDS) == 0
+    nodes.processes["anna"].communicate()
+    assert nodes.cli("ben", "lock") == "the table is locked"
+    assert "2 of 3 players vote" in nodes.cli("ben", "status")
+    nodes.start("anna", "run")
+    nodes.wait_for("anna", lambda view: view.own.votes and view.locked)
+    assert nodes.cli("anna", "unlock") == "the table is unlocked"
     nodes.stop()
     data_dir = DataDir(nodes.data_dir("anna"))
     keys, table = load_keys(data_dir.identity), load_table(data_dir.require_current().table)
@@ -245,16 +243,31 @@ def test_table_can_start_with_a_non_voting_player_and_keeps_its_last_validator(
     assert files_with_plaintext(data_dir.root, secrets) == []
 
 
-def test_node_of_a_retired_player_exits_cleanly_with_an_explanation(nodes: NodeProcesses) -> None:
-    nodes.open_table(["anna", "ben"], bot=())
-    assert nodes.cli("ben", "retire") == "you have left the table"
-    for is_restart in (False, True):
-        process = nodes.start("ben", "run") if is_restart else nodes.processes["ben"]
-        code = process.wait(timeout=TIMEOUT_SECONDS)
-        _, stderr = process.communicate()
-        assert code == 0, stderr
-        assert stderr.splitlines()[-1] == (
-            "bitcraps: you have left 'friday' permanently and the table continues without you; "
-            "this node is no longer needed"
-        )
-    nodes.wait_for("anna", lambda view: view.voters == ("anna",))
+def test_leaving_warns_of_a_stall_and_simultaneous_departures_end_the_game(
+    nodes: NodeProcesses,
+) -> None:
+    nodes.open_table(FOUR, bot=())
+    nodes.wait_for("anna", lambda view: not view.offline)
+    nodes.processes["dmitri"].kill()
+    nodes.wait_for("anna", lambda view: view.offline == ("dmitri",))
+    assert "dmitri is offline, so the table would stop" in nodes.cli("anna", "leave", code=1)
+    assert "(1 of 3 approvals)" in nodes.cli("anna", "remove", "dmitri")
+    nodes.cli("ben", "remove", "dmitri")
+    assert nodes.cli("carla", "remove", "dmitri") == "dmitri was removed from the table"
+    commands = [start("leave", "--data", nodes.data_dir(name)) for name in ("anna", "ben")]
+    for command in commands:
+        _, stderr = command.communicate(timeout=TIMEOUT_SECONDS)
+        assert command.returncode == 0, stderr
+    for name in ("anna", "ben"):
+        assert nodes.processes[name].wait(timeout=TIMEOUT_SECONDS) == 0
+    nodes.wait_for("carla", lambda view: view.ended)
+    assert "the game is over" in nodes.cli("carla", "lock", code=1)
+
+
+def test_node_of_a_removed_player_exits_cleanly_with_an_explanation(nodes: NodeProcesses) -> None:
+    nodes.open_table(["anna"], "--admit-all", bot=())
+    ben = nodes.start("ben", "join", nodes.cli("anna", "invite"), "--no-vote")
+    nodes.wait_for("ben", lambda view: view.me >= 0)
+    assert nodes.cli("anna", "remove", "ben") == "ben was removed from the table"
+    assert ben.wait(timeout=TIMEOUT_SECONDS) == 0
+    assert "the other players have removed you from 'friday'" in ben.communicate()[1]

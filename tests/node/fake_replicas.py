@@ -22,7 +22,7 @@ EMPTY_STATE = SimpleNamespace(
     time_ms=0,
     root=b"",
     game=SimpleNamespace(sessions=()),
-    membership=SimpleNamespace(members=(), validator_slots=(), join_requests=()),
+    membership=SimpleNamespace(members=(), validator_slots=(), join_requests=(), has_ended=False),
 )
 
 

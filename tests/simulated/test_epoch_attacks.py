@@ -1,6 +1,5 @@
 """Epoch changes under attacks, replayed messages and badly timed crashes (PROTOCOL 13)."""
 
-import os
 from collections.abc import Callable
 from random import Random
 
@@ -22,7 +21,6 @@ from node.replica.membership import (
     EPOCH_MS_MIN,
     MEMBER_VOTE_REQUESTS,
     MISSED_TURN_INTERVAL_MS,
-    Retire,
     SetVote,
 )
 
@@ -75,19 +73,6 @@ def test_pending_validator_change_takes_effect_while_all_players_are_idle() -> N
     assert 4 in table.validator_slots
 
 
-def test_operations_after_retire_in_same_action_are_refused() -> None:
-    table = CrapsCluster(4, seed=3)
-    table.submit(0, CreateSession(1))
-    table.network.run(table.network.now_ms + 2_000)
-    table.submit(3, Retire(), Sit(0), SetVote(1))
-    table.network.run(table.network.now_ms + 2_000)
-    codes = [result.receipt.code for result in table.answers[3]]
-    assert codes == [ReceiptCode.DONE, ReceiptCode.HAS_LEFT, ReceiptCode.HAS_LEFT]
-    assert table.replicas[0].final.game.seated_in(3) is None
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(os.environ.get("NETSIM_SEEDS", "1"))))
 def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     """Old votes, certificates, proposals and shares are continually resent to all nodes."""
     sent_frames: dict[bytes, int] = {}

@@ -5,9 +5,7 @@ import pytest
 from consensus.protocol.effects import EpochKeysErased, EpochKeysLogged
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.network_model import Links
-from node.game.params import GameParams, JoinRule
-from node.game.receipts import DONE, ReceiptCode
-from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, Retire, SetVote
+from node.replica.membership import EPOCH_MS_MIN, MISSED_TURN_INTERVAL_MS, SetVote
 
 
 def epochs(table: CrapsCluster) -> list[int]:
@@ -118,14 +116,3 @@ def test_validator_offline_for_30_seconds_stays_in_validator_set() -> None:
     assert table.validator_slots == list(range(7))
     assert all(table.replicas[0].final.membership.members[slot].missed_turns for slot in (5, 6))
     table.settle()
-
-
-def test_member_cannot_retire_while_seated_and_cannot_act_after_retiring() -> None:
-    table = CrapsCluster(4, seed=9, params=GameParams(join_rule=JoinRule.CLOSED))
-    table.play(1, limit_ms=300_000)
-    assert table.submit_and_wait(3, Retire()).code == ReceiptCode.STILL_SEATED
-    new_table = CrapsCluster(4, seed=10)
-    assert new_table.submit_and_wait(3, Retire()) == DONE
-    new_table.network.run(new_table.network.now_ms + 5_000)
-    assert new_table.validator_slots == [0, 1, 2]
-    assert new_table.submit_and_wait(3, SetVote(1)).code == ReceiptCode.HAS_LEFT

@@ -88,7 +88,7 @@ from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail
 from node.replica.genesis import Join, lobby_id_of
-from node.replica.membership import Admit, NextKeys, Retire, SetVote
+from node.replica.membership import Admit, EndGame, NextKeys, Remove, SetLocked, SetVote
 from node.replica.mempool import ActionBody
 from node.replica.state import ActionReceipts, StateRoots
 from node.storage.table_file import Accept, sign_join
@@ -338,7 +338,9 @@ OPERATIONS = (
     Admit(b"an envelope", 8_400),
     NextKeys(7, digest("golden", b"vote key"), digest("golden", b"box key")),
     SetVote(1),
-    Retire(),
+    Remove(3),
+    EndGame(),
+    SetLocked(1),
 )
 
 

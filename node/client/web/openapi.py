@@ -7,13 +7,14 @@ import msgspec
 from node.client.web.feed import BlockReply, PageState, RollReply
 from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
-from node.runtime.control import InviteReply
+from node.runtime.control import InviteReply, LeaveReply
 
 _TYPES = (
     PageState,
     Operations,
     tuple[OperationResult, ...],
     InviteReply,
+    LeaveReply,
     GuestsReply,
     OddsReply,
     RollReply,
@@ -32,12 +33,13 @@ def openapi() -> dict[str, Any]:
     schemas, components = msgspec.json.schema_components(
         (*_TYPES, ErrorReply), ref_template="#/components/schemas/{name}"
     )
-    table, operations, results, invite, guests, odds, roll, block, error = schemas
+    table, operations, results, invite, leave, guests, odds, roll, block, error = schemas
     bet = {"name": "bet", "in": "query", "required": True, "schema": {"type": "string"}}
     number = {"name": "number", "in": "path", "required": True, "schema": {"type": "integer"}}
 
     height = {**number, "name": "height"}
     game = {**number, "name": "game", "in": "query", "required": False}
+    force = {**game, "name": "force"}
 
     def endpoint(summary: str, schema: object, **extra: object) -> dict[str, object]:
         failure = {"description": "The request failed.", "content": _json_content(error)}
@@ -73,6 +75,11 @@ def openapi() -> dict[str, Any]:
                 )
             },
             "/invite": {"post": endpoint("Create a single-use invite.", invite)},
+            "/leave": {
+                "post": endpoint(
+                    "Give up the seat and the vote, and stop the node.", leave, parameters=[force]
+                )
+            },
             "/guests": {"post": endpoint("Start the guest server and get its address.", guests)},
             "/odds": {
                 "get": endpoint("Get a bet's house edge and win rate.", odds, parameters=[bet])

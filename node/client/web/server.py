@@ -129,6 +129,9 @@ class OwnerServer(BaseServer):
                 return self.results_response(await self.feed.node.submit(operations))
             case "POST", ["invite"]:
                 return json_response(InviteReply(await self.feed.node.invite()))
+            case "POST", ["leave"]:
+                force = "force=1" in request.query.split("&")
+                return json_response(await self.feed.node.leave(force=force))
             case "POST", ["guests"]:
                 address = await self.start_guest_server(DEFAULT_GUEST_SEATS)
                 return json_response(GuestsReply(address, self.feed.guest_invite))

@@ -276,19 +276,6 @@ def test_lobby_invite_is_refused_after_the_table_has_started(
 
 
 @pytest.mark.slow
-def test_retire_asks_for_confirmation_at_a_terminal(data_dirs: list[Path]) -> None:
-    host = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
-    host.read_until("You are alone")
-    terminal = PseudoTerminal("retire", "--data", data_dirs[0])
-    terminal.read_until("permanently and give up your chips")
-    terminal.type("n")
-    terminal.read_until("canceled: you are still at the table")
-    terminal.close()
-    host.type("quit")
-    host.close()
-
-
-@pytest.mark.slow
 def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> None:
     terminal = PseudoTerminal("join", "--data", data_dirs[1])
     terminal.read_until("Invite: ")
@@ -362,8 +349,8 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         (["fairness"], "has no table yet"),
         (["invite"], "has no table yet"),
         (["admit", "ben"], "has no table yet"),
-        (["vote", "on"], "has no table yet"),
-        (["retire"], "has no table yet"),
+        (["remove", "ben"], "has no table yet"),
+        (["leave"], "has no table yet"),
         (["status", "--roll", "0"], "0 is not in the range x>=1"),
         (["odds", "--with", "pass"], "is not in the form BET:CHIPS"),
         (["odds", "--with", "dance:5"], "'dance' is not a bet"),

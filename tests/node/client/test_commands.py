@@ -327,7 +327,7 @@ def test_every_command_form_in_the_help_parses() -> None:
     view = view_at(6, "pass 10, place 8 12, come 9 10")
     placeholders = {"NUMBER": "9", "DIE": "3", "CHIPS": "60", "BET": "place 8", "N": "0"}
     for form, _ in (*RULES.bet_help, *COMMAND_HELP):
-        if form.startswith(("admit", "retire", "open", "press")):
+        if form.startswith(("admit", "remove", "open", "press")):
             continue
         number = {"hornhigh": "12", "hard": "8", "big": "8"}.get(form.split()[0], "9")
         for variant in re.sub(r"[\[\]]", "", form).split(", "):

@@ -33,8 +33,8 @@ from node.game.operations import (
     TakeDown,
     Working,
 )
-from node.replica.membership import Retire
-from node.views.table import BetView, PayoutView, RollView, TableView
+from node.replica.membership import EndGame, Remove, SetLocked
+from node.views.table import BetView, MotionView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
 GOLDEN = Path(__file__).parents[2] / "data" / "terminal"
@@ -170,11 +170,33 @@ def test_typed_commands_parse_to_operations(line: str, operations: tuple[Operati
     assert parse(line) == Play(operations)
 
 
-def test_retire_requires_typing_retire_permanently() -> None:
-    reply = parse("retire")
-    assert isinstance(reply, Message)
-    assert "this can't be undone: type `retire permanently`" in reply.text
-    assert parse("retire permanently") == Play((Retire(),))
+def test_commands_that_manage_the_table_parse_to_membership_operations() -> None:
+    assert parse("remove Anna") == Play((Remove(0),))
+    assert parse("lock") == Play((SetLocked(1),))
+    assert parse("unlock") == Play((SetLocked(0),))
+    assert parse("end game") == Play((EndGame(),))
+    assert "can't remove yourself" in str(parse("remove ben"))
+    assert "nobody at the table is named 'zoe'" in str(parse("remove zoe"))
+
+
+def test_motion_is_announced_with_its_progress_and_the_command_that_approves_it() -> None:
+    after = replace(TABLE, motions=(MotionView(removes=-1, approvers=(0,), needed=2),))
+    assert describe_changes(TABLE, after) == [
+        "  anna wants to end the game (1 of 2 approvals): type `end game` to agree."
+    ]
+    assert describe_changes(after, after) == []
+
+
+def test_sole_validator_is_announced_as_the_house() -> None:
+    after = replace(TABLE, players=(ANNA, replace(BEN, votes=False)))
+    assert "anna is the house" in "".join(describe_changes(TABLE, after))
+    assert "anna is the house" in render_table(after)
+
+
+def test_end_of_the_game_is_announced_with_the_ways_to_play_on() -> None:
+    after = replace(TABLE, ended=True, betting=False, epoch=1)
+    (line,) = describe_changes(TABLE, after)
+    assert line.startswith("  Game over. Type `continue`")
 
 
 def test_validator_change_announcement_uses_singular_or_plural_verb() -> None:
@@ -469,7 +491,6 @@ def test_quit_messages_explain_what_happens_to_chips_and_bets() -> None:
     assert list(quit_messages(no_tolerance, ("pass 5",), QUIT_STOPS_NODE)) == [
         f"Your {BEN.rack:,} chips stay at the table.",
         "Still pending, and will go through when play resumes: pass 5.",
-        "This table needs every voting player, so the game pauses until you are back.",
         QUIT_STOPS_NODE.farewell,
     ]
     assert list(quit_messages(TABLE, (), QUIT_ENDS_DEMO)) == [QUIT_ENDS_DEMO.farewell]

@@ -32,7 +32,7 @@ from node.network.lobby_messages import (
     lobby_frame,
 )
 from node.replica.genesis import SECRET_BYTES, Join, MemberKeys
-from node.replica.membership import JOIN_BYTES_MAX, Membership, Retire, genesis_members, new_member
+from node.replica.membership import JOIN_BYTES_MAX, Membership, Remove, genesis_members, new_member
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from tests.node.network.lobbies import (
@@ -295,7 +295,8 @@ async def test_inviting_requires_an_open_table_an_address_and_current_membership
     harness = AdmissionHarness()
     with pytest.raises(OperatorError, match="only members can invite"):
         harness.invite(None)
-    harness.membership.apply(0, Retire(), 0)
+    for slot in (1, 2, 3):
+        harness.membership.approve_motion(slot, Remove(0), 0)
     with pytest.raises(OperatorError, match="only members can invite"):
         harness.invite()
 

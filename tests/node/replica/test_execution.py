@@ -19,22 +19,23 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.simplex.engine import genesis
-from node.game.operations import CreateSession, PlaceBet, Ready, SetPaused, Sit
-from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
+from node.game.operations import CreateSession, Fund, PlaceBet, Ready, SetPaused, Sit
+from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, BankMode, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
 from node.replica import mempool
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
-from node.replica.genesis import Join, MemberKeys
-from node.replica.membership import Admit, Membership, SetVote, new_member
+from node.replica.genesis import NO_INVITE, Join, MemberKeys
+from node.replica.membership import Admit, EndGame, Membership, Remove, SetVote, new_member
 from node.replica.mempool import (
     OPERATIONS_PER_ACTION_MAX,
     OPERATIONS_PER_BLOCK_MAX,
     Action,
+    AnyOperation,
     Mempool,
     sign_action,
 )
-from node.replica.state import ChainContext, genesis_state
+from node.replica.state import ChainContext, genesis_state, open_epoch
 
 CHAIN = digest("test", b"execution")
 PLAYERS = 16
@@ -59,7 +60,7 @@ class ExecutionHarness:
                 f"player {i}",
                 SigningKey(digest("vote", bytes((i,)))).public_key,
                 digest("box", bytes((i,))),
-                votes=True,
+                votes=i < validators,
                 stack=params.buy_in,
             )
             for i in range(players)
@@ -97,6 +98,14 @@ class ExecutionHarness:
             self.execution.finalize(block_hash)
             self.tip, self.height = block_hash, header.height
         return error
+
+    def apply(self, player: int, operation: AnyOperation, key: SigningKey | None = None) -> int:
+        """Finalize a block with one operation, and return its receipt code."""
+        seq = self.execution.final.game.accounts[player].seq + 1
+        action = sign_action(key or KEYS[player], CHAIN, player, seq, (operation,))
+        assert self.execute(*self.build(action)) is None
+        ((_, _, (receipt,)),) = self.execution.final.result.actions
+        return receipt.code
 
 
 def bet(player: int, seq: int) -> Action:
@@ -341,4 +350,63 @@ def test_block_with_evidence_from_an_epoch_with_unknown_validators_is_rejected()
     assert (
         ExecutionHarness(4).execute(header, body_with_evidence)
         == "evidence from epoch 5 is not valid in epoch 0"
+    )
+
+
+def test_no_block_is_valid_after_the_terminal_seal() -> None:
+    validator = ExecutionHarness(1)
+    assert validator.apply(0, EndGame()) == ReceiptCode.DONE
+    sealed = validator.execution
+    state = open_epoch(sealed.final, validator.tip)
+    validator.execution = Execution(
+        sealed.context, validator.tip, state, validator.pool, lambda _: ()
+    )
+    header, body = validator.build(bet(0, 2))
+    assert not validator.execution.has_work(validator.tip)
+    assert validator.execute(header, body) == "the table has ended"
+
+
+def test_banker_cannot_be_removed() -> None:
+    params = GameParams(bank_mode=BankMode.BANKER, banker=1, bank=0)
+    validator = ExecutionHarness(2, params=params, validators=1)
+    assert validator.apply(0, Remove(1)) == ReceiptCode.BANKER_IS_NEEDED
+    assert validator.apply(1, Remove(0)) == ReceiptCode.NOT_A_VALIDATOR
+
+
+def test_removal_returns_removable_bets_and_the_pool_share() -> None:
+    params = GameParams(bank_mode=BankMode.POOL, bank=0)
+    validator = ExecutionHarness(2, params=params, validators=1)
+    for operation in (Fund(1_000), Sit(0), PlaceBet(0, 1, 0, 10)):
+        assert validator.apply(1, operation) == ReceiptCode.DONE
+    assert validator.apply(0, Remove(1)) == ReceiptCode.DONE
+    assert validator.execution.final.game.accounts[1].chips == params.buy_in
+    assert validator.apply(1, PlaceBet(0, 1, 0, 10)) == ReceiptCode.REMOVED
+
+
+def signed_join(seed: bytes, secret: bytes = NO_INVITE) -> tuple[SigningKey, bytes]:
+    key, consensus_key = SigningKey(digest("guest", seed)), SigningKey(digest("unused", seed))
+    member = MemberKeys(key.public_key, consensus_key.public_key, digest("box", seed), "bob")
+    return key, sign_envelope(key, Domain.JOIN, CHAIN, encode(Join(secret, member, ())))
+
+
+def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> None:
+    params = GameParams(join_rule=JoinRule.ANY_VOTER)
+    validator = ExecutionHarness(3, params=params)
+    (old_key, old), (_, new) = signed_join(b"old"), signed_join(b"new")
+    for slot in (0, 1):
+        assert validator.apply(slot, Admit(old, 777)) == ReceiptCode.DONE
+    for operation in (Sit(0), PlaceBet(0, 1, 0, 10)):
+        assert validator.apply(3, operation, old_key) == ReceiptCode.DONE
+    assert validator.apply(0, Admit(new, 0, (2,))) == ReceiptCode.NOT_A_GUEST
+    assert validator.apply(0, Admit(new, 0, (9,))) == ReceiptCode.NO_SUCH_PLAYER
+    computer = signed_join(b"new", b"an invite's own ")[1]
+    assert validator.apply(0, Admit(computer, 0, (3,))) == ReceiptCode.NOT_A_GUEST
+    for slot in (0, 1):
+        assert not validator.execution.final.membership.is_removed(3)
+        assert validator.apply(slot, Admit(new, slot, (3,))) == ReceiptCode.DONE
+    final = validator.execution.final
+    assert [(a.chips, a.bought_in) for a in final.game.accounts[3:]] == [(777, 777)] * 2
+    assert [member.removed for member in final.membership.members[3:]] == [1, 0]
+    assert (
+        validator.apply(0, Admit(signed_join(b"third")[1], 0, (3,))) == ReceiptCode.NO_SUCH_PLAYER
     )

@@ -22,16 +22,20 @@ from consensus.protocol.validators import faults_tolerated
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import NO_INVITE, Join, MemberKeys as JoiningMember
 from node.replica.membership import (
+    APPROVAL_MS,
+    APPROVALS_PER_VALIDATOR,
     EPOCH_MS_MIN,
     MEMBER_VOTE_REQUESTS,
     MISSED_TURN_INTERVAL_MS,
     MISSED_TURNS_MAX,
     REQUESTS_PER_VALIDATOR,
     TABLE_VOTE_REQUESTS,
+    EndGame,
     Member,
     Membership,
     NextKeys,
-    Retire,
+    Remove,
+    SetLocked,
     SetVote,
     verify_join_request,
 )
@@ -92,8 +96,6 @@ def test_refused_membership_operation_does_not_change_the_state_root() -> None:
     root = membership.root()
     keys = key_of("new"), digest("box", b"new")
     for operation, code in (
-        (SetVote(0), ReceiptCode.LAST_VALIDATOR),
-        (Retire(), ReceiptCode.LAST_VALIDATOR),
         (NextKeys(2, *keys), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
         (NextKeys(0, *keys), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
         (NextKeys(1, membership.members[0].consensus_key, keys[1]), ReceiptCode.KEYS_IN_USE),
@@ -293,10 +295,11 @@ def test_approvals_count_only_from_current_validators_that_are_not_convicted() -
     assert membership.approve(4, make_member("carla"), 3) == 7
 
 
-def test_approval_from_a_validator_that_has_since_retired_is_not_counted() -> None:
+def test_approval_from_a_validator_that_has_since_been_removed_is_not_counted() -> None:
     membership = make_membership(5)
     assert membership.approve(0, make_member("carla"), 3) == DONE
-    assert membership.apply(0, Retire(), NOW_MS) == DONE
+    for slot in range(1, 5):
+        membership.approve_motion(slot, Remove(0), NOW_MS)
     assert membership.approve(1, make_member("carla"), 3) == DONE
     assert membership.approve(2, make_member("carla"), 3) == DONE
     assert membership.approve(3, make_member("carla"), 3) == 5
@@ -362,28 +365,25 @@ def test_validator_change_waits_for_the_minimum_epoch_length_while_bets_are_in_p
     assert membership.is_change_due(NOW_MS + EPOCH_MS_MIN, in_play=True)
 
 
-def test_validator_cannot_step_down_if_the_remaining_active_ones_could_not_continue() -> None:
-    membership = make_membership(1, followers=1)
-    assert membership.apply(1, SetVote(1), NOW_MS) == DONE
-    # The new member does not count: it may be offline, and votes no earlier than the next epoch.
-    assert membership.apply(0, SetVote(0), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    membership.seal(NOW_MS)
+def test_inactive_validator_is_dropped_if_a_departure_would_leave_it_blocking_the_quorum() -> None:
+    membership = make_membership(4)
+    make_inactive(membership, 3)
+    assert not membership.next_set_differs
     assert membership.apply(0, SetVote(0), NOW_MS) == DONE
-    four_validators = make_membership(4)
-    make_inactive(four_validators, 3)
-    assert four_validators.apply(0, SetVote(0), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    assert four_validators.apply(3, SetVote(0), NOW_MS) == DONE
-    assert four_validators.apply(0, SetVote(0), NOW_MS) == DONE
+    assert membership.next_validators() == (1, 2)
+    three_validators = make_membership(3)
+    make_inactive(three_validators, 2)
+    assert not three_validators.next_set_differs
 
 
-def test_all_but_one_of_sixteen_validators_can_step_down_in_one_epoch() -> None:
+def test_only_one_candidate_is_added_if_one_of_sixteen_validators_remains() -> None:
     membership = make_membership(16, followers=3)
     for slot in (16, 17, 18):
         assert membership.apply(slot, SetVote(1), NOW_MS) == DONE
-    receipts = [membership.apply(slot, SetVote(0), NOW_MS) for slot in range(16)]
-    assert receipts == [*[DONE] * 15, Receipt(ReceiptCode.LAST_VALIDATOR)]
-    # With one validator remaining, only one of the three candidates is added.
+    assert {membership.apply(slot, SetVote(0), NOW_MS) for slot in range(15)} == {DONE}
     assert membership.next_validators() == (15, 16)
+    assert membership.apply(15, SetVote(0), NOW_MS) == DONE
+    assert membership.is_ending
 
 
 def test_stepping_down_and_back_up_does_not_reset_a_validators_missed_turns() -> None:
@@ -406,20 +406,95 @@ def test_two_members_toggling_validator_status_cannot_starve_a_third_candidate()
     assert 6 in membership.validator_slots
 
 
-def test_last_validator_cannot_retire_or_step_down() -> None:
+def test_table_ends_at_once_if_fewer_than_two_founding_validators_would_remain() -> None:
     membership = make_membership(2)
-    assert membership.apply(0, Retire(), NOW_MS) == DONE
-    assert membership.apply(1, Retire(), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    assert membership.apply(1, SetVote(0), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    membership.seal(NOW_MS)
-    assert membership.validator_slots == (1,)
+    validators = membership.validator_slots
+    assert membership.apply(0, SetVote(0), 0) == DONE
+    assert membership.is_change_due(0, in_play=True)
+    membership.seal(0)
+    restored = Membership.from_leaves(membership.fork().leaves())
+    assert (restored.has_ended, restored.validator_slots) == (True, validators)
+    assert restored.admission_refusal() == Receipt(ReceiptCode.GAME_OVER)
 
 
-def test_non_voting_member_can_retire_even_while_most_validators_are_inactive() -> None:
+def test_table_founded_by_one_validator_continues_with_one() -> None:
+    membership = make_membership(1, followers=1)
+    for slot, vote in ((1, 1), (0, 0)):
+        assert membership.apply(slot, SetVote(vote), NOW_MS) == DONE
+        membership.seal(NOW_MS)
+    assert (membership.has_ended, membership.validator_slots) == (False, (1,))
+    assert membership.apply(1, SetVote(0), NOW_MS) == DONE
+    assert membership.is_ending
+
+
+def test_ending_the_game_takes_recent_approvals_of_a_majority_of_validators() -> None:
     membership = make_membership(4, followers=1)
-    make_inactive(membership, 0, 1, 2)
-    assert membership.apply(3, Retire(), NOW_MS) == Receipt(ReceiptCode.LAST_VALIDATOR)
-    assert membership.apply(4, Retire(), NOW_MS) == DONE
+    assert membership.apply(4, EndGame(), 0) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    for slot, time_ms in ((0, 0), (1, 1), (1, 2), (2, APPROVAL_MS)):
+        assert membership.apply(slot, EndGame(), time_ms) == DONE
+        assert not membership.is_ending
+    assert membership.open_motions(APPROVAL_MS) == {EndGame(): (1, 2)}
+    membership = Membership.from_leaves(membership.leaves())
+    assert membership.apply(3, EndGame(), APPROVAL_MS) == DONE
+    assert Membership.from_leaves(membership.leaves()).is_ending
+
+
+def test_epoch_change_keeps_only_the_approvals_of_remaining_validators() -> None:
+    membership = make_membership(5)
+    for slot in (0, 1):
+        membership.apply(slot, EndGame(), NOW_MS)
+    for vote in (0, 1):
+        membership.apply(0, SetVote(vote), NOW_MS)
+        membership.seal(NOW_MS)
+    assert membership.open_motions(NOW_MS) == {EndGame(): (1,)}
+
+
+def test_validator_displaces_only_its_own_approvals() -> None:
+    membership = make_membership(4, followers=9)
+    membership.approve_motion(1, Remove(4), NOW_MS)
+    for target in range(4, 13):
+        membership.approve_motion(0, Remove(target), NOW_MS)
+    assert len(membership.approvals) == APPROVALS_PER_VALIDATOR + 1
+    assert membership.open_motions(NOW_MS)[Remove(4)] == (1,)
+
+
+@pytest.mark.parametrize(("target", "needed"), [(5, 3), (4, 4)])
+def test_removal_takes_a_majority_or_for_a_validator_a_quorum(target: int, needed: int) -> None:
+    membership = make_membership(5, followers=1)
+    for slot in range(needed):
+        assert membership.validate_removal(slot, target) is None
+        membership.approve_motion(slot, Remove(target), NOW_MS)
+    assert membership.validate_removal(0, target) == Receipt(ReceiptCode.NO_SUCH_PLAYER, (target,))
+    assert membership.open_motions(NOW_MS) == {}
+    assert target not in membership.next_validators()
+
+
+def test_removal_is_refused_for_followers_strangers_and_one_of_three_validators() -> None:
+    membership = make_membership(3, followers=1)
+    assert membership.validate_removal(3, 0) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    assert membership.validate_removal(0, 4) == Receipt(ReceiptCode.NO_SUCH_PLAYER, (4,))
+    assert membership.validate_removal(0, 2) == Receipt(ReceiptCode.VOTE_IS_NEEDED)
+
+
+def test_removal_frees_the_name_but_the_key_is_never_readmitted() -> None:
+    membership = make_membership(1, followers=1)
+    old = membership.members[1]
+    membership.approve_motion(0, Remove(1), NOW_MS)
+    same_key = replace(make_member("other"), identity=old.identity)
+    assert membership.approve(0, same_key, 1) == Receipt(ReceiptCode.REMOVED)
+    assert membership.approve(0, replace(make_member("other"), nickname=old.nickname), 1) == 2
+
+
+def test_locked_table_admits_nobody_until_a_validator_unlocks_it() -> None:
+    membership = make_membership(2, followers=1)
+    assert membership.approve(0, make_member("carla"), 2) == DONE
+    assert membership.apply(2, SetLocked(1), NOW_MS) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
+    assert membership.apply(0, SetLocked(1), NOW_MS) == DONE
+    membership = Membership.from_leaves(membership.fork().leaves())
+    assert membership.join_requests == ()
+    assert membership.approve(1, make_member("carla"), 1) == Receipt(ReceiptCode.LOCKED)
+    assert membership.apply(1, SetLocked(0), NOW_MS) == DONE
+    assert membership.approve(1, make_member("carla"), 1) == 3
 
 
 def test_membership_round_trips_through_its_merkle_leaves_and_copies_are_independent() -> None:

@@ -40,7 +40,7 @@ def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_p
             in run_checked("export", file, "--data", old, code=1)[1]
         )
         host.terminate()
-    run_checked("play", "--data", old, stdin_text="sit\npass 10\nquit\n")
+    run_checked("play", "--data", old, stdin_text="sit\npass 10\n")
     run_checked("export", file, "--data", old)
     assert file.stat().st_mode & 0o777 == 0o600
     for command in ("run", "play"):
@@ -50,7 +50,7 @@ def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_p
     assert not file.exists()
     # A one-player table has no peers for a recovery check, so the imported seat must be able to
     # vote without one.
-    output, _ = run_checked("play", "--data", new, stdin_text="roll\nquit\n")
+    output, _ = run_checked("play", "--data", new, stdin_text="roll\n")
     assert "pass 10" in output
     assert re.search(r"\n +1 +\d \d +=", output)
     assert "already has keys" in run_checked("import", file, "--data", new, code=1)[1]
@@ -60,7 +60,7 @@ def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_p
     stale.write_bytes(b"of an older store")
     run_checked("import", file, "--data", old)
     assert not stale.exists()
-    assert "roll 1" in run_checked("play", "--data", old, stdin_text="quit\n")[0]
+    assert "roll 1" in run_checked("play", "--data", old, stdin_text="")[0]
 
 
 @pytest.mark.parametrize("content", [b"", b"x" * 5_000, b"\0" * 10_240])

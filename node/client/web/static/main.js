@@ -110,6 +110,8 @@ const PASSIVE_STEPS = [
   "mayRollSoon",
   "tool",
   "reconnecting",
+  "ended",
+  "removed",
   "expired",
   "paused",
   "pausedByPlayer",

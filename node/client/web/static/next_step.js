@@ -40,6 +40,8 @@ export const isTurnedAway = ({ scene, isFull, isJoining, joinRequests }) =>
 export function blockedReason(game) {
   if (game.isInOtherTab) return TEXT.status.otherTab[0];
   if (game.connectionError) return TEXT.blocked.disconnected;
+  if (game.isRemoved) return TEXT.status.removed[0];
+  if (game.hasEnded) return TEXT.status.ended[0];
   if (game.rolling) return TEXT.blocked.rolling;
   if (game.waitingFor.length)
     return fill(TEXT.blocked.paused, { name: formatList(game.waitingFor) });
@@ -154,6 +156,8 @@ function statusKey(game, shooter, stillBetting) {
   const suffix = shooter?.me ? "Me" : "";
   if (game.isInOtherTab) return "otherTab";
   if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
+  if (game.isRemoved) return "removed";
+  if (game.hasEnded) return "ended";
   if (game.scene === "join" && game.joinRequests.length)
     return game.joinRequests[0].uninvited ? "awaitingHost" : "awaitingApproval";
   if (isTurnedAway(game)) return "full";
@@ -198,6 +202,8 @@ export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : game.isReady ? null : "ready";
   if (tool) return ["tool", { prompt: TEXT.toolPrompt[tool] }];
   if (game.isInOtherTab) return ["playHere"];
+  if (game.isRemoved && !game.connectionError) return ["removed"];
+  if (game.hasEnded && !game.connectionError) return ["ended"];
   if (isTurnedAway(game) && !game.connectionError) return ["full", { host: game.host }, "restore"];
   if (game.scene === "join" && !game.connectionError)
     return game.isJoining || game.joinRequests.length ? ["joining"] : ["join", {}, "restore"];

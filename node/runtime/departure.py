@@ -1,0 +1,162 @@
+"""Take a vote on arrival at a table, and hand it back before leaving (PROTOCOL 13.2).
+
+This is the policy of one node, not a replicated rule. It waits for status reports from peers, which
+cause no event, so it polls while it has work to do.
+"""
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+
+import trio
+
+from consensus.protocol.validators import faults_tolerated
+from node.errors import NodeEndedError, OperatorError
+from node.game.operations import Leave
+from node.replica.effects import SubmissionResult
+from node.replica.membership import Membership, SetVote
+from node.replica.mempool import AnyOperation
+from node.replica.replica import Replica
+from node.replica.table_timers import VOTE_RETRY_MS
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS = 0.1
+LEAVE_SECONDS_MAX = 45
+"""How long leaving may take. A pending roll must settle first, and an epoch lasts at least 20 s."""
+FOLLOWER_WAIT_SECONDS = 3
+"""How long a node that leaves an ended table waits for followers to learn that it has ended."""
+
+
+class Departure:
+    """Manages the local member's vote from the start of the node until the player leaves."""
+
+    def __init__(
+        self,
+        replica: Callable[[], Replica],
+        is_up: Callable[[int], bool],
+        submit: Callable[[Sequence[AnyOperation]], Awaitable[list[SubmissionResult]]],
+    ) -> None:
+        """Create the policy of one node.
+
+        Args:
+            replica: Returns the node's current replica, which is only read.
+            is_up: Returns True if a slot is this node's own, or this node has a link to it.
+            submit: Submits operations of the local player, and returns their results.
+        """
+        self._replica = replica
+        self._is_up = is_up
+        self._submit = submit
+        self._is_leaving = False
+
+    @property
+    def _membership(self) -> Membership:
+        return self._replica().final.membership
+
+    async def request_vote(self, *, votes: bool) -> None:
+        """Once the node has caught up, ask for a vote, or give it up if `votes` is False.
+
+        A vote is not given up if that would end or stall the game. Returns when nothing is left to
+        do, and raises `NodeEndedError` if the node stops during a request.
+        """
+        while not (self._is_leaving or self._membership.has_ended):
+            replica = self._replica()
+            me = replica.player
+            if me is None or SetVote in map(type, replica.pending) or not replica.is_caught_up:
+                await trio.sleep(POLL_SECONDS)
+                continue
+            member = self._membership.members[me]
+            if member.wants_vote == votes or member.offence or member.removed:
+                return
+            if not votes and (self._without_vote(me).is_ending or self.would_stall_on()):
+                log.warning("keeping the vote, because the table needs it")
+                return
+            if not await self._try_submit(SetVote(int(votes))):
+                await trio.sleep(VOTE_RETRY_MS / 1000)
+
+    def would_stall_on(self) -> tuple[str, ...]:
+        """Return the names of the offline validators that would block the table after leaving.
+
+        The result is empty if play would continue, the game would end, or it is stalled already.
+        """
+        me, membership = self._replica().player, self._membership
+        if me not in membership.validator_slots or membership.has_ended or self._is_stalled:
+            return ()
+        assert me is not None, "a validator has a slot"
+        remaining = self._without_vote(me).next_validators()
+        offline = [slot for slot in remaining if not self._is_up(slot)]
+        if not offline or len(offline) <= faults_tolerated(len(remaining)):
+            return ()
+        return tuple(membership.members[slot].nickname for slot in offline)
+
+    def _without_vote(self, me: int) -> Membership:
+        membership = self._membership.fork()
+        membership.apply(me, SetVote(0), self._replica().final.time_ms)
+        return membership
+
+    @property
+    def _is_stalled(self) -> bool:
+        online = sum(map(self._is_up, self._membership.validator_slots))
+        return online < self._replica().validators.q and not self._membership.has_ended
+
+    async def leave(self) -> bool:
+        """Give up all seats and the vote, and wait until the table no longer needs this node.
+
+        A table without a quorum is left as it is. A request would stay pending there, and could end
+        the game when the player comes back.
+
+        Returns:
+            False if the table has no quorum, or if `LEAVE_SECONDS_MAX` passed first.
+
+        Raises:
+            NodeEndedError: The node stopped.
+        """
+        self._is_leaving = True
+        if self._is_stalled:
+            return False
+        with trio.move_on_after(LEAVE_SECONDS_MAX) as timeout:
+            while (operation := self._next_operation()) or not self._has_handed_over():
+                if operation is not None:
+                    await self._try_submit(operation)  # A seat is refused while the dice are out.
+                await trio.sleep(POLL_SECONDS)
+        if self._membership.has_ended:
+            with trio.move_on_after(FOLLOWER_WAIT_SECONDS):
+                while not self._hold_the_seal(range(len(self._membership.members))):  # noqa: ASYNC110
+                    await trio.sleep(POLL_SECONDS)
+        return not timeout.cancelled_caught
+
+    def _next_operation(self) -> Leave | SetVote | None:
+        """Return the next step of leaving. Seats come first, because the vote may end the game."""
+        replica = self._replica()
+        me, membership = replica.player, self._membership
+        if me is None or membership.has_ended or membership.is_removed(me):
+            return None
+        if (session := replica.final.game.seated_in(me)) is not None:
+            return Leave(session)
+        if membership.members[me].wants_vote or SetVote in map(type, replica.pending):
+            return SetVote(0)
+        return None
+
+    def _has_handed_over(self) -> bool:
+        """Return True if this node has no vote, and the connected validators have the last seal.
+
+        Until then, this node may hold the only copy of the seal's finalization.
+        """
+        slots = self._membership.validator_slots
+        is_needed = self._replica().player in slots and not self._membership.has_ended
+        return not is_needed and self._hold_the_seal(slots)
+
+    def _hold_the_seal(self, slots: Sequence[int]) -> bool:
+        replica = self._replica()
+        informed = (replica.player, *replica.peers_in_epoch)
+        return all(slot in informed for slot in slots if self._is_up(slot))
+
+    async def _try_submit(self, operation: AnyOperation) -> bool:
+        """Submit an operation, and return True unless it was refused."""
+        try:
+            (result,) = await self._submit((operation,))
+        except NodeEndedError:
+            raise
+        except OperatorError:  # State sync lost the result. The caller checks the state again.
+            await trio.sleep(POLL_SECONDS)
+            return True
+        return not result.receipt.code
