@@ -28,8 +28,8 @@ MODULE_LINES_MAX = 800
 
 REPLICA = ("node.replica", "node.game", "consensus")
 STORAGE = ("node.storage", "node.errors", "transport", *REPLICA)
-RESULTS = ("node.group.summary", "node.group.standings", *REPLICA)
 GROUP = ("node.group", "node.proofs", *STORAGE)
+RESULTS = ("node.group.report", "node.group.summary", "node.group.standings", *REPLICA)
 PROOFS = ("node.proofs", "node.storage", "node.errors", *REPLICA)
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
 MODEL = ("netsim.model", "node", "consensus", "transport")

@@ -39,7 +39,7 @@ SUGGESTION_CUTOFF = 0.7
 _COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
-    "end", "same", "rebuy", "pause", "resume",
+    "end", "same", "rebuy", "pause", "resume", "standings",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -88,6 +88,11 @@ class ListPlayers:
 
 
 @dataclass(frozen=True, slots=True)
+class ShowStandings:
+    """Command that prints the standings of this game and of its group."""
+
+
+@dataclass(frozen=True, slots=True)
 class Quit:
     """Command that exits the terminal, and leaves the table if the node runs in this process."""
 
@@ -99,7 +104,7 @@ class Help:
     topic: str = ""
 
 
-Command: TypeAlias = Play | Message | Redraw | WatchGame | ListPlayers | Help | Quit
+Command: TypeAlias = Play | Message | Redraw | WatchGame | ListPlayers | ShowStandings | Help | Quit
 
 
 def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
@@ -120,6 +125,8 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return Message(games_text(view))
         case ["players"]:
             return ListPlayers()
+        case ["standings"]:
+            return ShowStandings()
         case ["open"]:
             return Play((CreateSession(NUMBERS[rules.name]),))
         case ["sit" | "game" | "finish" as word, number]:

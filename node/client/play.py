@@ -21,9 +21,11 @@ from node.client.commands import (
     Play,
     Quit,
     Redraw,
+    ShowStandings,
     WatchGame,
     parse_line,
 )
+from node.client.standings_text import standings_text
 from node.client.status_text import QuitTexts, as_sentence, leave_text, quit_messages
 from node.client.strategies.moves import Move, Strategy
 from node.client.terminal import WIDTH, describe_changes, help_text, render_table, wrap_lines
@@ -160,20 +162,24 @@ class Terminal:
                 )
             case Message(text):
                 self._show(f"  {text}\n")
-            case Play() | WatchGame() | ListPlayers() if (
+            case Play() | WatchGame() | ListPlayers() | ShowStandings() if (
                 command in self._pending or line.lower() in self._view.pending
             ):
                 self._show(f"  {line}: already pending, so it was not sent again\n")
-            case Play() | WatchGame() | ListPlayers() if len(self._pending) >= PENDING_MAX:
+            case Play() | WatchGame() | ListPlayers() | ShowStandings() if (
+                len(self._pending) >= PENDING_MAX
+            ):
                 self._show(f"  {PENDING_MAX} commands are already pending; this one was not sent\n")
-            case Play() | WatchGame() | ListPlayers():
+            case Play() | WatchGame() | ListPlayers() | ShowStandings():
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
                 nursery.start_soon(self._report_delay, line, command)
             case Quit():
                 raise AssertionError("`run` handles Quit before dispatching")
 
-    async def _execute(self, line: str, command: Play | WatchGame | ListPlayers) -> None:
+    async def _execute(
+        self, line: str, command: Play | WatchGame | ListPlayers | ShowStandings
+    ) -> None:
         """Execute a command, and remove it from the pending commands when it finishes."""
         try:
             match command:
@@ -181,6 +187,8 @@ class Terminal:
                     await self._submit(line, command)
                 case WatchGame(session):
                     await self._show_game(session)
+                case ShowStandings():
+                    self._show(standings_text(await self._node.standings()))
                 case ListPlayers():
                     players = (await self._node.status())["players"]
                     self._show(players_text(msgspec.convert(players, tuple[PlayerSession, ...])))

@@ -43,6 +43,7 @@ COMMAND_HELP = (
     ("pause, resume", "stop or restart the dice for everyone"),
     ("sit, leave", "take a seat, or give it up"),
     ("games, players", "list the open games, or the players"),
+    ("standings", "show who is winning, in this game and in all games"),
     ("open, finish N", "open another game, or end an empty one"),
     ("sit N, game N", "take a seat in game N, or just watch it"),
     ("admit NAME", "let in a player who asked to join"),

@@ -7,7 +7,7 @@ Results from peers are charged to their sender. At a limit, a new result is refu
 result is ever deleted to make room. Results of this node's own tables are not limited.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import DecodeError, decode_as, encode
 from node.errors import OperatorError
+from node.group.report import ID_CHARS, find_result
 from node.group.standings import Decision, HeldResult, Source, counted, merge
 from node.group.summary import EVIDENCE_BYTES_MAX, PlayerResult, Result, summary_id
 from node.storage.files import read_checksummed, write_atomic
@@ -31,7 +32,7 @@ PLAYER_BYTES = 512
 """The space charged for each player of a summary, which covers its longest encoding."""
 FILE_BYTES_MAX = EVIDENCE_BYTES_MAX + (1 << 20)
 SUFFIX = ".result"
-_TAG = "file/result"
+_TAG = "result-file"
 
 
 class ResultStore:
@@ -60,7 +61,7 @@ class ResultStore:
 
     def groups(self) -> list[bytes]:
         """Return the ids of the groups with a result that counts, the last one played first."""
-        groups = dict.fromkeys(held.summary.group for held in self._all())
+        groups = dict.fromkeys(held.summary.group for held in self.all())
         latest = {
             group: counts[-1].summary.time_ms for group in groups if (counts := self._counts(group))
         }
@@ -70,9 +71,13 @@ class ResultStore:
         """Return the results of a group that count, one per table, oldest first."""
         return [held.result for held in self._counts(group)]
 
+    def all(self) -> list[HeldResult]:
+        """Return the results of all groups, including those that wait or were rejected."""
+        return [held for table in self._tables.values() for held in table]
+
     def held(self, group: bytes) -> list[HeldResult]:
         """Return all results of a group, including those that wait or were rejected."""
-        return [held for held in self._all() if held.summary.group == group]
+        return [held for held in self.all() if held.summary.group == group]
 
     def best(self, chain_id: bytes) -> HeldResult | None:
         """Return the best result of a table with its source, whether or not it counts, or None."""
@@ -150,6 +155,16 @@ class ResultStore:
         """
         self._decide(chain_id, result_id, Decision.REJECTED)
 
+    def decide(self, result: str, *, counts: bool) -> str:
+        """Confirm or reject the result with the id that a report shows. Raises `OperatorError`.
+
+        Returns that id, or the id of the table's best result if that has now replaced it.
+        """
+        held = find_result(self.all(), result)
+        (self.confirm if counts else self.reject)(held.summary.chain_id, held.id)
+        kept = [entry.id for entry in self._tables[held.summary.chain_id]]
+        return result if held.id in kept else kept[0].hex()[:ID_CHARS]
+
     def _decide(self, chain_id: bytes, result_id: bytes | None, decision: Decision) -> None:
         old = self._tables.get(chain_id, [])
         held = next((held for held in old if result_id in {None, held.id}), None)
@@ -158,9 +173,6 @@ class ResultStore:
         if held.source == Source.OWN:
             raise OperatorError("you played in that game, so its result always counts")
         self._replace(chain_id, merge([*old, replace(held, decision=decision)]))
-
-    def _all(self) -> Iterable[HeldResult]:
-        return (held for table in self._tables.values() for held in table)
 
     def _counts(self, group: bytes) -> list[HeldResult]:
         if group not in self._counted:
@@ -175,7 +187,7 @@ class ResultStore:
         replaced = {held.id for held in old}
         charged = [
             held
-            for held in (*(held for held in self._all() if held.id not in replaced), *new)
+            for held in (*(held for held in self.all() if held.id not in replaced), *new)
             if held.source != Source.OWN and held.decision != Decision.CONFIRMED
         ]
         senders = {held.sender for held in new if held not in old}

@@ -74,16 +74,16 @@ def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
     The best verified result replaces all others, except the best confirmed one, which counts until
     a better one does. Unverified summaries do not replace each other before one is confirmed,
     because anyone can invent a higher block. Of two copies of one summary, the later one provides
-    the evidence unless only the earlier one is verified.
+    the evidence and the sender if it is verified and its evidence differs.
     """
     by_id: dict[bytes, HeldResult] = {}
     for held in results:
         old = by_id.get(held.id, held)
+        has_new_evidence = held.is_verified and held.result != old.result
         by_id[held.id] = replace(
-            held if held.is_verified else old,
+            held if has_new_evidence else old,
             source=max(old.source, held.source),
             decision=held.decision or old.decision,
-            sender=held.sender if held.is_verified > old.is_verified else old.sender,
         )
     best, *others = sorted(by_id.values(), key=lambda held: held.rank, reverse=True)
     if any(held.source == Source.OWN for held in (best, *others)):

@@ -16,6 +16,7 @@ import trio
 
 from node.errors import NodeEndedError, OperatorError
 from node.game.receipts import Receipt
+from node.group.report import StandingsReport
 from node.network.address_book import is_guest_address
 from node.replica.effects import SubmissionResult
 from node.replica.membership import JOIN_BYTES_MAX
@@ -23,7 +24,7 @@ from node.replica.mempool import AnyOperation
 from node.replica.rate_limit import TokenBucket
 from node.runtime.events import EVENTS, VIEW_EVENTS, BlockFinalized, Event, EventSource
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
-from node.runtime.reporting import diagnose, node_status, table_view
+from node.runtime.reporting import diagnose, node_status, standings_report, table_view
 from node.runtime.runtime import ProtocolRuntime
 from node.views.diagnosis import diagnosis_to_dict
 from node.views.table import TableView
@@ -68,6 +69,25 @@ class GetStatus(_Request, frozen=True, tag="status"):
 
 class GetDiagnosis(_Request, frozen=True, tag="why"):
     """Request an explanation of what the table is waiting for."""
+
+
+class GetStandings(_Request, frozen=True, tag="standings"):
+    """Request the standings of a game and of its group.
+
+    Attributes:
+        group: The name of a group or the start of its id, or "" for this table's group.
+        result: The id of the result to show, or "" for the group's current or latest game.
+    """
+
+    group: str = ""
+    result: str = ""
+
+
+class DecideResult(_Request, frozen=True, tag="decide_result"):
+    """Confirm or reject the result of a game that this node did not attend (PROTOCOL 16.3)."""
+
+    result: str
+    counts: bool
 
 
 class Submit(_Request, frozen=True, tag="submit"):
@@ -152,6 +172,12 @@ class DiagnosisReply(msgspec.Struct, frozen=True):
     why: dict[str, Any]
 
 
+class StandingsReply(msgspec.Struct, frozen=True):
+    """Reply to `GetStandings` and `DecideResult`. This table counts as of its last final block."""
+
+    standings: StandingsReport
+
+
 class SubmitReply(msgspec.Struct, frozen=True):
     """The block height and receipt of each operation. The height is 0 if it was refused locally."""
 
@@ -202,6 +228,8 @@ Request: TypeAlias = (
     GetView
     | GetStatus
     | GetDiagnosis
+    | GetStandings
+    | DecideResult
     | Submit
     | Relay
     | JoinAsGuest
@@ -214,6 +242,7 @@ Reply: TypeAlias = (
     ViewReply
     | StatusReply
     | DiagnosisReply
+    | StandingsReply
     | SubmitReply
     | GuestJoinReply
     | InviteReply
@@ -225,6 +254,8 @@ REPLIES: dict[type[Request], type[Reply]] = {
     GetView: ViewReply,
     GetStatus: StatusReply,
     GetDiagnosis: DiagnosisReply,
+    GetStandings: StandingsReply,
+    DecideResult: StandingsReply,
     Submit: SubmitReply,
     Relay: SubmitReply,
     JoinAsGuest: GuestJoinReply,
@@ -277,6 +308,16 @@ class NodeAccess(ABC):
     async def why(self) -> dict[str, Any]:
         """Return what the table is waiting for, with messages under `player` and `developer`."""
         return (await self._call_expecting(GetDiagnosis(), DiagnosisReply)).why
+
+    async def standings(self, group: str = "", result: str = "") -> StandingsReport:
+        """Return the standings of a game and of its group. See `GetStandings`."""
+        request = GetStandings(group=group, result=result)
+        return (await self._call_expecting(request, StandingsReply)).standings
+
+    async def decide_result(self, result: str, *, counts: bool) -> StandingsReport:
+        """Confirm or reject a result, and return the standings that show it."""
+        request = DecideResult(result=result, counts=counts)
+        return (await self._call_expecting(request, StandingsReply)).standings
 
     async def submit(self, operations: Sequence[AnyOperation]) -> list[SubmissionResult]:
         """Submit a batch of operations and return their results in order, with tickets from 0."""
@@ -358,6 +399,13 @@ class Control(NodeAccess):
                 return StatusReply(node_status(runtime))
             case GetDiagnosis():
                 return DiagnosisReply(diagnosis_to_dict(diagnose(runtime)))
+            case GetStandings(group=group, result=result):
+                return StandingsReply(standings_report(runtime, group, result))
+            case DecideResult(result=result, counts=counts):
+                if runtime.results is None:
+                    raise OperatorError("this node does not store results")
+                shown = runtime.results.decide(result, counts=counts)
+                return StandingsReply(standings_report(runtime, "", shown))
             case Submit(operations=operations):
                 # A request built in this process was never decoded, so its size limits are still
                 # unchecked.

@@ -14,6 +14,7 @@ from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import Header
 from node.errors import OperatorError
 from node.game.rules import GameRules
+from node.group.summary import Summary, summarize
 from node.replica.membership import member_to_dict
 from node.replica.replica import Replica
 from node.runtime.startup import replica_setup
@@ -21,7 +22,7 @@ from node.storage.config import TableDir
 from node.storage.encryption import without_secrets
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
-from node.storage.store import Store
+from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import load_table, rules_of
 from node.views.diagnosis import Diagnosis, explain_offline
 from node.views.players import replicated_player
@@ -120,6 +121,21 @@ def read_members(table_dir: TableDir) -> dict[str, list[dict[str, object]]]:
             {"agreed": asdict(replicated_player(final.game, membership, slot))} for slot in slots
         ],
     }
+
+
+def read_result_summary(table_dir: TableDir) -> Summary | None:
+    """Return a table's result at its last stored block, or None if its node has never started.
+
+    Raises:
+        OperatorError: The table file or the store is corrupt.
+    """
+    table = load_table(table_dir.table)
+    if not (table_dir.root / STORE_FILE).exists():
+        return None
+    with open_store(table_dir) as store:
+        setup = replica_setup(table, _PLACEHOLDER_KEYS)
+        final = Replica(setup, without_secrets(store.load()), store.block).final
+    return summarize(table.descriptor, final)
 
 
 def read_diagnosis(table_dir: TableDir) -> Diagnosis:

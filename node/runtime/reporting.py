@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 
 from consensus.crypto.signing import key_id
+from node.group.report import StandingsReport, build_report
+from node.group.summary import summarize
 from node.replica.effects import PeerId
 from node.replica.membership import member_to_dict
 from node.runtime.peer_limits import GOSSIP_PER_SECOND
@@ -88,6 +90,13 @@ def _absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
     offline = tuple(sorted(membership.members[slot].nickname for slot in absent))
     missing = runtime.replica.validators.q - (len(validators) - len(offline))
     return max(0, missing), offline
+
+
+def standings_report(runtime: ProtocolRuntime, group: str, result: str) -> StandingsReport:
+    """Return the standings as `build_report` does, with this table at its last final block."""
+    current, store = summarize(runtime.table.descriptor, runtime.replica.final), runtime.results
+    stored, damaged = ([], []) if store is None else (store.all(), store.damaged)
+    return build_report(stored, current, group=group, result=result, damaged=damaged)
 
 
 def node_status(runtime: ProtocolRuntime) -> dict[str, object]:

@@ -16,6 +16,7 @@ lists IP addresses. CSP 3 specifies only host names there, but Chromium, Firefox
 from collections import defaultdict, deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from urllib.parse import parse_qs
 from weakref import WeakValueDictionary
@@ -189,6 +190,11 @@ class GuestServer(BaseServer):
                 return await self._join(request)
             case "POST", ["actions"]:
                 return await self._relay(request.body)
+            case "GET", ["standings"]:
+                async with self.slow_request_turn(request.address):
+                    report = await self.feed.node.standings()
+                # The owner's other groups, decisions and files are private.
+                return json_response(replace(report, results=(), groups=(), damaged=()))
             case "GET", ["failover-frame"]:
                 sources = " ".join(map(_csp_source, await self._guest_addresses()))
                 policy = f"default-src 'none'; connect-src {sources}; "

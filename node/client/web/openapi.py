@@ -1,5 +1,7 @@
 """Generates the OpenAPI document of the owner's HTTP API from the served types."""
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -7,6 +9,7 @@ import msgspec
 from node.client.web.feed import BlockReply, PageState, RollReply
 from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
+from node.group.report import StandingsReport
 from node.runtime.control import InviteReply, LeaveReply
 
 _TYPES = (
@@ -19,6 +22,7 @@ _TYPES = (
     OddsReply,
     RollReply,
     BlockReply,
+    StandingsReport,
 )
 
 
@@ -33,7 +37,7 @@ def openapi() -> dict[str, Any]:
     schemas, components = msgspec.json.schema_components(
         (*_TYPES, ErrorReply), ref_template="#/components/schemas/{name}"
     )
-    table, operations, results, invite, leave, guests, odds, roll, block, error = schemas
+    table, operations, results, invite, leave, guests, odds, roll, block, standings, error = schemas
     bet = {"name": "bet", "in": "query", "required": True, "schema": {"type": "string"}}
     number = {"name": "number", "in": "path", "required": True, "schema": {"type": "integer"}}
 
@@ -81,6 +85,7 @@ def openapi() -> dict[str, Any]:
                 )
             },
             "/guests": {"post": endpoint("Start the guest server and get its address.", guests)},
+            **_standings_paths(partial(endpoint, schema=standings)),
             "/odds": {
                 "get": endpoint("Get a bet's house edge and win rate.", odds, parameters=[bet])
             },
@@ -95,6 +100,19 @@ def openapi() -> dict[str, Any]:
                 )
             },
         },
+    }
+
+
+def _standings_paths(endpoint: Callable[..., object]) -> dict[str, object]:
+    text = {"schema": {"type": "string"}}
+    query = [{"name": name, "in": "query", **text} for name in ("group", "result")]
+    path = [{"name": "id", "in": "path", "required": True, **text}]
+    return {
+        "/standings": {
+            "get": endpoint("Get the standings of a game and of its group.", parameters=query)
+        },
+        "/results/{id}/confirm": {"post": endpoint("Make a result count.", parameters=path)},
+        "/results/{id}/reject": {"post": endpoint("Stop a result from counting.", parameters=path)},
     }
 
 

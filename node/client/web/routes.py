@@ -122,7 +122,7 @@ class BaseServer(ABC):
 
     def has_guest_invite(self, request: Request) -> bool:
         """Return True if the request's `invite` parameter is this node's guest invite."""
-        invite = _query_parameter(request, "invite")
+        invite = query_parameter(request, "invite")
         return bool(invite) and secrets.compare_digest(
             invite.encode(), self.feed.guest_invite.encode()
         )
@@ -141,11 +141,11 @@ class BaseServer(ABC):
                     return EventStream(self.feed.events(viewer_key))
                 return json_response(await self.feed.page_state(viewer_key))
             case "GET", ["odds"]:
-                name = _query_parameter(request, "bet")
+                name = query_parameter(request, "bet")
                 async with self.slow_request_turn(request.address):
                     return await trio.to_thread.run_sync(self._odds_response, name)
             case "GET", ["rolls", number] if number.isascii() and number.isdigit():
-                game = _query_parameter(request, "game")
+                game = query_parameter(request, "game")
                 async with self.slow_request_turn(request.address):
                     if not (game.isascii() and game.isdigit()):
                         return json_response(await self.feed.roll(int(number[:9])))
@@ -198,7 +198,8 @@ class BaseServer(ABC):
         return json_response(self._odds_cache[key])
 
 
-def _query_parameter(request: Request, name: str) -> str:
+def query_parameter(request: Request, name: str) -> str:
+    """Return the first value of a query parameter, or "" if it is missing."""
     return parse_qs(request.query).get(name, [""])[0]
 
 

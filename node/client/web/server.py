@@ -19,7 +19,7 @@ import trio
 from node.client.web.feed import TableFeed
 from node.client.web.guests import GuestServer
 from node.client.web.http import EventStream, HttpServer, Request, Response
-from node.client.web.routes import BaseServer, error_response, json_response
+from node.client.web.routes import BaseServer, error_response, json_response, query_parameter
 from node.errors import OperatorError
 from node.replica.mempool import AnyOperation
 from node.runtime.control import InviteReply
@@ -127,6 +127,12 @@ class OwnerServer(BaseServer):
                 except msgspec.DecodeError as error:
                     return error_response(400, f"invalid operations: {error}")
                 return self.results_response(await self.feed.node.submit(operations))
+            case "GET", ["standings"]:
+                group, result = (query_parameter(request, name) for name in ("group", "result"))
+                return json_response(await self.feed.node.standings(group, result))
+            case "POST", ["results", result, "confirm" | "reject" as decision]:
+                counts = decision == "confirm"
+                return json_response(await self.feed.node.decide_result(result, counts=counts))
             case "POST", ["invite"]:
                 return json_response(InviteReply(await self.feed.node.invite()))
             case "POST", ["leave"]:

@@ -78,6 +78,10 @@ def http_status(url: str, headers: Mapping[str, str], data: bytes | None = None)
         ("api/v1/operations", {}, b"[]", 400),
         ("api/v1/operations", {}, b"\xff", 400),
         ("api/v1/rolls/9999999999999", {}, None, 503),
+        ("api/v1/standings", {}, None, 200),
+        ("api/v1/standings?group=nowhere", {}, None, 503),
+        ("api/v1/results/0123456789abcdef/confirm", {}, b"", 503),
+        ("api/v1/results/0123456789abcdef/reject", {"Authorization": ""}, b"", 401),
         ("api/v1/odds?bet=x", {}, None, 404),
     ],
 )

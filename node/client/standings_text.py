@@ -1,0 +1,129 @@
+"""Format standings as text and as CSV. Names may come from a result that a peer invented."""
+
+import csv
+import io
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+
+from node.errors import printable_line
+from node.group.report import ID_CHARS, ResultView, StandingsReport
+from node.group.standings import Standings
+
+KEY_CHARS = 8
+"""The digits of the identity key that tell apart two players with the same name."""
+TIME_MS_MAX = 253_402_300_799_000
+"""The end of the year 9999. Later times can only be forged, and cannot be formatted."""
+_STATUS_TEXTS = {"open": "not ended", "roll_pending": "a roll is pending", "ended": "ended"}
+
+
+def standings_text(report: StandingsReport) -> str:
+    """Return the standings of the game and, if other games count, of its group."""
+    result = report.result
+    lines = [f"{printable_line(result.name)} ({_STATUS_TEXTS[result.status]})"]
+    if result.state != "played":
+        lines.append(f"  {_trust_text(result)}")
+    lines += _standings_rows(report.game, has_games=False)
+    if result.status != "ended":
+        lines.append("  Stacks include the cash-out value of any bets that are up.")
+    if report.history != report.game:
+        lines += ["", f"All games of this group ({report.group.games})"]
+        lines += _standings_rows(report.history, has_games=True)
+    if waiting := sum(other.state == "waiting" for other in report.results):
+        lines += [
+            "",
+            f"Results that need confirmation: {waiting}. See `bitcraps standings --results`.",
+        ]
+    return "\n".join(lines) + "\n"
+
+
+def results_text(report: StandingsReport) -> str:
+    """Return one line for each result of the group, and what to do with those that wait."""
+    lines = [
+        f"{result.id}  {_date(result.time_ms)}  {printable_line(result.name)}: "
+        f"{_trust_text(result)}"
+        for result in report.results
+    ]
+    if any(result.state == "waiting" for result in report.results):
+        lines.append("Look at a result with `--show ID`, then `--confirm ID` or `--reject ID`.")
+    return "\n".join(lines) + "\n"
+
+
+def groups_text(report: StandingsReport) -> str:
+    """Return one line for each group: its id, the name of its latest game, and its games."""
+    return "".join(
+        f"{group.id[:ID_CHARS]}  {printable_line(group.name)} "
+        f"({group.games} game{'s' * (group.games != 1)})\n"
+        for group in report.groups
+    )
+
+
+def standings_csv(report: StandingsReport) -> str:
+    """Return the standings of the game and of the history as CSV. The nets of each add up to 0.
+
+    A name that does not start with a letter or digit gets a leading apostrophe, so that no
+    spreadsheet runs it as a formula.
+    """
+    output = io.StringIO()
+    writer = csv.writer(output, lineterminator="\n")
+    writer.writerow(("scope", "kind", "name", "identity", "games", "bought_in", "stack", "net"))
+    for scope, totals in (("game", report.game), ("history", report.history)):
+        for row in totals.players:
+            numbers = (row.games, row.bought_in, row.stack, row.net)
+            writer.writerow((scope, "player", _csv_name(row.name), row.identity, *numbers))
+        writer.writerow((scope, "bank", "", "", "", "", "", totals.bank))
+        writer.writerow((scope, "on_hold", "", "", "", "", "", totals.on_hold))
+    return output.getvalue()
+
+
+def _csv_name(name: str) -> str:
+    """Return a name that starts no formula, even in a spreadsheet that splits cells at `;`."""
+    cells = printable_line(name).split(";")
+    return ";".join(cell if cell[:1].isalnum() else f"'{cell}" for cell in cells)
+
+
+def _trust_text(result: ResultView) -> str:
+    if result.state == "played":
+        return "You played in this game."
+    verdict = {
+        "verified": "It counts.",
+        "confirmed": "You confirmed it, so it counts.",
+        "waiting": "It counts only if you confirm it.",
+        "rejected": "You rejected it.",
+    }[result.state]
+    sender = f"From {printable_line(result.sender) or 'another player'}"
+    if not result.verified:
+        return f"{sender}; your node cannot verify it. {verdict}"
+    if result.founders == 1:
+        return f"{sender}; one computer made the dice, so its owner could fix them. {verdict}"
+    known = "" if result.state == "verified" else ", but fewer than two are known to you"
+    return f"{sender}; {result.founders} computers made the dice{known}. {verdict}"
+
+
+def _standings_rows(totals: Standings, *, has_games: bool) -> Iterator[str]:
+    names = Counter(row.name for row in totals.players)
+    rows = [("Player", "Games", "Buy-ins", "Stack", "Net")]
+    for row in totals.players:
+        key = f" ({row.identity[:KEY_CHARS]})" if names[row.name] > 1 else ""
+        numbers = (f"{row.games:,}", f"{row.bought_in:,}", f"{row.stack:,}", _signed(row.net))
+        rows.append((printable_line(row.name) + key, *numbers))
+    rows.append(("The bank", "", "", "", _signed(totals.bank)))
+    if totals.on_hold:
+        rows.append(("On hold", "", "", "", f"{totals.on_hold:,}"))
+    return _aligned([row if has_games else (row[0], *row[2:]) for row in rows])
+
+
+def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    first, *widths = (max(map(len, column)) for column in zip(*rows, strict=True))
+    for name, *numbers in rows:
+        yield "  ".join(["", name.ljust(first), *map(str.rjust, numbers, widths)])
+
+
+def _signed(chips: int) -> str:
+    return f"{chips:+,}" if chips else "0"
+
+
+def _date(time_ms: int) -> str:
+    if not time_ms:
+        return "not begun "
+    return f"{datetime.fromtimestamp(min(time_ms, TIME_MS_MAX) // 1_000, UTC):%Y-%m-%d}"
