@@ -270,6 +270,7 @@ class Terminal:
         """Fetch the current view and print the changes since the previous one."""
         session = self._shown_session
         view = await self._node.view(session, since=self._view.rolls)
+        final = await self._node.standings() if view.ended and not self._view.ended else None
         if view.chain != self._view.chain:  # The control socket reconnected after a move.
             raise NodeEndedError
         if session != self._shown_session or view.height < self._view.height or view == self._view:
@@ -278,6 +279,8 @@ class Terminal:
         self._changed.set()
         if lines := describe_changes(before, view, self._width):
             self._show("\n".join(lines) + "\n")
+        if final is not None and not before.ended:
+            self._show(standings_text(final))
 
 
 class AutoApprover:

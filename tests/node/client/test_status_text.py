@@ -137,6 +137,18 @@ async def open_terminal(client: ControlClient) -> AsyncIterator[TerminalDriver]:
         nursery.cancel_scope.cancel()
 
 
+async def test_terminal_prints_standings_on_request_and_when_the_game_ends(
+    data_dir: DataDir,  # noqa: F811
+) -> None:
+    async with running_node(data_dir) as client, open_terminal(client) as driver:
+        driver.type("standings")
+        await driver.expect("(not ended)")
+        await driver.expect("player 0   10,000  10,000    0")
+        driver.type("end game")
+        await driver.expect("(ended)")
+        await driver.expect("The bank")
+
+
 async def test_player_opens_joins_and_finishes_a_second_game_in_the_terminal(
     data_dir: DataDir,  # noqa: F811
 ) -> None:

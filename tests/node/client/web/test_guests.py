@@ -122,11 +122,14 @@ def test_only_actions_signed_by_the_guest_change_the_table(party: Party) -> None
 @pytest.mark.process
 def test_guest_server_rejects_owner_routes_and_foreign_origins(party: Party) -> None:
     guest_url, secret = party.guest_url, party.host.partition("#")[2]
-    for path in ("operations", "invite", "guests"):
+    for path in ("operations", "invite", "guests", "results/0123456789abcdef/confirm"):
         assert (
             fetch(f"{guest_url}api/v1/{path}", b"[[9,0]]", Authorization=f"Bearer {secret}")[0]
             == 404
         )
+    standings = fetch(f"{guest_url}api/v1/standings?group=another")[1]
+    assert standings["game"]["players"]
+    assert standings["results"] == standings["groups"] == []
     assert fetch(f"{guest_url}api/v1/join", b"x")[0] == 400
     status, text = fetch(guest_url, Host="bank.example")
     assert (status, b"Open the page with the computer's IP address" in text) == (421, True)
