@@ -28,7 +28,7 @@ def test_validator_that_steps_down_keeps_playing_and_can_become_a_validator_agai
 
 @pytest.mark.slow
 def test_rolls_continue_with_consecutive_heights_across_six_epoch_changes() -> None:
-    table = CrapsCluster(4, seed=4)
+    table = CrapsCluster(5, seed=4)
     table.play(1, limit_ms=300_000)
     for rolls in range(2, 8):
         index = 1 + rolls % 3
@@ -36,7 +36,7 @@ def test_rolls_continue_with_consecutive_heights_across_six_epoch_changes() -> N
         table.change_vote(index, vote)
         table.play(rolls, limit_ms=300_000)
     table.settle()
-    assert epochs(table) == [6] * 4
+    assert epochs(table) == [6] * 5
     for before, result in zip(table.results, table.results[1:], strict=False):
         assert result.height == before.height + 1
 

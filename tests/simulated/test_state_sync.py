@@ -36,7 +36,7 @@ from netsim.model.host import Disk
 from node.game.receipts import DONE
 from node.replica import replica as replica_module, state_sync
 from node.replica.effects import PeerId
-from node.replica.membership import SetVote
+from node.replica.membership import EndGame, SetVote
 from node.replica.state_sync import ACCOUNTS, SYNC_TIMEOUT_MS, StateServer, StateSync, StateTransfer
 from node.views.diagnosis import Cause, explain
 
@@ -76,6 +76,19 @@ def test_validator_offline_for_many_blocks_syncs_state_and_votes_again() -> None
     heights = {getattr(record, "height", 0) for record in records}
     assert height + LAG_BLOCKS // 2 not in heights  # the skipped blocks were never downloaded
     assert table.replicas[3].is_validator
+
+
+@pytest.mark.slow
+def test_node_offline_for_many_blocks_syncs_the_state_of_a_table_that_has_ended() -> None:
+    table = CrapsCluster(4, seed=0)
+    table.network.crash(3)
+    play_blocks(table, 2 * LAG_BLOCKS)
+    for index in range(3):
+        assert table.submit_and_wait(index, EndGame()) == DONE
+    table.network.run(table.network.now_ms + 5_000)
+    table.settle()
+    assert table.state_synced == [3]
+    assert table.replicas[3].final.membership.has_ended
 
 
 class SyncSource:

@@ -627,7 +627,7 @@ async def test_members_can_connect_after_their_numbers_are_swapped_but_not_after
 
 
 @pytest.mark.slow
-async def test_departed_member_is_disconnected_after_a_delay_and_not_redialed(
+async def test_departed_member_is_disconnected_after_a_delay_and_gets_no_new_link(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(mesh_module, "DEPARTED_LINK_SECONDS", 0.2)
@@ -636,7 +636,6 @@ async def test_departed_member_is_disconnected_after_a_delay_and_not_redialed(
         await remaining.until_up(departed.index)
         contacts = contacts_of(remaining.table)
         contacts[departed.index] = replace(contacts[departed.index], left=True)
-        departed.set_addresses(remaining)  # Prevent the departed member from redialing.
         remaining.mesh.update(contacts)
         await remaining.until(lambda: not remaining.is_up(departed.index))
         links = remaining.mesh.statistics()[departed.index].counters.links
