@@ -26,7 +26,7 @@ from node.client.strategies.moves import Strategy
 from node.errors import NodeEndedError, OperatorError
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
-from node.network.mdns import advertise_table
+from node.network.mdns import LAN_POLL_SECONDS, advertise_table
 from node.runtime.control import Control, NodeAccess
 from node.runtime.control_socket import ControlClient, open_control
 from node.runtime.runtime import ProtocolRuntime
@@ -328,6 +328,8 @@ async def run_seat(
                 monitored.follow(runtime)
                 if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
                     nursery.start_soon(_advertise, runtime, config.nickname)
+                elif runtime.rejoining is not None:
+                    nursery.start_soon(runtime.rejoining.accept_for_bot)
                 nursery.start_soon(_request_vote, runtime, seat)
                 if seat.admit_all:
                     nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
@@ -384,10 +386,12 @@ async def _advertise(runtime: ProtocolRuntime, nickname: str) -> None:
         runtime.table.descriptor.name,
         nickname,
     )
-    if runtime.mesh.local_links is not None:
-        runtime.mesh.local_links.advertise(*advertisement)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(advertise_table, *advertisement)
+        while runtime.mesh.local_links is not None and not runtime.ended.is_set():
+            runtime.mesh.local_links.advertise(*advertisement)  # The table may have been locked.
+            with trio.move_on_after(LAN_POLL_SECONDS):
+                await runtime.ended.wait()
         await runtime.ended.wait()
         nursery.cancel_scope.cancel()
 

@@ -122,6 +122,10 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
             messages.append("Enough players are back online. Play resumes.")
     if after.version_text not in {"", before.version_text}:
         messages.append(as_sentence(after.version_text))
+    if after.offer_text != before.offer_text:
+        messages.append(after.offer_text or "The other game is no longer available.")
+    if after.welcome_text and before.me < 0:
+        messages.append(after.welcome_text)
     return messages
 
 

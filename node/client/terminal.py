@@ -108,6 +108,7 @@ def member_notices(view: TableView) -> list[str]:
     """Return notices about players who do not vote, cheated, missed turns or want to join."""
     warnings = view.no_vote_text, view.clock_text, view.version_text
     texts = [as_sentence(text) for text in warnings if text]
+    texts += filter(None, (view.offer_text, view.welcome_text))
     if view.ended:
         return texts
     active = [player for player in view.players if not player.left]
@@ -143,6 +144,8 @@ def join_request_text(request: JoinRequestView, buy_in: int) -> str:
         progress = f" with {request.stack:,} chips{progress}"
     if request.approved:
         return f"{request.name} wants to join{progress}: you approved."
+    if request.returning_stack is not None and request.stack <= request.returning_stack:
+        return f"{request.name} is returning to the table{progress}."
     if request.uninvited:
         progress = " without the QR code"
     return f"{request.name} wants to join{progress}: type `admit {request.name}`."

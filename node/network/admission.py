@@ -37,10 +37,10 @@ from node.network.lobby_messages import (
     lobby_frame,
 )
 from node.replica.execution import approvals_needed
-from node.replica.genesis import RULES_VERSION, SECRET_BYTES, Join
+from node.replica.genesis import NO_INVITE, RULES_VERSION, SECRET_BYTES, Join
 from node.replica.membership import Member, Membership, majority, new_member, verify_join_request
 from node.replica.names import name_key, validate_name
-from node.storage.table_file import Table, validate_addresses, verify_join
+from node.storage.table_file import Table, params_of, validate_addresses, verify_join
 from node.views.table import JoinRequestView
 from node.views.versions import OTHER_RULES_REFUSAL, Version
 from transport.base import LinkClosed, parse_address
@@ -94,6 +94,8 @@ class _JoinRequest:
     link: Link | None
     delegate: bytes = b""
     """The identity key of the member that the newcomer is connected to, if not this node."""
+    forwarded_to: tuple[bytes, ...] = ()
+    """The identity keys of the validators to which this node has forwarded the request."""
 
 
 class AdmissionServer:
@@ -128,6 +130,7 @@ class AdmissionServer:
         self._invites: dict[bytes, _ValidInvite] = {}
         # the secret of the open invite that is advertised to nearby players
         self._nearby_secret = b""
+        self._offered: set[bytes] = set()
         self._requests: dict[bytes, _JoinRequest] = {}
         self._refused_version: tuple[dict[str, Version], float] = ({}, 0.0)  # with its expiry time
         self._membership: Membership | None = None
@@ -142,11 +145,11 @@ class AdmissionServer:
         If this node has no public address, the invite points to a reachable member where possible.
 
         Raises:
-            OperatorError: The table is closed, the local player is not a member, or this node has
-                no address.
+            OperatorError: The table admits nobody, the local player is not a member, or this node
+                has no address.
         """
-        if self._is_closed():
-            raise OperatorError("this table is closed to new players (join_rule=0)")
+        if refusal := admission_refusal(self._table, membership):
+            raise OperatorError(refusal)
         if me is None or membership.is_removed(me):
             raise OperatorError("only members can invite, and you are not a member of this table")
         addresses = self._book.addresses_of(self._identity)
@@ -183,7 +186,7 @@ class AdmissionServer:
 
         The invite is valid until this process exits.
         """
-        if self._is_closed() or me is None or membership.is_removed(me):
+        if admission_refusal(self._table, membership) or me is None or membership.is_removed(me):
             return None
         self._membership = membership
         self._nearby_secret = self._nearby_secret or os.urandom(SECRET_BYTES)
@@ -202,8 +205,9 @@ class AdmissionServer:
         newcomer, expires_at = self._refused_version
         return newcomer if newcomer and trio.current_time() < expires_at else {}
 
-    def _is_closed(self) -> bool:
-        return self._params.join_rule == JoinRule.CLOSED
+    def expect_return(self, identity: bytes) -> None:
+        """Let a known computer of the group ask to join without an invite (PROTOCOL 14.5)."""
+        self._offered.add(identity)
 
     def update_membership(self, membership: Membership) -> None:
         """Update the pending join requests after a finalized block has changed the membership."""
@@ -288,7 +292,8 @@ class AdmissionServer:
             member = membership.members[slot]
             return not (has_started or member.guest or member.removed)
         self._expire_invites()
-        return bool(self._invites or self._nearby_secret) or identity in self._requests
+        is_known = identity in self._requests or identity in self._offered
+        return is_known or bool(self._invites or self._nearby_secret)
 
     def receive_delegation(self, member: bytes, frame: bytes) -> bool:
         """Handle a frame about an invite that one member serves for another; False if malformed.
@@ -296,11 +301,12 @@ class AdmissionServer:
         The payload is one of:
 
         - the secret of an invite that the member delegates to this node;
-        - the join request of a newcomer that connected to the member with this node's invite;
+        - the join request of a newcomer that connected to the member, and that has this node's
+          invite or is a returning player;
         - the identity key of such a newcomer, after it has disconnected.
         """
         payload = frame[1:]
-        if len(payload) == SECRET_BYTES and not self._is_closed():
+        if len(payload) == SECRET_BYTES and self._params.join_rule != JoinRule.CLOSED:
             self._add_invite(payload, member, DELEGATED_INVITES_MAX)
             return True
         if len(payload) == _KEY_BYTES:
@@ -314,16 +320,33 @@ class AdmissionServer:
         except DecodeError:
             return False
         invite = self._invites.get(join.secret)
-        if invite is not None and not invite.inviter and not self._validate_request(payload, join):
+        if invite is not None and not invite.inviter:
+            is_accepted = not self._validate_request(payload, join)
+        else:
+            stored = self._requests.get(join.member.identity)
+            is_accepted = self._is_returning(join) and (stored is None or stored.link is None)
+        if is_accepted:
             self._store_request(_JoinRequest(payload, join, None, member))
             self._on_requests_changed()
         return True
 
-    def _notify_inviter(self, request: _JoinRequest, payload: bytes) -> None:
-        """Tell the inviter about a join request or disconnect, if this node serves its invite."""
+    def _is_returning(self, join: Join) -> bool:
+        """Return True for the request of a computer that this node would approve by itself."""
+        return join.secret != NO_INVITE and self.returning_stack(_applicant_of(join)) is not None
+
+    def _other_approvers(self) -> tuple[bytes, ...]:
+        """Return the identity keys of the validators if this node cannot approve, else ()."""
+        membership, me = self._membership, self._slot_of(self._identity)
+        if membership is None or (me is not None and membership.may_approve(me)):
+            return ()
+        return tuple(map(membership.identity_of, membership.validator_slots))
+
+    def _forward(self, request: _JoinRequest, payload: bytes) -> None:
+        """Tell the members that have to know about a join request, or about its disconnect."""
         invite = self._invites.get(request.join.secret)
-        if invite is not None and invite.inviter:
-            self._send_now(invite.inviter, bytes((DELEGATED_INVITE_FRAME,)) + payload)
+        inviter = () if invite is None or not invite.inviter else (invite.inviter,)
+        for member in dict.fromkeys((*inviter, *request.forwarded_to)):
+            self._send_now(member, bytes((DELEGATED_INVITE_FRAME,)) + payload)
 
     async def receive(self, link: Link) -> list[bytes]:
         """Serve a newcomer's link until it closes.
@@ -359,7 +382,7 @@ class AdmissionServer:
             await trio.sleep(REQUEST_LINGER_SECONDS)
         if request is not None and request.link is link:
             request.link = None
-            self._notify_inviter(request, link.peer)
+            self._forward(request, link.peer)
             self._on_requests_changed()
         return []
 
@@ -391,7 +414,9 @@ class AdmissionServer:
         request = _JoinRequest(frame[1:], join, link)
         self._store_request(request)
         if not is_member:
-            self._notify_inviter(request, request.envelope)
+            if self._is_returning(join):
+                request.forwarded_to = self._other_approvers()
+            self._forward(request, request.envelope)
             self._on_requests_changed()
         self._notify()
         return ""
@@ -419,7 +444,12 @@ class AdmissionServer:
 
     def _validate_request(self, envelope: bytes, join: Join) -> str:
         """Validate a join request and mark its invite as used. Return an error message or ""."""
-        if self._is_nearby(join):
+        membership = self._membership
+        if membership is not None and (refusal := admission_refusal(self._table, membership)):
+            return refusal
+        if join.member.identity in self._offered and join.secret != NO_INVITE:
+            invite: _ValidInvite | None = _ValidInvite(math.inf)
+        elif self._is_nearby(join):
             name = join.member.nickname
             for key, stored in self._requests.items():
                 other = stored.join.member.nickname
@@ -437,7 +467,7 @@ class AdmissionServer:
                     f"{NEARBY_REQUESTS_MAX} others are already waiting to join; try again soon, "
                     "or ask for an invite"
                 )
-            invite: _ValidInvite | None = _ValidInvite(math.inf)
+            invite = _ValidInvite(math.inf)
         else:
             invite = next(
                 (
@@ -455,7 +485,6 @@ class AdmissionServer:
             return problem
         if problem := validate_addresses(join.addresses):
             return problem
-        membership = self._membership
         assert membership is not None, "creating an invite sets the membership"
         newcomer = verify_join_request(envelope, self._table.chain_id, verify)
         # No block would accept this request, so do not show it to the players.
@@ -492,6 +521,10 @@ class AdmissionServer:
                 with contextlib.suppress(LinkClosed):
                     await link.send(list(self._handover_frames()))
                 return
+            if refusal := admission_refusal(self._table, self._membership):
+                with contextlib.suppress(LinkClosed):
+                    await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(refusal))])
+                return
             proposed = self._membership.find_applicant(link.peer)
             approvers = [
                 len(newcomer.approvers)
@@ -522,6 +555,16 @@ class AdmissionServer:
     def _notify(self) -> None:
         self._changed.set()
         self._changed = trio.Event()
+
+
+def admission_refusal(table: Table, membership: Membership) -> str:
+    """Return why a table admits nobody now: it has ended, or is locked or closed. Otherwise ""."""
+    if params_of(table).join_rule == JoinRule.CLOSED:
+        return "this table is closed to new players (join_rule=0)"
+    if membership.has_ended:
+        return "this game has ended, so players can be invited only to the next one"
+    receipt = membership.admission_refusal()
+    return "" if receipt is None else describe(receipt)
 
 
 def _applicant_of(join: Join) -> Member:

@@ -8,11 +8,12 @@ links. `node/runtime/rejoining.py` decides who gets one and what is sent on it.
 import contextlib
 import logging
 import math
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Protocol
 
 import trio
 
-from consensus.encoding import DecodeError
 from transport.base import LinkClosed
 from transport.link import Link
 
@@ -24,8 +25,6 @@ GROUP_LINK_SECONDS = 30.0
 """Lifetime of a group link. Others then get their turn, and the next link brings newer results."""
 RECONNECT_SECONDS = 2.0
 """Minimum time between the starts of two group links with the same identity key."""
-POLL_SECONDS = 0.5
-"""Interval between checks for something new to send."""
 FRAMES_PER_SECOND = 50
 BYTES_PER_SECOND = 1 << 20
 """The rates at which a group link is read, so that it cannot slow down the table."""
@@ -34,12 +33,12 @@ BYTES_PER_SECOND = 1 << 20
 class GroupSession(Protocol):
     """What one end of a group link sends, and what it does with the frames that it receives."""
 
-    def poll(self) -> list[bytes]:
-        """Return the frames to send now. Called when the link opens, and then periodically."""
+    async def run(self, send: Callable[[bytes], Awaitable[None]]) -> None:
+        """Send frames until cancelled."""
         ...
 
-    def receive(self, frame: bytes) -> list[bytes]:
-        """Handle a frame and return the responses. Raises `DecodeError` to close the link."""
+    def receive(self, frame: bytes) -> bool:
+        """Handle a frame without blocking. Return False to close the link."""
         ...
 
 
@@ -89,12 +88,9 @@ class GroupLinks:
             session = self.handler.open_session(link)
             with trio.move_on_after(GROUP_LINK_SECONDS):
                 async with trio.open_nursery() as nursery:
-                    # A task of its own sends, so that two ends that both have much to send still
-                    # read. Its queue is bounded, because `_receive` waits for a free place.
-                    responses, queued = trio.open_memory_channel[list[bytes]](FRAMES_PER_SECOND)
                     nursery.start_soon(link.keep_alive)
-                    nursery.start_soon(_send, link, session, queued, nursery.cancel_scope)
-                    await _receive(link, session, responses)
+                    nursery.start_soon(session.run, partial(_send, link))
+                    await _receive(link, session)
                     nursery.cancel_scope.cancel()
         finally:
             self._closed.pop(link.peer).set()
@@ -110,32 +106,16 @@ class GroupLinks:
         return True
 
 
-async def _send(
-    link: Link,
-    session: GroupSession,
-    queued: trio.MemoryReceiveChannel[list[bytes]],
-    scope: trio.CancelScope,
-) -> None:
+async def _send(link: Link, frame: bytes) -> None:
+    with contextlib.suppress(LinkClosed):  # `_receive` then ends too, and cancels the session.
+        await link.send([frame])
+
+
+async def _receive(link: Link, session: GroupSession) -> None:
     with contextlib.suppress(LinkClosed):
         while True:
-            if frames := session.poll():
-                await link.send(frames)
-            frames = []
-            with trio.move_on_after(POLL_SECONDS):
-                frames = await queued.receive()
-            if frames:
-                await link.send(frames)
-    scope.cancel()
-
-
-async def _receive(
-    link: Link, session: GroupSession, responses: trio.MemorySendChannel[list[bytes]]
-) -> None:
-    try:
-        while True:
             for frame in await link.receive():
-                if frames := session.receive(frame):
-                    await responses.send(frames)
+                if not session.receive(frame):
+                    log.info("group link closed peer=%s reason=unexpected frame", link.remote)
+                    return
                 await trio.sleep(max(1 / FRAMES_PER_SECOND, len(frame) / BYTES_PER_SECOND))
-    except (LinkClosed, DecodeError) as error:
-        log.debug("group link down peer=%s reason=%s", link.remote, error)

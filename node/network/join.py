@@ -473,6 +473,6 @@ class _AdmissionClient:
         if len({entry.identity for entry in self.entries}) < len(self.entries):
             raise OperatorError("the member sent a member list with a duplicate member")
         own_identity = self.keys.identity.public_key
-        if all(entry.identity != own_identity for entry in self.entries):
+        if all(entry.identity != own_identity for entry in self.entries[len(genesis_members) :]):
             raise OperatorError("the member sent a member list that omits you")
         return Admitted(table, tuple(self.entries))

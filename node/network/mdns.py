@@ -41,7 +41,7 @@ TABLES_MAX = 16
 """Maximum number of advertisements read in one search, which bounds the cost of a flood."""
 LOOPBACK_TIMEOUT_SECONDS = 0.5
 LAN_POLL_SECONDS = 5
-"""Interval between checks whether this computer's LAN address has changed."""
+"""Interval between checks whether this computer's LAN address or the invite has changed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ def is_installed() -> bool:
 async def advertise_table(
     listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
 ) -> None:
-    """Advertise a table by mDNS until cancelled, following changes of the LAN address.
+    """Advertise a table by mDNS until cancelled, following changes of LAN address and invite.
 
     Nothing is advertised while the node listens on loopback only.
 
@@ -74,15 +74,19 @@ async def advertise_table(
     """
     if not is_installed():
         return
-    while True:
+
+    def current() -> tuple[Address | None, Invite | None]:
         address = lan_address(listen)
-        open_invite = invite(str(address)) if address is not None else None
+        return address, None if address is None else invite(str(address))
+
+    while True:
+        address, open_invite = current()
         async with trio.open_nursery() as nursery:
             if address is not None and open_invite is not None:
                 nursery.start_soon(
                     _register_service, address, DiscoveredTable(name, member, open_invite)
                 )
-            while lan_address(listen) == address:  # noqa: ASYNC110  (no change notification)
+            while current() == (address, open_invite):  # noqa: ASYNC110  (no change notification)
                 await trio.sleep(LAN_POLL_SECONDS)
             nursery.cancel_scope.cancel()
 
@@ -151,7 +155,7 @@ async def browse_tables() -> tuple[DiscoveredTable, ...]:
     """
     if not is_installed():
         raise OperatorError("LAN discovery is not installed: pip install 'bitcraps[lan]'")
-    return await trio.to_thread.run_sync(_browse)
+    return await trio.to_thread.run_sync(_browse, abandon_on_cancel=True)
 
 
 def _browse() -> tuple[DiscoveredTable, ...]:

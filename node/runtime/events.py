@@ -85,6 +85,13 @@ class ClockChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class OfferChanged:
+    """Event: this node was offered a seat at another table, or no longer is if `text` is empty."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
 class EventsDropped:
     """Placeholder for `count` events that were dropped because the subscriber was too slow.
 
@@ -105,6 +112,7 @@ Event: TypeAlias = (
     | JoinRequestsChanged
     | VotingChanged
     | ClockChanged
+    | OfferChanged
 )
 """All published event types. A subscriber may also receive `EventsDropped`."""
 EVENTS: dict[str, type[Event]] = {event_type.__name__: event_type for event_type in get_args(Event)}
@@ -117,6 +125,7 @@ VIEW_EVENTS = (
     JoinRequestsChanged,
     VotingChanged,
     ClockChanged,
+    OfferChanged,
 )
 """Events that change the table view. `BlockExecuted` adds nothing to its `BlockFinalized`."""
 

@@ -11,8 +11,10 @@ from collections.abc import Awaitable, Callable, Sequence
 import trio
 
 from node.errors import OperatorError
-from node.game.params import OPENING_STACK_MAX, JoinRule
+from node.game.params import OPENING_STACK_MAX
 from node.group.result_store import ResultStore
+from node.group.summary import PlayerResult
+from node.network.admission import admission_refusal
 from node.replica.membership import Admit, Member, Membership
 from node.replica.names import name_key
 from node.replica.replica import Replica
@@ -29,6 +31,21 @@ rival admitted with no chips by proposing that first.
 """
 
 
+def known_entry(results: ResultStore | None, table: Table, identity: bytes) -> PlayerResult | None:
+    """Return a player's result in their last other game of the group, unless they were removed."""
+    if results is None:
+        return None
+    entry = results.last_entry(table.descriptor.group, identity, before=table.chain_id)
+    return None if entry is None or entry.removed else entry
+
+
+def opening_stack(table: Table, entry: PlayerResult) -> int:
+    """Return the stack with which a player whose last result is `entry` starts at `table`."""
+    if table.descriptor.keeps_stacks:
+        return min(entry.stack, OPENING_STACK_MAX)
+    return params_of(table).buy_in
+
+
 def returning_stack(
     results: ResultStore | None, table: Table, membership: Membership, applicant: Member
 ) -> int | None:
@@ -38,17 +55,14 @@ def returning_stack(
     game, and must have the same name and role. Otherwise a guest's key could return as a validator,
     or a player could take the name of an absent friend.
     """
-    descriptor, params = table.descriptor, params_of(table)
-    if results is None or params.join_rule == JoinRule.CLOSED:
-        return None
-    entry = results.last_entry(descriptor.group, applicant.identity, before=table.chain_id)
-    if entry is None or entry.removed or entry.guest != applicant.guest:
+    entry = known_entry(results, table, applicant.identity)
+    if entry is None or entry.guest != applicant.guest or applicant.replaces:
         return None
     if name_key(entry.name) != name_key(applicant.nickname):
         return None
-    if membership.validate_applicant(applicant) is not None:
+    if admission_refusal(table, membership) or membership.validate_applicant(applicant):
         return None
-    return min(entry.stack, OPENING_STACK_MAX) if descriptor.keeps_stacks else params.buy_in
+    return opening_stack(table, entry)
 
 
 class Readmission:
@@ -95,6 +109,9 @@ class Readmission:
         if me is None or not self._replica().final.membership.may_approve(me):
             return []
         requests = self._requests(me)
+        # An approval by identity key could count for any of the applicant's stored requests.
+        unsafe = {request.join for request in requests if request.returning_stack is None}
+        requests = [request for request in requests if request.join not in unsafe]
         allowed = {r.join: r.returning_stack for r in requests if r.returning_stack is not None}
         self._waiting_since = {join: self._waiting_since.get(join, now) for join in allowed}
         approvals = []

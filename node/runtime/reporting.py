@@ -13,6 +13,7 @@ from node.group.summary import summarize
 from node.replica.effects import PeerId
 from node.replica.membership import member_to_dict
 from node.runtime.peer_limits import GOSSIP_PER_SECOND
+from node.runtime.readmission import known_entry
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
@@ -61,6 +62,8 @@ def table_view(
         no_vote_text=runtime.health.no_vote_text,
         clock_text=runtime.health.clock_text,
         version_text=_version_text(runtime),
+        offer_text="" if member else runtime.offer_text,
+        welcome_text="" if me is None else _welcome_text(runtime, me),
         pending=() if member else runtime.replica.pending,
         guest_servers=tuple(_guest_servers(runtime)),
         clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
@@ -71,6 +74,21 @@ def table_view(
 def _version_text(runtime: ProtocolRuntime) -> str:
     """Return a notice if a member or an invited newcomer uses another version, otherwise ""."""
     return versions_text(runtime.admission.refused_version() | runtime.mesh.versions())
+
+
+def _welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
+    """Return a greeting for a player who has returned to the group and not played yet, or ""."""
+    final = runtime.replica.final
+    member = final.membership.members[slot]
+    if (
+        final.membership.has_ended
+        or slot < len(runtime.table.descriptor.members)
+        or final.game.accounts[slot].chips != member.opening_stack
+        or any(slot in game.seated for game in games_of(final.game))
+        or known_entry(runtime.results, runtime.table, member.identity) is None
+    ):
+        return ""
+    return f"Welcome back. Your stack is {member.opening_stack:,}."
 
 
 def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
@@ -113,6 +131,7 @@ def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
     membership = runtime.replica.final.membership
     status["ended"], status["locked"] = membership.has_ended, membership.is_locked
     status["halted"] = runtime.halted or ""
+    status["offer"] = runtime.offer_text
     status["clock"] = runtime.health.clock_text
     status["listening"] = [str(address) for address in runtime.bound_addresses]
     status["observed_addresses"] = [
@@ -136,6 +155,8 @@ def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
     status = runtime.replica.status(lambda slot: slot < len(peers) and peers[slot].up)
     known = peers[: len(status.names)]
     diagnosis = explain(status, [slot for slot, peer in enumerate(known) if peer.keeps_stalling])
+    if runtime.offer_text:
+        return replace(diagnosis, player=runtime.offer_text.removesuffix("."))
     if notice := _version_text(runtime):
         return replace(diagnosis, player=f"{diagnosis.player}; {notice}")
     return diagnosis

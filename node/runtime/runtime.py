@@ -32,6 +32,7 @@ from node.network.address_book import AddressBook, genesis_entries
 from node.network.admission import AdmissionServer
 from node.network.invite import Invite
 from node.network.mesh import Contact, Mesh
+from node.network.table_offer import TableOffer
 from node.replica.effects import (
     BlockExecuted,
     PeerId,
@@ -99,6 +100,28 @@ class Journal(Protocol):
 
     def checkpoint(self) -> None:
         """Checkpoint all durable records into the store that other programs read."""
+        ...
+
+
+class OfferHolder(Protocol):
+    """Holds the offers to join another table of the group. `rejoining.py` implements it."""
+
+    @property
+    def offers(self) -> tuple[TableOffer, ...]:
+        """The offers that the player can accept, best first."""
+        ...
+
+    @property
+    def text(self) -> str:
+        """The sentences that describe the best offer, or ""."""
+        ...
+
+    async def accept(self) -> None:
+        """Join the table of the best offer, and move the node there."""
+        ...
+
+    async def accept_for_bot(self) -> None:
+        """Accept an offer whenever this node's table is not live, until the node stops."""
         ...
 
 
@@ -197,6 +220,8 @@ class ProtocolRuntime:
             lambda: self.replica, self.admission.pending_requests, self.submit
         )
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
+        self.rejoining: OfferHolder | None = None
+        """None if the node has no data directory, and thus cannot move to another table."""
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self.player_views = PlayerViews()
         self._scope = trio.CancelScope()
@@ -313,10 +338,33 @@ class ProtocolRuntime:
             self.replica.final.membership, self.replica.player, address
         )
 
+    @property
+    def offers(self) -> tuple[TableOffer, ...]:
+        """The other tables of the group that this node can join now, best first."""
+        return () if self.rejoining is None else self.rejoining.offers
+
+    @property
+    def offer_text(self) -> str:
+        """A notice that the group plays at another table, or ""."""
+        return "" if self.rejoining is None else self.rejoining.text
+
+    async def accept_offer(self) -> None:
+        """Join the first of `offers`, store its table, and call `move_to`.
+
+        Raises:
+            OperatorError: There is no offer, or the table refused or did not answer in time.
+        """
+        if self.rejoining is None:
+            raise OperatorError("this node cannot move to another table")
+        await self.rejoining.accept()
+
     def sync_members(self) -> None:
         """Update the address book, admission server and mesh from the finalized membership."""
         membership = self.replica.final.membership
-        current = membership.members, membership.join_requests, membership.validator_slots
+        current = (
+            membership.members, membership.join_requests, membership.validator_slots,
+            membership.is_locked, membership.has_ended,
+        )  # fmt: skip
         if all(map(operator.is_, current, self._last_membership)):
             return
         self._last_membership = current

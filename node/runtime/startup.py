@@ -14,6 +14,7 @@ from consensus.vss.keys import BoxKey
 from node.errors import LeftTableError, OperatorError
 from node.group.result_store import ResultStore
 from node.network.address_book import AddressBook, load_address_book
+from node.network.join import Admitted
 from node.network.mesh import LocalLinkFactory
 from node.network.result_exchange import ResultExchange
 from node.network.upnp import maintain_port_mapping
@@ -28,6 +29,7 @@ from node.runtime.clock import wall_clock_ms
 from node.runtime.control_socket import serve_control
 from node.runtime.log_setup import logging_to
 from node.runtime.personal_limits import PersonalLimits
+from node.runtime.rejoining import Rejoining
 from node.runtime.result_keeper import ResultKeeper, is_stored
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.saved_statistics import load_statistics, save_statistics_periodically
@@ -158,6 +160,13 @@ def _keep_results(
     return partial(keeper.run, exchange, partial(is_blocked, runtime))
 
 
+def store_admitted(data_dir: DataDir, admitted: Admitted) -> None:
+    """Store the address book of a table that this node has joined, and then the table."""
+    chain_id = admitted.table.chain_id
+    AddressBook(chain_id, admitted.entries, data_dir.table_dir(chain_id).address_book).save()
+    store_new_table(data_dir, admitted.table)
+
+
 async def serve_node(
     data_dir: DataDir,
     table: Table,
@@ -210,6 +219,7 @@ async def serve_node(
         )  # fmt: skip
         runtime.mesh.local_links = bluetooth and bluetooth(table.descriptor.group, table.chain_id)
         runtime.sync_members()
+        rejoining = Rejoining(runtime, data_dir, keys, partial(store_admitted, data_dir), bluetooth)
         if table.slot_of(keys.identity.public_key) is None:
             # So far only the inviting member has this newcomer's address.
             own_addresses = book.addresses_of(keys.identity.public_key)
@@ -224,6 +234,7 @@ async def serve_node(
                     maintain_port_mapping, listen, runtime.announcer.set_external_address
                 )
             await nursery.start(runtime.run, listen)
+            nursery.start_soon(rejoining.run)
             nursery.start_soon(save_statistics_periodically, runtime, table_dir.root)
             nursery.start_soon(keep_results)
             nursery.start_soon(run_status_log, runtime, data_dir.root)

@@ -189,6 +189,8 @@ class TableView:
         no_vote_text: The reason why this node is not voting although it is a validator, or "".
         clock_text: A warning that this computer's clock is wrong, or "".
         version_text: A notice that players use different versions of BitCraps, or "".
+        offer_text: A notice that the group plays at another table, which `continue` joins, or "".
+        welcome_text: A greeting with their stack for a player who has just returned, or "".
         pending: The local player's bets that are not finalized yet, as terminal commands.
         guest_servers: The name and address of each member that admits browser guests.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
@@ -233,6 +235,8 @@ class TableView:
     no_vote_text: str = ""
     clock_text: str = ""
     version_text: str = ""
+    offer_text: str = ""
+    welcome_text: str = ""
     pending: tuple[str, ...] = ()
     guest_servers: tuple[tuple[str, str], ...] = ()
     roll_allowed_ms: int = 0
@@ -337,6 +341,8 @@ def build_view(
     no_vote_text: str = "",
     clock_text: str = "",
     version_text: str = "",
+    offer_text: str = "",
+    welcome_text: str = "",
     pending: Sequence[AnyOperation] = (),
     guest_servers: Sequence[tuple[str, str]] = (),
     clock_ms: int = 0,
@@ -379,6 +385,8 @@ def build_view(
         no_vote_text=no_vote_text,
         clock_text=clock_text,
         version_text=version_text,
+        offer_text=offer_text,
+        welcome_text=welcome_text,
         pending=tuple(_bet_texts(pending, state)),
         guest_servers=tuple(guest_servers),
         paused=state.pause.is_paused,

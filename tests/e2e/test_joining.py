@@ -235,7 +235,9 @@ def test_player_who_left_gets_the_vote_back_on_rejoining(nodes: NodeProcesses) -
     data_dir = DataDir(nodes.data_dir("anna"))
     keys, table = load_keys(data_dir.identity), load_table(data_dir.require_current().table)
     with closing(
-        NodeJournal(data_dir.require_current().root, table.chain_id, key_id(keys.identity.public_key))
+        NodeJournal(
+            data_dir.require_current().root, table.chain_id, key_id(keys.identity.public_key)
+        )
     ) as store:
         recovered = EncryptedJournal(store, keys).load()
     secrets = secrets_of([*recovered.epoch_keys, *recovered.shares])
