@@ -411,6 +411,8 @@ class Control(NodeAccess):
                 # unchecked.
                 parse_request(msgspec.json.encode(request))
                 self._check_rate(len(operations))
+                if runtime.departure.is_leaving:
+                    raise OperatorError("you are leaving the table: start the node again to play")
                 answers = await runtime.submit(operations)
                 return SubmitReply(tuple((answer.height, answer.receipt) for answer in answers))
             case Relay(envelope=envelope):

@@ -46,7 +46,8 @@ class Departure:
         self._replica = replica
         self._is_up = is_up
         self._submit = submit
-        self._is_leaving = False
+        self.is_leaving = False
+        """True while `leave` runs. Clients, such as a bot, must not take a seat again meanwhile."""
 
     @property
     def _membership(self) -> Membership:
@@ -58,7 +59,7 @@ class Departure:
         A vote is not given up if that would end or stall the game. Returns when nothing is left to
         do, and raises `NodeEndedError` if the node stops during a request.
         """
-        while not (self._is_leaving or self._membership.has_ended):
+        while not (self.is_leaving or self._membership.has_ended):
             replica = self._replica()
             me = replica.player
             if me is None or SetVote in map(type, replica.pending) or not replica.is_caught_up:
@@ -110,9 +111,15 @@ class Departure:
         Raises:
             NodeEndedError: The node stopped.
         """
-        self._is_leaving = True
         if self._is_stalled:
             return False
+        self.is_leaving = True
+        try:
+            return await self._hand_over()
+        finally:
+            self.is_leaving = False
+
+    async def _hand_over(self) -> bool:
         with trio.move_on_after(LEAVE_SECONDS_MAX) as timeout:
             while (operation := self._next_operation()) or not self._has_handed_over():
                 if operation is not None:

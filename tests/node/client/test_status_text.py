@@ -11,10 +11,11 @@ import trio
 from node.cli.demo_table import DemoPlan, NodeProcess, open_table, prepare
 from node.client.commands import Command, ListPlayers, Message, Play, WatchGame, parse_line
 from node.client.play import Terminal
-from node.client.status_text import QUIT_DETACHES, games_text, join_names
+from node.client.status_text import QUIT_DETACHES, QuitTexts, games_text, join_names
 from node.client.terminal import WIDTH, describe_changes, turn_text
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
+from node.runtime.control import NodeAccess
 from node.runtime.control_socket import ControlClient, open_control
 from node.storage.config import DataDir
 from node.views.players import PlayerSession, players_text
@@ -99,11 +100,11 @@ def test_commands_that_open_join_watch_and_finish_games_are_parsed(
 class TerminalDriver:
     """Runs a `Terminal` on a control client, types lines into it and collects its output."""
 
-    def __init__(self, client: ControlClient) -> None:
+    def __init__(self, client: NodeAccess, quit_texts: QuitTexts = QUIT_DETACHES) -> None:
         self.text = ""
         self.lines, self._typed = trio.open_memory_channel[str](100)
         self._terminal = Terminal(
-            client, RULES, self._show, columns=lambda: WIDTH, quit_texts=QUIT_DETACHES
+            client, RULES, self._show, columns=lambda: WIDTH, quit_texts=quit_texts
         )
         self._changed = trio.Event()
 

@@ -1,0 +1,105 @@
+"""Full nodes that take a vote, and hand it back when their players leave (PROTOCOL 13.2)."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from node.client.play import Bot
+from node.client.status_text import QUIT_STOPS_NODE
+from node.errors import NodeEndedError
+from node.runtime.control import Control, LeaveReply
+from node.runtime.reporting import table_view
+from tests.node.client.test_status_text import TerminalDriver
+from tests.node.runtime.test_runtime_table import (
+    MemberNode,
+    running_members,
+    sit_and_bet,
+    wait_for_view,
+)
+from tests.node.view_fixtures import RULES
+
+pytestmark = pytest.mark.slow
+
+
+async def wait_for_links(members: Sequence[MemberNode], absent: int = 0) -> None:
+    for member in members:
+        await wait_for_view(member, lambda view: len(view.offline) == absent)
+
+
+@pytest.mark.parametrize("leaver_count", [2, 3, 4])
+async def test_simultaneous_departures_leave_the_rest_playing_or_end_the_game(
+    tmp_path: Path, leaver_count: int
+) -> None:
+    async with running_members(tmp_path, 4) as (members, _):
+        await wait_for_links(members)
+        replies = []
+
+        async def leave(member: MemberNode) -> None:
+            replies.append(await Control(member.runtime).leave(force=False))
+
+        async with trio.open_nursery() as nursery:
+            for member in members[:leaver_count]:
+                nursery.start_soon(leave, member)
+        assert all(reply.handed_over for reply in replies)
+        remaining = members[leaver_count:]
+        assert all(table_view(m.runtime).ended == (leaver_count > 2) for m in remaining)
+        if leaver_count == 2:
+            await sit_and_bet(remaining)
+
+
+async def test_player_with_a_bot_leaves_the_seat_and_gets_removable_bets_back(
+    tmp_path: Path,
+) -> None:
+    async def run_bot(member: MemberNode) -> None:
+        bot = Bot(
+            Control(member.runtime), lambda _view: (), RULES,
+            pace_seconds=600, ready_timeout_seconds=600,
+        )  # fmt: skip
+        with suppress(NodeEndedError):
+            await bot.run(None)
+
+    async with running_members(tmp_path, 3) as (members, nursery):
+        await wait_for_links(members)
+        await sit_and_bet(members)
+        nursery.start_soon(run_bot, members[2])
+        await wait_for_view(members[2], lambda view: view.own.ready)
+        nursery.start_soon(partial(Control(members[2].runtime).leave, force=False))
+        view = await wait_for_view(members[0], lambda view: not view.players[2].wants_vote)
+        assert (view.players[2].seated, view.players[2].rack) == (False, view.buy_in)
+
+
+async def test_quit_warns_before_it_stalls_the_table_and_leaves_when_repeated(
+    tmp_path: Path,
+) -> None:
+    async with running_members(tmp_path, 4, start=range(3)) as (members, nursery):
+        await wait_for_links(members[:3], absent=1)
+        driver = TerminalDriver(Control(members[0].runtime), QUIT_STOPS_NODE)
+        nursery.start_soon(driver.run)
+        for line in ("quit", "games", "quit"):
+            driver.type(line)
+            await driver.expect("would stop without you" if line == "quit" else "no game is open")
+        assert table_view(members[0].runtime).own.wants_vote
+        driver.type("quit")
+        await driver.expect("Your node is stopping")
+        assert len(table_view(members[1].runtime).voters) == 3
+
+
+async def test_leaving_a_table_without_a_quorum_submits_nothing(tmp_path: Path) -> None:
+    async with running_members(tmp_path, 2, start=(0,)) as (members, _):
+        assert await Control(members[0].runtime).leave(force=False) == LeaveReply()
+        assert members[0].runtime.replica.pending == ()
+
+
+async def test_no_vote_gives_up_a_vote_unless_that_would_end_the_game(tmp_path: Path) -> None:
+    async with running_members(tmp_path, 3) as (members, _):
+        await wait_for_links(members)
+        await members[0].runtime.departure.request_vote(votes=False)
+        await wait_for_view(members[1], lambda view: len(view.voters) == 2)
+        await members[1].runtime.departure.request_vote(votes=False)
+        assert table_view(members[1].runtime).own.wants_vote
+        await members[0].runtime.departure.request_vote(votes=True)
+        await wait_for_view(members[0], lambda view: len(view.voters) == 3)
