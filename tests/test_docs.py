@@ -14,6 +14,7 @@ import sys
 import time
 import typing
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 import click
@@ -29,7 +30,7 @@ from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
-from tests.node.processes import Process, run, start
+from tests.node.processes import Process, is_node_running, run, start, wait_until
 
 ROOT = Path(__file__).parent.parent
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -107,16 +108,14 @@ class CommandRunner:
         program, *argv = shlex.split(line)
         assert program == "bitcraps", line
         argv = [self._invite if argument == "INVITE" else argument for argument in argv]
-        if argv[0] in {"host", "join", "run"}:
-            self._start_node(argv)
+        if argv[0] in {"host", "join"}:
+            self._start_node([*argv, "--listen", "127.0.0.1:0"])  # Tests stay on loopback.
             return ""
         result = run(*argv, stdin_text=stdin_text, cwd=self._directory, **self._environment)
         assert result.returncode == 0, f"{line}: {result.stderr}"
-        if argv[0] == "init":
-            # Tests must listen on the loopback interface only.
-            config = DataDir(self._directory / argv[argv.index("--data") + 1]).config
-            text = config.read_text(encoding="utf-8")
-            config.write_text(text.replace("0.0.0.0", "127.0.0.1"), encoding="utf-8")
+        if argv[0] == "start":
+            for data_dir in self._directory.iterdir():
+                wait_until(partial(is_node_running, data_dir))
         return result.stdout
 
     def succeeds(self, line: str) -> bool:
@@ -135,7 +134,7 @@ class CommandRunner:
             assert self._invite, process.stderr.read()
         else:
             output = ""
-            while "at the table" not in output:
+            while "In the lobby" not in output:
                 line = process.stderr.readline()
                 assert line, output
                 output += line
@@ -167,7 +166,7 @@ def readme_block_lines(name: str) -> list[str]:
 @pytest.mark.process
 def test_readme_commands_let_two_players_roll_and_recompute_the_dice(runner: CommandRunner) -> None:
     lines = readme_block_lines("friends")
-    assert {line.split()[1] for line in lines} == {"init", "host", "join", "play", "status"}
+    assert {line.split()[1] for line in lines} == {"host", "join", "start", "play", "status"}
     show_roll = next(line for line in lines if "--roll" in line)
     for line in lines:
         if line.split()[1] != "play":
@@ -236,7 +235,11 @@ def all_options(group: click.Group) -> set[str]:
     """Return the option names of all commands in a click group, including nested groups."""
     options = {"--help"}
     for command in group.commands.values():
-        options |= {option for parameter in command.params for option in parameter.opts}
+        options |= {
+            option
+            for parameter in command.params
+            for option in (*parameter.opts, *parameter.secondary_opts)
+        }
         options |= all_options(command) if isinstance(command, click.Group) else set()
     return options
 
@@ -263,7 +266,11 @@ def test_netsim_guide_shows_every_command_and_only_valid_options() -> None:
         command = netsim_commands.commands[name]
         if isinstance(command, click.Group):
             command = command.commands[arguments[0]]
-        valid_options = {option for parameter in command.params for option in parameter.opts}
+        valid_options = {
+            option
+            for parameter in command.params
+            for option in (*parameter.opts, *parameter.secondary_opts)
+        }
         options = {argument for argument in arguments if argument.startswith("--")}
         assert options <= valid_options, name
 

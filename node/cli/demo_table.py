@@ -182,6 +182,7 @@ async def _start(plan: DemoPlan, nodes: Sequence[NodeProcess]) -> None:
         for joiner in joiners:
             joiner.arguments = ("join", "-", *joiner.arguments)
             await joiner.start(f"{invite}\n")
+            joiner.arguments = ("join", *joiner.arguments[2:])  # A restart needs no invite.
         await _wait_until_seated(nodes)
         return
     late = next((node for node in nodes if node.data_dir.current() is None), host)

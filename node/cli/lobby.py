@@ -1,13 +1,15 @@
-"""`bitcraps host` and `bitcraps join`: create or join a table, then run its node.
+"""`bitcraps host`, `join` and `start`: create or join a table, then run its node.
 
-Both commands wait in the lobby until all seats are filled. If the data directory already has the
-table, they skip the lobby, so a player rejoins by repeating the original command.
+`host` and `join` wait in the lobby until the game starts. If the data directory already has the
+table, they skip the lobby, so a player rejoins by repeating the original command. The previous
+table stays current until the new one is stored.
 """
 
 import math
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -16,8 +18,11 @@ import trio
 
 from consensus.protocol.validators import faults_tolerated
 from node.cli.bluetooth import open_bluetooth
+from node.cli.init import player_config, player_keys
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import (
+    NoInviteError,
+    command_text,
     data_option,
     discover_tables,
     input_validation,
@@ -29,213 +34,477 @@ from node.cli.options import (
 from node.cli.play import ReadLine, SeatOptions, check_strategy, keyboard, run_seat, seat_options
 from node.cli.table_options import (
     TableArguments,
-    house_rules,
+    describe_params,
     table_options,
 )
 from node.client.status_text import as_sentence
 from node.client.terminal import fault_tolerance_text
-from node.errors import OperatorError
-from node.game.registry import validate_offered_params
+from node.errors import OperatorError, printable_line
+from node.game.params import decode_params
+from node.game.registry import rules_of_table, validate_offered_params
+from node.game.rules import GameRules
+from node.group.result_store import ResultStore
+from node.group.summary import PlayerResult
 from node.network.address_book import AddressBook, load_address_book
 from node.network.interfaces import announced_addresses
-from node.network.invite import LOBBY_INVITE, TABLE_INVITE, Invite, OtherRulesError, format_invite
+from node.network.invite import TABLE_INVITE, Invite, OtherRulesError, format_invite
 from node.network.join import Admitted, join as join_lobby, join_running_table, report_version
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import AwaitingApproval, LobbyView
 from node.network.mesh import LocalLinkFactory
 from node.network.upnp import add_port_mapping, unreachable_warning
-from node.replica.genesis import lobby_id_of
-from node.replica.names import normalize_name, validate_name
+from node.replica.genesis import MEMBERS_MAX, Descriptor, lobby_id_of
+from node.replica.names import NAME_CHARS_MAX, normalize_name, validate_name
 from node.runtime.clock import wall_clock_ms
-from node.runtime.startup import store_new_table
+from node.runtime.lobby_control import LobbyRequest, ask_lobby, serve_lobby_control
+from node.runtime.startup import load_results, store_new_table
+from node.runtime.stored_games import StoredGame, latest_game, list_games, previous_params
 from node.storage.config import (
+    OLD_LAYOUT,
     Config,
     DataDir,
-    parse_listen,
-    parse_public,
-    read_config,
     reserve_port,
+    saved_port,
 )
-from node.storage.files import lock_data_dir, status_file
+from node.storage.files import lock_data_dir, status_file, write_file
 from node.storage.keystore import Keys
-from node.storage.table_file import Table, load_table
+from node.storage.table_file import Table, params_of, rules_of
 from transport.base import Address
 
+TABLE_SUFFIX = "'s table"
+"""Follows the host's nickname in the default name of a table."""
 UPNP_TIMEOUT_SECONDS = 2.5
 """How long `host` waits for a UPnP port mapping before it opens the lobby."""
 
 
-def listen_options(command: Callable[..., object]) -> Callable[..., object]:
-    """Add `--listen` and `--public`, which override the settings in the data directory."""
-    command = click.option(
-        "--listen", metavar="HOST:PORT", help="Address to listen on, instead of the saved setting."
-    )(command)
-    return click.option(
-        "--public",
-        multiple=True,
-        metavar="HOST",
-        help="Host name or IP address at which others can reach you; repeatable up to 8 times.",
-    )(command)
+def player_options(command: Callable[..., object]) -> Callable[..., object]:
+    """Add `--nickname`, `--listen` and `--public`, which override the saved settings."""
+    for option in (
+        click.option(
+            "--public", multiple=True, metavar="HOST",
+            help="Host name or IP address at which others can reach you; repeatable up to 8 times.",
+        ),
+        click.option(
+            "--listen", metavar="HOST:PORT",
+            help="Address to listen on, instead of the saved setting.",
+        ),
+        click.option(
+            "--nickname",
+            help="Your name at a new table. Default: the saved one, or at first your user name.",
+        ),
+    ):  # fmt: skip
+        command = option(command)
+    return command
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _NewTable:
+    """The settings of a lobby. `stacks` is None if everyone starts with the buy-in."""
+
+    name: str
+    params: bytes
+    group: bytes | None = None
+    stacks: Mapping[bytes, int] | None = None
+    notes: tuple[str, ...] = ()
 
 
 @click.command()
 @data_option
-@click.option("--name", required=True, help="Name of the table, 1 to 24 characters.")
+@click.option("--name", help="Name of the table, 1 to 24 characters. Default: NICKNAME's table.")
 @click.option(
-    "--seats", required=True, type=click.IntRange(1, 16), help="Number of players, including you."
+    "--seats", type=click.IntRange(1, MEMBERS_MAX), default=MEMBERS_MAX, metavar="N",
+    help="Start as soon as N computers, including yours, are in the lobby.",
+)  # fmt: skip
+@click.option(
+    "--new-game", is_flag=True, help="Open the group's next game, even if the last is unfinished."
 )
 @click.option(
-    "--validators", type=click.IntRange(1, 16), metavar="M",
-    help="Only the first M players vote on blocks; the others just play. Default: all.",
+    "--keep-stacks/--fresh-stacks", default=True,
+    help="In a group's next game, players keep their last stacks (default) or get the buy-in.",
 )  # fmt: skip
 @qr_option
 @table_options
-@listen_options
+@player_options
 @seat_options
-def host(  # noqa: PLR0917  # click passes every option by keyword
+def host(
     data_dir: DataDir,
-    name: str,
+    *,
+    name: str | None,
     seats: int,
-    validators: int | None,
+    new_game: bool,
+    keep_stacks: bool,
     qr: bool,
     table_args: TableArguments,
+    nickname: str | None,
     listen: str | None,
     public: tuple[str, ...],
     seat: SeatOptions,
 ) -> int | None:
-    """Open a new table and print an invite for the other players.
+    """Open a table and print an invite for the other players.
 
-    The game starts when all seats are filled. From then on, the host has no special role. The
-    invite is printed on a line of its own on standard output. If the data directory already has
-    this table, the command rejoins it.
+    Type `start` to begin with whoever has joined. From then on, the host has no special role. The
+    invite is printed on a line of its own on standard output.
+
+    If you have an unfinished game with this name, the command rejoins it. If that game has ended,
+    or with --new-game, it opens the next game of the same group, by default with the same rules.
 
     Run `bitcraps rules` for the limits, timers and house rules that --rule can change.
     """
-    name = normalize_name(name)
+    is_interactive = _is_interactive(seat)
     with input_validation():
-        if problem := validate_name("table name", name):
+        if name is not None and (problem := validate_name("table name", normalize_name(name))):
             raise OperatorError(problem)
-        if validators is not None and validators > seats:
-            raise OperatorError(f"--validators {validators} is more than --seats {seats}")
-        params = table_args.encode(seats)
-        check_strategy(house_rules(table_args.game, table_args.rules), seat.bot)
-        config = _override_config(read_config(data_dir), listen, public)
-        table = _saved_table(data_dir)
-        if table is None:
-            table_args.check_sound()
-        else:
-            _check_same_params(data_dir, table, name, seats, params)
-            if validators is not None and len(table.descriptor.validators) != validators:
+        config = player_config(data_dir, nickname, listen, public, ask=is_interactive)
+        default_name = f"{config.nickname[: NAME_CHARS_MAX - len(TABLE_SUFFIX)]}{TABLE_SUFFIX}"
+        title = normalize_name(name or default_name)
+        keys = unlock(data_dir) if data_dir.table_ids() else None
+    results, games = _read_games(data_dir, keys)
+    with input_validation():
+        last = latest_game(games, None if new_game and name is None else title)
+        plan: Table | _NewTable
+        if last is not None and last.unfinished_table is not None and not new_game:
+            plan = last.unfinished_table
+            if table_args.changes(params_of(plan)):
                 raise OperatorError(
-                    f"{data_dir.root} already has the table {name!r}, with "
-                    f"{len(table.descriptor.validators)} validators instead of "
-                    f"{validators}"
+                    f"your unfinished game {last.name!r} has different rules: leave them out to "
+                    "rejoin it, or add --new-game"
                 )
-        keys = unlock(data_dir)
+            check_strategy(rules_of(plan), seat.bot)
+        else:
+            plan = _plan_table(title, table_args, seats, last, results, keep_stacks=keep_stacks)
+            check_strategy(_rules_in(plan.params), seat.bot)
+        keys = keys or player_keys(data_dir, config)
+    if isinstance(plan, Table):
+        _make_current(data_dir, plan)
+        if not keep_stacks:
+            click.echo(
+                "Rejoining your unfinished game. For fresh stacks, add --new-game.", err=True
+            )
 
     async def play(read: ReadLine | None = None) -> int:
-        joined_table = table
-        if joined_table is None:
-            with reserve_port(config.listen) as reserved:
-                address = reserved
-            hosts = await _invite_hosts(address, config.public, seats)
-            with _lock_for_lobby(data_dir) as set_status:
-                printer = _LobbyPrinter(
-                    set_status, qr=qr, admits_all=seat.admit_all and not seat.bot
-                )
-                async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
-                    joined_table = await host_lobby(
-                        keys, config.nickname, name, params, seats, address,
-                        on_change=printer.show, save=partial(store_new_table, data_dir),
-                        public_hosts=hosts, validators=validators, bluetooth=bluetooth,
-                        next_approval=printer.admission_source(read),
-                    )  # fmt: skip
-            _print_fault_tolerance(joined_table)
-        return await run_seat(data_dir, joined_table, keys, config, seat, read=read)
+        table = plan
+        if isinstance(table, _NewTable):
+            table = await _host_lobby(data_dir, keys, config, table, seat, seats, read, qr=qr)
+        return await run_seat(data_dir, table, keys, config, seat, read=read)
 
     async def play_interactively() -> int:
         async with keyboard() as read:
             return await play(read)
         raise AssertionError("`keyboard` does not suppress exceptions")
 
-    is_interactive = sys.stdin.isatty() and not (seat.exit_on_eof or seat.bot)
     return run_until_ended(
         play_interactively if is_interactive else play, exit_on_eof=seat.exit_on_eof
     )
 
 
+def _is_interactive(seat: SeatOptions) -> bool:
+    return sys.stdin.isatty() and not (seat.exit_on_eof or seat.bot)
+
+
+def _rules_in(params: bytes) -> GameRules:
+    rules = rules_of_table(decode_params(params).rules)
+    assert not isinstance(rules, str), "the host's own options were validated"
+    return rules
+
+
+def _read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:
+    """Return the results and the games, and print why the previous table cannot be used.
+
+    `keys` is None if the player has no tables.
+
+    Raises:
+        OperatorError: A node or another lobby is running in the data directory.
+    """
+    if keys is None:
+        results = ResultStore(data_dir.results, b"")
+    else:
+        with lock_data_dir(data_dir.root):
+            results = load_results(data_dir, keys)
+    games = list_games(data_dir, results)
+    problems = [str(game.error) for game in games if game.is_current and game.error]
+    if data_dir.has_old_layout():
+        problems.append(f"{data_dir.root} {OLD_LAYOUT}")
+    for problem in problems:
+        click.echo(f"Note: {printable_line(problem)}.", err=True)
+    return results, games
+
+
+def _plan_table(
+    name: str,
+    table_args: TableArguments,
+    seats: int,
+    last: StoredGame | None,
+    results: ResultStore,
+    *,
+    keep_stacks: bool,
+) -> _NewTable:
+    """Return the settings of a group's first game, or of the game after `last`."""
+    if last is None:
+        params = table_args.encode(seats)
+        table_args.check_sound()
+        return _NewTable(name=name, params=params)
+    chips = "keep their stacks" if keep_stacks else "start with the buy-in"
+    notes = [f"This is the next game of {last.name}. Returning players {chips}."]
+    if (previous := previous_params(last, results)) is None:
+        notes.append("The rules of the last game cannot be read, so the defaults apply.")
+    else:
+        table_args = table_args.with_defaults(previous)
+    params = table_args.encode(seats)
+    table_args.check_sound()
+    notes.append(f"Rules: {describe_params(*table_args.parse())}.")
+    stacks = {
+        identity: entry.stack for identity, entry in _last_entries(results, last.group).items()
+    }
+    return _NewTable(
+        name=last.name, params=params, group=last.group,
+        stacks=stacks if keep_stacks else None, notes=tuple(notes),
+    )  # fmt: skip
+
+
+def _last_entries(results: ResultStore, group: bytes) -> dict[bytes, PlayerResult]:
+    """Return each player's entry in the last game of the group that they played, by identity."""
+    return {
+        player.identity: player
+        for result in results.results(group)
+        for player in result.summary.players
+    }
+
+
+async def _host_lobby(  # noqa: PLR0917  # passes the arguments of `host` through
+    data_dir: DataDir,
+    keys: Keys,
+    config: Config,
+    plan: _NewTable,
+    seat: SeatOptions,
+    seats: int,
+    read: ReadLine | None,
+    *,
+    qr: bool,
+) -> Table:
+    with _lock_for_lobby(data_dir) as set_status:
+        with reserve_port(config.listen, saved_port(data_dir)) as address:
+            pass
+        hosts = await _invite_hosts(address, config.public, seats)
+        for note in plan.notes:
+            click.echo(printable_line(note), err=True)
+        admits_all = seat.admit_all and not seat.bot
+        how = "Type `start`" if read else f"Run {command_text(data_dir, 'start')}"
+        console = _LobbyConsole(set_status, qr=qr, admits_all=admits_all, how_to_start=how)
+        async with (
+            open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth,
+            trio.open_nursery() as nursery,
+        ):
+            nursery.start_soon(
+                serve_lobby_control, data_dir.root, lambda: console.view, console.start
+            )
+            if read is not None:
+                nursery.start_soon(console.read_commands, read)
+            table = await host_lobby(
+                keys, config.nickname, plan.name, plan.params, seats, address,
+                on_change=console.show, save=partial(_store, data_dir, config, address),
+                public_hosts=hosts, group=plan.group, stacks=plan.stacks, bluetooth=bluetooth,
+                next_start=console.starts.receive,
+                next_approval=console.approvals.receive if admits_all or read else None,
+            )  # fmt: skip
+            nursery.cancel_scope.cancel()
+    if plan.stacks is not None:
+        click.echo(_stacks_text(table.descriptor), err=True)
+    _print_fault_tolerance(table)
+    return table
+
+
+@click.command()
+@data_option
+def start(data_dir: DataDir) -> None:
+    """Start the game with whoever is in the lobby that you host."""
+    lobby = trio.run(ask_lobby, data_dir.root, LobbyRequest("start"))
+    click.echo(f"Starting with {', '.join(lobby.nicknames)}.")
+
+
 @click.command()
 @data_option
 @click.argument("invite", nargs=-1)
-@listen_options
+@click.option(
+    "--new-game", is_flag=True, help="Look for another table, even if your game is unfinished."
+)
+@player_options
 @seat_options
 def join(
     data_dir: DataDir,
+    *,
     invite: tuple[str, ...],
+    new_game: bool,
+    nickname: str | None,
     listen: str | None,
     public: tuple[str, ...],
     seat: SeatOptions,
 ) -> int | None:
     """Join a table with an INVITE, or find one nearby.
 
-    Without INVITE, lists the tables on your network (with --bluetooth, also those in Bluetooth
-    range) and asks you to pick one or paste an invite. The players at a table that you pick must
-    approve you. If a game is already running, its validators must approve you even with an invite.
+    Without INVITE, rejoins your unfinished game. If you have none, lists the tables on your network
+    (with --bluetooth, also those in Bluetooth range) and asks you to pick one or paste an invite.
+    The players at a table that you pick must approve you. If a game is already running, its
+    validators must approve you even with an invite.
 
     Use `-` to read the invite from standard input, because other users of this computer can see
     command-line arguments. Text around the invite is ignored.
 
-    If the data directory already has a table, the command rejoins it. An INVITE then only updates
-    the address of the member who made it.
+    The table becomes your current table, and earlier ones are kept. An INVITE for a table that you
+    already have only updates the address of the member who made it.
     """
     with input_validation():
-        config = _override_config(read_config(data_dir), listen, public)
-        table = _saved_table(data_dir)
-        invite_in_argv = invite not in {(), ("-",)}
-        should_discover = not invite and table is None
-        nearby = discover_tables(config.listen, bluetooth=seat.bluetooth) if should_discover else ()
-        try:
-            parsed = read_invite(invite, nearby) if invite_in_argv or table is None else None
-        except OtherRulesError as error:
-            trio.run(report_version, config.nickname, error.invite)
-            raise
-        if parsed is not None:
-            _check_invite(data_dir, table, parsed)
-        keys = unlock(data_dir)
+        config = player_config(data_dir, nickname, listen, public, ask=_is_interactive(seat))
+        keys = unlock(data_dir) if data_dir.table_ids() else None
+    results, games = _read_games(data_dir, keys)
+    with input_validation():
+        current = next((game.unfinished_table for game in games if game.is_current), None)
+        target = _choose_table(invite, None if new_game else current, config, seat)
+        stored = target if isinstance(target, Table) else _invited_table(games, target)
+        keys = keys or player_keys(data_dir, config)
+    if stored is not None:
+        _make_current(data_dir, stored, target if isinstance(target, Invite) else None, keys)
 
     async def play() -> int:
-        joined_table = table
-        if joined_table is None:
-            assert parsed is not None, "an invite is required when there is no table"
-            with _lock_for_lobby(data_dir) as set_status, reserve_port(config.listen) as address:
-                addresses = announced_addresses(address, config.public)
-                async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
-                    if parsed.version == TABLE_INVITE:
-                        joined_table = await _ask_to_join(
-                            data_dir,
-                            keys,
-                            config.nickname,
-                            parsed,
-                            addresses,
-                            bluetooth,
-                            set_status,
-                        )
-                    else:
-                        joined_table = await join_lobby(
-                            keys, config.nickname, format_invite(parsed), addresses,
-                            on_change=_LobbyPrinter(set_status).show,
-                            save=partial(store_new_table, data_dir),
-                            validate_params=validate_offered_params, bluetooth=bluetooth,
-                        )  # fmt: skip
-                        _print_fault_tolerance(joined_table)
-        elif parsed is not None and parsed.host != keys.identity.public_key:
-            with lock_data_dir(data_dir.root):
-                load_address_book(
-                    data_dir.require_current().address_book, joined_table
-                ).prefer_addresses(parsed.host, parsed.addresses)
-        return await run_seat(data_dir, joined_table, keys, config, seat)
+        table = stored
+        if table is None:
+            assert isinstance(target, Invite), "an invite is required when there is no table"
+            table = await _join_new_table(data_dir, keys, config, target, seat, results)
+        return await run_seat(data_dir, table, keys, config, seat)
 
     return run_until_ended(play, exit_on_eof=seat.exit_on_eof)
+
+
+def _choose_table(
+    arguments: tuple[str, ...], current: Table | None, config: Config, seat: SeatOptions
+) -> Table | Invite:
+    """Return the invite that the player gives or picks, or `current` if they give none."""
+    if current is not None and not arguments:
+        return current
+    nearby = () if arguments else discover_tables(config.listen, bluetooth=seat.bluetooth)
+    try:
+        return read_invite(arguments, nearby)
+    except NoInviteError:
+        if current is None:
+            raise
+        return current
+    except OtherRulesError as error:
+        trio.run(report_version, config.nickname, error.invite)
+        raise
+
+
+def _invited_table(games: Sequence[StoredGame], invite: Invite) -> Table | None:
+    """Return the stored table that an invite is for, or None.
+
+    Raises:
+        OperatorError: The invite is for a new table, and has expired.
+    """
+    for table in (game.table for game in games if game.table is not None):
+        if invite.lobby_id in {table.chain_id, lobby_id_of(invite.host, table.descriptor)}:
+            return table
+    if invite.version == TABLE_INVITE and 1000 * invite.expires_s < wall_clock_ms():
+        raise OperatorError("the invite has expired: ask for a new one")
+    return None
+
+
+def _make_current(
+    data_dir: DataDir, table: Table, invite: Invite | None = None, keys: Keys | None = None
+) -> None:
+    """Make a stored table current, and prefer the addresses in another member's invite."""
+    with lock_data_dir(data_dir.root):
+        if invite is not None and keys is not None and invite.host != keys.identity.public_key:
+            book = load_address_book(data_dir.table_dir(table.chain_id).address_book, table)
+            book.prefer_addresses(invite.host, invite.addresses)
+        if data_dir.current() != data_dir.table_dir(table.chain_id):
+            data_dir.make_current(table.chain_id)
+
+
+async def _join_new_table(  # noqa: PLR0917  # passes the arguments of `join` through
+    data_dir: DataDir,
+    keys: Keys,
+    config: Config,
+    invite: Invite,
+    seat: SeatOptions,
+    results: ResultStore,
+) -> Table:
+    def show_stacks(descriptor: Descriptor) -> None:
+        for line in stack_notices(
+            descriptor, invite.host, _last_entries(results, descriptor.group)
+        ):
+            click.echo(printable_line(line), err=True)
+
+    with (
+        _lock_for_lobby(data_dir) as set_status,
+        reserve_port(config.listen, saved_port(data_dir)) as address,
+    ):
+        addresses = announced_addresses(address, config.public)
+        store = partial(_store, data_dir, config, address)
+        async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
+            if invite.version == TABLE_INVITE:
+                return await _ask_to_join(
+                    data_dir, keys, config.nickname, invite, addresses, bluetooth, set_status, store
+                )
+            table = await join_lobby(
+                keys, config.nickname, format_invite(invite), addresses,
+                on_change=_LobbyConsole(set_status).show, save=store, on_descriptor=show_stacks,
+                validate_params=validate_offered_params, bluetooth=bluetooth,
+            )  # fmt: skip
+    _print_fault_tolerance(table)
+    return table
+
+
+def stack_notices(
+    descriptor: Descriptor, host_identity: bytes, known: Mapping[bytes, PlayerResult]
+) -> list[str]:
+    """Return the opening stacks of a next game, and how they differ from this node's results.
+
+    A difference is not refused, because either side may have missed a game or its last blocks. An
+    opening stack counts as a buy-in, so a wrong one changes nobody's net result.
+
+    Args:
+        descriptor: The table that the host offers.
+        host_identity: The host's identity key.
+        known: Each player's last entry in this node's results of the descriptor's group.
+    """
+    notices = []
+    if known and host_identity not in known:
+        notices.append(
+            "Warning: this game counts toward the standings of one of your groups, but your "
+            "results show no game of that group with this host."
+        )
+    if not descriptor.keeps_stacks:
+        return notices
+    notices.append(_stacks_text(descriptor))
+    buy_in = decode_params(descriptor.params).buy_in
+    differences = [
+        f"{member.nickname} {expected:,}"
+        for member, stack in zip(descriptor.members, descriptor.stacks, strict=True)
+        if stack
+        != (expected := known[member.identity].stack if member.identity in known else buy_in)
+    ]
+    if not known:
+        notices.append("You have no results of this group, so you cannot check these stacks.")
+    elif differences:
+        notices.append(
+            f"Warning: by your own results, the stacks should be {', '.join(differences)}. You or "
+            "the host may have missed some play. Opening stacks do not change the standings."
+        )
+    else:
+        notices.append("These stacks match your own results.")
+    return notices
+
+
+def _stacks_text(descriptor: Descriptor) -> str:
+    stacks = zip(descriptor.members, descriptor.stacks, strict=True)
+    return (
+        f"Stacks: {', '.join(sorted(f'{member.nickname} {stack:,}' for member, stack in stacks))}."
+    )
+
+
+def _store(data_dir: DataDir, config: Config, address: Address, table: Table) -> None:
+    """Store a new table, and the port if the node picked it."""
+    if not config.listen.port:
+        write_file(data_dir.port, f"{address.port}\n".encode(), replace=True)
+    store_new_table(data_dir, table)
 
 
 async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` through
@@ -246,6 +515,7 @@ async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` throu
     addresses: Sequence[Address],
     bluetooth: LocalLinkFactory | None,
     set_status: Callable[[str], None],
+    store: Callable[[Table], None],
 ) -> Table:
     def show(waiting: AwaitingApproval) -> None:
         approvals = f"{waiting.approvals} of {waiting.needed} approvals"
@@ -256,7 +526,7 @@ async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` throu
         # Save the table last, because its file marks the directory as a member's.
         chain_id = admitted.table.chain_id
         AddressBook(chain_id, admitted.entries, data_dir.table_dir(chain_id).address_book).save()
-        store_new_table(data_dir, admitted.table)
+        store(admitted.table)
 
     admitted = await join_running_table(
         keys, nickname, invite, tuple(map(str, addresses)),
@@ -281,14 +551,6 @@ async def _invite_hosts(listen: Address, public: Sequence[str], seats: int) -> l
     return hosts
 
 
-def _override_config(config: Config, listen: str | None, public: tuple[str, ...]) -> Config:
-    return Config(
-        nickname=config.nickname,
-        listen=parse_listen(listen) if listen else config.listen,
-        public=parse_public(public) if public else config.public,
-    )
-
-
 def _print_fault_tolerance(table: Table) -> None:
     """Print how many players can go offline before the new table pauses."""
     members, validators = len(table.descriptor.members), len(table.descriptor.validators)
@@ -302,86 +564,64 @@ def _lock_for_lobby(data_dir: DataDir) -> Iterator[Callable[[str], None]]:
     Yields a function that sets the status message that other commands show meanwhile.
     """
     with lock_data_dir(data_dir.root) as lock:
-        if data_dir.current() is not None:
-            raise OperatorError(
-                f"another command has just created a table in {data_dir.root}: run this "
-                "command again"
-            )
         try:
             with status_file(data_dir.lobby) as set_status:
                 yield set_status
         finally:
-            if data_dir.current() is None:
+            if not data_dir.table_ids():
                 Path(lock.name).unlink(missing_ok=True)  # Leave the directory as it was.
 
 
-def _saved_table(data_dir: DataDir) -> Table | None:
-    return None if (current := data_dir.current()) is None else load_table(current.table)
+class _LobbyConsole:
+    """Prints a lobby's progress, and collects the host's commands.
 
-
-def _check_same_params(
-    data_dir: DataDir, table: Table, name: str, seats: int, params: bytes
-) -> None:
-    descriptor = table.descriptor
-    if (descriptor.name, len(descriptor.members)) != (name, seats):
-        raise OperatorError(
-            f"{data_dir.root} already has the table {descriptor.name!r} with "
-            f"{len(descriptor.members)} seats; use another --data directory for {name!r} "
-            f"with {seats}"
-        )
-    if descriptor.params != params:
-        raise OperatorError(
-            f"{data_dir.root} already has the table {name!r}, with different rules: "
-            "rejoin it with the original command, or with `play` or `run`"
-        )
-
-
-def _check_invite(data_dir: DataDir, table: Table | None, invite: Invite) -> None:
-    """Check that the invite is for the saved table or, without one, that it has not expired."""
-    if table is None:
-        if invite.version == TABLE_INVITE and 1000 * invite.expires_s < wall_clock_ms():
-            raise OperatorError("the invite has expired: ask for a new one")
-        return
-    descriptor = table.descriptor
-    lobby_id = table.chain_id
-    if invite.version == LOBBY_INVITE:
-        lobby_id = lobby_id_of(
-            invite.host, descriptor.name, descriptor.nonce, len(descriptor.members),
-            descriptor.params, len(descriptor.validators),
-        )  # fmt: skip
-    if lobby_id != invite.lobby_id:
-        raise OperatorError(
-            f"{data_dir.root} already has the table {descriptor.name!r}, and this invite "
-            "is for another table; use another --data directory"
-        )
-
-
-class _LobbyPrinter:
-    """Prints lobby progress: the invite, the players who joined, and requests to join."""
+    Attributes:
+        view: The latest state of the lobby, or None before it is open.
+        approvals: Receives each name that the host admits.
+        starts: Receives the host's requests to start.
+    """
 
     def __init__(
-        self, set_status: Callable[[str], None], *, qr: bool = False, admits_all: bool = False
+        self,
+        set_status: Callable[[str], None],
+        *,
+        qr: bool = False,
+        admits_all: bool = False,
+        how_to_start: str = "",
     ) -> None:
+        self.view: LobbyView | None = None
         self._invite_printed = False
         self._qr = qr
         self._version_text = ""
         self._set_status = set_status
         self._admits_all = admits_all
+        self._how_to_start = how_to_start
         self._requests: tuple[str, ...] = ()
-        self._send_name, self._receive_name = trio.open_memory_channel[str](math.inf)
+        self._send_name, self.approvals = trio.open_memory_channel[str](math.inf)
+        self._send_start, self.starts = trio.open_memory_channel[None](math.inf)
 
-    def admission_source(self, read: ReadLine | None) -> ReadLine | None:
-        """Return an async function that returns the next name to admit, or None if there is none.
+    def start(self) -> None:
+        """Ask the lobby to start with the players who are in it."""
+        self._send_start.send_nowait(None)
 
-        With `--admit-all`, every name that requests a seat is returned. Otherwise the names come
-        from `admit NAME` lines on the host's terminal, if there is a terminal.
-        """
-        if self._admits_all:
-            return self._receive_name.receive
-        return None if read is None else partial(_next_admitted, read)
+    async def read_commands(self, read: ReadLine) -> None:
+        """Carry out `start` and `admit NAME` from the host's terminal, until its input ends."""
+        while line := await read():
+            command, _, name = line.strip().partition(" ")
+            if command == "admit" and name:
+                self._send_name.send_nowait(name.strip())
+            elif command == "start" and not name:
+                self.start()
+            elif command:
+                click.echo(
+                    "The table has not started yet. Type `start` to begin, `admit NAME` to let a "
+                    "player in, or press Ctrl-C to quit.",
+                    err=True,
+                )
 
     def show(self, lobby: LobbyView) -> None:
         """Print lobby changes: the invite to standard output, the rest to standard error."""
+        self.view = lobby
         if lobby.invite and lobby.seats > 1 and not self._invite_printed:
             self._invite_printed = True
             print_invite(lobby.invite, qr=self._qr)
@@ -406,16 +646,25 @@ class _LobbyPrinter:
             click.echo("The host is not responding. Retrying...", err=True)
             self._set_status("the table has not started, and the host is not responding")
             return
-        names = ", ".join(lobby.nicknames)
-        click.echo(f"{len(lobby.nicknames)} of {lobby.seats} seats taken: {names}", err=True)
-        missing = lobby.seats - len(lobby.nicknames)
-        needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
-        status = (
-            f"the table has not started: {needed} to `join` with the invite; joined so far: {names}"
-            if missing
-            else "the table is about to start: all seats are filled and the players are "
-            "signing its rules"
-        )
+        self._show_players(lobby)
+
+    def _show_players(self, lobby: LobbyView) -> None:
+        names, count = ", ".join(lobby.nicknames), len(lobby.nicknames)
+        missing = lobby.seats - count
+        if missing and lobby.seats == MEMBERS_MAX:
+            advice = f"{self._how_to_start} to begin" if lobby.invite else "The host will start"
+            click.echo(f"In the lobby: {names}. {advice} when everyone is here.", err=True)
+            status = f"the table has not started: the host must `start` it; joined so far: {names}"
+        else:
+            click.echo(f"{count} of {lobby.seats} seats taken: {names}", err=True)
+            needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
+            status = (
+                f"the table has not started: {needed} to `join` with the invite; joined so far: "
+                f"{names}"
+                if missing
+                else "the table is about to start: all seats are filled and the players are "
+                "signing its rules"
+            )
         self._set_status(f"{status}; {lobby.version_text}" if lobby.version_text else status)
 
     def _show_requests(self, names: Sequence[str]) -> None:
@@ -424,19 +673,3 @@ class _LobbyPrinter:
                 self._send_name.send_nowait(name)
             else:
                 click.echo(f"{name} is nearby and wants a seat: type `admit {name}`.", err=True)
-
-
-async def _next_admitted(read: ReadLine) -> str:
-    """Read terminal lines until the host types `admit NAME`, and return the name."""
-    while line := await read():
-        command, _, name = line.strip().partition(" ")
-        if command == "admit" and name:
-            return name.strip()
-        if command:
-            click.echo(
-                "The table has not started yet. Type `admit NAME` to let a player in, or "
-                "press Ctrl-C to quit.",
-                err=True,
-            )
-    await trio.sleep_forever()
-    raise AssertionError

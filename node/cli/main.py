@@ -23,10 +23,14 @@ _CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
 _SUMMARY_CHARS_MAX = 66
 """The longest summary that fits next to a command name on an 80-column terminal."""
 COMMAND_GROUPS = (
-    ("Playing", ("demo", "init", "host", "join", "play", "status", "standings", "limits")),
+    ("Playing", ("demo", "host", "join", "start", "play", "status", "standings", "limits")),
     (
         "Managing your table and seat",
-        ("invite", "admit", "remove", "lock", "unlock", "end", "leave", "export", "import"),
+        ("invite", "admit", "remove", "lock", "unlock", "end", "leave"),
+    ),
+    (
+        "Managing your data",
+        ("tables", "init", "export", "import"),
     ),
     ("Rules, odds and strategies", ("rules", "odds", "simulate")),
     ("Verifying results", ("fairness", "verify", "prove", "receipt")),
@@ -40,7 +44,8 @@ _MODULES = MappingProxyType({
     "end": "members", "leave": "members", "export": "seat_export",
     "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",
     "fairness": "fairness", "verify": "proofs", "prove": "proofs", "receipt": "proofs",
-    "standings": "standings", "log": "log", "doctor": "doctor",
+    "start": "lobby", "tables": "tables", "standings": "standings",
+    "log": "log", "doctor": "doctor",
 })  # fmt: skip
 """The module of `node.cli` that defines each command."""
 

@@ -1,6 +1,7 @@
 """Options and input handling shared by the commands: data directory, invites, passphrase."""
 
 import os
+import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -20,10 +21,15 @@ from node.storage.table_file import Table, load_table
 from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
+DEFAULT_DATA_DIR = "~/.bitcraps"
 PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+
+class NoInviteError(OperatorError):
+    """Standard input ended without any text where an invite was expected."""
 
 
 def _to_data_dir(_context: click.Context, _parameter: click.Parameter, value: str) -> DataDir:
@@ -43,11 +49,19 @@ def data_option(command: Callable[P, R]) -> Callable[P, R]:
         "data_dir",
         callback=_to_data_dir,
         envvar=DATA_VARIABLE,
-        default="~/.bitcraps",
+        default=DEFAULT_DATA_DIR,
         show_default=True,
         metavar="DIR",
         help=f"Data directory of this node. Can also be set with {DATA_VARIABLE}.",
     )(command)
+
+
+def command_text(data_dir: DataDir, arguments: str) -> str:
+    """Return a `bitcraps` command in backticks for a hint, with `--data` if it is needed."""
+    default = os.path.expanduser(os.environ.get(DATA_VARIABLE) or DEFAULT_DATA_DIR)  # noqa: PTH111  (never raises)
+    is_default = data_dir.root == Path(default)
+    option = "" if is_default else f" --data {shlex.quote(str(data_dir.root))}"
+    return f"`bitcraps {arguments}{option}`"
 
 
 @contextmanager
@@ -82,7 +96,7 @@ def select_table(data_dir: DataDir, table_id: str | None) -> TableDir:
     if len(found) != 1 or not table_id:
         raise OperatorError(
             f"{data_dir.root} has {len(found) or 'no'} tables whose id starts with "
-            f"{table_id[:70]!r}: see `bitcraps tables` for the ids"
+            f"{table_id[:70]!r}: see {command_text(data_dir, 'tables')} for the ids"
         )
     return found[0]
 
@@ -139,6 +153,7 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
             terminal and exactly one table, that table is used.
 
     Raises:
+        NoInviteError: Standard input is empty.
         OperatorError: No invite was given and there is no terminal to ask for one.
     """
     if arguments and arguments != ("-",):
@@ -174,6 +189,8 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
     while line := sys.stdin.readline(INVITE_CHARS_MAX + 2):
         with suppress(click.UsageError):
             return add_line(line)
+    if not text.strip():
+        raise NoInviteError("no invite: standard input is empty")
     return parse_invite(text)
 
 

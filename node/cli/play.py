@@ -15,7 +15,7 @@ import trio
 
 from node.cli.bluetooth import bluetooth_option, open_bluetooth
 from node.cli.lifecycle import run_until_ended
-from node.cli.options import data_option, input_validation, require_table, unlock
+from node.cli.options import command_text, data_option, input_validation, require_table, unlock
 from node.cli.standby import fork_standby
 from node.cli.web import guests_option, page_options, serve_web_ui
 from node.client.commands import LINE_CHARS_MAX
@@ -442,12 +442,14 @@ async def keyboard() -> AsyncIterator[ReadLine]:
 async def _attach_terminal(data_dir: DataDir, client: ControlClient) -> None:
     """Run the terminal for a node in another process, reconnecting after a restart or move."""
     is_playing = True
+    farewell = QUIT_DETACHES.farewell.replace("`bitcraps play`", command_text(data_dir, "play"))
+    quit_texts = replace(QUIT_DETACHES, farewell=farewell)
     async with keyboard() as read:
         while is_playing:
             table = require_table(data_dir)
             async with client:
                 try:
-                    await run_terminal(client, rules_of(table), quit_texts=QUIT_DETACHES, read=read)
+                    await run_terminal(client, rules_of(table), quit_texts=quit_texts, read=read)
                     is_playing = False
                 except* NodeEndedError:
                     if require_table(data_dir).chain_id == table.chain_id:

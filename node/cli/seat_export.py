@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from node.cli.options import data_option
+from node.cli.options import command_text, data_option
 from node.runtime.seat_export import export_seat, import_seat
 from node.storage.config import DataDir
 
@@ -32,4 +32,4 @@ def export(data_dir: DataDir, file: Path) -> None:
 def import_(data_dir: DataDir, file: Path) -> None:
     """Restore a seat from an exported FILE, then delete FILE."""
     import_seat(data_dir, file)
-    click.echo("Imported your seat. Run `bitcraps play` to continue.")
+    click.echo(f"Imported your seat. Run {command_text(data_dir, 'play')} to continue.")

@@ -6,7 +6,7 @@ annotation.
 
 import difflib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import wraps
 from pathlib import Path
 from typing import Any, TypeVar
@@ -17,7 +17,7 @@ import msgspec
 from consensus.encoding import DecodeError, Record, convert_as
 from node.errors import OperatorError
 from node.game.options import OptionFormat, StakeLimits, format_field_error, rule_help
-from node.game.params import GameParams, encode_params, validate_params
+from node.game.params import BankMode, GameParams, encode_params, validate_params
 from node.game.registry import (
     NUMBERS,
     OPTION_FORMATS,
@@ -52,6 +52,41 @@ class TableArguments:
     buy_in: int
     bank: int
     rules: tuple[str, ...]
+    given: frozenset[str] = frozenset()
+    """Which of `game`, `buy_in` and `bank` were on the command line."""
+
+    def with_defaults(self, previous: GameParams) -> "TableArguments":
+        """Return these options, with everything that they do not set taken from an earlier game.
+
+        The house rules of another game are dropped. The bank is always the table's own.
+
+        Raises:
+            OperatorError: The earlier game's house rules are invalid.
+        """
+        old_rules = rules_of_table(previous.rules)
+        if isinstance(old_rules, str):
+            raise OperatorError(f"house rules of the previous game: {old_rules}")
+        game = self.game if "game" in self.given else old_rules.name
+        named = {text.partition("=")[0] for text in self.rules}
+        inherited = tuple(
+            f"{name}={value}"
+            for name, value in _changed_rules(previous, old_rules).items()
+            if name not in named and (name in _TABLE_RULES or game == old_rules.name)
+        )
+        keeps_bank = "bank" not in self.given and previous.bank_mode == BankMode.TABLE
+        return TableArguments(
+            game=game,
+            buy_in=self.buy_in if "buy_in" in self.given else previous.buy_in,
+            bank=previous.bank if keeps_bank else self.bank,
+            rules=(*inherited, *self.rules),
+        )
+
+    def changes(self, previous: GameParams) -> bool:
+        """Return True if an option differs from a table's parameters. Raises `OperatorError`."""
+        unchanged = replace(self, rules=(), given=frozenset())
+        return (
+            self.with_defaults(previous).parse()[0] != unchanged.with_defaults(previous).parse()[0]
+        )
 
     def encode(self, players: int) -> bytes:
         """Return the encoded `GameParams` for a table with this number of players.
@@ -61,7 +96,7 @@ class TableArguments:
         """
         if self.buy_in < 1:
             raise OperatorError(f"--buy-in {self.buy_in}: must be at least 1, or nobody could bet")
-        params, _ = self._parse()
+        params, _ = self.parse()
         if problem := validate_params(params, players):
             raise OperatorError(problem)
         return encode_params(params)
@@ -71,11 +106,12 @@ class TableArguments:
 
         Computing the edge of every bet takes about a second. The default rules are not checked.
         """
-        params, rules = self._parse()
+        params, rules = self.parse()
         if error := validate_edges(params, rules):
             raise OperatorError(f"house rules: {error}")
 
-    def _parse(self) -> tuple[GameParams, GameRules]:
+    def parse(self) -> tuple[GameParams, GameRules]:
+        """Return the table parameters and the game's rules. Raises `OperatorError`."""
         return parse_params(self.game, self.rules, buy_in=self.buy_in, bank=self.bank)
 
 
@@ -102,7 +138,13 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
     def with_table_args(
         *args: object, game: str, buy_in: int, bank: int, rule: tuple[str, ...], **rest: object
     ) -> R:
-        table_args = TableArguments(game=game, buy_in=buy_in, bank=bank, rules=rule)
+        source_of = click.get_current_context().get_parameter_source
+        given = frozenset(
+            name
+            for name in ("game", "buy_in", "bank")
+            if source_of(name) is click.core.ParameterSource.COMMANDLINE
+        )
+        table_args = TableArguments(game=game, buy_in=buy_in, bank=bank, rules=rule, given=given)
         return command(*args, table_args=table_args, **rest)
 
     defaults = GameParams()
@@ -167,18 +209,23 @@ def _table_to_read(context: click.Context, data_dir: DataDir, table: Path | None
 
 def describe_params(params: GameParams, rules: GameRules) -> str:
     """Return one line with the game, the chip amounts and every rule that is not the default."""
+    changed = (f"{name}={value}" for name, value in _changed_rules(params, rules).items())
+    chips = (f"bank {params.bank:,}", f"buy-in {params.buy_in:,}")
+    return ", ".join((rules.name, *chips, *changed))
+
+
+def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
+    """Return each rule that is not the default, with its value as `--rule` accepts it."""
     formats = OPTION_FORMATS[NUMBERS[rules.name]]
-    changed = [
-        f"{name}={format_rule_value(name, value, formats)}"
+    return {
+        name: format_rule_value(name, value, formats)
         for defaults, record in (
             (_TABLE_RULES, params),
             (msgspec.structs.asdict(type(rules.options)()), rules.options),
         )
         for name, value in msgspec.structs.asdict(record).items()
         if name in defaults and value != defaults[name]
-    ]
-    chips = (f"bank {params.bank:,}", f"buy-in {params.buy_in:,}")
-    return ", ".join((rules.name, *chips, *changed))
+    }
 
 
 def _default_options(game: str) -> dict[str, Any]:

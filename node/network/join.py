@@ -41,8 +41,8 @@ from node.replica.genesis import (
     Join,
     MemberKeys,
     chain_id_of,
+    has_fresh_stacks,
     lobby_id_of,
-    starts_group,
     validate_descriptor,
 )
 from node.replica.names import validate_name
@@ -84,6 +84,7 @@ async def join(
     on_change: Callable[[LobbyView], None],
     save: Callable[[Table], None],
     validate_params: Callable[[bytes], str | None] | None = None,
+    on_descriptor: Callable[[Descriptor], None] = lambda _: None,
     bluetooth: LocalLinkFactory | None = None,
 ) -> Table:
     """Join a lobby and return the table once all members have signed its descriptor.
@@ -101,6 +102,7 @@ async def join(
         save: Stores the table durably, before the host receives a confirmation.
         validate_params: Returns an error message if the game parameters should not be signed. It
             runs in a thread.
+        on_descriptor: Called with each valid descriptor, before this node signs it.
         bluetooth: Used to reach the host if its addresses fail.
 
     Raises:
@@ -109,7 +111,7 @@ async def join(
     """
     parsed = parse_invite(invite)
     request = Join(parsed.secret, member_of(keys, nickname), tuple(map(str, listen)))
-    client = _LobbyClient(keys, parsed, request.member, on_change, validate_params)
+    client = _LobbyClient(keys, parsed, request.member, on_change, validate_params, on_descriptor)
     envelope = sign_join(keys, parsed.lobby_id, request)
     deadline = math.inf
     while True:
@@ -337,6 +339,7 @@ class _LobbyClient:
     own_keys: MemberKeys
     on_change: Callable[[LobbyView], None]
     validate_params: Callable[[bytes], str | None] | None
+    on_descriptor: Callable[[Descriptor], None]
     descriptor: Descriptor | None = None
 
     async def handle(self, link: Link, frame_type: int, body: bytes) -> Table | None:
@@ -358,6 +361,7 @@ class _LobbyClient:
                 _check_descriptor(descriptor, self.own_keys, self.invite)
                 if self.validate_params is not None:
                     await _check_params(descriptor, self.validate_params)
+                self.on_descriptor(descriptor)
                 self.descriptor = descriptor
                 accept = sign_accept(self.keys, descriptor)
                 await link.send([lobby_frame(LobbyFrameType.ACCEPT, accept)])
@@ -382,14 +386,12 @@ def _check_descriptor(descriptor: Descriptor, own_keys: MemberKeys, invite: Invi
     """Raise `OperatorError` unless the descriptor is valid and matches the invite and this node."""
     if problem := validate_descriptor(descriptor):
         raise OperatorError(f"the host sent invalid table parameters: {problem}")
-    lobby_id = lobby_id_of(
-        invite.host, descriptor.name, descriptor.nonce, len(descriptor.members), descriptor.params,
-        len(descriptor.validators),
-    )  # fmt: skip
-    if lobby_id != invite.lobby_id:
+    if lobby_id_of(invite.host, descriptor) != invite.lobby_id:
         raise OperatorError("the host sent table parameters that do not match the invite")
-    if not starts_group(descriptor):
-        raise OperatorError("the host sent table parameters with unfair stacks or another group")
+    if not (descriptor.keeps_stacks or has_fresh_stacks(descriptor)):
+        raise OperatorError("the host sent table parameters with stacks other than the buy-in")
+    if len(descriptor.validators) < len(descriptor.members):
+        raise OperatorError("the host sent table parameters in which some players have no vote")
     if own_keys not in descriptor.members:
         raise OperatorError("the host sent table parameters that omit your seat or your keys")
     if all(member.identity != invite.host for member in descriptor.members):

@@ -9,7 +9,7 @@ import contextlib
 import hmac
 import logging
 import os
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import trio
@@ -44,6 +44,7 @@ from node.replica.genesis import (
     MemberKeys,
     build_descriptor,
     lobby_id_of,
+    validate_descriptor,
     validate_members,
 )
 from node.replica.names import name_key, normalize_name, validate_name
@@ -95,24 +96,28 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
     on_change: Callable[[LobbyView], None],
     save: Callable[[Table], None],
     public_hosts: Sequence[str] = (),
-    validators: int | None = None,
+    group: bytes | None = None,
+    stacks: Mapping[bytes, int] | None = None,
+    next_start: Callable[[], Awaitable[object]] | None = None,
     next_approval: Callable[[], Awaitable[str]] | None = None,
     bluetooth: LocalLinkFactory | None = None,
 ) -> Table:
-    """Host a lobby until all seats are filled, and return the table that everyone signed.
+    """Host a lobby until it is full or started, and return the table that everyone signed.
 
     Args:
         keys: The host's private keys.
         nickname: The host's name at the table.
         name: The table's name.
         params: The encoded game parameters.
-        seats: The number of players including the host, from 1 to 16.
+        seats: The most players including the host, from 1 to 16.
         listen: The address of the lobby and, later, of the table. Port 0 selects a free port.
         on_change: Called first with the invite, then whenever a player joins or leaves.
         save: Stores the finished table durably.
         public_hosts: The hosts to put in the invite when listening on all interfaces.
-        validators: How many players become validators, in order of arrival starting with the host.
-            None means all.
+        group: The id of the group whose next game this is, or None for a new group.
+        stacks: The last closing stacks by identity key, if the table keeps stacks.
+        next_start: Waits for the host's next request to start before all seats are filled. A
+            request is canceled if a player leaves before everyone has signed.
         next_approval: Waits for the next nickname that the host approves. If set, the lobby is
             advertised, and nearby players may request a seat without an invite.
         bluetooth: Lets players connect over Bluetooth, without a network address.
@@ -125,11 +130,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         raise OperatorError(problem)
     if not 1 <= seats <= MEMBERS_MAX:
         raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {seats}")
-    if validators is not None and not 1 <= validators <= seats:
-        raise OperatorError(
-            f"a table with {seats} seats needs 1 to {seats} validators, not {validators}"
-        )
-    lobby = _Host(keys, own_keys, name, params, seats, on_change, validators)
+    lobby = _Host(keys, own_keys, name, params, seats, on_change, group, stacks)
     listener = LinkListener(
         credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_joiner
     )
@@ -145,6 +146,8 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
             if next_approval is not None:
                 nursery.start_soon(advertise_table, bound[0], lobby.nearby_invite, name, nickname)
                 nursery.start_soon(lobby.process_approvals, next_approval)
+            if next_start is not None:
+                nursery.start_soon(lobby.process_starts, next_start)
             hosts = public_hosts or (bound[0].host,)
             table = await lobby.run([Address(name, bound[0].port) for name in hosts])
             save(table)
@@ -175,7 +178,9 @@ class _Host:
     params: bytes
     seats: int
     on_change: Callable[[LobbyView], None]
-    validators: int | None = None
+    group: bytes | None = None
+    stacks: Mapping[bytes, int] | None = None
+    is_starting: bool = False
     nonce: bytes = field(default_factory=lambda: os.urandom(NONCE_BYTES))
     secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
     nearby_secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
@@ -193,12 +198,23 @@ class _Host:
 
     def __post_init__(self) -> None:
         """Derive the lobby ID, which commits to the settings that the host may not change."""
-        self.lobby_id = lobby_id_of(
-            self.own_keys.identity, self.name, self.nonce, self.seats, self.params, self.validators
-        )
+        self.lobby_id = lobby_id_of(self.own_keys.identity, self._describe([self.own_keys]))
+
+    def _describe(self, members: Sequence[MemberKeys]) -> Descriptor:
+        return build_descriptor(
+            self.name, self.nonce, members, self.params,
+            group=self.group, stacks=self.stacks, keeps_stacks=self.stacks is not None,
+        )  # fmt: skip
+
+    async def process_starts(self, next_start: Callable[[], Awaitable[object]]) -> None:
+        """Start with the seated players whenever the host asks, until cancelled."""
+        while True:
+            await next_start()
+            self.is_starting = True
+            self._notify()
 
     async def run(self, host_addresses: Sequence[Address]) -> Table:
-        """Wait until the lobby is full and everyone has signed, retrying if a player leaves."""
+        """Wait until the lobby is full or started, and all who are in it have signed."""
         addresses = tuple(map(str, host_addresses))
         self.invite = format_invite(
             Invite(1, self.lobby_id, self.own_keys.identity, self.secret, addresses, 0)
@@ -206,7 +222,7 @@ class _Host:
         self.joiners[self.own_keys.identity] = _Joiner(self.own_keys, addresses, None, saved=True)
         self._room_changed()
         while self.table is None:
-            if len(self.joiners) < self.seats:
+            if len(self.joiners) < self.seats and not self.is_starting:
                 await self.changed.wait()
             else:
                 await self._collect_signatures()
@@ -216,9 +232,10 @@ class _Host:
         """Offer a descriptor until everyone has signed, the player list changes, or 30 s pass."""
         offered = dict(self.joiners)
         members = [joiner.member for joiner in offered.values()]
-        descriptor = self.descriptor = build_descriptor(
-            self.name, self.nonce, members, self.params, self.validators
-        )
+        descriptor = self._describe(members)
+        if problem := validate_descriptor(descriptor):
+            raise OperatorError(f"cannot start the table: {problem}")
+        self.descriptor = descriptor
         for joiner in offered.values():
             joiner.accept = b""
         self.joiners[self.own_keys.identity].accept = sign_accept(self.keys, descriptor)
@@ -248,6 +265,7 @@ class _Host:
         removed = [
             self.joiners.pop(identity) for identity in identities if identity in self.joiners
         ]
+        self.is_starting = False  # The host may not want to play without them.
         self._room_changed()
         for joiner in removed:
             if joiner.link:

@@ -114,11 +114,10 @@ def build_descriptor(
     )  # fmt: skip
 
 
-def starts_group(descriptor: Descriptor) -> bool:
-    """Return True if the table is the first of its group, and everyone starts with the buy-in."""
+def has_fresh_stacks(descriptor: Descriptor) -> bool:
+    """Return True if every member starts with the buy-in."""
     buy_in = _read_params(descriptor.params).buy_in
-    is_even = all(stack == buy_in for stack in descriptor.stacks)
-    return descriptor.group == descriptor.nonce and is_even
+    return all(stack == buy_in for stack in descriptor.stacks)
 
 
 def _read_params(params: ParamsBytes) -> GameParams:
@@ -176,19 +175,10 @@ def chain_id_of(descriptor: Descriptor) -> Digest:
     return digest("table", encode(descriptor))
 
 
-def lobby_id_of(  # noqa: PLR0917  # (every argument is hashed)
-    host: bytes,
-    name: str,
-    nonce: bytes,
-    seats: int,
-    params: ParamsBytes,
-    validator_count: int | None = None,
-) -> Digest:
+def lobby_id_of(host: bytes, descriptor: Descriptor) -> Digest:
     """Return the lobby id, a hash that stops the host from changing settings after inviting.
 
-    `validator_count` is included in the hash only if some players will not be validators.
+    It covers the fields of the descriptor that do not depend on who joins.
     """
-    fields: tuple[object, ...] = (host, name, nonce, seats, params)
-    if validator_count is not None and validator_count != seats:
-        fields = (*fields, validator_count)
-    return digest("lobby", encode(fields))
+    settings = descriptor.name, descriptor.nonce, descriptor.params, descriptor.group
+    return digest("lobby", encode((host, *settings, descriptor.keeps_stacks)))

@@ -76,7 +76,7 @@ async def serve_control(
         OperatorError: The socket cannot be created. A nursery wraps it in an exception group.
     """
     path = data_dir / SOCKET_FILE
-    listener = trio.SocketListener(trio.socket.from_stdlib_socket(_listen(data_dir)))
+    listener = trio.SocketListener(trio.socket.from_stdlib_socket(listen_unix(path)))
     server = _Server(runtime)
     try:
         async with trio.open_nursery() as nursery:
@@ -88,12 +88,12 @@ async def serve_control(
         path.unlink(missing_ok=True)
 
 
-def _listen(data_dir: Path) -> socket.socket:
-    path = data_dir / SOCKET_FILE
+def listen_unix(path: Path) -> socket.socket:
+    """Listen at `path` with mode 0600, replacing an old socket file. Raises `OperatorError`."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         path.unlink(missing_ok=True)
-        with _socket_name(data_dir) as name:
+        with socket_name(path) as name:
             listener.bind(name)
         # No client can connect before `listen`, so setting the mode here is safe.
         path.chmod(stat.S_IRUSR | stat.S_IWUSR)
@@ -108,12 +108,11 @@ def _listen(data_dir: Path) -> socket.socket:
 
 
 @contextmanager
-def _socket_name(data_dir: Path) -> Iterator[str]:
-    """Yield a path to the control socket that fits the length limit for socket paths.
+def socket_name(path: Path) -> Iterator[str]:
+    """Yield a path to a socket that fits the length limit for socket paths.
 
     If the real path is too long, the socket is addressed through a descriptor of its directory.
     """
-    path = data_dir / SOCKET_FILE
     if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX:
         yield str(path)
         return
@@ -122,9 +121,9 @@ def _socket_name(data_dir: Path) -> Iterator[str]:
             f"the socket path {path} has {len(os.fsencode(path))} bytes, but the limit is "
             f"{SOCKET_PATH_BYTES_MAX}: use a data directory with a shorter path"
         )
-    descriptor = os.open(data_dir, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield str(PROC_FD_DIR / str(descriptor) / SOCKET_FILE)
+        yield str(PROC_FD_DIR / str(descriptor) / path.name)
     finally:
         os.close(descriptor)
 
@@ -163,13 +162,13 @@ class _ServerConnection:
         self._request_slots = trio.Semaphore(REQUESTS_MAX)
 
     async def run(self) -> None:
-        lines = _LineReader(self._stream, LINE_BYTES_MAX)
+        lines = LineReader(self._stream, LINE_BYTES_MAX)
         async with trio.open_nursery() as nursery:
             try:
                 while (line := await lines.next()) is not None:
                     await self._request_slots.acquire()
                     nursery.start_soon(self._serve, line)
-            except _LineTooLongError:
+            except LineTooLongError:
                 await self.refuse(f"the request is longer than {LINE_BYTES_MAX} bytes")
             except trio.BrokenResourceError:
                 pass  # the client disconnected
@@ -226,14 +225,15 @@ def _request_id(line: bytes) -> int:
         return 0
 
 
-class _LineTooLongError(Exception):
+class LineTooLongError(Exception):
     """Raised when a line on the control socket exceeds the size limit."""
 
 
-class _LineReader:
+class LineReader:
     """Splits a stream into lines of bounded length. `next` can safely be cancelled and retried."""
 
     def __init__(self, stream: trio.SocketStream, bytes_max: int) -> None:
+        """Read from `stream`. `next` raises `LineTooLongError` beyond `bytes_max` bytes."""
         self._stream = stream
         self._bytes_max = bytes_max
         self._buffer = bytearray()
@@ -244,13 +244,13 @@ class _LineReader:
         while (end := self._buffer.find(b"\n", searched)) < 0:
             searched = len(self._buffer)
             if searched > self._bytes_max:
-                raise _LineTooLongError
+                raise LineTooLongError
             data = await self._stream.receive_some(_READ_BYTES)
             if not data:
                 return None
             self._buffer += data
         if end > self._bytes_max:
-            raise _LineTooLongError
+            raise LineTooLongError
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         return line
@@ -268,7 +268,7 @@ async def open_control(data_dir: Path) -> "ControlClient":
 async def _connect(data_dir: Path) -> "_ClientConnection":
     path = data_dir / SOCKET_FILE
     try:
-        with _socket_name(data_dir) as name:
+        with socket_name(path) as name:
             return _ClientConnection(await trio.open_unix_socket(name))
     except (FileNotFoundError, ConnectionRefusedError):
         raise OperatorError(
@@ -387,7 +387,7 @@ class _ClientConnection:
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self._stream = stream
-        self._lines = _LineReader(stream, REPLY_BYTES_MAX)
+        self._lines = LineReader(stream, REPLY_BYTES_MAX)
         self._has_reader = False
         self._reply_received = trio.Event()
         self._write_lock = trio.Lock()
@@ -462,7 +462,7 @@ class _ClientConnection:
             line = await self._lines.next()
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             line = None
-        except _LineTooLongError:
+        except LineTooLongError:
             raise OperatorError(
                 f"the node sent a reply longer than {REPLY_BYTES_MAX} bytes"
             ) from None

@@ -12,7 +12,7 @@ import random
 import re
 import socket
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -37,8 +37,8 @@ SEAT_FILES = ("identity.key", "bitcraps.toml", "current.txt", "limits.json", "da
 SEAT_DIRS = ("tables", "results")
 """The subdirectories that move with a seat."""
 LOCAL_FILES = (
-    "control.sock", "lobby.txt", "port.txt", "guests.txt", "guests.invite", "moved.txt",
-    "node.log", "node.log.1", "node.log.2", "node.log.3", "bitcraps-import",
+    "control.sock", "lobby.sock", "lobby.txt", "port.txt", "guests.txt", "guests.invite",
+    "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3", "bitcraps-import",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
 TABLE_FILES = (
@@ -48,6 +48,7 @@ TABLE_FILES = (
 """The files of a table directory that move with a seat."""
 LOCAL_TABLE_FILES = ("store.db-shm", "store.db-journal", "store.lock")
 """The other files of a table directory, apart from the recording."""
+OLD_LAYOUT = "has a table from an earlier version of BitCraps, which this version cannot read"
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
 
 
@@ -167,21 +168,23 @@ class DataDir:
         table_dir = self.table_dir(bytes.fromhex(name))
         return table_dir if table_dir.table.exists() else None
 
+    def has_old_layout(self) -> bool:
+        """Return True if the only table is from a version that kept it directly in the root."""
+        return TableDir(self.root).table.exists() and not self.table_ids()
+
     def require_current(self) -> TableDir:
         """Return the current table's directory.
 
         Raises:
-            OperatorError: There is no current table. The message names the next step.
+            OperatorError: There is none, or a lobby is open. The message names the next step.
         """
-        if (table_dir := self.current()) is not None:
-            return table_dir
         if lobby_status := read_status_file(self.lobby):
             raise OperatorError(lobby_status)
-        problem = (
-            "has a table from an earlier version of BitCraps, which this version cannot read"
-            if TableDir(self.root).table.exists()
-            else "has no table yet"
-        )
+        if (table_dir := self.current()) is not None:
+            return table_dir
+        problem = "has no current table" if self.table_ids() else "has no table yet"
+        if self.has_old_layout():
+            problem = OLD_LAYOUT
         raise OperatorError(
             f"{self.root} {problem}: open one with `host`, or use an invite with `join`"
         )
@@ -249,9 +252,9 @@ def require_no_links(data_dir: DataDir) -> None:
     files. The key, the settings and the table file may be links: they are verified when read, and
     never written in place.
     """
-    exempt = {data_dir.identity.name, data_dir.config.name, "control.sock", "bitcraps-import"}
+    exempt = {data_dir.identity.name, data_dir.config.name, data_dir.import_staging.name}
     for name in (*SEAT_FILES, *LOCAL_FILES):
-        if name not in exempt:
+        if name not in exempt and not name.endswith(".sock"):
             require_regular(data_dir.root / name)
     table_dirs = [data_dir.table_dir(chain_id) for chain_id in data_dir.table_ids()]
     for directory in (data_dir.tables_root, *(table_dir.root for table_dir in table_dirs)):
@@ -266,7 +269,7 @@ def require_no_links(data_dir: DataDir) -> None:
 
 
 def read_config(data_dir: DataDir) -> Config:
-    """Read the configuration from a data directory that `init` created.
+    """Read the configuration of a data directory.
 
     Raises:
         OperatorError: The file is missing or not valid TOML, or a setting is unknown or invalid.
@@ -277,7 +280,7 @@ def read_config(data_dir: DataDir) -> Config:
             data = stream.read(CONFIG_BYTES_MAX + 1)
     except FileNotFoundError:
         raise OperatorError(
-            f"{path} does not exist: create this data directory with `init`"
+            f"{path} does not exist: create this data directory with `host`, `join` or `init`"
         ) from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
@@ -371,12 +374,20 @@ def _quoted(text: str) -> str:
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
+def saved_port(data_dir: DataDir) -> int:
+    """Return the port that the node picked for an earlier table, or 0."""
+    with suppress(OSError, ValueError), open_regular(data_dir.port) as stream:
+        if (port := int(stream.read(8))) in PORTS:
+            return port
+    return 0
+
+
 @contextmanager
-def reserve_port(listen: Address) -> Iterator[Address]:
+def reserve_port(listen: Address, preferred: int = 0) -> Iterator[Address]:
     """Yield `listen` with a concrete port, choosing and reserving a free one if it is 0.
 
-    The port is chosen from `PORTS` and stays reserved until the context exits. An explicit port is
-    neither checked nor reserved.
+    The port is `preferred` if that is free and not 0, else one of `PORTS`. It stays reserved until
+    the context exits. An explicit port is neither checked nor reserved.
 
     Raises:
         OperatorError: The host is not an address of this machine, or no port is free.
@@ -386,12 +397,15 @@ def reserve_port(listen: Address) -> Iterator[Address]:
         return
     rng = random.SystemRandom()
     reason = "no port is free"
-    for _ in range(PORT_ATTEMPTS):
+    for attempt in range(PORT_ATTEMPTS):
+        is_preferred = bool(preferred) and not attempt
         # Binding without SO_REUSEADDR reserves the port. The socket does not listen, so incoming
         # connections are refused.
         with socket.socket(listen.family) as reservation:
             try:
-                reservation.bind((listen.host, rng.choice(PORTS)))
+                if is_preferred:  # Connections of the previous game may still be closing.
+                    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                reservation.bind((listen.host, preferred if is_preferred else rng.choice(PORTS)))
             except OSError as error:
                 reason = error.strerror or str(error)
                 continue

@@ -242,7 +242,7 @@ def test_player_who_left_gets_the_vote_back_on_rejoining(nodes: NodeProcesses) -
         recovered = EncryptedJournal(store, keys).load()
     secrets = secrets_of([*recovered.epoch_keys, *recovered.shares])
     assert secrets, "expected stored keys for later epochs"
-    assert files_with_plaintext(data_dir.root, secrets) == []
+    assert files_with_plaintext(data_dir.require_current().root, secrets) == []
 
 
 def test_leaving_warns_of_a_stall_and_simultaneous_departures_end_the_game(

@@ -145,13 +145,7 @@ class ExampleTable:
         )
         self.descriptor, self.chain_id = self.table.descriptor, self.table.chain_id
         self.members = self.descriptor.members
-        self.lobby_id = lobby_id_of(
-            self.members[0].identity,
-            self.descriptor.name,
-            self.descriptor.nonce,
-            SEATS,
-            self.params,
-        )
+        self.lobby_id = lobby_id_of(self.members[0].identity, self.descriptor)
         self.join = Join(bytes(range(100, 116)), self.members[1], ADDRESSES[1])
         self.announcement = PeerAddrs(1_800_000_000_456, ADDRESSES[1], "192.0.2.2:7777")
         self.signed_announcement = sign_envelope(

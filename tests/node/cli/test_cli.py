@@ -111,10 +111,12 @@ def test_every_command_and_option_has_help_text() -> None:
 
 @pytest.mark.process
 def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None:
+    from node.cli.main import COMMAND_GROUPS
+
     text = run("--help").stdout
     listed = re.findall(r"^  ([a-z]+) +[A-Z].*[^.]\.$", text, re.MULTILINE)
-    assert listed[:6] == ["demo", "init", "host", "join", "play", "status"]
-    assert len(listed) == 23
+    assert listed[:6] == ["demo", "host", "join", "start", "play", "status"]
+    assert len(listed) == sum(len(names) for _, names in COMMAND_GROUPS)
 
 
 @pytest.mark.process
@@ -203,7 +205,7 @@ def test_invalid_setting_is_refused_with_a_specific_message(
         (b"nickname", "is not valid TOML"),
         (b"\xff", "is not valid TOML"),
         (b"#" * 70_000, "longer than 65536 bytes"),
-        (None, "create this data directory with `init`"),
+        (None, "create this data directory with `host`, `join` or `init`"),
     ],
 )
 def test_unusable_config_file_is_reported_with_its_path(

@@ -8,6 +8,7 @@ import resource
 import select
 import signal
 import socket
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -160,23 +161,17 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
 
 
 @pytest.mark.process
-def test_data_dir_with_a_table_refuses_to_host_or_join_another(
+def test_rejoining_an_unfinished_game_with_other_rules_is_refused(
     data_dirs: list[Path], processes: list[Process], usage_error_of: UsageErrorRunner
 ) -> None:
-    anna, ben = data_dirs
     host, joiner, _ = start_two_player_table(data_dirs, processes)
     stop(host)
     stop(joiner)
-    before = [read_files(data_dir) for data_dir in data_dirs]
-    assert "already has the table 'friday' with 2 seats" in usage_error_of(
-        "host", "--data", anna, "--name", "monday", "--seats", 2
+    before = DataDir(data_dirs[0]).tables()
+    assert "'friday' has different rules" in usage_error_of(
+        "host", "--data", data_dirs[0], "--name", "friday", "--seats", 2, "--bank", 7
     )
-    assert "'friday', with different rules" in usage_error_of(
-        "host", "--data", anna, "--name", "friday", "--seats", 2, "--bank", 7
-    )
-    other = format_invite(Invite(1, bytes(32), KEY, bytes(16), ("127.0.0.1:9",), 0))
-    assert "this invite is for another table" in usage_error_of("join", other, "--data", ben)
-    assert [read_files(data_dir) for data_dir in data_dirs] == before
+    assert DataDir(data_dirs[0]).tables() == before
 
 
 @pytest.mark.process
@@ -248,7 +243,7 @@ def test_join_reads_the_invite_from_stdin_and_needs_none_to_rejoin(
     processes.append(rejoined)
     wait_until(lambda: is_node_running(ben))
     assert stop(rejoined) == 0
-    rejoined = start("join", "-", "--data", ben, "--bot", "pass")
+    rejoined = start("join", "-", "--data", ben, "--bot", "pass", stdin=subprocess.DEVNULL)
     processes.append(rejoined)
     wait_until(lambda: is_node_running(ben))
     trio.run(stop_node, ben)
@@ -262,9 +257,11 @@ def test_join_reads_the_invite_from_stdin_and_needs_none_to_rejoin(
 def test_lobby_invite_is_refused_after_the_table_has_started(
     data_dirs: list[Path], tmp_path: Path
 ) -> None:
-    host = PseudoTerminal("host", "--data", data_dirs[0], "--name", "two", "--seats", 2)
+    host = PseudoTerminal("host", "--data", data_dirs[0], "--name", "two")
     output = host.read_until(r"bitcraps3:\S+\n")
     joiner = PseudoTerminal("join", "--data", data_dirs[1], output.split()[-1])
+    host.read_until("In the lobby: anna, ben. Type `start`")
+    host.type("start")
     joiner.read_until("at the table")
     carla = new_data_dir(tmp_path / "carla")
     _, errors = run_checked("join", "--data", carla, output.split()[-1], code=1)
@@ -288,10 +285,14 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
     terminal.type(invite)  # the two earlier invites have been discarded
     terminal.read_until("is not responding")
     terminal.close()
-    terminal = PseudoTerminal("join", "--data", data_dirs[1])
+    new = DataDir(data_dirs[1].with_name("new"))
+    terminal = PseudoTerminal("join", "--data", new.root, "--listen", "127.0.0.1:0")
+    terminal.read_until("Your name at the table")
+    terminal.type("carla")
     terminal.read_until("Invite: ")
     terminal.type(f"> Join: {invite[:60]}\n> {invite[60:]}.")
     terminal.read_until("cut off")
+    terminal.read_until('Created player "carla"')
     terminal.read_until("is not responding")
     terminal.close()
 
@@ -334,11 +335,11 @@ def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> Non
         (["join", "bitcraps3:hellohello"], "'bitcraps3:hellohello' is not an invite"),
         (
             ["join", "bitcraps1:hellohello"],
-            "rules version 1, but this BitCraps uses version 2: ask the host",
+            "rules version 1, but this BitCraps uses version 3: ask the host",
         ),
         (
-            ["join", "bitcraps3:hellohello"],
-            "rules version 3, but this BitCraps uses version 2: you need to update",
+            ["join", "bitcraps4:hellohello"],
+            "rules version 4, but this BitCraps uses version 3: you need to update",
         ),
         (["join", "bitcraps3:!"], "has an invalid character"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),
@@ -370,8 +371,10 @@ def test_invalid_arguments_give_a_one_line_error_and_change_nothing(
     assert read_files(data_dirs[0]) == before
 
 
-@pytest.mark.parametrize("args", [HOST_ALONE, ["join", "x"], ["run"]])
-def test_missing_data_dir_is_refused_and_not_created(
+@pytest.mark.parametrize(
+    "args", [[*HOST_ALONE, "--bank", "-1"], ["join", "x"], ["run"], ["tables"]]
+)
+def test_invalid_command_creates_no_data_dir(
     tmp_path: Path, usage_error_of: UsageErrorRunner, args: list[str]
 ) -> None:
     data_dir = tmp_path / "new"
@@ -503,7 +506,9 @@ def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) ->
     terminal.close()
     assert json.loads(run_checked("status", "--data", data_dirs[0], "--json")[0])["rolls"] >= 1
     # No node is running now, so `play` starts one.
-    output, _ = run_checked("play", "--data", data_dirs[0], stdin_text="pass 10\nfield 5\nroll\n")
+    output, _ = run_checked(
+        "play", "--data", data_dirs[0], stdin_text="sit\npass 10\nfield 5\nroll\n"
+    )
     assert "you bet field 5" in output
     assert re.search(r"\n +2  [1-6] [1-6]  = \d+ +anna: .*field [+-]", output)
 

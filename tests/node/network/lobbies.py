@@ -93,6 +93,7 @@ class Lobby:
         self.changed = trio.Event()
         self.ended_at: float | None = None
         self.links: list[Link] = []
+        self.start, self._starts = trio.open_memory_channel[None](1)
 
     @property
     def invite(self) -> str:
@@ -114,7 +115,7 @@ class Lobby:
         """Run the host until it has handed over the table, and record the finish time."""
         await host(
             KEYS[0], "host", "friday", self.params, self.seats, LOOPBACK,
-            on_change=self.record_view, save=self.tables.append,
+            on_change=self.record_view, save=self.tables.append, next_start=self._starts.receive,
         )  # fmt: skip
         self.ended_at = trio.current_time()
 

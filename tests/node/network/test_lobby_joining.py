@@ -64,7 +64,7 @@ class ScriptedHost:
         self.script = script
         self.member = member_of(KEYS[0], "host")
         self.nonce = bytes(16)
-        self.lobby_id = lobby_id_of(self.member.identity, "friday", self.nonce, 2, PARAMS)
+        self.lobby_id = lobby_id_of(self.member.identity, self.make_descriptor(self.member))
         self.address = LOOPBACK
         self.listener_scope = trio.CancelScope()
         self.views: list[LobbyView] = []
@@ -146,8 +146,7 @@ INVALID_DESCRIPTORS: dict[str, Callable[[ScriptedHost, MemberKeys], Descriptor]]
         host.member, replace(joiner, nickname="other")
     ),
     "without the host": lambda host, joiner: host.make_descriptor(joiner, OTHER_MEMBER),
-    "more seats": lambda host, joiner: host.make_descriptor(host.member, joiner, OTHER_MEMBER),
-    "fewer seats": lambda host, joiner: host.make_descriptor(joiner),
+    "kept stacks": lambda host, joiner: host.make_descriptor(host.member, joiner, keeps_stacks=1),
     "duplicate member": lambda host, joiner: host.make_descriptor(joiner, joiner),
 }
 

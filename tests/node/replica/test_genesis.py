@@ -206,10 +206,9 @@ def test_first_members_to_join_become_the_genesis_validators() -> None:
         assert set(keys) == {member.consensus_key for member in MEMBERS[:validator_count]}
 
 
-def test_lobby_id_depends_on_the_validator_count_which_defaults_to_all_members() -> None:
-    lobby_args = KEYS[0].identity.public_key, "friday", bytes(16), 3, b""
-    assert lobby_id_of(*lobby_args) == lobby_id_of(*lobby_args, 3)
-    assert len({lobby_id_of(*lobby_args, validator_count) for validator_count in (1, 2, 3)}) == 3
+def test_lobby_id_does_not_depend_on_who_joins() -> None:
+    descriptors = (build_descriptor("t", bytes(16), MEMBERS[:count], b"") for count in (1, 2, 3))
+    assert len({lobby_id_of(MEMBERS[0].identity, descriptor) for descriptor in descriptors}) == 1
 
 
 def test_lobby_invite_with_an_expiry_or_table_invite_without_one_is_rejected() -> None:

@@ -64,7 +64,7 @@ class RawConnection:
 
     def __init__(self, stream: trio.SocketStream) -> None:
         self.stream = stream
-        self._lines = control_module._LineReader(stream, 1 << 22)
+        self._lines = control_module.LineReader(stream, 1 << 22)
 
     async def __call__(self, line: bytes) -> Any:
         await self.stream.send_all(line + b"\n")
@@ -238,7 +238,7 @@ async def test_socket_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
 
 
 async def test_stale_socket_file_from_a_crash_is_replaced(tmp_path: Path) -> None:
-    with contextlib.closing(control_module._listen(tmp_path)):
+    with contextlib.closing(control_module.listen_unix(tmp_path / "control.sock")):
         pass
     with pytest.raises(OperatorError, match="no node is running in"):
         await open_control(tmp_path)
@@ -269,14 +269,14 @@ async def test_long_socket_path_raises_operator_error_on_systems_without_proc_fd
     with pytest.raises(
         OperatorError, match="the limit is 107: use a data directory with a shorter path"
     ):
-        control_module._listen(data_dir)
+        control_module.listen_unix(data_dir / "control.sock")
     with pytest.raises(OperatorError, match="but the limit is 107"):
         await open_control(data_dir)
 
 
 async def test_missing_data_directory_raises_operator_error(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match=r"cannot create .*No such file or directory"):
-        control_module._listen(tmp_path / "gone")
+        control_module.listen_unix(tmp_path / "gone" / "control.sock")
     with pytest.raises(OperatorError, match="no node is running in"):
         await open_control(tmp_path / "gone")
 

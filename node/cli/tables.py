@@ -1,0 +1,81 @@
+"""`bitcraps tables`: list the groups and tables of a data directory, and delete an old table."""
+
+import json
+from collections.abc import Iterator, Sequence
+
+import click
+
+from node.analysis.time_format import format_date
+from node.cli.options import data_option, input_validation, select_table
+from node.errors import printable_line
+from node.group.result_store import ResultStore
+from node.group.summary import Status
+from node.runtime.stored_games import StoredGame, delete_table, list_games
+from node.storage.config import DataDir
+from node.storage.table_file import OtherVersionError
+
+ID_CHARS = 12
+"""Hexadecimal digits of an id in the list. Commands accept any unique prefix."""
+_STATUS_TEXTS = {
+    Status.OPEN: "unfinished",
+    Status.ROLL_PENDING: "roll pending",
+    Status.ENDED: "ended",
+}
+
+
+@click.command()
+@data_option
+@click.option("--delete", metavar="ID", help="Delete this table's files, but keep its result.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON array.")
+def tables(data_dir: DataDir, delete: str | None, as_json: bool) -> None:
+    """List your groups and tables, or delete an old table.
+
+    A star marks the current table. Deleting a table frees its disk space and keeps the standings,
+    but you can no longer prove its bets and rolls.
+    """
+    with input_validation():
+        if delete is not None:
+            chain_id = bytes.fromhex(select_table(data_dir, delete).root.name)
+            delete_table(data_dir, chain_id)
+            click.echo(f"Deleted table {chain_id.hex()[:ID_CHARS]}. Its result is kept.", err=True)
+        games = list_games(data_dir, ResultStore(data_dir.results, b""))
+        if not games and not as_json:
+            data_dir.require_current()
+    if as_json:
+        click.echo(json.dumps([_game_to_dict(game) for game in games]))
+    else:
+        click.echo("\n".join(map(printable_line, _lines(games))))
+
+
+def _game_to_dict(game: StoredGame) -> dict[str, object]:
+    return {
+        "id": game.chain_id.hex(),
+        "group": game.group.hex(),
+        "name": game.name,
+        "time_ms": game.time_ms,
+        "current": game.is_current,
+        "status": _status_text(game),
+        "files": _files_text(game),
+    }
+
+
+def _status_text(game: StoredGame) -> str:
+    return "no result yet" if game.summary is None else _STATUS_TEXTS[game.summary.status]
+
+
+def _files_text(game: StoredGame) -> str:
+    if game.error is None:
+        return "stored" if game.has_files else "deleted"
+    return "other version" if isinstance(game.error, OtherVersionError) else "damaged"
+
+
+def _lines(games: Sequence[StoredGame]) -> Iterator[str]:
+    """Yield each group with its games, oldest first, under the name of its latest game."""
+    for group, name in {game.group: game.name for game in games}.items():
+        yield f"{name} (group {group.hex()[:ID_CHARS]})" if group else "unknown group"
+        for game in games:
+            if game.group == group:
+                yield (
+                    f"{'*' if game.is_current else ' '} {game.chain_id.hex()[:ID_CHARS]}  "
+                    f"{format_date(game.time_ms)}  {_status_text(game):13}  {_files_text(game)}"
+                )

@@ -1,0 +1,170 @@
+"""The games in a data directory, as known from its tables and its results."""
+
+import shutil
+from contextlib import closing, suppress
+from dataclasses import dataclass
+
+from consensus.encoding import DecodeError, decode_as
+from node.errors import OperatorError
+from node.game.params import GameParams, decode_params
+from node.group.evidence import ResultEvidence
+from node.group.result_store import ResultStore, Source
+from node.group.summary import Status, Summary
+from node.recording.ring_buffer import RING_DIR
+from node.replica.names import name_key
+from node.storage.config import LOCAL_TABLE_FILES, TABLE_FILES, DataDir, require_no_links
+from node.storage.files import lock_data_dir, sync_directory
+from node.storage.journal import open_for_reading
+from node.storage.store import STORE_FILE
+from node.storage.table_file import OtherVersionError, Table, load_table, params_of
+from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredGame:
+    """A game of which a data directory has the table, this player's own result, or both.
+
+    Attributes:
+        group: The group id, or b"" if neither the table file nor a result can be read.
+        time_ms: When the game was last played, in milliseconds since the Unix epoch.
+        has_files: Whether the table's files exist.
+        table: The table, or None if it was deleted or cannot be read.
+        error: The reason why the table file cannot be read, or None.
+        summary: The stored result, or None.
+    """
+
+    chain_id: bytes
+    group: bytes
+    name: str
+    time_ms: int
+    is_current: bool
+    has_files: bool
+    table: Table | None
+    error: OperatorError | None
+    summary: Summary | None
+
+    @property
+    def has_ended(self) -> bool:
+        """True if the stored result says that the game has ended."""
+        return self.summary is not None and self.summary.status == Status.ENDED
+
+    @property
+    def unfinished_table(self) -> Table | None:
+        """The table if a node can still play at it, else None."""
+        return None if self.has_ended else self.table
+
+
+def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
+    """Return the games that this player attended, oldest first. Raises `OperatorError`."""
+    games = []
+    current = data_dir.current()
+    own = {
+        held.summary.chain_id: held.summary
+        for group in results.groups()
+        for held in results.held(group)
+        if held.source == Source.OWN
+    }
+    for chain_id in {*own, *data_dir.table_ids()}:
+        table_dir, summary = data_dir.table_dir(chain_id), own.get(chain_id)
+        group, name, time_ms = (
+            (summary.group, summary.name, summary.time_ms) if summary else (b"", "", 0)
+        )
+        table, error = None, None
+        if has_files := table_dir.table.exists():
+            time_ms = time_ms or table_dir.table.stat().st_mtime_ns // 1_000_000
+            try:
+                table = load_table(table_dir.table)
+                group, name = table.descriptor.group, table.descriptor.name
+            except OperatorError as load_error:
+                error = load_error
+        elif summary is None:
+            continue
+        games.append(
+            StoredGame(
+                chain_id=chain_id, group=group, name=name, time_ms=time_ms,
+                is_current=table_dir == current, has_files=has_files,
+                table=table, error=error, summary=summary,
+            )
+        )  # fmt: skip
+    return sorted(games, key=lambda game: (game.time_ms, game.chain_id))
+
+
+def latest_game(games: list[StoredGame], name: str | None) -> StoredGame | None:
+    """Return the current game if it has this name, else the last one that has, else None.
+
+    Without a name, every game of a known group matches.
+    """
+    matches = [
+        game
+        for game in games
+        if game.group and (name is None or name_key(game.name) == name_key(name))
+    ]
+    return max(matches, key=lambda game: (game.is_current, game.time_ms), default=None)
+
+
+def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None:
+    """Return a game's parameters from its table or its result, or None for another version."""
+    if game.table is not None:
+        return params_of(game.table)
+    if (result := results.get(game.chain_id)) is not None:
+        with suppress(DecodeError):
+            return decode_params(decode_as(result.evidence, ResultEvidence).descriptor.params)
+    return None
+
+
+def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
+    """Delete a table's files, except its signing watermark. An interrupted call can be repeated.
+
+    The watermark stays because this node could join the same table again, and must then not sign
+    conflicting votes.
+
+    Raises:
+        OperatorError: A node is running at the table, it is the current table and unfinished, its
+            result is not stored, or its last roll is pending. Nothing was deleted.
+    """
+    table_dir = data_dir.table_dir(chain_id)
+    require_no_links(data_dir)
+    games = list_games(data_dir, ResultStore(data_dir.results, b""))
+    game = next((game for game in games if game.chain_id == chain_id and game.has_files), None)
+    if game is None:
+        raise OperatorError(f"{data_dir.root} has no table {chain_id.hex()}")
+    _check_deletable(data_dir, game)
+    with lock_data_dir(table_dir.root):
+        # Raising the watermark makes this state newer than every earlier export of the seat.
+        watermark = SigningWatermark(table_dir.root, chain_id)
+        was_original, (epoch, view) = watermark.is_original, watermark.position
+        watermark.raise_to(epoch, view + 1)
+        if not was_original:
+            watermark.mark_as_copy()
+        shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
+        # The table stays listed until its file is deleted, so that is done last.
+        last = table_dir.table.name
+        names = {*TABLE_FILES, *LOCAL_TABLE_FILES} - {WATERMARK_FILE, STORE_FILE, last}
+        for name in (STORE_FILE, *sorted(names), last):
+            (table_dir.root / name).unlink(missing_ok=True)
+        sync_directory(table_dir.root)
+
+
+def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
+    if game.is_current and game.unfinished_table is not None:
+        raise OperatorError(
+            f"{game.name} is your current table, and its game is not over: end the game, or "
+            "host or join another table first"
+        )
+    root, height = data_dir.table_dir(game.chain_id).root, 0
+    if game.table is not None and (root / STORE_FILE).exists():
+        # The result is all that can be saved of a damaged store.
+        with suppress(OperatorError), closing(open_for_reading(root)) as store:
+            height = store.final_height()
+    if game.summary is None or game.summary.height < height:
+        program = "the version that created it" if game.table is None else "your node"
+        raise OperatorError(
+            f"the result of this table is not stored yet: start {program} once, then try again"
+        )
+    # No node of this version can settle a roll of another.
+    is_other_version = isinstance(game.error, OtherVersionError)
+    if game.summary.status == Status.ROLL_PENDING and not is_other_version:
+        raise OperatorError(
+            "the last roll of this table is pending, and may need this computer's shares: "
+            "try again after you have played with its other players"
+        )

@@ -1,0 +1,336 @@
+"""One data directory holds a player's tables: first use, `start`, next games and `tables`."""
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from consensus.encoding import encode
+from consensus.protocol.effects import BlockLogged, FinalLogged
+from netsim.cluster.genesis import build_signed_table
+from node.cli.lobby import stack_notices
+from node.cli.main import run_command
+from node.cli.options import command_text
+from node.cli.table_options import TableArguments
+from node.errors import OperatorError
+from node.game.params import GameParams, decode_params, encode_params
+from node.group.result_store import ResultStore, Source
+from node.group.summary import PlayerResult, Result, Status, Summary
+from node.replica.genesis import build_descriptor
+from node.runtime.seat_export import export_seat, import_seat
+from node.runtime.startup import store_new_table
+from node.runtime.stored_games import delete_table, latest_game, list_games
+from node.storage.config import DataDir, read_config
+from node.storage.files import lock_data_dir, write_atomic
+from node.storage.journal import NodeJournal
+from node.storage.keystore import Keys, load_keys
+from node.storage.table_file import TABLE_TAG, Table, load_table, member_of
+from node.storage.watermark import SigningWatermark
+from tests.node.processes import (
+    TIMEOUT_SECONDS,
+    Process,
+    is_node_running,
+    new_data_dir,
+    read_files,
+    run_checked,
+    start,
+    wait_until,
+)
+
+PARAMS = encode_params(GameParams())
+LOOPBACK = ("--listen", "127.0.0.1:0")
+
+
+@pytest.fixture
+def anna(tmp_path: Path) -> DataDir:
+    return DataDir(new_data_dir(tmp_path / "anna"))
+
+
+def add_table(data_dir: DataDir, name: str, status: Status | None, stack: int = 10_000) -> Table:
+    """Store a one-player table as the current one, with a result unless `status` is None."""
+    keys, number = load_keys(data_dir.identity), len(data_dir.table_ids()) + 1
+    table = build_signed_table(
+        [keys], PARAMS, name=name, nonce=bytes([number]) * 16, addresses=[("127.0.0.1:7000",)]
+    )
+    store_new_table(data_dir, table)
+    if status is not None:
+        identity = keys.identity.public_key
+        summary = Summary(
+            table.descriptor.group, table.chain_id, name, 3, 0, number, status, (identity,),
+            (identity,), stack, 10_000, 0, (PlayerResult(identity, "anna", 0, 0, 10_000, stack),),
+        )  # fmt: skip
+        assert ResultStore(data_dir.results, identity).add(Result(summary, b""), Source.OWN)
+    return table
+
+
+def watermark_of(data_dir: DataDir, table: Table) -> SigningWatermark:
+    return SigningWatermark(data_dir.table_dir(table.chain_id).root, table.chain_id)
+
+
+def current_table(data_dir: DataDir) -> Table:
+    return load_table(data_dir.require_current().table)
+
+
+# The layout.
+
+
+def test_each_table_keeps_its_own_watermark_even_if_it_is_stored_again(anna: DataDir) -> None:
+    first = add_table(anna, "friday", None)
+    watermark_of(anna, first).raise_to(2, 5)
+    second = add_table(anna, "monday", None)
+    assert current_table(anna) == second
+    store_new_table(anna, first)
+    assert current_table(anna) == first
+    assert [watermark_of(anna, table).position for table in (first, second)] == [(2, 37), (0, 0)]
+
+
+def test_directory_of_an_earlier_version_is_explained(
+    anna: DataDir, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (anna.root / "table.bin").write_bytes(b"old")
+    assert run_command(["status", "--data", str(anna.root)]) == 2
+    assert "has a table from an earlier version of BitCraps" in capsys.readouterr().err
+
+
+def test_hint_has_the_data_option_only_if_the_directory_is_not_the_default(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("BITCRAPS_HOME", "/games/anna")
+    assert command_text(DataDir(Path("/games/anna")), "play") == "`bitcraps play`"
+    assert command_text(DataDir(Path("my game")), "play") == "`bitcraps play --data 'my game'`"
+
+
+def test_export_moves_all_tables_and_results_and_refuses_an_archive_without_one(
+    anna: DataDir, tmp_path: Path
+) -> None:
+    file, stale = tmp_path / "seat", tmp_path / "stale"
+    old = add_table(anna, "friday", Status.ENDED)
+    write_atomic(anna.table_dir(old.chain_id).table, TABLE_TAG, encode([1, [2]]), replace=True)
+    export_seat(anna, file)
+    stale.write_bytes(file.read_bytes())
+    import_seat(anna, file)
+    newest = add_table(anna, "monday", Status.OPEN)
+    export_seat(anna, file)
+    with pytest.raises(OperatorError, match="is older than the seat"):
+        import_seat(anna, stale)
+    import_seat(new := DataDir(tmp_path / "new"), file)
+    assert (current_table(new), new.table_ids()) == (newest, anna.table_ids())
+    assert len(ResultStore(new.results, b"").groups()) == 2
+    assert watermark_of(new, newest).is_original
+
+
+# Deleting a table.
+
+
+def test_deleted_table_keeps_its_result_and_its_watermark(anna: DataDir) -> None:
+    old = add_table(anna, "friday", Status.OPEN)
+    table_dir = anna.table_dir(old.chain_id)
+    NodeJournal(table_dir.root, old.chain_id, b"owner").close()
+    watermark_of(anna, old).raise_to(1, 9)
+    add_table(anna, "monday", None)
+    assert (
+        run_command(["tables", "--data", str(anna.root), "--delete", old.chain_id.hex()[:8]]) == 0
+    )
+    assert [path.name for path in table_dir.root.iterdir()] == ["sign.mark"]
+    game = latest_game(list_games(anna, ResultStore(anna.results, b"")), "FRIDAY")
+    assert game is not None
+    assert (game.group, game.unfinished_table) == (old.descriptor.group, None)
+    store_new_table(anna, old)
+    floor = watermark_of(anna, old).signing_floor((0, 0))
+    assert floor.view is not None
+    assert (floor.epoch, floor.view) > (1, 9)
+
+
+def test_archive_from_before_a_deletion_is_refused(anna: DataDir, tmp_path: Path) -> None:
+    file, stale = tmp_path / "seat", tmp_path / "stale"
+    table = add_table(anna, "friday", Status.ENDED)
+    export_seat(anna, file)
+    stale.write_bytes(file.read_bytes())
+    import_seat(anna, file)
+    delete_table(anna, table.chain_id)
+    export_seat(anna, file)
+    with pytest.raises(OperatorError, match="is older than the seat"):
+        import_seat(anna, stale)
+    import_seat(anna, file)
+    assert anna.tables() == []
+
+
+@pytest.mark.parametrize(
+    ("status", "is_current", "reason"),
+    [
+        (None, False, "result of this table is not stored"),
+        (Status.ROLL_PENDING, False, "last roll of this table is pending"),
+        (Status.OPEN, True, "is your current table"),
+    ],
+)
+def test_table_that_is_still_needed_is_not_deleted(
+    anna: DataDir, status: Status | None, is_current: bool, reason: str
+) -> None:
+    table = add_table(anna, "friday", status)
+    if not is_current:
+        add_table(anna, "monday", None)
+    before = read_files(anna.root)
+    with pytest.raises(OperatorError, match=reason):
+        delete_table(anna, table.chain_id)
+    assert read_files(anna.root) == before
+
+
+def test_table_with_a_block_after_its_result_or_a_running_node_is_not_deleted(
+    anna: DataDir,
+) -> None:
+    table = add_table(anna, "friday", Status.ENDED)
+    root = anna.table_dir(table.chain_id).root
+    with lock_data_dir(root), pytest.raises(OperatorError, match="already running"):
+        delete_table(anna, table.chain_id)
+    with closing(NodeJournal(root, table.chain_id, b"owner")) as journal:
+        block = BlockLogged(hash=bytes(32), height=1, view=1, header=b"", body=b"")
+        journal.append([block, FinalLogged(height=1, view=1, hash=bytes(32), certificate=b"")])
+    with pytest.raises(OperatorError, match="not stored"):
+        delete_table(anna, table.chain_id)
+
+
+# The next game.
+
+
+def test_next_game_inherits_the_rules_that_are_not_given() -> None:
+    rules = ("odds=2.5x", "field=5-50", "rebuys_max=1")
+    previous, _ = TableArguments(game="craps", buy_in=500, bank=9_000, rules=rules).parse()
+    given = TableArguments(
+        game="craps", buy_in=10_000, bank=7_000, rules=("field=1-9",), given=frozenset({"bank"})
+    )
+    expected = TableArguments(
+        game="craps", buy_in=500, bank=7_000, rules=(*rules[::2], "field=1-9")
+    )
+    assert given.with_defaults(previous).encode(2) == expected.encode(2)
+    sicbo = TableArguments(game="sicbo", buy_in=1, bank=1, rules=(), given=frozenset({"game"}))
+    assert sicbo.with_defaults(previous).rules == ("rebuys_max=1",)
+
+
+@pytest.mark.parametrize(
+    ("known", "notice"),
+    [
+        ({0: 9_000}, "These stacks match your own results."),
+        ({0: 8_000}, "the stacks should be anna 8,000."),
+        ({0: 9_000, 1: 5}, "the stacks should be ben 5."),
+        ({1: 10_000}, "no game of that group with this host"),
+        ({}, "you cannot check these stacks"),
+    ],
+)
+def test_joiner_compares_the_opening_stacks_with_its_own_results(
+    known: dict[int, int], notice: str
+) -> None:
+    members = [member_of(Keys(name.encode().ljust(32)), name) for name in ("anna", "ben")]
+    host = members[0].identity
+    descriptor = build_descriptor(
+        "friday", bytes(16), members, PARAMS, stacks={host: 9_000}, keeps_stacks=True
+    )
+    entries = {
+        members[index].identity: PlayerResult(members[index].identity, "x", 0, 0, 0, stack)
+        for index, stack in known.items()
+    }
+    text = "\n".join(stack_notices(descriptor, host, entries))
+    assert "Stacks: anna 9,000, ben 10,000." in text
+    assert notice in text
+    fresh = msgspec.structs.replace(descriptor, keeps_stacks=0)
+    assert "Stacks" not in "".join(stack_notices(fresh, host, entries))
+
+
+@pytest.fixture
+def processes() -> Iterator[list[Process]]:
+    started: list[Process] = []
+    yield started
+    for process in started:
+        process.kill()
+        process.communicate()
+
+
+def stop(process: Process) -> str:
+    """Stop a command, and return what it wrote to standard error."""
+    process.terminate()
+    return process.communicate(timeout=TIMEOUT_SECONDS)[1]
+
+
+@pytest.mark.process
+def test_game_after_an_upgrade_opens_with_the_stack_in_the_result(
+    anna: DataDir, processes: list[Process]
+) -> None:
+    old = add_table(anna, "friday", Status.OPEN, stack=8_400)
+    write_atomic(anna.table_dir(old.chain_id).table, TABLE_TAG, encode([1, [2]]), replace=True)
+    processes.append(host := start("host", "--data", anna.root, "--name", "friday", "--seats", 1))
+    wait_until(lambda: host.poll() is not None or is_node_running(anna.root))
+    assert "rules of the last game cannot be read" in stop(host)
+    descriptor = current_table(anna).descriptor
+    assert (descriptor.group, descriptor.stacks) == (old.descriptor.group, (8_400,))
+
+
+@pytest.mark.process
+def test_new_players_start_a_game_and_later_its_next_game(
+    tmp_path: Path, processes: list[Process]
+) -> None:
+    anna, ben = DataDir(tmp_path / "anna"), DataDir(tmp_path / "ben")
+
+    def open_lobby(*options: object) -> tuple[Process, str]:
+        processes.append(host := start("host", "--data", anna.root, *LOOPBACK, *options))
+        assert host.stdout is not None
+        invite = host.stdout.readline().strip()
+        assert invite, host.communicate()
+        return host, invite
+
+    def play(*options: object) -> tuple[Process, Process, str]:
+        host, invite = open_lobby(*options)
+        joiner = start("join", invite, "--data", ben.root, "--nickname", "ben", *LOOPBACK)
+        processes.append(joiner)
+        wait_until(lambda: "anna, ben" in anna.lobby.read_text())
+        assert run_checked("start", "--data", anna.root)[0] == "Starting with anna, ben.\n"
+        wait_until(lambda: is_node_running(anna.root) and is_node_running(ben.root))
+        return host, joiner, invite
+
+    host, joiner, first_invite = play("--nickname", "anna", "--rule", "odds=2.5x")
+    first = current_table(anna)
+    assert (first.descriptor.name, read_config(ben).nickname) == ("anna's table", "ben")
+    output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 700\nquit\n")
+    assert f"`bitcraps play --data {ben.root}`" in output
+    stop(host)
+    stop(joiner)
+
+    host, _ = open_lobby("--new-game")
+    host.kill()
+    host.wait()
+    assert current_table(anna) == first
+
+    host, joiner, _ = play("--new-game", "--buy-in", 500)
+    run_checked("play", "--data", anna.root, stdin_text="sit\nquit\n")
+    stop(host)
+    errors = stop(joiner)
+    second = current_table(ben)
+    result = ResultStore(anna.results, b"").get(first.chain_id)
+    assert result is not None
+    stacks = {player.identity: player.stack for player in result.summary.players}
+    assert second.descriptor.stacks == tuple(stacks[m.identity] for m in second.descriptor.members)
+    assert "Stacks: anna 10,000, ben 10,000.\nThese stacks match" in errors
+    assert second.descriptor.group == first.descriptor.group
+    assert second.addresses == first.addresses
+    params = decode_params(second.descriptor.params)
+    assert (params.buy_in, params.rules) == (500, decode_params(first.descriptor.params).rules)
+    status, _ = run_checked("status", "--data", ben.root, "--table", first.chain_id.hex()[:8])
+    assert "buy-in 10,000" in status
+
+    processes.append(joiner := start("join", first_invite, "--data", ben.root))
+    wait_until(lambda: is_node_running(ben.root))
+    stop(joiner)
+    assert current_table(ben) == first
+
+    add_table(anna, "other", None)
+    delete_table(anna, first.chain_id)
+    listed, _ = run_checked(
+        "tables", "--data", anna.root, "--delete", second.chain_id.hex(), "--json"
+    )
+    assert [game["files"] for game in json.loads(listed)] == ["deleted", "deleted", "stored"]
+    processes.append(host := start("host", "--data", anna.root, "--seats", 1, "--fresh-stacks"))
+    wait_until(lambda: host.poll() is not None or is_node_running(anna.root))
+    third = current_table(anna).descriptor
+    assert (third.group, third.params) == (first.descriptor.group, second.descriptor.params)
+    assert third.stacks == (500,)
