@@ -2,7 +2,10 @@
 
 from consensus.encoding import digest
 from netsim.cluster.genesis import build_signed_table, member_keys
+from node.game.craps.params import CrapsParams
+from node.game.options import StakeLimits
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
+from node.game.registry import CRAPS, encode_choice
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
 
@@ -19,6 +22,7 @@ PARAMS = GameParams(
     betting_min_ms=3_000,
     betting_max_ms=TIMER_MS_MAX,
     absent_ms=TIMER_MS_MAX,
+    rules=encode_choice(CRAPS, CrapsParams(number=StakeLimits(1, 10_000))),
 )
 """Game parameters with all timeouts at their maximum, so that no timer triggers a roll."""
 

@@ -97,6 +97,8 @@ TESTS = (
     "tests/node/group/test_result_store.py",
     "tests/node/game/test_cash_out.py",
     "tests/node/game/test_dice.py",
+    "tests/node/game/test_pause.py",
+    "tests/node/game/test_sitting_out.py",
     "tests/node/game/test_sessions.py",
     "tests/node/game/test_pool.py",
     "tests/node/game/test_rebuy.py",

@@ -252,7 +252,7 @@ class CrashRecoveryRun(ProcessTierRun):
         """Place bets at each node in turn until cancelled, and record the accepted ones."""
         for number in itertools.count(1):
             node = self._nodes[number % len(self._nodes)]
-            bet = PlaceBet(0, CrapsBet.FIELD, 0, 100 + number)
+            bet = PlaceBet(0, CrapsBet.FIELD, 0, 100 + number % 500)
             with suppress(OperatorError), trio.move_on_after(2):
                 async with await open_control(node.process.data_dir.root) as client:
                     (answer,) = await client.submit((bet,))

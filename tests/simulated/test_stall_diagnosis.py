@@ -7,7 +7,7 @@ import pytest
 
 from consensus.protocol.messages import FrameType
 from netsim.cluster.craps_cluster import CrapsCluster
-from node.game.operations import Ready, Roll
+from node.game.operations import Ready, Roll, SetPaused
 from node.views.diagnosis import Cause, Diagnosis, explain
 
 
@@ -52,6 +52,14 @@ def close_betting(table: CrapsCluster) -> None:
     table.submit(shooter(table), Roll(0))
 
 
+def test_paused_table_reports_who_paused_it(table: CrapsCluster) -> None:
+    table.submit_and_wait(2, SetPaused(1))
+    table.settle()
+    diagnosis = diagnose(table)
+    assert (diagnosis.cause, diagnosis.slots) == (Cause.PLAYERS, (2,))
+    assert diagnosis.player.startswith("the table was paused by player 2")
+
+
 def test_healthy_table_reports_waiting_for_a_player(table: CrapsCluster) -> None:
     diagnosis = diagnose(table)
     assert diagnosis.cause is Cause.PLAYERS
@@ -90,7 +98,8 @@ def test_isolated_node_reports_all_peers_missing_despite_their_earlier_votes(
         table.submit(index, *table._next_operations(index) or [Ready(0)])
     advance_time(table, after_ms)
     table.network.partition([0], [1], [2], [3])
-    advance_time(table, 60_000)
+    # The automatic roll gives work to a node that was idle.
+    advance_time(table, table.params.betting_max_ms + 10_000)
     for index in range(4):
         diagnosis = explain(table.replicas[index].status(partial(eq, index)))
         others = tuple(slot for slot in range(4) if slot != index)

@@ -254,6 +254,7 @@ def test_unresponsive_guests_sit_out_and_do_not_block_the_game(
             assert guest.post_action(guest.sign(1, Sit(0)))[1][0]["refused"] == ""
         phone = sit_down(visit, guest_url, "Dan")
         phone.locator("#bet-pass").click()
+        expect(phone.locator("#primary")).to_contain_text("Roll the dice")
         throw_once(phone)
         expect(phone.locator("#players .sitting-out")).to_have_count(3)
         expect(phone.locator("#players .sitting-out").first).to_contain_text("sits out")
