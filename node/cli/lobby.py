@@ -303,7 +303,7 @@ async def _host_lobby(  # noqa: PLR0917  # passes the arguments of `host` throug
                 keys, config.nickname, plan.name, plan.params, seats, address,
                 on_change=console.show, save=partial(_store, data_dir, config, address),
                 public_hosts=hosts, group=plan.group, stacks=plan.stacks, bluetooth=bluetooth,
-                next_start=console.starts.receive,
+                votes=seat.votes, next_start=console.starts.receive,
                 next_approval=console.approvals.receive if admits_all or read else None,
             )  # fmt: skip
             nursery.cancel_scope.cancel()
@@ -446,7 +446,7 @@ async def _join_new_table(  # noqa: PLR0917  # passes the arguments of `join` th
             table = await join_lobby(
                 keys, config.nickname, format_invite(invite), addresses,
                 on_change=_LobbyConsole(set_status).show, save=store, on_descriptor=show_stacks,
-                validate_params=validate_offered_params, bluetooth=bluetooth,
+                votes=seat.votes, validate_params=validate_offered_params, bluetooth=bluetooth,
             )  # fmt: skip
     _print_fault_tolerance(table)
     return table

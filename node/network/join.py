@@ -39,7 +39,6 @@ from node.replica.genesis import (
     RULES_VERSION,
     Descriptor,
     Join,
-    MemberKeys,
     chain_id_of,
     has_fresh_stacks,
     lobby_id_of,
@@ -83,6 +82,7 @@ async def join(
     *,
     on_change: Callable[[LobbyView], None],
     save: Callable[[Table], None],
+    votes: bool = True,
     validate_params: Callable[[bytes], str | None] | None = None,
     on_descriptor: Callable[[Descriptor], None] = lambda _: None,
     bluetooth: LocalLinkFactory | None = None,
@@ -100,6 +100,7 @@ async def join(
         listen: The concrete addresses at which other members will reach this node.
         on_change: Called whenever the state of the lobby changes.
         save: Stores the table durably, before the host receives a confirmation.
+        votes: Whether this player is to be a validator.
         validate_params: Returns an error message if the game parameters should not be signed. It
             runs in a thread.
         on_descriptor: Called with each valid descriptor, before this node signs it.
@@ -110,8 +111,8 @@ async def join(
             data.
     """
     parsed = parse_invite(invite)
-    request = Join(parsed.secret, member_of(keys, nickname), tuple(map(str, listen)))
-    client = _LobbyClient(keys, parsed, request.member, on_change, validate_params, on_descriptor)
+    request = Join(parsed.secret, member_of(keys, nickname), tuple(map(str, listen)), int(votes))
+    client = _LobbyClient(keys, parsed, request, on_change, validate_params, on_descriptor)
     envelope = sign_join(keys, parsed.lobby_id, request)
     deadline = math.inf
     while True:
@@ -336,7 +337,7 @@ class _LobbyClient:
 
     keys: Keys
     invite: Invite
-    own_keys: MemberKeys
+    request: Join
     on_change: Callable[[LobbyView], None]
     validate_params: Callable[[bytes], str | None] | None
     on_descriptor: Callable[[Descriptor], None]
@@ -347,18 +348,18 @@ class _LobbyClient:
         match frame_type:
             case LobbyFrameType.WAITING:
                 decode_as(body, AwaitingApproval)
-                self.on_change(LobbyView("", 0, (), (self.own_keys.nickname,)))
+                self.on_change(LobbyView("", 0, (), (self.request.member.nickname,)))
             case LobbyFrameType.ROOM:
                 room = decode_as(body, RoomMessage)
                 for name in room.nicknames:
                     if problem := validate_name("nickname", name):
                         raise OperatorError(f"the host sent an invalid player list: {problem}")
-                versions = {"the host": link.peer_version, self.own_keys.nickname: VERSION}
+                versions = {"the host": link.peer_version, self.request.member.nickname: VERSION}
                 notice = versions_text(versions)
                 self.on_change(LobbyView("", room.seats, room.nicknames, version_text=notice))
             case LobbyFrameType.DESCRIPTOR:
                 descriptor = decode_as(body, Descriptor)
-                _check_descriptor(descriptor, self.own_keys, self.invite)
+                _check_descriptor(descriptor, self.request, self.invite)
                 if self.validate_params is not None:
                     await _check_params(descriptor, self.validate_params)
                 self.on_descriptor(descriptor)
@@ -382,7 +383,7 @@ async def _check_params(
         raise OperatorError(f"cannot accept the rules of {descriptor.name!r}: {problem}")
 
 
-def _check_descriptor(descriptor: Descriptor, own_keys: MemberKeys, invite: Invite) -> None:
+def _check_descriptor(descriptor: Descriptor, request: Join, invite: Invite) -> None:
     """Raise `OperatorError` unless the descriptor is valid and matches the invite and this node."""
     if problem := validate_descriptor(descriptor):
         raise OperatorError(f"the host sent invalid table parameters: {problem}")
@@ -390,10 +391,10 @@ def _check_descriptor(descriptor: Descriptor, own_keys: MemberKeys, invite: Invi
         raise OperatorError("the host sent table parameters that do not match the invite")
     if not (descriptor.keeps_stacks or has_fresh_stacks(descriptor)):
         raise OperatorError("the host sent table parameters with stacks other than the buy-in")
-    if len(descriptor.validators) < len(descriptor.members):
-        raise OperatorError("the host sent table parameters in which some players have no vote")
-    if own_keys not in descriptor.members:
+    if request.member not in descriptor.members:
         raise OperatorError("the host sent table parameters that omit your seat or your keys")
+    if (descriptor.members.index(request.member) in descriptor.validators) != request.votes:
+        raise OperatorError("the host sent table parameters that change whether you have a vote")
     if all(member.identity != invite.host for member in descriptor.members):
         raise OperatorError("the host sent table parameters that omit the host")
 

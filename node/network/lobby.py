@@ -81,6 +81,7 @@ class _Joiner:
     member: MemberKeys
     addresses: tuple[str, ...]
     link: Link | None
+    votes: bool
     accept: bytes = b""
     saved: bool = False
 
@@ -98,6 +99,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
     public_hosts: Sequence[str] = (),
     group: bytes | None = None,
     stacks: Mapping[bytes, int] | None = None,
+    votes: bool = True,
     next_start: Callable[[], Awaitable[object]] | None = None,
     next_approval: Callable[[], Awaitable[str]] | None = None,
     bluetooth: LocalLinkFactory | None = None,
@@ -116,6 +118,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         public_hosts: The hosts to put in the invite when listening on all interfaces.
         group: The id of the group whose next game this is, or None for a new group.
         stacks: The last closing stacks by identity key, if the table keeps stacks.
+        votes: Whether the host wants to be a validator. It is one anyway if nobody else is.
         next_start: Waits for the host's next request to start before all seats are filled. A
             request is canceled if a player leaves before everyone has signed.
         next_approval: Waits for the next nickname that the host approves. If set, the lobby is
@@ -130,7 +133,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         raise OperatorError(problem)
     if not 1 <= seats <= MEMBERS_MAX:
         raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {seats}")
-    lobby = _Host(keys, own_keys, name, params, seats, on_change, group, stacks)
+    lobby = _Host(keys, own_keys, name, params, seats, on_change, group, stacks, votes)
     listener = LinkListener(
         credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_joiner
     )
@@ -180,6 +183,7 @@ class _Host:
     on_change: Callable[[LobbyView], None]
     group: bytes | None = None
     stacks: Mapping[bytes, int] | None = None
+    votes: bool = True
     is_starting: bool = False
     nonce: bytes = field(default_factory=lambda: os.urandom(NONCE_BYTES))
     secret: bytes = field(default_factory=lambda: os.urandom(SECRET_BYTES))
@@ -198,11 +202,11 @@ class _Host:
 
     def __post_init__(self) -> None:
         """Derive the lobby ID, which commits to the settings that the host may not change."""
-        self.lobby_id = lobby_id_of(self.own_keys.identity, self._describe([self.own_keys]))
+        self.lobby_id = lobby_id_of(self.own_keys.identity, self._describe([self.own_keys], 1))
 
-    def _describe(self, members: Sequence[MemberKeys]) -> Descriptor:
+    def _describe(self, members: Sequence[MemberKeys], validator_count: int) -> Descriptor:
         return build_descriptor(
-            self.name, self.nonce, members, self.params,
+            self.name, self.nonce, members, self.params, validator_count,
             group=self.group, stacks=self.stacks, keeps_stacks=self.stacks is not None,
         )  # fmt: skip
 
@@ -219,7 +223,9 @@ class _Host:
         self.invite = format_invite(
             Invite(1, self.lobby_id, self.own_keys.identity, self.secret, addresses, 0)
         )
-        self.joiners[self.own_keys.identity] = _Joiner(self.own_keys, addresses, None, saved=True)
+        self.joiners[self.own_keys.identity] = _Joiner(
+            self.own_keys, addresses, None, self.votes, saved=True
+        )
         self._room_changed()
         while self.table is None:
             if len(self.joiners) < self.seats and not self.is_starting:
@@ -231,8 +237,10 @@ class _Host:
     async def _collect_signatures(self) -> None:
         """Offer a descriptor until everyone has signed, the player list changes, or 30 s pass."""
         offered = dict(self.joiners)
-        members = [joiner.member for joiner in offered.values()]
-        descriptor = self._describe(members)
+        # The host is the first joiner, so it becomes the validator if nobody wants a vote.
+        voters_first = sorted(offered.values(), key=lambda joiner: not joiner.votes)
+        validator_count = sum(joiner.votes for joiner in voters_first) or 1
+        descriptor = self._describe([joiner.member for joiner in voters_first], validator_count)
         if problem := validate_descriptor(descriptor):
             raise OperatorError(f"cannot start the table: {problem}")
         self.descriptor = descriptor
@@ -441,14 +449,14 @@ class _Host:
             return problem
         if problem := validate_addresses(join.addresses):
             return problem
-        if existing and existing.member == join.member:
+        if existing and (existing.member, existing.votes) == (join.member, join.votes):
             # The newest connection of an identity replaces the old one. Its signature stays valid.
             existing.link, existing.addresses = link, join.addresses
             self._notify()
         else:
             if existing:
                 existing.link = None
-            self.joiners[link.peer] = _Joiner(join.member, join.addresses, link)
+            self.joiners[link.peer] = _Joiner(join.member, join.addresses, link, bool(join.votes))
             self._room_changed()
         return ""
 

@@ -79,11 +79,13 @@ class Join(Record, frozen=True):
     """A join request: the invite secret, and the applicant's keys and listening addresses.
 
     The applicant signs it. A guest's request has the secret `NO_INVITE` and no addresses.
+    `votes` is 1 to be a validator of a new table. A running table ignores it.
     """
 
     secret: Bytes16
     member: MemberKeys
     addresses: Addresses
+    votes: Bit = 1
 
 
 def build_descriptor(

@@ -220,6 +220,12 @@ def test_table_closed_to_new_players_refuses_to_create_invites(nodes: NodeProces
     assert "closed to new players" in nodes.cli("anna", "invite", code=1)
 
 
+def test_founder_with_no_vote_is_not_a_validator(nodes: NodeProcesses) -> None:
+    nodes.open_table(["anna", "ben"], bot=("--no-vote",))
+    view = nodes.wait_for("ben", lambda view: view.me >= 0)
+    assert (view.epoch, view.voters) == (0, ("anna",))  # The host votes if nobody else does.
+
+
 def test_player_who_left_gets_the_vote_back_on_rejoining(nodes: NodeProcesses) -> None:
     nodes.open_table(["anna", "ben", "carla"], bot=())
     nodes.wait_for("anna", lambda view: not view.offline)

@@ -127,8 +127,8 @@ INVALID_DESCRIPTORS: dict[str, Callable[[ScriptedHost, MemberKeys], Descriptor]]
         host.member, joiner, nonce=bytes([1]) * 16
     ),
     "another game": lambda host, joiner: host.make_descriptor(host.member, joiner, params=b"other"),
-    "fewer validators": lambda host, joiner: host.make_descriptor(
-        host.member, joiner, validators=(0,)
+    "no vote": lambda host, joiner: host.make_descriptor(
+        host.member, joiner, validators=(int(host.member.consensus_key > joiner.consensus_key),)
     ),
     "uneven stacks": lambda host, joiner: host.make_descriptor(host.member, joiner, stacks=(1, 0)),
     "one stack": lambda host, joiner: host.make_descriptor(host.member, joiner, stacks=(0,)),

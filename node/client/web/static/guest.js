@@ -92,7 +92,7 @@ export async function join(name, isMember) {
   // Guests never vote or deal, but every member record must contain keys for both.
   const voteKey = publicKey(digest("guest/vote", secret));
   const member = [key, voteKey, digest("guest/deal", secret), name];
-  const envelope = signEnvelope(JOIN, encode([new Uint8Array(16), member, []]));
+  const envelope = signEnvelope(JOIN, encode([new Uint8Array(16), member, [], 0]));
   while (!isMember()) {
     const [reply] = await postSigned("join", envelope);
     const refusal = reply.error ?? reply[0].refused;

@@ -253,3 +253,10 @@ def test_player_without_chips_is_offered_a_rebuy_and_never_a_bet(static_page: Pa
     assert step(bets=(), rebuy=10_000) == "Rebuy 10,000"
     assert step(bets=(), rebuy=0).endswith("out of chips")
     assert step(bets=TABLE.own.bets[:1], rebuy=9_990).endswith("ready")
+
+
+def test_page_says_that_the_game_is_over_and_not_that_the_dice_are_out(static_page: Page) -> None:
+    view = replace(TABLE, ended=True, betting=False)
+    texts = PageTexts(*static_page.evaluate(PAGE_TEXTS_JS, [page_state(view), {}]))
+    assert texts.step.startswith("Game over")
+    assert "dice" not in str(texts).lower()
