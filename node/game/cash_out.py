@@ -8,7 +8,7 @@ the chips that this leaves over are on hold. Withholding the dice therefore gain
 
 Expected values are exact. A bet's probabilities are solved once, for all boards that it can reach
 and independently of its stake. The first All, Fire or Replay bet under a set of rules takes some
-tenths of a second. After that, a bet takes microseconds.
+tenths of a second. After that, a bet takes microseconds. Several threads may use the caches.
 """
 
 from collections.abc import Mapping, Sequence

@@ -400,12 +400,12 @@ class Control(NodeAccess):
             case GetDiagnosis():
                 return DiagnosisReply(diagnosis_to_dict(diagnose(runtime)))
             case GetStandings(group=group, result=result):
-                return StandingsReply(standings_report(runtime, group, result))
+                return StandingsReply(await standings_report(runtime, group, result))
             case DecideResult(result=result, counts=counts):
                 if runtime.results is None:
                     raise OperatorError("this node does not store results")
                 shown = runtime.results.decide(result, counts=counts)
-                return StandingsReply(standings_report(runtime, "", shown))
+                return StandingsReply(await standings_report(runtime, "", shown))
             case Submit(operations=operations):
                 # A request built in this process was never decoded, so its size limits are still
                 # unchecked.

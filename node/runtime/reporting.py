@@ -1,11 +1,13 @@
 """Read-only reports on a running node: table view, status, statistics and diagnosis.
 
-Reports are computed on request from the public attributes of `ProtocolRuntime`. They never await,
-so they run between two steps of the event loop and see a consistent state.
+Reports are computed on request from the public attributes of `ProtocolRuntime`. They read the
+replica without awaiting, so they see a consistent state.
 """
 
 from collections.abc import Iterator
 from dataclasses import asdict, replace
+
+import trio
 
 from consensus.crypto.signing import key_id
 from node.group.report import StandingsReport, build_report
@@ -110,9 +112,13 @@ def _absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
     return max(0, missing), offline
 
 
-def standings_report(runtime: ProtocolRuntime, group: str, result: str) -> StandingsReport:
-    """Return the standings as `build_report` does, with this table at its last final block."""
-    current, store = summarize(runtime.table.descriptor, runtime.replica.final), runtime.results
+async def standings_report(runtime: ProtocolRuntime, group: str, result: str) -> StandingsReport:
+    """Return the standings as `build_report` does, with this table at its last final block.
+
+    The cash-out runs in a thread, because the first one with side bets can take over a second.
+    """
+    final, store = runtime.replica.final, runtime.results
+    current = await trio.to_thread.run_sync(summarize, runtime.table.descriptor, final)
     stored, damaged = ([], []) if store is None else (store.all(), store.damaged)
     return build_report(stored, current, group=group, result=result, damaged=damaged)
 
