@@ -156,12 +156,13 @@ class _BetTimeline:
         block, membership, now_ms = self._block, replica.final.membership, self._ms
         assert block is not None, "a block is finalized before it is executed"
         name = membership.members[player].nickname
+        text = operation_text(operation, rules, membership.names())
         submitted_ms = self._submitted_ms.get(operation) if player == replica.player else None
         if submitted_ms is not None:
             self._ms = submitted_ms
-            self._add_line(f"{name} submitted a request to {operation_text(operation, rules)}")
+            self._add_line(f"{name} submitted a request to {text}")
         self._ms = self._first_seen_ms.get(envelope, now_ms)
-        request = "" if submitted_ms is not None else f" to {operation_text(operation, rules)}"
+        request = "" if submitted_ms is not None else f" to {text}"
         self._add_line(f"this node first saw {name}'s signed action{request}")
         self._ms = now_ms
         leader = membership.members[membership.validator_slots[block.header.proposer]].nickname

@@ -146,7 +146,8 @@ class TimelineBuilder:
             case InputKind.SUBMIT:
                 for ticket, operation in entry.arguments:
                     submitted = submission_of(ticket, operation).operation
-                    yield self._event("submit", operation_text(submitted, rules))
+                    text = operation_text(submitted, rules, replica.final.membership.names())
+                    yield self._event("submit", text)
             case InputKind.PEER_UP | InputKind.PEER_DOWN as change:
                 is_up = change is InputKind.PEER_UP
                 yield self._event("link", "up" if is_up else "down", peer=entry.arguments[0][0])
@@ -256,8 +257,9 @@ def _describe_envelope(frame_type: FrameType, message: Envelope, replica: Replic
             rules = rules_of_table(replica.setup.params.rules)
             assert not isinstance(rules, str), rules
             operations = decode_as(message.payload, ActionBody).operations
+            names = replica.final.membership.names()
             return _MessageInfo(
-                ", ".join(operation_text(operation, rules) for operation in operations)
+                ", ".join(operation_text(operation, rules, names) for operation in operations)
             )
         case FrameType.ACK:
             acked = decode_as(message.payload, AckPayload)

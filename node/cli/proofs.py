@@ -13,11 +13,13 @@ from pathlib import Path
 from typing import Any
 
 import click
+import msgspec
 
 from consensus.crypto.signing import PublicKey
 from node.cli.lifecycle import EXIT_USAGE
 from node.cli.options import data_option, select_table, table_option
 from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
+from node.game.operations import Fund, Rebuy, SetPaused, Withdraw
 from node.proofs.audit import (
     AuditResult,
     audit_data_dir,
@@ -26,10 +28,26 @@ from node.proofs.audit import (
     chain_of_store,
 )
 from node.proofs.bet_outcome import BetId
-from node.proofs.prover import find_receipt, list_bets, prove_bet, prove_roll
-from node.proofs.receipt import check_receipt, receipt_text, receipt_to_dict, when_text
+from node.proofs.prover import (
+    find_receipt,
+    list_bets,
+    list_operations,
+    prove_bet,
+    prove_operation,
+    prove_roll,
+)
+from node.proofs.receipt import (
+    check_receipt,
+    names_in,
+    operation_text,
+    outcome_text,
+    receipt_text,
+    receipt_to_dict,
+    when_text,
+)
 from node.proofs.replay import MissingError, RefutedError, StoredChain
 from node.proofs.verifier import ProvedBet, VerifiedBundle
+from node.replica.membership import Admit, EndGame, Remove, SetLocked, SetVote
 from node.runtime.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
@@ -37,6 +55,8 @@ from node.storage.table_file import load_table, rules_of
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
 STANDARD_INPUT = Path("/dev/stdin")
+LISTED_OPERATIONS = (Rebuy, Fund, Withdraw, SetPaused, Admit, Remove, SetLocked, EndGame, SetVote)
+"""The operations that `--list-operations` shows. The others are routine, and would bury them."""
 PROGRESS_BLOCKS_MIN = 2_000
 """Chains of this length get a progress bar, because replaying them takes a second or more."""
 
@@ -124,6 +144,12 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     metavar="HEIGHT.INDEX",
     help="Prove the bet with this id (see --list).",
 )
+@click.option(
+    "--operation",
+    callback=to_bet_id,
+    metavar="HEIGHT.INDEX",
+    help="Prove another operation, such as a rebuy (see --list-operations).",
+)
 @click.option("--roll", type=click.IntRange(min=1), metavar="N", help="Prove roll N.")
 @click.option(
     "--session",
@@ -132,22 +158,34 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     help="With --roll: the serial number of the game. Default: the newest game.",
 )
 @click.option("--list", "list_only", is_flag=True, help="List all bets with their ids.")
+@click.option(
+    "--list-operations",
+    "lists_operations",
+    is_flag=True,
+    help="List rebuys, pauses and decisions about members, with their ids.",
+)
 def prove(
     data_dir: DataDir,
     *,
     table_id: str | None,
     bet: BetId | None,
+    operation: BetId | None,
     roll: int | None,
     session: int | None,
     list_only: bool,
+    lists_operations: bool,
 ) -> int:
-    """Write a proof of one bet or roll that anyone can verify.
+    """Write a proof of a bet, roll or operation that anyone can verify.
 
     The proof is written to standard output; check it with `bitcraps verify`. This node's blocks are
     verified and re-executed to build it.
     """
-    if (bet is not None) + (roll is not None) + list_only != 1:
-        raise CheckUsageError("choose what to prove: --bet HEIGHT.INDEX (see --list) or --roll N")
+    if (bet is not None) + (operation is not None) + (
+        roll is not None
+    ) + list_only + lists_operations != 1:
+        raise CheckUsageError(
+            "choose what to prove: --bet HEIGHT.INDEX (see --list), --roll N or --operation ID"
+        )
     if session is not None and roll is None:
         raise CheckUsageError("--session requires --roll")
 
@@ -156,14 +194,25 @@ def prove(
         table = load_table(table_dir.table)
         context = chain_context_of(table)
         with open_store(table_dir) as store, _with_progress_bar(chain_of_store(store)) as chain:
+            rules = rules_of(table)
             if list_only:
-                rules = rules_of(table)
                 lines = (
                     f"{placed.id.text}\t{placed.player}\t"
                     f"{rules.bet_name(placed.key)} {placed.amount}\n"
                     for placed in list_bets(table, context, chain)
                 )
                 return {"output": "".join(lines).encode()}
+            if lists_operations:
+                lines = (
+                    f"{done.id.text}\t{done.names[done.player]}\t"
+                    f"{operation_text(done.operation, rules, done.names)}\n"
+                    for done in list_operations(table, context, chain)
+                    if isinstance(done.operation, LISTED_OPERATIONS)
+                )
+                return {"output": "".join(lines).encode()}
+            if operation is not None:
+                height, index = operation.height, operation.index
+                return {"output": prove_operation(table, context, chain, height, index)}
             if bet is not None:
                 return {"output": prove_bet(table, context, chain, bet)}
             assert roll is not None, "either a bet or a roll was given"
@@ -204,7 +253,7 @@ def receipt(operation: BetId, data_dir: DataDir, *, table_id: str | None, as_jso
         rules = rules_of(table)
         if as_json:
             return receipt_to_dict(verified, member.nickname, part, rules)
-        return {"text": receipt_text(verified, member.nickname, part, rules)}
+        return {"text": receipt_text(verified, names_in(table.descriptor, part), part, rules)}
 
     code, result = _run_check(build)
     if as_json:
@@ -259,6 +308,7 @@ def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
         "rolls": audit.rolls,
         "payouts": audit.payouts,
         "chips": audit.chips,
+        "ended": audit.has_ended,
         "signatures": audit.signatures,
         "convictions": [
             {"height": conviction.height, "name": conviction.name, "offence": conviction.offence}
@@ -288,6 +338,16 @@ def _proof_to_dict(proof: VerifiedBundle) -> dict[str, object]:
         result["game"] = proof.rolls[-1].result.serial
     if proof.bet is not None:
         result["bet"] = _bet_to_dict(proof, proof.bet)
+    if proof.operation is not None:
+        proved, names = proof.operation.proved, proof.operation.names
+        result["operation"] = {
+            "player": names[proved.player],
+            "height": proved.height,
+            "operation": type(proved.operation).__name__,
+            "fields": msgspec.to_builtins(proved.operation),
+            "code": proved.receipt.code,
+            "text": outcome_text(proved, names, proof.rules),
+        }
     return result
 
 
@@ -340,6 +400,10 @@ def _result_text(result: dict[str, object]) -> str:
     match result:
         case {"bet": dict(bet)}:
             lines.append(f"bet     {_bet_text(bet)}")
+        case {"operation": {"text": text}}:
+            lines.append(f"action  {text}")
+        case {"ended": True}:
+            lines.append("ended   the last block ended the game")
         case _:
             pass
     return "\n".join(lines)

@@ -80,6 +80,7 @@ class AuditResult:
     rolls: int
     payouts: int
     chips: int
+    has_ended: bool
     signatures: int
     convictions: tuple[Conviction, ...]
 
@@ -236,6 +237,7 @@ class _Audit:
             rolls=len(self._rolls),
             payouts=self._payouts,
             chips=last.state.game.minted,
+            has_ended=last.state.membership.has_ended,
             signatures=self._counting_verify.count,
             convictions=tuple(self._convictions),
         )

@@ -3,7 +3,7 @@
 `node/proofs/verifier.py` defines the proof format and verifies it.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from consensus.beacon.block_items import SETTLE_KIND, Settle
@@ -16,7 +16,7 @@ from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import Receipt, RollResult
 from node.game.rules import BetKey
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
-from node.proofs.receipt import OperationPart
+from node.proofs.receipt import OperationPart, named_slots
 from node.proofs.replay import MissingError, ReplayedBlock, StoredChain, finality_of, replay
 from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, build_epoch_change, leaf_of, member_leaves
@@ -126,6 +126,23 @@ def prove_roll(
     return prover.encode_bundle(epochs, None, [part], ())
 
 
+def prove_operation(
+    table: Table, context: ChainContext, chain: StoredChain, height: int, index: int
+) -> bytes:
+    """Return an encoded proof bundle for the receipt of operation `index` in block `height`.
+
+    Raises:
+        OperatorError: The operation does not exist, or is a bet.
+        RefutedError: The stored chain is invalid.
+        MissingError: The stored chain is incomplete.
+    """
+    prover = _Prover(table, context, chain)
+    part, operation, _ = prover.operation_part(prover.replay_until(height), index)
+    if bets_of(operation):
+        raise OperatorError(f"operation {index} of block {height} is a bet: prove it with --bet")
+    return prover.encode_bundle(len(prover.epochs), (part, 0), (), ())
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlacedBet:
     """A bet that the table accepted, with the id that `prove_bet` takes."""
@@ -143,22 +160,42 @@ def list_bets(table: Table, context: ChainContext, chain: StoredChain) -> Iterat
         RefutedError: The stored chain is invalid.
         MissingError: The stored chain is incomplete.
     """
+    for accepted in list_operations(table, context, chain):
+        bets = bets_of(accepted.operation)
+        for part, bet in enumerate(bets):
+            yield PlacedBet(
+                id=BetId(accepted.id.height, accepted.id.index, part if len(bets) > 1 else None),
+                player=accepted.names[accepted.player],
+                key=BetKey(bet.kind, bet.number),
+                amount=bet.amount,
+            )
+
+
+@dataclass(frozen=True, slots=True)
+class AcceptedOperation:
+    """An operation that the table accepted, and the members' names by slot after its block."""
+
+    id: BetId
+    player: int
+    operation: AnyOperation
+    names: Mapping[int, str]
+
+
+def list_operations(
+    table: Table, context: ChainContext, chain: StoredChain
+) -> Iterator[AcceptedOperation]:
+    """Yield every operation that the table accepted, in chain order. Raises as `list_bets` does."""
     validators = table.descriptor.validators
     for block in replay(context, genesis_members(table.descriptor), validators, chain):
-        index = 0
+        index, names = 0, block.state.membership.names()
         for envelope, (player, _, receipts) in zip(
             block.body.actions, block.state.result.actions, strict=True
         ):
             operations = decode_as(parse_envelope(envelope).payload, ActionBody).operations
             for operation, receipt in zip(operations, receipts, strict=True):
-                bets = () if receipt.code else bets_of(operation)
-                for part, bet in enumerate(bets):
-                    yield PlacedBet(
-                        id=BetId(block.header.height, index, part if len(bets) > 1 else None),
-                        player=block.state.membership.members[player].nickname,
-                        key=BetKey(bet.kind, bet.number),
-                        amount=bet.amount,
-                    )
+                if not receipt.code:
+                    operation_id = BetId(block.header.height, index, None)
+                    yield AcceptedOperation(operation_id, player, operation, names)
                 index += 1
 
 
@@ -177,11 +214,9 @@ def find_receipt(
         MissingError: The stored chain is incomplete.
     """
     prover = _Prover(table, context, chain)
-    for block in prover.replay_blocks():
-        if block.header.height == height:
-            part, _, _ = prover.operation_part(block, index)
-            return block.trusted, part, block.state.membership.members[part.player]
-    raise OperatorError(f"there is no block {height}; the newest is {chain.newest}")
+    block = prover.replay_until(height)
+    part, _, _ = prover.operation_part(block, index)
+    return block.trusted, part, block.state.membership.members[part.player]
 
 
 class _Prover:
@@ -211,6 +246,12 @@ class _Prover:
             }
             if block.header.flags == BlockFlag.SEAL:
                 self.epochs.append(build_epoch_change(state.result, self._finality_proof(height)))
+
+    def replay_until(self, height: int) -> ReplayedBlock:
+        for block in self.replay_blocks():
+            if block.header.height == height:
+                return block
+        raise OperatorError(f"there is no block {height}; the newest is {self._chain.newest}")
 
     def encode_bundle(
         self,
@@ -275,7 +316,8 @@ class _Prover:
         player, _, receipts = actions[action_index]
         envelope = parse_envelope(block.body.actions[action_index])
         operation = decode_as(envelope.payload, ActionBody).operations[position]
-        joined_later = player >= len(self._genesis_members)
+        late_slots = range(len(self._genesis_members), len(block.state.membership.members))
+        late = sorted(slot for slot in {player, *named_slots(operation)} if slot in late_slots)
         part = OperationPart(
             block=self._finality_proof(height),
             player=player,
@@ -284,7 +326,7 @@ class _Prover:
             receipt=leaf_of(
                 receipt_leaves(block.state.result), first_leaf + position // RECEIPTS_PER_LEAF
             ),
-            identity=(member_leaves(block.state, (player,)),) if joined_later else (),
+            identity=(member_leaves(block.state, late),) if late else (),
         )
         return part, operation, receipts[position]
 

@@ -6,6 +6,7 @@ SHA-256, as `root_check_command` demonstrates. `node/proofs/verifier.py` proves 
 """
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Annotated
@@ -16,11 +17,22 @@ from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, 
 from consensus.encoding import Record, Uint, decode_as
 from consensus.light_client import FinalHeader, TrustedEpoch, check_final
 from consensus.protocol.messages import Header, block_hash
-from node.game.operations import PlaceBet, PlaceBets, Ready, Reduce, TakeDown, Working, bets_of
+from node.game.operations import (
+    PlaceBet,
+    PlaceBets,
+    Ready,
+    Reduce,
+    SetPaused,
+    TakeDown,
+    Working,
+    bets_of,
+)
 from node.game.receipts import Receipt, describe
 from node.game.rules import BetKey, GameRules
 from node.proofs.replay import RefutedError
 from node.replica.epoch_change import Leaf, MemberLeaves
+from node.replica.genesis import Descriptor
+from node.replica.membership import Admit, EndGame, Member, Remove, SetLocked, SetVote
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
 
@@ -169,14 +181,40 @@ def root_check_command(leaf: Leaf) -> str:
     )
 
 
+def named_slots(operation: AnyOperation) -> tuple[int, ...]:
+    """Return the slot of the member whom an operation removes or replaces, if any."""
+    match operation:
+        case Remove(slot):
+            return (slot,)
+        case Admit(replaces=replaces):
+            return replaces
+        case _:
+            return ()
+
+
+def names_in(descriptor: Descriptor, part: OperationPart) -> dict[int, str]:
+    """Return the names of the genesis members and of the members in a proof, by slot."""
+    names = {slot: member.nickname for slot, member in enumerate(descriptor.members)}
+    for leaf in part.identity[0].leaves if part.identity else ():
+        names[leaf.index] = decode_as(leaf.content, Member).nickname
+    return names
+
+
+def outcome_text(proved: ProvedReceipt, names: Mapping[int, str], rules: GameRules) -> str:
+    """Describe an operation and its result in one line. `names` must have its player's slot."""
+    return (
+        f"{names[proved.player]} asked to {operation_text(proved.operation, rules, names)} "
+        f"{when_text(proved.height, proved.time_ms)}: {describe(proved.receipt, rules)}"
+    )
+
+
 def receipt_text(
-    proved: ProvedReceipt, nickname: str, part: OperationPart, rules: GameRules
+    proved: ProvedReceipt, names: Mapping[int, str], part: OperationPart, rules: GameRules
 ) -> str:
     """Format the result of an operation, with a command that checks its Merkle path."""
     leaf = part.receipt
     return (
-        f"{nickname} asked to {operation_text(proved.operation, rules)} "
-        f"{when_text(proved.height, proved.time_ms)}: {describe(proved.receipt, rules)}\n"
+        f"{outcome_text(proved, names, rules)}\n"
         f"leaf {leaf.index} of {leaf.count} under the receipts root of block "
         f"{block_hash(part.block.header).hex()}, which is final\n"
         f"{root_check_command(leaf)}"
@@ -192,8 +230,12 @@ def when_text(height: int, time_ms: int) -> str:
     return f"in block {height:,} ({minute:%Y-%m-%d %H:%M} UTC)"
 
 
-def operation_text(operation: AnyOperation, rules: GameRules) -> str:
-    """Describe an operation as a verb phrase, such as "take down place 6"."""
+def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int, str]) -> str:
+    """Describe an operation as a verb phrase, such as "take down place 6".
+
+    `names` has the members' names by slot. A member who is missing there is shown by number.
+    """
+    target = "".join(names.get(slot, f"player {slot}") for slot in named_slots(operation))
     match operation:
         case PlaceBet() | PlaceBets():
             bets = bets_of(operation)
@@ -207,6 +249,20 @@ def operation_text(operation: AnyOperation, rules: GameRules) -> str:
             return f"call {_bet_name(operation, rules)} {setting}"
         case Ready():
             return "be ready"
+        case SetPaused(paused):
+            return "pause the table" if paused else "resume play"
+        case SetLocked(locked):
+            return "lock the table" if locked else "unlock the table"
+        case SetVote(vote):
+            return "become a validator" if vote else "stop being a validator"
+        case Remove():
+            return f"approve removing {target}"
+        case EndGame():
+            return "approve ending the game"
+        case Admit() if target:
+            return f"approve restoring the seat of {target}"
+        case Admit(stack=stack):
+            return f"approve a newcomer with {stack:,} chips"
         case _:
             return " ".join(re.findall("[A-Z][a-z]*", type(operation).__name__)).lower()
 

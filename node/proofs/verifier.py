@@ -1,4 +1,4 @@
-"""Format and verification of proof bundles for one bet or one roll (PROTOCOL 9).
+"""Format and verification of proof bundles for one bet, roll or operation (PROTOCOL 9).
 
 A bundle starts with the table descriptor, whose hash is the table id. It then proves the validator
 set of each epoch, the finality of the relevant block headers, and the relevant leaves of those
@@ -32,7 +32,7 @@ from node.game.rules import BetKey, GameRules
 from node.game.session import GameSession, parse_session, seats_root_of
 from node.game.treasury import bet_result
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedGame, ProvedRoll
-from node.proofs.receipt import OperationPart, read_receipt
+from node.proofs.receipt import OperationPart, ProvedReceipt, named_slots, names_in, read_receipt
 from node.proofs.replay import MissingError, RefutedError
 from node.replica.epoch_change import EpochChange, Leaf, verify_epoch_change
 from node.replica.genesis import Descriptor, chain_id_of
@@ -87,14 +87,15 @@ class RollPart(Record, frozen=True):
 
 
 class Bundle(Record, frozen=True):
-    """A complete, self-contained proof of one bet or one roll.
+    """A complete, self-contained proof of one bet, one roll or one other operation.
 
     Attributes:
         descriptor: The table descriptor.
         accepts: The genesis members' signatures of the descriptor.
         epochs: The encoded epoch change proofs, in order from the first epoch. Each is decoded
             separately, because together they can exceed the decoder's limit on items.
-        bet: The operation that placed the bet. It is empty in the proof of a roll.
+        bet: The operation that placed the bet, or the proved operation. It is empty in the proof
+            of a roll.
         part: The zero-based index of the bet, if the operation placed several.
         rolls: The rolls that affected the bet, or the single proved roll.
         down: For a bet that was taken down, the session after the block of the takedown. The
@@ -138,6 +139,14 @@ class ProvedBet:
         return sum(row.profit - row.rake - row.lost - row.vig for row in self.rows)
 
 
+@dataclass(frozen=True, slots=True)
+class ProvedOperation:
+    """A verified operation with its receipt, and the verified names of members by slot."""
+
+    proved: ProvedReceipt
+    names: Mapping[int, str]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VerifiedBundle:
     """The facts that a valid proof bundle establishes, and the table they belong to.
@@ -151,6 +160,7 @@ class VerifiedBundle:
     times_ms: Mapping[int, int]
     rolls: tuple[ProvedRoll, ...]
     bet: ProvedBet | None
+    operation: ProvedOperation | None
 
 
 def check_bundle(data: bytes, verify: Verify) -> VerifiedBundle:
@@ -231,8 +241,14 @@ class _BundleVerifier:
         table = Table(bundle.descriptor, bundle.accepts, ((),) * len(bundle.descriptor.members))
         self._epochs = prove_epochs(table, bundle.epochs, self._verify)
         rolls = tuple(self._check_roll(part) for part in bundle.rolls)
-        bet = self._check_bet(bundle.bet[0], rolls) if bundle.bet else None
-        if bet is None and (len(rolls) != 1 or bundle.down or bundle.part):
+        operation = self._check_operation(bundle.bet[0]) if bundle.bet else None
+        bet = None
+        # The proof of a bet must show how it ended, so that it cannot be cut short.
+        if operation and (
+            bets_of(operation.proved.operation) or rolls or bundle.down or bundle.part
+        ):
+            bet = self._check_bet(operation, rolls)
+        if operation is None and (len(rolls) != 1 or bundle.down or bundle.part):
             raise RefutedError(
                 "a proof without a bet must contain exactly one roll and nothing else"
             )
@@ -243,6 +259,7 @@ class _BundleVerifier:
             times_ms=self._times_ms,
             rolls=rolls,
             bet=bet,
+            operation=None if bet else operation,
         )
 
     # Epochs and blocks.
@@ -343,11 +360,9 @@ class _BundleVerifier:
 
     # Bets.
 
-    def _check_bet(self, part: OperationPart, rolls: Sequence[ProvedRoll]) -> ProvedBet:
-        """Verify the operation that placed a bet, and follow the bet to its end."""
-        _, header = self._check_final(part.block)
-        member = self._check_member(part, header)
-        proved = read_receipt(part, header, PublicKey(member.identity), self._verify)
+    def _check_bet(self, operation: ProvedOperation, rolls: Sequence[ProvedRoll]) -> ProvedBet:
+        """Check that a verified operation placed a bet, and follow the bet to its end."""
+        proved = operation.proved
         bets, part_index = bets_of(proved.operation), self._bundle.part
         bet_id = BetId(proved.height, proved.index, part_index if len(bets) > 1 else None)
         if part_index >= len(bets):
@@ -357,13 +372,13 @@ class _BundleVerifier:
             raise RefutedError(
                 f"the table refused the bet {bet_id.text} with code {proved.receipt.code}"
             )
-        tracker = BetTracker(part.player, placed, bet_id)
+        tracker = BetTracker(proved.player, placed, bet_id)
         for roll in rolls:
             tracker.apply_roll(roll)
         tracker.check_end([self._check_game(game)[1] for game in self._bundle.down])
         return ProvedBet(
             id=bet_id,
-            player=member.nickname,
+            player=operation.names[proved.player],
             key=BetKey(placed.kind, placed.number),
             amount=placed.amount,
             stake=tracker.stake,
@@ -372,19 +387,25 @@ class _BundleVerifier:
             is_taken_down=not tracker.is_decided,
         )
 
-    def _check_member(self, part: OperationPart, header: Header) -> Member:
-        genesis_members = self._bundle.descriptor.members
-        if not part.identity:
-            if part.player >= len(genesis_members):
-                raise RefutedError(f"the proof does not identify player {part.player}")
-            genesis_member = genesis_members[part.player]
-            return Member(genesis_member.identity, genesis_member.nickname, *(bytes(32),) * 4)
-        [proof] = part.identity
-        if leaf_problem := proof.validate(header):
-            raise RefutedError(f"the player: {leaf_problem}")
-        if len(proof.leaves) != 1 or proof.leaves[0].index != part.player:
-            raise RefutedError(f"the proof does not identify player {part.player}")
-        member = decode_as(proof.leaves[0].content, Member)
-        if problem := validate_name("nickname", member.nickname):
-            raise RefutedError(f"the player: {problem}")
-        return member
+    def _check_operation(self, part: OperationPart) -> ProvedOperation:
+        """Verify an operation, its receipt, and the records of the members that it involves."""
+        _, header = self._check_final(part.block)
+        descriptor = self._bundle.descriptor
+        identities = {slot: member.identity for slot, member in enumerate(descriptor.members)}
+        slots: list[int] = []
+        for proof in part.identity:
+            if leaf_problem := proof.validate(header):
+                raise RefutedError(f"the player: {leaf_problem}")
+            for leaf in proof.leaves:
+                member = decode_as(leaf.content, Member)
+                if problem := validate_name("nickname", member.nickname):
+                    raise RefutedError(f"the player: {problem}")
+                identities[leaf.index] = member.identity
+                slots.append(leaf.index)
+        unidentified = RefutedError(f"the proof does not identify player {part.player}")
+        if part.player not in identities or (part.identity and not slots):
+            raise unidentified
+        proved = read_receipt(part, header, PublicKey(identities[part.player]), self._verify)
+        if slots != sorted({part.player, *named_slots(proved.operation)}.intersection(slots)):
+            raise unidentified
+        return ProvedOperation(proved, names_in(descriptor, part))

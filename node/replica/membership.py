@@ -364,6 +364,10 @@ class Membership:
         """Return the slot of the member whose identity key has this key id, or None."""
         return self._slots_by_key_id.get(kid)
 
+    def names(self) -> dict[int, str]:
+        """Return the nickname of each member, by slot."""
+        return {slot: member.nickname for slot, member in enumerate(self.members)}
+
     def identity_of(self, slot: int) -> PublicKey:
         """Return the public identity key of the member in `slot`."""
         return PublicKey(self.members[slot].identity)

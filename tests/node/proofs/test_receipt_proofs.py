@@ -187,5 +187,5 @@ def test_receipt_text_names_the_player_the_operation_and_the_time(
         receipt=DONE,
     )  # fmt: skip
     [rules] = load_games(b"").values()  # type: ignore[union-attr]
-    first_line = receipt_text(verified, "anna", last_receipt[1], rules).splitlines()[0]
+    first_line = receipt_text(verified, {0: "anna"}, last_receipt[1], rules).splitlines()[0]
     assert first_line == f"anna asked to {text} in block 1,200 (2026-12-11 14:40 UTC): done"

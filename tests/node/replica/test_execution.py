@@ -383,10 +383,12 @@ def test_removal_returns_removable_bets_and_the_pool_share() -> None:
     assert validator.apply(1, PlaceBet(0, 1, 0, 10)) == ReceiptCode.REMOVED
 
 
-def signed_join(seed: bytes, secret: bytes = NO_INVITE) -> tuple[SigningKey, bytes]:
+def signed_join(
+    seed: bytes, secret: bytes = NO_INVITE, chain_id: bytes = CHAIN
+) -> tuple[SigningKey, bytes]:
     key, consensus_key = SigningKey(digest("guest", seed)), SigningKey(digest("unused", seed))
     member = MemberKeys(key.public_key, consensus_key.public_key, digest("box", seed), "bob")
-    return key, sign_envelope(key, Domain.JOIN, CHAIN, encode(Join(secret, member, ())))
+    return key, sign_envelope(key, Domain.JOIN, chain_id, encode(Join(secret, member, ())))
 
 
 def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> None:
