@@ -27,9 +27,10 @@ coverage: $(VENV)/.dev
 
 sweep: $(VENV)/.dev
 	for scenario in swarm-short swarm wipes disk-and-version-faults partition crashes equivocator coalition flood churn \
-	    cities party twins coalition-over-limit nodes small-queues lossy-udp chain-topology nat; do \
+	    lifecycle departures cities party twins coalition-over-limit nodes small-queues lossy-udp chain-topology nat; do \
 	  $(BIN)/netsim sweep $$scenario --seeds 0..$(or $(SEEDS),1999) || exit 1; \
 	done
+	$(BIN)/netsim stress stopping
 	$(BIN)/netsim selftest
 	$(BIN)/python -m pytest -q -m long
 	GAME_EXAMPLES=$(or $(SEEDS),1999) $(BIN)/python -m pytest -q tests/node/game/craps/test_settles.py

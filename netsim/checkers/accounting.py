@@ -8,12 +8,14 @@ of each operation, the dice and the payouts from the encoded blocks and roll pro
 import hashlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from math import floor
 from typing import Any
 
 from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from netsim.checkers import craps_reference, house_edge
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.lifecycle import ADMIT, SET_LOCKED, LifecycleChecker
 from netsim.checkers.pauses import PauseChecker
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult, ReturnedBet, RollResult
@@ -22,7 +24,6 @@ CREATE, SIT, LEAVE, PLACE_BET, REDUCE, TAKE_DOWN, WORKING, READY, ROLL, PASS_DIC
     1, 12
 )
 PLACE_BETS, REBUY = 15, 16
-ADMIT = 20
 SET_PAUSED = 26
 DONE = 0
 SECRETS_PER_DEALING = 64
@@ -75,6 +76,10 @@ class PlayCounts:
     seven_outs: int = 0
     refusals: int = 0
     dealings: int = 0
+    rebuys: int = 0
+    table_pauses: int = 0
+    locks: int = 0
+    provisional_stacks: int = 0
     outcome_counts: list[int] = field(default_factory=lambda: [0] * 36)
     """The frequency of each of the 36 dice outcomes, in order from 1-1 to 6-6."""
     bet_sums: dict[str, list[int]] = field(default_factory=dict)
@@ -104,7 +109,9 @@ class AccountingChecker:
         self._rate_clocks_ms: dict[int, int] = {}
         self.bank = params.bank
         self.tally = PlayCounts()
+        self.lifecycle = LifecycleChecker(len(identities))
         self._pauses = PauseChecker()
+        self._provisional_stacks: Sequence[int] = ()  # as reported for the previous block
         self._closing: Sequence[int] = ()  # the sessions that close in the current block
         self.height = self._time_ms = 0
         self._sessions: dict[int, _Session] = {}
@@ -157,6 +164,7 @@ class AccountingChecker:
                 f"dice: block {height} reports roll {extra_roll.number} but has no "
                 "settlement for it"
             )
+        self._check_provisional_stacks()
         if len(actions) != len(result.actions):
             raise InvariantViolationError(
                 f"ledger: block {height} has {len(actions)} actions but reports "
@@ -313,6 +321,48 @@ class AccountingChecker:
                 f"height {self.height}, but the checker has {self.chips} and {self.bank}"
             )
 
+    def compare_closing(self, host: int, stacks: Sequence[int], bought_in: Sequence[int]) -> None:
+        """Check the closing stacks and buy-ins that a host computes for the current height.
+
+        While a roll is pending, the stacks are kept and checked once the roll is settled.
+        """
+        if list(bought_in) != self.bought_in:
+            raise InvariantViolationError(
+                f"conservation: host {host} has the buy-ins {list(bought_in)} at height "
+                f"{self.height}, but the checker has {self.bought_in}"
+            )
+        if self._has_pending_roll():
+            self._provisional_stacks = stacks
+        elif list(stacks) != self._closing_stacks():
+            raise InvariantViolationError(
+                f"cash-out: host {host} has the closing stacks {list(stacks)} at height "
+                f"{self.height}, but the checker has {self._closing_stacks()}"
+            )
+
+    def _check_provisional_stacks(self) -> None:
+        provisional, self._provisional_stacks = self._provisional_stacks, ()
+        if provisional and not self._has_pending_roll():
+            self.tally.provisional_stacks += 1
+            settled = self._closing_stacks()
+            if any(before > after for before, after in zip(provisional, settled, strict=True)):
+                raise InvariantViolationError(
+                    f"cash-out: the stacks were {list(provisional)} while the roll was pending, "
+                    f"but only {settled} after block {self.height} settled it"
+                )
+
+    def _has_pending_roll(self) -> bool:
+        return any(session.closed_at for session in self._sessions.values())
+
+    def _closing_stacks(self) -> list[int]:
+        stacks = list(self.chips)
+        for session in self._sessions.values():
+            for player, bets in session.seats.items():
+                stacks[player] += sum(
+                    floor(craps_reference.fair_value(*key, session.point, bet.stake, bet.vig))
+                    for key, bet in bets.items()
+                )
+        return stacks
+
     # Operations.
 
     def _apply(  # noqa: PLR0917  (an operation, its receipt and its position)
@@ -328,13 +378,14 @@ class AccountingChecker:
             self.tally.refusals += 1
             return
         tag, *rest = operation
+        removed = self.lifecycle.on_operation(player, operation, time_ms)
+        if tag >= ADMIT and tag != SET_PAUSED:
+            self._apply_membership(player, operation, removed)
+            return
         self._follow_pauses(player, tag, rest)
         if tag == CREATE:
             (slot,) = values
             self._sessions[slot] = _Session(self.height << 16 | index)
-            return
-        if tag == ADMIT:
-            self._approve(player, rest[0], rest[1])
             return
         if tag == REBUY:
             self._rebuy(player)
@@ -378,15 +429,30 @@ class AccountingChecker:
 
     def _follow_pauses(self, player: int, tag: int, fields: Sequence[Any]) -> None:
         if tag == SET_PAUSED:
+            self.tally.table_pauses += fields[0]
             self._pauses.on_set_paused(player, fields[0])
             if not fields[0]:
                 self._restart_timers()
         elif tag == TICK:
             self._pauses.on_tick()
-        elif tag < ADMIT and self._pauses.on_player_operation():
+        elif self._pauses.on_player_operation():
             if tag == ROLL:  # The roll keeps its window, which has been open all along.
                 self._sessions[fields[0]].is_called = True
             self._restart_timers()
+
+    def _apply_membership(self, player: int, operation: Sequence[Any], removed: int | None) -> None:
+        if operation[0] == ADMIT:
+            self._approve(player, operation[1], operation[2])
+        elif operation[0] == SET_LOCKED and operation[1]:
+            self.tally.locks += 1
+            self._approvals.clear()
+        for session in self._sessions.values():
+            if removed is not None and removed in session.seats and removed not in session.departed:
+                if session.closed_at:
+                    raise InvariantViolationError(
+                        f"late-bet: player {removed} was removed after betting closed"
+                    )
+                self._leave(removed, session)
 
     def _record_activity(self, player: int, session: _Session, tag: int, time_ms: int) -> None:
         if tag == TICK:
@@ -492,6 +558,7 @@ class AccountingChecker:
             )
         self.chips[player] += chips
         self.bought_in[player] += chips
+        self.tally.rebuys += 1
 
     def _approve(self, player: int, join: bytes, stack: int) -> None:
         """Count an approval, and open the applicant's account once there are enough approvals."""

@@ -4,6 +4,7 @@ A change to a payout in the game must also be made here. The model covers only t
 simulated players place. Bet kinds are identified by their wire format numbers.
 """
 
+from fractions import Fraction
 from typing import NamedTuple
 
 PASS, DONT_PASS, COME, DONT_COME = 1, 2, 3, 4
@@ -180,6 +181,18 @@ def is_legal(kind: int, number: int, stake: int, point: int, flat: int) -> bool:
 def is_contract(kind: int, number: int, point: int) -> bool:
     """Return True if the bet is a contract bet, which stays even if its player leaves."""
     return kind == PUT or (kind == PASS and bool(point)) or (kind == COME and bool(number))
+
+
+def fair_value(kind: int, number: int, point: int, stake: int, vig: int = 0) -> Fraction:
+    """Return the chips that a player can expect from a bet, by keeping it or taking it down.
+
+    Only a don't bet with a point is worth more than its refund. Odds are worth exactly as much.
+    """
+    target = point if kind in {PASS, DONT_PASS} else number
+    if kind not in {PASS, DONT_PASS, COME, DONT_COME, PUT} or not target:
+        return Fraction(stake + vig)
+    ways = 6 - abs(target - 7)
+    return Fraction(2 * stake * (6 if kind in {DONT_PASS, DONT_COME} else ways), ways + 6)
 
 
 def odds_behind(kind: int) -> int | None:

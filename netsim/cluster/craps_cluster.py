@@ -34,9 +34,15 @@ from node.game.params import GameParams, encode_params
 from node.game.receipts import DONE, BlockResult, Receipt, RollResult
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.replica.effects import BlockExecuted, StateSyncCompleted, Submission, SubmissionResult
-from node.replica.genesis import Join, MemberKeys as JoiningMember, build_descriptor, chain_id_of
+from node.replica.genesis import (
+    Descriptor,
+    Join,
+    MemberKeys as JoiningMember,
+    build_descriptor,
+    chain_id_of,
+)
 from node.replica.key_ring import EpochKeys
-from node.replica.membership import Admit, Member, SetVote, new_member
+from node.replica.membership import Admit, Member, SetVote, genesis_members, new_member
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica, Setup
 from node.replica.state import ChainContext
@@ -98,6 +104,7 @@ class CrapsCluster:
         make_network: MakeNetwork | None = None,
         begin: bool = True,
         with_descriptor: bool = False,
+        follows: "tuple[CrapsCluster, Descriptor] | None" = None,
     ) -> None:
         """Create the table, and boot the genesis members at virtual time 0.
 
@@ -117,6 +124,8 @@ class CrapsCluster:
             begin: If False, no host boots until `begin` is called.
             with_descriptor: If True, all members sign a descriptor, as third-party proofs require.
                 The table's id is then the descriptor's hash.
+            follows: An earlier table with real signatures, and the descriptor of the next one. Its
+                `n` founders keep their keys, and are all validators.
         """
         self._make_signer: Callable[[bytes], Signer] = SigningKey
         self.verify: Verify = verify
@@ -129,6 +138,8 @@ class CrapsCluster:
         self._adversaries = dict(adversaries or {})
         self.params = params or SCRIPTED_PARAMS
         self._make_members(chain_id, n, newcomers)
+        if follows is not None:
+            chain_id = self._inherit_members(*follows)
         self._validator_slots = tuple(range(n))
         keys = tuple(PublicKey(member.consensus_key) for member in self._members)
         self.table = self._build_table(n) if with_descriptor else None
@@ -185,6 +196,15 @@ class CrapsCluster:
             )
         ]
         self._members, self.newcomers = tuple(members[:n]), members[n:]
+
+    def _inherit_members(self, earlier: "CrapsCluster", descriptor: Descriptor) -> Digest:
+        """Take the founders' keys from an earlier table, and return the new chain id."""
+        hosts = {earlier.identity_of(host): host for host in range(len(earlier.replicas))}
+        founders = [hosts[member.identity] for member in descriptor.members]
+        self._keys = [earlier._keys[host] for host in founders]  # noqa: SLF001  (same class)
+        self._box_seeds = [earlier._box_seeds[host] for host in founders]  # noqa: SLF001
+        self._members = genesis_members(descriptor)
+        return chain_id_of(descriptor)
 
     def begin(self) -> None:
         """Boot the hosts of all genesis members."""
@@ -383,7 +403,7 @@ class CrapsCluster:
         epoch = self.replicas[index].final.membership.epoch
         receipt = self.submit_and_wait(index, SetVote(vote))
         assert receipt == DONE, receipt
-        self._run_until(
+        self.run_until(
             lambda: all(r.final.membership.epoch > epoch for r in self.running_replicas())
         )
 
@@ -394,19 +414,20 @@ class CrapsCluster:
             if self.replicas[0].final.membership.slot_of(key_id(member.identity)) is None:
                 self.submit_and_wait(validator, self.approval_of(index))
         kid = key_id(member.identity)
-        self._run_until(lambda: self.replicas[0].final.membership.slot_of(kid) is not None)
+        self.run_until(lambda: self.replicas[0].final.membership.slot_of(kid) is not None)
         slot = self.replicas[0].final.membership.slot_of(kid)
         assert slot == index, f"slot {slot} for host {index}"
         self.network.boot(index)
-        self._run_until(lambda: self.replicas[index].player is not None)
+        self.run_until(lambda: self.replicas[index].player is not None)
         return slot
 
-    def _run_until(self, condition: Callable[[], bool]) -> None:
+    def run_until(self, condition: Callable[[], bool]) -> None:
+        """Run until `condition` holds. Raises `InvariantViolationError` after `LIVENESS_MS`."""
         limit_ms = self.network.now_ms + LIVENESS_MS
         while not condition():
             if self.network.now_ms >= limit_ms:
                 raise InvariantViolationError(
-                    f"L the membership change did not take effect within {LIVENESS_MS} ms"
+                    f"L the table did not reach the expected state within {LIVENESS_MS} ms"
                 )
             self.network.run(self.network.now_ms + 100)
 

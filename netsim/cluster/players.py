@@ -11,6 +11,7 @@ from node.game.operations import (
     PassDice,
     PlaceBet,
     Ready,
+    Rebuy,
     Reduce,
     Roll,
     SetPaused,
@@ -21,6 +22,7 @@ from node.game.operations import (
 from node.game.params import GameParams
 from node.game.seat import Seat
 from node.game.session import GameSession, Phase
+from node.replica.membership import SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 
@@ -36,6 +38,8 @@ CREATE_SESSION_PROBABILITY = 0.2
 """The probability per decision that a player creates a session while there are too few."""
 RESUME_PROBABILITY = 0.2
 """The probability per decision that a player resumes a paused table."""
+RESUME_PROBABILITY = 0.2
+"""The probability per decision that a player resumes a paused table, or unlocks a locked one."""
 BETS_MAX = 8
 """A simulated player with this many bets adds only line bets."""
 _SIDE_BETS = (
@@ -58,13 +62,23 @@ class Player:
         self._rng = rng
         self._workload = workload
         self._leave_probability = workload.leave_per_min * workload.think.us / 60_000_000
+        self._manage_probability = workload.manage_per_min * workload.think.us / 60_000_000
         self._pause_probability = workload.pause_per_min * workload.think.us / 60_000_000
 
     def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the player's next operations, based on the finalized state of its node."""
         if replica.pending or replica.player is None:
             return ()
-        game = replica.final.game
+        game, membership = replica.final.game, replica.final.membership
+        if membership.has_ended:
+            return ()
+        if self._manage_probability:
+            if self._rng.random() < self._manage_probability:
+                return (self._rng.choice((Rebuy(), Rebuy(), SetPaused(1), SetLocked(1))),)
+            if game.pause.manual and self._rng.random() < RESUME_PROBABILITY:
+                return (SetPaused(0),)
+            if membership.is_locked and self._rng.random() < RESUME_PROBABILITY:
+                return (SetLocked(0),)
         if len(game.sessions) < self._workload.sessions:
             # Usually only one player creates the session. An extra one is harmless.
             return (

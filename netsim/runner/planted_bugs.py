@@ -12,7 +12,7 @@ import os
 import subprocess
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
@@ -46,10 +46,14 @@ from consensus.simplex.views import Views
 from consensus.simplex.votes import Tally
 from netsim.checkers.dice_fairness import validate_dice
 from netsim.checkers.house_edge import ALL_TABLES, Sums, combine_sums, validate_edges
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.stopping_gains import validate_gains
+from netsim.runner.patcher import Bug, Patcher, Plant
+from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_BUGS, LIFECYCLE_SCENARIOS
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
+from netsim.stress.stopping import STRATEGIES, StoppingRun
 from node.game.craps.board import POINT
-from node.game.craps.rules import rules_for
 from node.game.players import Account
 from node.game.rules import Odds
 from node.game.session import GameSession, SessionEffect
@@ -67,49 +71,6 @@ from node.replica.membership import Membership
 from node.replica.peer_budget import PeerBudget
 from node.replica.replica import Replica
 from transport.base import parse_address
-
-Plant = Callable[["Patcher"], None]
-
-
-class Patcher:
-    """Replaces attributes of modules and classes, and restores them later."""
-
-    def __init__(self) -> None:
-        """Create a patcher with no active patches."""
-        self._originals: list[tuple[Any, str, Any]] = []
-
-    def patch(self, owner: Any, name: str, value: Any) -> None:
-        """Replace an attribute of a module, or of the class or base class that defines it."""
-        owner = next(
-            candidate
-            for candidate in getattr(owner, "__mro__", (owner,))
-            if name in candidate.__dict__
-        )
-        self._originals.append((owner, name, owner.__dict__[name]))
-        self._set(owner, name, value)
-
-    def undo(self) -> None:
-        """Restore all replaced attributes."""
-        for owner, name, value in reversed(self._originals):
-            self._set(owner, name, value)
-        self._originals.clear()
-
-    def _set(self, owner: Any, name: str, value: Any) -> None:
-        setattr(owner, name, value)
-        rules_for.cache_clear()  # Cached rules may have been computed from the old value.
-
-
-@dataclass(frozen=True, slots=True)
-class Bug:
-    """A planted bug, the scenario that exposes it, and the number of seeds allowed to find it."""
-
-    name: str
-    description: str
-    plant: Plant
-    scenario: str
-    seeds: int
-    needs_two_processes: bool = False
-    """True if the bug shows only as differing digests of processes with different hash seeds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -895,6 +856,7 @@ BUGS: tuple[Bug, ...] = (
         "behind-nat",
         1,
     ),
+    *LIFECYCLE_BUGS,
 )
 
 
@@ -904,6 +866,7 @@ def _with_byzantine(strategy: str, duration: str = "15s") -> str:
 
 
 _SCENARIO_TEXTS = {
+    **LIFECYCLE_SCENARIOS,
     "double-proposer": _with_byzantine("double-proposer"),
     "double-voter": _with_byzantine("double-voter"),
     "double-dealer": _with_byzantine("double-dealer"),
@@ -973,7 +936,6 @@ def planted(bug: Bug) -> Iterator[None]:
 
 def search_for_bug(bug: Bug, seeds: int | None = None) -> Finding:
     """Search for a planted bug, within its own budget of seeds unless `seeds` is given."""
-    scenario = load_selftest_scenario(bug.scenario)
     budget = bug.seeds if seeds is None else seeds
     if bug.needs_two_processes:
         for seed in range(budget):
@@ -984,11 +946,27 @@ def search_for_bug(bug: Bug, seeds: int | None = None) -> Finding:
                 )
         return Finding(bug, None, "")
     with planted(bug):
-        return _search(bug, scenario, budget)
+        return _search(bug, budget)
 
 
-def _search(bug: Bug, scenario: Scenario, seeds: int) -> Finding:
+def _search_for_gain(bug: Bug, seeds: int) -> Finding:
+    """Run a stopping strategy with more and more seeds, until it proves to be profitable."""
+    gains: list[float] = []
+    for seed in range(seeds):
+        try:
+            gains += StoppingRun(seed).run(bug.scenario)
+        except InvariantViolationError as error:
+            return Finding(bug, seed, str(error))
+        if alarm_text := validate_gains(bug.scenario, gains):
+            return Finding(bug, seed, alarm_text)
+    return Finding(bug, None, "")
+
+
+def _search(bug: Bug, seeds: int) -> Finding:
     """Run seeds until one violates a rule, or until the accumulated dice show a bias."""
+    if bug.scenario in STRATEGIES:
+        return _search_for_gain(bug, seeds)
+    scenario = load_selftest_scenario(bug.scenario)
     dice: Sums = {}
     for seed in range(seeds):
         outcome, _ = simulate(scenario, seed)
@@ -1028,7 +1006,7 @@ def print_digest(name: str, seed: int) -> None:
 def find_false_alarm(name: str, seeds: int) -> Finding | None:
     """Run a scenario with no bug planted. Return the false alarm if there is one, else None."""
     bug = Bug("none", "no bug is planted", lambda _patcher: None, name, seeds)
-    finding = _search(bug, load_selftest_scenario(name), seeds)
+    finding = _search(bug, seeds)
     return None if finding.seed is None else finding
 
 

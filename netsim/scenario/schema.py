@@ -67,7 +67,8 @@ COUNTERS = (
     "pauses", "resets", "corruptions", "wipes", "forks", "offenders_identified",
     "required_convictions", "convicted_for_votes", "convicted_for_dealings", "convicted_for_shares",
     "convicted_for_false_dealings", "stalls", "quarantines", "mtu_drops", "skewed_messages",
-    "hole_punches", "flood_responses",
+    "hole_punches", "flood_responses", "rebuys", "table_pauses", "locks", "returns", "removals",
+    "endings", "provisional_stacks",
 )  # fmt: skip
 """Names of the coverage counters that a scenario can require in `expect.counters`."""
 
@@ -162,6 +163,8 @@ class WorkloadSection(_Section, frozen=True):
     leave_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     pause_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     """How often each player tries to pause the table. The players soon resume it."""
+    manage_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
+    """How often each player rebuys, pauses or locks. If set, closing stacks are checked too."""
     bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
     """Chips in the table's bank. A small bank has to reject bets that it could not pay."""
 
@@ -371,9 +374,24 @@ class NewMember(Fault, tag="join", frozen=True):
 
 
 class Departure(Fault, tag="leave", frozen=True):
-    """A member gives up its seats and its vote. Its node keeps running."""
+    """A member gives up its seats and its vote. Its node keeps running.
+
+    With `returns`, the node instead stops for the duration of the fault, and the member then asks
+    for its vote again and plays on.
+    """
 
     nodes: Nodes = "random"
+    returns: bool = False
+
+
+class Removal(Fault, tag="remove", frozen=True):
+    """The validators approve the removal of a member, one after the other."""
+
+    nodes: Nodes = "random"
+
+
+class GameEnd(Fault, tag="end-game", frozen=True):
+    """The validators approve the end of the game, one after the other."""
 
 
 class FollowerFlood(Fault, tag="follower-flood", frozen=True):
@@ -383,7 +401,7 @@ class FollowerFlood(Fault, tag="follower-flood", frozen=True):
 AnyFault: TypeAlias = (
     DegradedLinks | Partition | Clog | BlackHole | Reset | LatencySpike | Throttle | Crash | Pause
     | SlowHost | ClockStep | DiskFull | LyingDisk | BitRot | MisdirectedWrite | Wipe | Restore
-    | VersionChange | NewMember | Departure | FollowerFlood
+    | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood
 )  # fmt: skip
 
 
@@ -732,8 +750,8 @@ def _validate_process_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
         )
     if workload.kind == "idle":
         yield "$.workload.kind", "workload idle needs tier core or node"
-    if workload.sessions > 1 or workload.leave_per_min:
-        yield "$.workload", "sessions and leave_per_min need tier core or node"
+    if workload.sessions > 1 or workload.leave_per_min or workload.manage_per_min:
+        yield "$.workload", "sessions, leave_per_min and manage_per_min need tier core or node"
     if workload.pause_per_min:
         yield "$.workload", "pause_per_min needs tier core or node"
     if scenario.nodes.faulty == "f+1":

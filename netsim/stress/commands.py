@@ -18,6 +18,7 @@ import click
 
 from netsim.byzantine import twins
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.stopping_gains import estimate_gain, validate_gains
 from netsim.stress.catch_up import BLOCKS, CatchUpRun
 
 PROGRESS_FILE = Path("runs/torture.json")
@@ -141,6 +142,31 @@ def catch_up(blocks: int, seed: int) -> None:
             click.echo(f"state sync {'on' if state_sync else 'off'}: {error}")
             sys.exit(1)
         click.echo(json.dumps({"state_sync": state_sync, **asdict(result)}))
+
+
+@stress.command("stopping")
+@click.option("--seeds", type=click.IntRange(2), default=40, show_default=True,
+              help="Number of tables for each strategy.")  # fmt: skip
+def stopping(seeds: int) -> None:
+    """Check that stopping a game is not profitable.
+
+    A validator freezes the table, withholds its share after it has seen the dice, or continues
+    from an earlier block. Each line shows what a strategy gains over honest play.
+    """
+    from netsim.stress.stopping import STRATEGIES, StoppingRun
+
+    for strategy in STRATEGIES:
+        gains: list[float] = []
+        for seed in range(seeds):
+            try:
+                gains += StoppingRun(seed).run(strategy)
+            except InvariantViolationError as error:
+                click.echo(f"{strategy}, seed {seed}: {error}")
+                sys.exit(1)
+        alarm_text = validate_gains(strategy, gains)
+        click.echo(alarm_text or f"{strategy}: {estimate_gain(gains).describe()}")
+        if alarm_text:
+            sys.exit(1)
 
 
 @stress.command("twins")

@@ -110,7 +110,12 @@ class CoreTierRun:
         self.network = cluster.network
         identities = [PublicKey(cluster.identity_of(slot)) for slot in range(scenario.table_size)]
         self._ledger = AccountingChecker(chain_id, params, identities, cluster.verify)
-        self._observer = EffectObserver(cluster, self._ledger, self.faulty)
+        self._observer = EffectObserver(
+            cluster,
+            self._ledger,
+            self.faulty,
+            checks_cash_out=bool(scenario.workload.manage_per_min),
+        )
         self._evidence = EvidenceMonitor(cluster, sorted(self._strategies), self.faulty)
         self._players = PlayerDriver(scenario, cluster, self.faulty, self._make_rng)
         self._injector = FaultInjector(scenario, cluster, self._players, self._make_rng)
@@ -271,7 +276,8 @@ class CoreTierRun:
             return
         rolls = len(self.cluster.rolls) - self._rolls_at_heal
         if not self._are_players_stopped:
-            if rolls >= (scenario.liveness.rolls if scenario.workload.kind == "play" else 0):
+            rolls_needed = scenario.liveness.rolls if scenario.workload.kind == "play" else 0
+            if rolls >= rolls_needed or self._has_ended():
                 self._are_players_stopped = True
                 self._players.stop()
         elif self._is_idle():
@@ -290,6 +296,11 @@ class CoreTierRun:
     def _running_honest_hosts(self) -> list[int]:
         return [slot for slot in self.cluster.honest if self.network.is_up(slot)]
 
+    def _has_ended(self) -> bool:
+        return any(
+            self.cluster.replicas[slot].final.membership.has_ended for slot in self.cluster.honest
+        )
+
     def _is_idle(self) -> bool:
         """Return True if all running honest replicas have the same state and no pending work."""
         replicas = [
@@ -299,7 +310,9 @@ class CoreTierRun:
         ]
         have_same_state = all(replica.final.root == replicas[0].final.root for replica in replicas)
         return have_same_state and not any(
-            replica.engine.is_active or replica.pending or replica.final.closed
+            replica.engine.is_active
+            or replica.final.closed
+            or (replica.pending and not replica.final.membership.has_ended)
             for replica in replicas
         )
 
@@ -316,6 +329,7 @@ class CoreTierRun:
                 reference, running, since=since
             ).items():
                 self.trace.count(name, count)
+        self.trace.count("endings", self._has_ended())
         self._reporter.record_final_counters()
 
     # Violations.

@@ -12,15 +12,13 @@ from netsim.model.distributions import US_PER_MS
 from netsim.model.host import Disk
 from netsim.model.network_model import Links, Rates, pairs_between, pairs_of
 from netsim.scenario import schema as s
+from netsim.tiers.core_lifecycle import LifecycleDriver
 from netsim.tiers.core_players import PlayerDriver
 from netsim.tiers.faults import VERSION_RESTART_MS, VERSION_SEED_LABEL, describe_fault
-from node.game.operations import Leave
 from node.replica.membership import SetVote
 
 ADMISSION_POLL_MS = 250
 """Interval at which the injector checks whether a joining member has been admitted."""
-LEAVE_RETRY_MS = 1_000
-"""Interval at which a departing member repeats its request to leave until it succeeds."""
 REBOOT_MS = 500
 """Delay before a host restarts after a disk fault has ended in a power cut."""
 
@@ -48,6 +46,7 @@ class FaultInjector:
         self._network = cluster.network
         self._trace = cluster.network.trace
         self._players = players
+        self._lifecycle = LifecycleDriver(scenario, cluster, players)
         self._make_rng = make_rng
         self._stay_down: Sequence[int] = ()
 
@@ -107,7 +106,9 @@ class FaultInjector:
             case s.Throttle():
                 network.model.set_rates(nodes, Rates(fault.up, fault.down))
                 network.at(end_ms, lambda: network.model.set_rates(nodes, None))
-            case s.NewMember() | s.Departure() | s.FollowerFlood():
+            case s.Departure() | s.Removal() | s.GameEnd():
+                self._lifecycle.inject(fault, end_ms - now_ms)
+            case s.NewMember() | s.FollowerFlood():
                 self._change_membership(fault, end_ms)
             case _:
                 for node in nodes:
@@ -266,16 +267,10 @@ class FaultInjector:
 
     # Membership changes.
 
-    def _change_membership(
-        self, fault: s.NewMember | s.Departure | s.FollowerFlood, end_ms: int
-    ) -> None:
+    def _change_membership(self, fault: s.NewMember | s.FollowerFlood, end_ms: int) -> None:
         cluster = self._cluster
         running = [slot for slot in cluster.honest if self._network.is_up(slot)]
         if not running:
-            return
-        if isinstance(fault, s.Departure):
-            for node in s.listed_nodes(fault):
-                self._leave(node)
             return
         if isinstance(fault, s.FollowerFlood):
             start_follower_flood(cluster, running[0], end_ms)
@@ -285,26 +280,6 @@ class FaultInjector:
             self._trace.count("joins")
             cluster.submit(running[0], cluster.admission_of(index))
             self._complete_join(index)
-
-    def _leave(self, node: int) -> None:
-        """Make a member give up its seats and its vote, and retry until both are done."""
-        network, cluster = self._network, self._cluster
-        self._players.remove_player(node)
-        if network.is_up(node) and not cluster.replicas[node].pending:
-            final = cluster.replicas[node].final
-            if final.game.seated_in(node) is None and not final.membership.members[node].wants_vote:
-                self._trace.count("departures")
-                return
-            cluster.submit(node, *self._leave_operations(node), SetVote(0))
-        network.at(network.now_ms + LEAVE_RETRY_MS, lambda: self._leave(node))
-
-    def _leave_operations(self, node: int) -> Sequence[Leave]:
-        sessions = self._cluster.replicas[node].final.game.sessions
-        return [
-            Leave(slot)
-            for slot, session in enumerate(sessions)
-            if session and node in session.seat_of
-        ]
 
     def _complete_join(self, index: int) -> None:
         """Boot a new member's node once it is admitted, then make it a validator and a player."""
@@ -317,6 +292,9 @@ class FaultInjector:
             )
             if is_admitted:
                 network.boot(index)
+            elif self._scenario.workload.manage_per_min and self._players.is_playing:
+                # The table may have been locked.
+                cluster.submit(network.rng.choice(cluster.honest), cluster.admission_of(index))
         elif network.is_up(index) and cluster.replicas[index].player is not None:
             cluster.submit(index, SetVote(1))
             self._players.add_player(index)

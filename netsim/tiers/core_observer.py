@@ -26,6 +26,7 @@ from netsim.checkers.accounting import AccountingChecker, closing_block_of
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.memory_bounds import exceeded_bounds
 from netsim.cluster.craps_cluster import CrapsCluster
+from node.game.cash_out import cash_out
 from node.game.receipts import BlockResult
 from node.replica.effects import BlockExecuted
 from node.replica.peer_budget import BLOCK_US
@@ -49,7 +50,12 @@ class EffectObserver:
     """
 
     def __init__(
-        self, cluster: CrapsCluster, ledger: AccountingChecker, faulty: Sequence[int]
+        self,
+        cluster: CrapsCluster,
+        ledger: AccountingChecker,
+        faulty: Sequence[int],
+        *,
+        checks_cash_out: bool,
     ) -> None:
         """Create the observer of one table.
 
@@ -57,12 +63,15 @@ class EffectObserver:
             cluster: The table's replicas and network.
             ledger: The independent ledger, to which every finalized block is posted.
             faulty: Hosts that are Byzantine or have a faulty disk. Their state is not checked.
+            checks_cash_out: Whether to check the closing stacks after every block, which is slow.
         """
         self._cluster = cluster
         self._network = cluster.network
         self._trace = cluster.network.trace
         self._ledger = ledger
         self._faulty = faulty
+        self._checks_cash_out = checks_cash_out
+        self._cashed_out_height = 0
         self._faulty_votes: dict[tuple[int, int, int, bool], bytes] = {}
         # Virtual time at which an honest node first stored a block: by block hash until the block
         # is finalized, and then by the timestamp in its header.
@@ -106,10 +115,13 @@ class EffectObserver:
         if header.parent_view == 0 and header.epoch:
             self._ledger.new_epoch()
             self._trace.count("epochs")
-        validators = self._cluster.invariants.validator_count(header.epoch)
+        validators = [host for host, _ in self._cluster.invariants.keys_at(header.epoch)]
+        self._ledger.lifecycle.on_block(
+            header.epoch, validators, closes_betting=bool(result.closed)
+        )
         block_hash = self._cluster.invariants.hash_at(header.height)
         self._ledger.apply_block(
-            block_hash, header.time_ms, parts, result, validator_count=validators
+            block_hash, header.time_ms, parts, result, validator_count=len(validators)
         )
         stored_ms = self._stored_ms_by_hash.pop(block_hash, now_ms)
         self._stored_ms_by_block_time[result.time_ms] = stored_ms
@@ -206,6 +218,19 @@ class EffectObserver:
         if state.height == height == self._ledger.height:
             chips = [account.chips for account in state.game.accounts]
             self._ledger.compare(host, chips, state.game.bank)
+            if height > self._cashed_out_height:  # All hosts have the same state at one height.
+                self._cashed_out_height = height
+                self._check_lifecycle(host, state)
+
+    def _check_lifecycle(self, host: int, state: ChainState) -> None:
+        membership = state.membership
+        removed = [slot for slot, member in enumerate(membership.members) if member.removed]
+        self._ledger.lifecycle.compare(
+            host, removed, is_locked=membership.is_locked, ended=membership.has_ended
+        )
+        if self._checks_cash_out:
+            bought_in = [account.bought_in for account in state.game.accounts]
+            self._ledger.compare_closing(host, cash_out(state.game).stacks, bought_in)
 
     def _check_reveal(self, host: int, data: bytes) -> None:
         invariants = self._cluster.invariants

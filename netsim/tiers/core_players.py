@@ -37,7 +37,9 @@ class PlayerDriver:
         self._faulty = faulty
         self._make_rng = make_rng
         self._players: dict[int, Player | BetsOnlyPlayer] = {}
-        self._is_playing = True
+        self._away: dict[int, bool] = {}
+        self.is_playing = True
+        """False once `stop` has been called."""
 
     def add_player(self, slot: int) -> None:
         """Start a player on a host, unless the host is faulty or the workload is idle."""
@@ -55,13 +57,13 @@ class PlayerDriver:
             first_ms = FIRST_TURN_MS + round(slot * 1_000 / workload.bets_per_s)
             self._network.at(first_ms, lambda: self._take_turn(slot, interval_ms, None))
 
-    def remove_player(self, slot: int) -> None:
-        """Stop the simulated player on a host, if the host has one."""
-        self._players.pop(slot, None)
+    def set_away(self, slot: int, *, is_away: bool) -> None:
+        """Stop or resume the simulated player on a host."""
+        self._away[slot] = is_away
 
     def stop(self) -> None:
         """Stop all simulated players, so that the table can become idle."""
-        self._is_playing = False
+        self.is_playing = False
 
     def schedule(self, operation: s.ScriptedOperation) -> None:
         """Schedule a scripted operation. Its virtual time must be in the future."""
@@ -71,8 +73,8 @@ class PlayerDriver:
         network = self._network
         delay_ms = int(interval_ms * (0.5 + rng.random())) if rng is not None else interval_ms
         network.at(network.now_ms + delay_ms, lambda: self._take_turn(slot, interval_ms, rng))
-        player = self._players.get(slot)
-        if not self._is_playing or player is None or not self._is_responsive(slot):
+        player = None if self._away.get(slot) else self._players.get(slot)
+        if not self.is_playing or player is None or not self._is_responsive(slot):
             return
         operations = player.next_operations(self._cluster.replicas[slot])
         if operations:

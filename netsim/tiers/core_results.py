@@ -66,6 +66,10 @@ class ResultReporter:
         trace.count("refusals", tally.refusals)
         trace.count("dealings", tally.dealings)
         trace.count("bets_settled", tally.settled)
+        trace.count("rebuys", tally.rebuys)
+        trace.count("table_pauses", tally.table_pauses)
+        trace.count("locks", tally.locks)
+        trace.count("provisional_stacks", tally.provisional_stacks)
         trace.count("crashes", self._network.counts.crashes)
         trace.count("mtu_drops", self._network.model.counters.mtu_drops)
 

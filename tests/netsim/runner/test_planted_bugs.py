@@ -5,7 +5,16 @@ These tests cover the bugs that are found quickly. `netsim selftest` covers all 
 
 import pytest
 
-from netsim.runner.planted_bugs import BUGS, find_false_alarm, planted, search_for_bug, seed_budgets
+from netsim.runner.planted_bugs import (
+    BUGS,
+    find_false_alarm,
+    load_selftest_scenario,
+    planted,
+    search_for_bug,
+    seed_budgets,
+)
+from netsim.runner.planted_lifecycle_bugs import LIFECYCLE_SCENARIOS
+from netsim.runner.simulate import simulate
 from node.game.craps.bets import CrapsBet
 from node.game.craps.rules import CrapsRules, load_rules
 from node.game.rules import BetKey
@@ -22,7 +31,7 @@ QUICK_BUGS = (
     "false-dealing-ignored", "wrong-offender", "signature-unchecked", "impure-execution",
     "no-spam-delay", "early-close", "private-address", "absent-shooter", "final-not-stored",
     "certificate-not-stored", "action-not-stored", "draft-leaks-vote", "set-order",
-    "budget-per-member",
+    "budget-per-member", "contract-refunded", "rebuy-miscounted", "sole-validator",
 )  # fmt: skip
 """Bugs that are found in about a second each, and `set-order`, which starts two processes."""
 
@@ -48,6 +57,22 @@ def test_planted_bug_is_found_within_its_seed_budget(name: str) -> None:
 @pytest.mark.parametrize("scenario", seed_budgets())
 def test_selftest_scenario_without_planted_bug_raises_no_false_alarm(scenario: str) -> None:
     assert find_false_alarm(scenario, 1) is None  # one seed; `netsim selftest` runs the full budget
+
+
+@pytest.mark.long
+@pytest.mark.simulation
+@pytest.mark.parametrize("name", ["roll-refunded", "roll-repeated", "earlier-block-counts"])
+def test_bug_that_makes_stopping_profitable_is_found_by_the_statistics(name: str) -> None:
+    [bug] = [bug for bug in BUGS if bug.name == name]
+    assert search_for_bug(bug).text.startswith("stopping: ")
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize("name", LIFECYCLE_SCENARIOS)
+def test_short_lifecycle_scenario_reaches_every_event_that_it_expects(name: str) -> None:
+    outcome, _ = simulate(load_selftest_scenario(name), 0)
+    assert (outcome.verdict, outcome.missing) == ("ok", ())
 
 
 def test_there_are_at_least_15_planted_bugs_with_unique_names() -> None:

@@ -282,7 +282,7 @@ async def test_proxy_breaks_connection_if_target_is_not_listening() -> None:
         ("[nodes]\nnewcomers = 1\n", "line 5: newcomers need tier core"),
         ('[workload]\nkind = "bets-only"\n', "line 5: workload bets-only needs tier core"),
         ('[workload]\nkind = "idle"\n', "line 5: workload idle needs tier core or node"),
-        ("[workload]\nsessions = 2\n", "line 4: sessions and leave_per_min need tier core"),
+        ("[workload]\nsessions = 2\n", "line 4: sessions, leave_per_min and manage_per_min need"),
         ('[topology]\nkind = "room"\n', "line 5: topology room needs tier core"),
     ],
 )

@@ -1,0 +1,89 @@
+"""An independent model of a table's removals, lock and end (PROTOCOL 13).
+
+The model does not know of convictions, so it requires that convicted validators approve nothing.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+from netsim.checkers.invariants import InvariantViolationError
+
+ADMIT, SET_VOTE, REMOVE, END_GAME, SET_LOCKED = 20, 22, 23, 24, 25
+APPROVAL_MS = 5 * 60_000
+VALIDATORS_MIN = 2
+
+
+class LifecycleChecker:
+    """Follows the successful operations of a table, and decides its motions by itself.
+
+    The methods raise `InvariantViolationError` for what the validators have not decided.
+    """
+
+    def __init__(self, founders: int) -> None:
+        """Start with a running table whose first epoch has this many validators."""
+        self._validators_min = min(VALIDATORS_MIN, founders)
+        self._validators: Sequence[int] = range(founders)
+        self._epoch = 0
+        self._approvals: dict[tuple[int, ...], dict[int, int]] = {}  # motion -> approver -> time
+        self._removed: dict[int, None] = {}
+        self._without_vote: dict[int, None] = {}
+        self._is_locked = self._must_end = False
+
+    def on_block(self, epoch: int, validators: Sequence[int], *, closes_betting: bool) -> None:
+        """Record the start of a block, with the member slots of its epoch's validators."""
+        if self._must_end and (closes_betting or epoch != self._epoch):
+            raise InvariantViolationError("lifecycle: play goes on after a majority has ended it")
+        if len(validators) < self._validators_min:
+            raise InvariantViolationError(
+                f"lifecycle: epoch {epoch} has only the validators {list(validators)}"
+            )
+        self._epoch, self._validators = epoch, validators
+
+    def on_operation(self, player: int, operation: Sequence[Any], time_ms: int) -> int | None:
+        """Record a successful operation. Return the slot of the member that it removes, if any."""
+        tag = operation[0]
+        if player in self._removed:
+            raise InvariantViolationError(f"lifecycle: the removed player {player} acted")
+        if tag in {ADMIT, REMOVE, END_GAME, SET_LOCKED} and player not in self._validators:
+            raise InvariantViolationError(f"lifecycle: follower {player} made operation {tag}")
+        if tag == ADMIT and self._is_locked:
+            raise InvariantViolationError("lifecycle: a locked table accepted an approval")
+        if tag == SET_LOCKED:
+            self._is_locked = bool(operation[1])
+        elif tag == SET_VOTE and operation[1]:
+            self._without_vote.pop(player, None)
+        elif tag == SET_VOTE:
+            self._without_vote[player] = None
+        elif tag in {REMOVE, END_GAME} and self._passes(player, tuple(operation), time_ms):
+            if tag == REMOVE:
+                self._removed[operation[1]] = self._without_vote[operation[1]] = None
+                return int(operation[1])
+            self._must_end = True
+        return None
+
+    def _passes(self, player: int, motion: tuple[int, ...], time_ms: int) -> bool:
+        approvals = self._approvals.setdefault(motion, {})
+        approvals[player] = time_ms
+        count = sum(
+            slot in self._validators and slot not in self._removed and time_ms < at_ms + APPROVAL_MS
+            for slot, at_ms in approvals.items()
+        )
+        n = len(self._validators)
+        if motion[0] == REMOVE and motion[1] in self._validators:
+            return count >= n - (n - 1) // 3
+        return 2 * count > n
+
+    def compare(self, host: int, removed: Sequence[int], *, is_locked: bool, ended: bool) -> None:
+        """Check the removed slots, the lock and the end that a host reports after a block."""
+        if (list(removed), is_locked) != (sorted(self._removed), self._is_locked):
+            raise InvariantViolationError(
+                f"lifecycle: host {host} has removed {list(removed)} and lock {is_locked}, but "
+                f"the checker has {sorted(self._removed)} and {self._is_locked}"
+            )
+        staying = [slot for slot in self._validators if slot not in self._without_vote]
+        # Up to f of the staying validators may have been convicted or dropped as inactive.
+        tolerated = (len(self._validators) - 1) // 3
+        if ended and not self._must_end and len(staying) - tolerated >= self._validators_min:
+            raise InvariantViolationError(
+                f"lifecycle: host {host} ended the table, although validators {staying} stay"
+            )

@@ -1,0 +1,54 @@
+"""The description of a planted bug, and the patcher that plants it in the running code."""
+
+# ruff: noqa: ANN401
+# Any attribute of any module or class can be patched.
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from node.game.craps.rules import rules_for
+
+Plant = Callable[["Patcher"], None]
+
+
+class Patcher:
+    """Replaces attributes of modules and classes, and restores them later."""
+
+    def __init__(self) -> None:
+        """Create a patcher with no active patches."""
+        self._originals: list[tuple[Any, str, Any]] = []
+
+    def patch(self, owner: Any, name: str, value: Any) -> None:
+        """Replace an attribute of a module, or of the class or base class that defines it."""
+        owner = next(
+            candidate
+            for candidate in getattr(owner, "__mro__", (owner,))
+            if name in candidate.__dict__
+        )
+        self._originals.append((owner, name, owner.__dict__[name]))
+        self._set(owner, name, value)
+
+    def undo(self) -> None:
+        """Restore all replaced attributes."""
+        for owner, name, value in reversed(self._originals):
+            self._set(owner, name, value)
+        self._originals.clear()
+
+    def _set(self, owner: Any, name: str, value: Any) -> None:
+        setattr(owner, name, value)
+        rules_for.cache_clear()  # Cached rules may have been computed from the old value.
+
+
+@dataclass(frozen=True, slots=True)
+class Bug:
+    """A planted bug, the scenario that exposes it, and the number of seeds allowed to find it."""
+
+    name: str
+    description: str
+    plant: Plant
+    scenario: str
+    """The name of a scenario, or of a stopping strategy."""
+    seeds: int
+    needs_two_processes: bool = False
+    """True if the bug shows only as differing digests of processes with different hash seeds."""

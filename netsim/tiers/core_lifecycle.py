@@ -1,0 +1,116 @@
+"""Members of a core-tier table that leave, return, remove each other and end the game."""
+
+from collections.abc import Callable
+from functools import partial
+
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.cluster.craps_cluster import CrapsCluster
+from netsim.scenario import schema as s
+from netsim.tiers.core_players import PlayerDriver
+from node.game.operations import Leave
+from node.replica.membership import EndGame, Membership, Motion, Remove, SetVote
+
+RETRY_MS = 500
+"""Interval at which a member repeats a request until it has taken effect."""
+STALL_MS = 10_000
+"""A table that finalizes no block for this long after a departure has stalled."""
+_HARMLESS_FAULTS = (s.Departure, s.Removal, s.GameEnd, s.NewMember)
+
+
+class LifecycleDriver:
+    """Carries out the `leave`, `remove` and `end-game` faults of one table."""
+
+    def __init__(self, scenario: s.Scenario, cluster: CrapsCluster, players: PlayerDriver) -> None:
+        """Create the driver. It pauses the simulated player of a member who is away."""
+        self._cluster, self._network, self._players = cluster, cluster.network, players
+        self._away: set[int] = set()
+        self._is_healthy = not scenario.byzantine and all(
+            isinstance(fault, _HARMLESS_FAULTS) for fault in scenario.fault
+        )
+
+    def inject(self, fault: s.Departure | s.Removal | s.GameEnd, duration_ms: int) -> None:
+        """Start a fault. A member who leaves and returns is away for `duration_ms`."""
+        if isinstance(fault, s.GameEnd):
+            self._repeat(partial(self._approve, EndGame()))
+        for node in s.listed_nodes(fault):
+            if isinstance(fault, s.Removal):
+                self._repeat(partial(self._approve, Remove(node)))
+            elif isinstance(fault, s.Departure) and node not in self._away:
+                self._away.add(node)
+                self._players.set_away(node, is_away=True)
+                self._repeat(partial(self._leave, node, duration_ms if fault.returns else None))
+
+    def _repeat(self, attempt: Callable[[], bool]) -> None:
+        """Call `attempt` now and every `RETRY_MS`, until it returns True or play has stopped."""
+        if not attempt() and self._players.is_playing:
+            self._network.at(self._network.now_ms + RETRY_MS, partial(self._repeat, attempt))
+
+    def _running(self) -> dict[int, Membership]:
+        cluster = self._cluster
+        running = filter(self._network.is_up, cluster.honest)
+        return {host: cluster.replicas[host].final.membership for host in running}
+
+    def _approve(self, motion: Motion) -> bool:
+        """Let one more validator approve a motion. Return True if nothing is left to decide."""
+        for host, membership in self._running().items():
+            if membership.has_ended:
+                return True
+            if isinstance(motion, Remove) and membership.is_removed(motion.slot):
+                self._network.trace.count("removals")
+                return True
+            replica = self._cluster.replicas[host]
+            approvers = membership.open_motions(replica.final.time_ms).get(motion, ())
+            if membership.may_approve(host) and host not in approvers:
+                self._cluster.submit(host, motion)
+                break
+        return False
+
+    def _leave(self, node: int, away_ms: int | None) -> bool:
+        """Give up the seats and the vote. Return True once the table no longer needs the node."""
+        network, running = self._network, self._running()
+        if node not in running:
+            return False
+        replica, membership = self._cluster.replicas[node], running[node]
+        if not (membership.has_ended or membership.is_removed(node)):
+            session = replica.final.game.seated_in(node)
+            if replica.pending:
+                return False
+            if session is not None or membership.members[node].wants_vote:
+                self._cluster.submit(node, SetVote(0) if session is None else Leave(session))
+                return False
+        slots = membership.validator_slots
+        if (node in slots and not membership.has_ended) or any(
+            running[slot].epoch < membership.epoch for slot in slots if slot in running
+        ):
+            return False
+        network.trace.count("departures")
+        if away_ms is not None:
+            network.perform(node, replica.flush())
+            network.crash(node, "left the table")
+            height = self._cluster.invariants.height if away_ms >= STALL_MS else -1
+            network.at(network.now_ms + away_ms, partial(self._return, node, height))
+        return True
+
+    def _return(self, node: int, height: int) -> None:
+        """Restart a member's node, and check that the table went on after block `height`."""
+        has_ended = any(replica.final.membership.has_ended for replica in self._cluster.replicas)
+        is_expected = self._is_healthy and self._players.is_playing and not has_ended
+        if is_expected and self._cluster.invariants.height == height:
+            raise InvariantViolationError(f"L no block became final after member {node} left")
+        if not self._network.is_up(node):
+            self._network.boot(node)
+        self._repeat(partial(self._request_vote, node))
+
+    def _request_vote(self, node: int) -> bool:
+        replica = self._cluster.replicas[node]
+        membership = replica.final.membership
+        if membership.has_ended or membership.is_removed(node):
+            return True
+        if not membership.members[node].wants_vote:
+            if not replica.pending:
+                self._cluster.submit(node, SetVote(1))
+            return False
+        self._away.remove(node)
+        self._players.set_away(node, is_away=False)
+        self._network.trace.count("returns")
+        return True
