@@ -70,6 +70,8 @@ MODULES = (
     "node/game/session.py",
     "node/game/shared_state.py",
     "node/game/state.py",
+    "node/group/evidence.py",
+    "node/network/result_exchange.py",
 )  # fmt: skip
 """The modules to mutate: those that validate input from other nodes and players."""
 TESTS = (
@@ -77,6 +79,8 @@ TESTS = (
     "tests/consensus/simplex/test_views.py",
     "tests/consensus/test_evidence.py",
     "tests/consensus/test_light_client.py",
+    "tests/node/group/test_evidence.py",
+    "tests/node/network/test_result_exchange.py",
     "tests/consensus/protocol/test_messages.py",
     "tests/consensus/crypto/test_signing.py",
     "tests/consensus/crypto/test_merkle.py",

@@ -20,6 +20,9 @@ Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 _SIX_FIELDS = array_head(6)
 """The CBOR header of a six-element array. A seat and a bet each have six fields."""
 
+_Call = Annotated[int, msgspec.Meta(ge=0, le=2)]
+"""A bet's on or off call. It is part of a key in the rules' caches, so it must be bounded."""
+
 
 class Seat(msgspec.Struct, gc=False):
     """A player's seat and bets in one session.
@@ -86,7 +89,7 @@ def parse_seat(leaf: bytes) -> Seat | None:
         return None
     player, last_ms, riding, ready, sitting_out, bets = decode_as(
         leaf,
-        tuple[Uint, Uint, Bit, Bit, Bit, tuple[tuple[Uint, Uint, Uint, Uint, Uint, Uint], ...]],
+        tuple[Uint, Uint, Bit, Bit, Bit, tuple[tuple[Uint, Uint, Uint, Uint, _Call, Uint], ...]],
     )
     return Seat(
         player,

@@ -180,6 +180,9 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
         len(roll.positions) > dealers for roll in beacon.pending
     ):
         raise RefutedError("the state has more pending secrets than the rules allow")
+    for session in filter(None, state.game.sessions):
+        # This raises on an impossible point, before the rules would cache anything for it.
+        session.rules.settle(session.board, {}, 0)
     seals: list[bytes] = [epoch.hash for epoch in epochs[1:]]
     if header.flags == BlockFlag.SEAL:
         seals.append(block_hash(block.header))

@@ -136,6 +136,10 @@ class ResultStore:
         self._replace(summary.chain_id, new)
         return True
 
+    def discard(self, chain_id: bytes) -> None:
+        """Delete a table's results, because they are on a branch that this node's chain refutes."""
+        self._replace(chain_id, [])
+
     def confirm(self, chain_id: bytes, result_id: bytes | None = None) -> None:
         """Make a result count. The confirmation applies to this summary only.
 

@@ -33,12 +33,12 @@ POLL_SECONDS = 1
 
 
 def is_stored(results: ResultStore, chain_id: bytes, height: int) -> bool:
-    """Return True if this node's block at `height` can add nothing to a table's stored result."""
+    """Return True if the stored result is this node's at `height`, and has no pending roll."""
     best = results.best(chain_id)
     return (
         best is not None
         and best.source == Source.OWN
-        and best.summary.height >= height
+        and best.summary.height == height
         and best.summary.status != Status.ROLL_PENDING
     )
 
@@ -94,8 +94,7 @@ class ResultKeeper:
             OperatorError: The journal cannot be read, or the result cannot be written.
         """
         if (version := self._version()) != self._written:
-            self._results.add(self._complete(self._draft()), Source.OWN)
-            self._written = version
+            self._save(*self._complete(self._draft()), version)
         best = self._results.get(self._table.chain_id)
         assert best is not None, "the store accepts every result of this node's own tables"
         return best.summary
@@ -126,10 +125,9 @@ class ResultKeeper:
             return
         try:
             draft = self._draft()
-            result = await trio.to_thread.run_sync(self._complete, draft, abandon_on_cancel=True)
+            outcome = await trio.to_thread.run_sync(self._complete, draft, abandon_on_cancel=True)
             if self._results.verified(self._table.chain_id) == draft.stored:  # else merge again
-                self._results.add(result, Source.OWN)
-                self._written = version
+                self._save(*outcome, version)
         except OperatorError as error:
             log.warning("result not written reason=%s", error)
 
@@ -155,17 +153,30 @@ class ResultKeeper:
             evidence = build_evidence(self._table, state, block, seals, replica.known_shares())
         return _Draft(state, evidence, self._results.verified(self._table.chain_id))
 
-    def _complete(self, draft: _Draft) -> Result:
-        """Merge a draft with the stored result. Without usable evidence, keep only the summary."""
+    def _complete(self, draft: _Draft) -> tuple[Result, str]:
+        """Merge a draft with the stored result. Without usable evidence, keep only the summary.
+
+        Returns:
+            The result, and a message if this node's chain refutes the stored one, otherwise "".
+        """
+        state, stored = draft.state, draft.stored
         try:
             proved = read_evidence(draft.evidence, verify, is_trusted=True)
         except (DecodeError, RefutedError) as error:
-            log.warning("result has no evidence height=%d reason=%s", draft.state.height, error)
-            summary, stored = summarize(self._table.descriptor, draft.state), draft.stored
-            return stored if stored and stored.summary == summary else Result(summary, b"")
-        stored = draft.stored if draft.state.closed else None
-        result = merge_result(proved, stored, self._identity, self._load_own_shares)
-        if isinstance(result, str):
-            log.error("a peer's result conflicts with this node's chain reason=%s", result)
-            result = result_of(proved)
-        return result if len(result.evidence) <= EVIDENCE_BYTES_MAX else Result(result.summary, b"")
+            log.warning("result has no evidence height=%d reason=%s", state.height, error)
+            summary = summarize(self._table.descriptor, state)
+            return stored if stored and stored.summary == summary else Result(summary, b""), ""
+        if stored is not None and stored.summary.height < state.height and not state.closed:
+            stored = None  # It has nothing to add.
+        merged = merge_result(proved, stored, self._identity, self._load_own_shares)
+        result, conflict = (result_of(proved), merged) if isinstance(merged, str) else (merged, "")
+        if len(result.evidence) > EVIDENCE_BYTES_MAX:
+            result = Result(result.summary, b"")
+        return result, conflict
+
+    def _save(self, result: Result, conflict: str, version: object) -> None:
+        if conflict:
+            log.error("a peer's result is not on this node's chain reason=%s", conflict)
+            self._results.discard(self._table.chain_id)
+        self._results.add(result, Source.OWN)
+        self._written = version

@@ -118,7 +118,9 @@ def load_results(data_dir: DataDir, keys: Keys, running: bytes = b"") -> ResultS
             continue
         try:
             with closing(open_for_reading(table_dir.root)) as store:
-                if not is_stored(results, chain_id, store.final_height()):
+                height, stored = store.final_height(), results.verified(chain_id)
+                is_behind = stored is not None and stored.summary.height > height
+                if not (is_behind or is_stored(results, chain_id, height)):
                     _write_result(results, load_table(table_dir.table), store, data_dir, keys)
         except OperatorError as error:
             log.info("result not updated table=%s reason=%s", chain_id[:4].hex(), error)
