@@ -47,7 +47,7 @@ class ProvenShare(Record, frozen=True):
 
 
 class KnownShares(Record, frozen=True):
-    """All that is known of the secrets of the roll that block `close_hash` closed (PROTOCOL 16).
+    """The known shares of the roll that block `close_hash` closed (PROTOCOL 16.5).
 
     Attributes:
         settle: The settle item if every secret is reconstructed. The other fields are then empty.

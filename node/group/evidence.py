@@ -1,4 +1,4 @@
-"""Evidence for the result of a table, and offline settlement of pending rolls (PROTOCOL 16).
+"""Evidence for the result of a table, and offline settlement of pending rolls (PROTOCOL 16.4).
 
 The evidence proves the state after one final block: the signed descriptor, the epoch changes, the
 block's finality proof and a snapshot. A receiver trusts none of it and recomputes the summary.
@@ -28,6 +28,7 @@ from consensus.protocol.messages import BlockFlag, Header, block_hash
 from consensus.vss.dealing import BATCH, DealHeader, HeldShares, verify_plaintext
 from consensus.vss.reveal import RevealPayload
 from node.game.receipts import RollResult
+from node.game.session import Phase
 from node.group.summary import Result, summarize
 from node.proofs.replay import MissingError, RefutedError
 from node.proofs.verifier import prove_epochs, read_table_params
@@ -42,6 +43,15 @@ from node.replica.state import (
     genesis_state,
 )
 from node.storage.table_file import Table
+
+WORK_MAX = 1 << 16
+"""The most work that a proved state may need. A unit is one share, or one bet in one outcome.
+
+The founder of a fake table could otherwise sign a state that takes many minutes to evaluate. The
+limit allows 16 players with 100 bets each on a pending roll.
+"""
+ACCOUNTS_PER_UNIT = 16
+"""Dividing a pool among this many accounts costs about as much as valuing one bet."""
 
 
 class ResultEvidence(Record, frozen=True):
@@ -130,7 +140,7 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
     """Verify a result of this rules version. Return the state that it proves, or an error message.
 
     The summary must equal the one that follows from the evidence. The work is limited by the size
-    of the evidence and by the limits on validators and pending rolls. No input raises an exception.
+    of the evidence and by `WORK_MAX`. No input raises an exception.
     """
     try:
         proved = read_evidence(result.evidence, verify)
@@ -175,11 +185,10 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
         raise RefutedError(f"the snapshot is not the state after block {header.height}")
     if state.height != header.height:
         raise RefutedError(f"the state of block {header.height} has height {state.height}")
-    beacon, dealers = state.beacon, len(state.membership.validator_slots)
-    if len(beacon.pending) > PENDING_ROLLS_MAX or any(
-        len(roll.positions) > dealers for roll in beacon.pending
-    ):
-        raise RefutedError("the state has more pending secrets than the rules allow")
+    if (pending := len(state.beacon.pending)) > PENDING_ROLLS_MAX:
+        raise RefutedError(f"{pending} rolls are pending, but the limit is {PENDING_ROLLS_MAX}")
+    if (work := _work_of(state)) > WORK_MAX:
+        raise RefutedError(f"the state needs {work} units of work, but the limit is {WORK_MAX}")
     for session in filter(None, state.game.sessions):
         # This raises on an impossible point, before the rules would cache anything for it.
         session.rules.settle(session.board, {}, 0)
@@ -187,6 +196,17 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
     if header.flags == BlockFlag.SEAL:
         seals.append(block_hash(block.header))
     return ProvedState(evidence, state, tuple(seals))
+
+
+def _work_of(state: ChainState) -> int:
+    """Return the units of work to reconstruct a state's pending rolls and to value its bets."""
+    secrets = sum(len(roll.positions) for roll in state.beacon.pending)
+    work = secrets * len(state.membership.validator_slots)
+    for session in filter(None, state.game.sessions):
+        bets = sum(len(seat.bets) for seat in session.seats if seat is not None)
+        cases = len(session.rules.outcome_weights) if session.phase == Phase.CLOSED else 1
+        work += cases * (1 + bets + len(state.game.accounts) // ACCOUNTS_PER_UNIT)
+    return work
 
 
 def merge_result(

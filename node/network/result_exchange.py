@@ -1,4 +1,4 @@
-"""Exchange of a group's results over a link to another computer (PROTOCOL 16.5).
+"""Exchange of a group's results over a link to another computer (PROTOCOL 16.6).
 
 Each side offers the results that count for it, and offers a result again when it improves. The
 other side fetches what it lacks, one chunk at a time, then verifies, merges and stores it.

@@ -19,7 +19,7 @@ from node.group.evidence import (
     read_evidence,
     verify_result,
 )
-from node.group.summary import Result, summarize
+from node.group.summary import Result, Summary, summarize
 from node.proofs.replay import chain_of_records, finality_of
 from node.replica.state import ChainState, state_roots
 from tests.node.signed_table import SignedTable
@@ -69,10 +69,13 @@ class ResultTable(SignedTable):
         assert isinstance(proved, ProvedState), proved
         return self._merge(host, proved, stored)
 
-    def forge(self, state: ChainState, height: int, claimed: int = 0) -> Result:
+    def forge(
+        self, state: ChainState, height: int, claimed: int = 0, summary: Summary | None = None
+    ) -> Result:
         """Return a result for `state` at `height`, signed by the founders as a block of epoch 0.
 
-        The block's header has the height `claimed`, if that is given.
+        The block's header has the height `claimed`, if that is given. By default, the summary is
+        the state's own.
         """
         state = replace(state, position=replace(state.position, height=height))
         roots = state_roots(
@@ -90,7 +93,8 @@ class ResultTable(SignedTable):
         )
         certificate = Certificate(VoteKind.FINALIZE, 0, 9, hashed, bitmap(range(n), n), signatures)
         block = FinalHeader(encode(header), (), encode(certificate))
-        return Result(summarize(table.descriptor, state), build_evidence(table, state, block, ()))
+        summary = summary or summarize(table.descriptor, state)
+        return Result(summary, build_evidence(table, state, block, ()))
 
     def _merge(self, host: int, proved: ProvedState, stored: Result | None) -> Result:
         load = self.network.hosts[host].disk.load

@@ -1,22 +1,29 @@
 """A result's evidence proves its summary, and settles a pending roll exactly as the chain does."""
 
+import copy
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass, replace as replace_field
+from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from consensus.beacon.block_items import Settle
+from consensus.crypto.merkle import MerkleTree
 from consensus.crypto.signing import Domain, parse_envelope, sign_envelope, verify
-from consensus.encoding import decode_as, digest, encode
+from consensus.encoding import DecodeError, decode_as, digest, encode
 from consensus.protocol.effects import NOTHING_RECOVERED, Recovered
 from consensus.protocol.messages import Certificate
 from consensus.vss.dealing import DealHeader, HeldShares, parse_plaintext
 from consensus.vss.reveal import RevealPayload
 from node.game.receipts import RollResult
+from node.game.seat import parse_seat
+from node.game.session import GameSession
+from node.game.state import GameState
 from node.group.evidence import (
+    WORK_MAX,
     ProvedState,
     ResultEvidence,
     merge_result,
@@ -26,6 +33,7 @@ from node.group.evidence import (
     verify_result,
 )
 from node.group.summary import Result, Status, Summary
+from node.replica.membership import SetVote
 from node.replica.state import Snapshot
 from tests.node.group.stalled_tables import ResultTable
 
@@ -327,11 +335,56 @@ def test_signed_state_that_the_rules_cannot_produce_is_refused(withheld: Withhel
     [roll] = beacon.pending
     unknown = replace(roll.positions[0], batch=99)
     for pending, problem in (
-        ((roll,) * 65, "more pending secrets"),
-        ((replace(roll, positions=roll.positions * 2),), "more pending secrets"),
+        ((roll,) * 65, "65 rolls are pending"),
         ((replace(roll, positions=(unknown,)),), "the rules cannot produce"),
     ):
         forged = type(beacon).from_leaves(beacon.context, beacon.leaves())
         forged.pending = pending
         assert problem in str(verify_result(forged_branch(withheld, 50, beacon=forged), verify))
     assert "has height 50" in str(verify_result(forged_branch(withheld, 50, claimed=60), verify))
+
+
+def with_game(withheld: Withheld, change: Callable[[GameState, GameSession], object]) -> Result:
+    """Return the stalled result, signed again after `change` has edited its game and session."""
+    state = read_evidence(withheld.stalled[0].evidence, verify).state
+    change(state.game, next(filter(None, state.game.sessions)))
+    # Decoding rebuilds the Merkle trees, so that the root covers the change.
+    leaves, context = state.game.leaves(), withheld.table.context
+    game = GameState.from_leaves(context.params, leaves)
+    return withheld.table.forge(replace(state, game=game), 50, summary=withheld.settled)
+
+
+def test_signed_state_that_would_take_long_or_fill_the_caches_is_refused(
+    withheld: Withheld,
+) -> None:
+    def add_sessions(game: GameState, session: GameSession) -> None:
+        empty = copy.copy(session)
+        empty.seats, empty.layout, empty.tree = [], 0, MerkleTree()
+        game.sessions += [empty] * (WORK_MAX // len(session.rules.outcome_weights))
+
+    def set_point(_game: GameState, session: GameSession) -> None:
+        session.board = (77, *session.board[1:])
+
+    assert "units of work" in str(verify_result(with_game(withheld, add_sessions), verify))
+    with pytest.raises(KeyError):
+        read_evidence(with_game(withheld, set_point).evidence, verify)
+    with pytest.raises(DecodeError):
+        parse_seat(encode((0, 0, 0, 0, 0, ((1, 0, 10, 1, 77, 0),))))
+
+
+def test_result_of_an_ended_table_verifies_and_no_later_block_replaces_it() -> None:
+    table = ResultTable(2)
+    table.play(1, 120_000)
+    table.submit_and_wait(1, SetVote(0))
+    table.network.run(table.network.now_ms + 60_000)
+    ended = merged(table.result(0), table.result(1))
+    assert ended.summary.status == Status.ENDED
+    later = table.forge(ResultTable(2).proved(0).state, 1_000_000)
+    assert "conflicts with block" in str(as_observer(later, ended))
+
+
+def test_evidence_matches_its_schema(withheld: Withheld) -> None:
+    pycddl = pytest.importorskip("pycddl")
+    text = (Path(__file__).parents[3] / "docs/bitcraps.cddl").read_text(encoding="utf-8")
+    schema = pycddl.Schema(f"start = result-evidence\n{text}")
+    schema.validate_cbor(withheld.stalled[0].evidence)

@@ -202,7 +202,7 @@ async def test_a_thousand_results_fill_only_the_senders_share_of_the_store(
         result = of_other_version(game, number)
         node.exchange.work.clear()  # The next test covers the pauses.
         await node.exchange.accept(PEER, result.summary.chain_id, encode(result))
-    assert len(node.store.held(result.summary.group)) == SENDER_BYTES_MAX // RESULT_BYTES_MIN
+    assert len(node.store.held(bytes(16))) == SENDER_BYTES_MAX // RESULT_BYTES_MIN
     await node.exchange.accept(b"h" * 32, game.table.chain_id, encode(game.earlier))
     assert node.store.verified(game.table.chain_id) == game.earlier
 

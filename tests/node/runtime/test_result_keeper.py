@@ -9,6 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked, wait_all_threads_completed
 
+from consensus.protocol.effects import Recovered
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams, encode_params
@@ -87,7 +88,7 @@ async def test_withheld_roll_is_settled_like_on_the_chain_at_this_table_and_at_t
         shooter = runtimes[0]
         bets = [PlaceBet(0, CrapsBet.PASS, 0, 30), PlaceBet(0, CrapsBet.FIELD, 0, 10)]
         await shooter.submit([CreateSession(1), Sit(0), *bets, Ready(0)])
-        await until(lambda: shooter.replica.final.beacon.can_close())
+        await until(lambda: bool(shooter.replica.final.beacon.can_close()))
         await shooter.submit([Roll(0)])
         await until(lambda: all(runtime.replica.final.closed for runtime in runtimes))
         height = shooter.replica.final.beacon.pending[0].height
@@ -127,7 +128,7 @@ async def test_result_is_written_every_minute_and_as_soon_as_the_table_is_blocke
 ) -> None:
     table, is_blocked = ResultTable(2), False
     results = ResultStore(tmp_path / "results", table.identity_of(0))
-    exchange = ResultExchange(results, bytes(16), table.identity_of(0), lambda _id: pytest.fail(""))
+    exchange = ResultExchange(results, bytes(16), table.identity_of(0), lambda _id: Recovered())
 
     async def is_written_after(rolls: int, seconds: int) -> bool:
         stored = len(table.records)
