@@ -47,7 +47,7 @@ class ResultTable(SignedTable):
     def resume(self) -> None:
         """Deliver reveals again, until every node has settled the pending roll on the chain."""
         self.network.should_drop = None
-        self._run_until(lambda: not any(replica.final.closed for replica in self.replicas))
+        self.run_until(lambda: not any(replica.final.closed for replica in self.replicas))
 
     def proved(self, host: int) -> ProvedState:
         """Return a node's final state with its evidence."""
