@@ -13,7 +13,7 @@ import click
 from node.cli.demo_table import NAMES, DemoPlan, DemoReport, open_table, play_rolls, prepare
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import input_validation
-from node.cli.play import run_terminal
+from node.cli.play import attach_terminal
 from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
 from node.cli.web import guests_option, serve_web_ui
@@ -21,7 +21,6 @@ from node.client.status_text import QuitTexts
 from node.errors import OperatorError
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import NodeSummary, common_height
-from node.storage.table_file import load_table, rules_of
 
 DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""
@@ -155,12 +154,10 @@ def _run_interactive(plan: DemoPlan, guests: int | None) -> int | None:
 
     async def play() -> int:
         async with open_table(plan, nodes):
-            rules = rules_of(load_table(user_node.data_dir.require_current().table))
-            async with (
-                serve_web_ui(user_node.data_dir, guests),
-                await open_control(user_node.data_dir.root) as client,
-            ):
-                await run_terminal(client, rules, first="sit", quit_texts=QUIT_ENDS_DEMO)
+            data_dir = user_node.data_dir
+            async with serve_web_ui(data_dir, guests):
+                client = await open_control(data_dir.root)
+                await attach_terminal(data_dir, client, QUIT_ENDS_DEMO, first="sit")
         return 0
 
     click.echo("Seating the bots. `help` lists the commands, `quit` ends the demo.", err=True)

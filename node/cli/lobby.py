@@ -34,7 +34,6 @@ from node.cli.options import (
 from node.cli.play import ReadLine, SeatOptions, check_strategy, keyboard, run_seat, seat_options
 from node.cli.table_options import (
     TableArguments,
-    describe_params,
     table_options,
 )
 from node.client.status_text import as_sentence
@@ -45,6 +44,7 @@ from node.game.registry import rules_of_table, validate_offered_params
 from node.game.rules import GameRules
 from node.group.result_store import ResultStore
 from node.group.summary import PlayerResult
+from node.group.table_rules import describe_params
 from node.network.address_book import AddressBook, load_address_book
 from node.network.interfaces import announced_addresses
 from node.network.invite import TABLE_INVITE, Invite, OtherRulesError, format_invite

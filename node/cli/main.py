@@ -10,6 +10,7 @@ Every error is one line on standard error that names the offending value and the
 
 from collections.abc import Iterator, Mapping, Sequence
 from importlib import import_module
+from keyword import iskeyword
 from types import MappingProxyType
 
 import click
@@ -26,7 +27,7 @@ COMMAND_GROUPS = (
     ("Playing", ("demo", "host", "join", "start", "play", "status", "standings", "limits")),
     (
         "Managing your table and seat",
-        ("invite", "admit", "remove", "lock", "unlock", "end", "leave"),
+        ("invite", "admit", "remove", "lock", "unlock", "end", "continue", "new-game", "leave"),
     ),
     (
         "Managing your data",
@@ -45,7 +46,7 @@ _MODULES = MappingProxyType({
     "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",
     "fairness": "fairness", "verify": "proofs", "prove": "proofs", "receipt": "proofs",
     "start": "lobby", "tables": "tables", "standings": "standings",
-    "log": "log", "doctor": "doctor",
+    "log": "log", "doctor": "doctor", "continue": "next_game", "new-game": "next_game",
 })  # fmt: skip
 """The module of `node.cli` that defines each command."""
 
@@ -59,7 +60,7 @@ class _LazyCommands(Mapping[str, click.Command]):
     # `typing.override` requires Python 3.12.
     def __getitem__(self, name: str) -> click.Command:  # type: ignore[explicit-override]
         module = import_module(f"node.cli.{_MODULES[name]}")
-        command = getattr(module, "import_" if name == "import" else name)
+        command = getattr(module, f"{name}_" if iskeyword(name) else name.replace("-", "_"))
         assert isinstance(command, click.Command)
         return command
 

@@ -19,7 +19,7 @@ from node.cli.options import command_text, data_option, input_validation, requir
 from node.cli.standby import fork_standby
 from node.cli.web import guests_option, page_options, serve_web_ui
 from node.client.commands import LINE_CHARS_MAX
-from node.client.play import AutoApprover, Bot, Terminal
+from node.client.play import AutoApprover, Bot, Terminal, agree_to_offers
 from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
 from node.client.strategies import STRATEGIES
 from node.client.strategies.moves import Strategy
@@ -29,6 +29,7 @@ from node.game.rules import GameRules
 from node.network.mdns import LAN_POLL_SECONDS, advertise_table
 from node.runtime.control import Control, NodeAccess
 from node.runtime.control_socket import ControlClient, open_control
+from node.runtime.next_game import hand_over
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import serve_node
 from node.storage.config import Config, DataDir, read_config
@@ -244,7 +245,8 @@ def play(
                 _, keys, config = _load(data_dir)
             seat = replace(DEFAULT_SEAT, bluetooth=bluetooth, votes=not no_vote)
             return await run_seat(data_dir, table, keys, config, seat, interactive=True)
-        await _attach_terminal(data_dir, client)
+        farewell = QUIT_DETACHES.farewell.replace("`bitcraps play`", command_text(data_dir, "play"))
+        await attach_terminal(data_dir, client, replace(QUIT_DETACHES, farewell=farewell))
         return 0
 
     async def attach_with_page() -> int:
@@ -317,6 +319,7 @@ async def run_seat(
         services = await stack.enter_async_context(trio.open_nursery())
         serve = partial(serve_node, json_log=seat.json_log, bluetooth=bluetooth)
         monitored: Control | None = None
+        previous: ProtocolRuntime | None = None
         while True:
             async with trio.open_nursery() as nursery:
                 runtime: ProtocolRuntime = await nursery.start(serve, data_dir, table, keys, config)
@@ -326,17 +329,14 @@ async def run_seat(
                     monitored = Control(runtime)
                     _start_services(services, data_dir, seat, monitored)
                 monitored.follow(runtime)
-                if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
-                    nursery.start_soon(_advertise, runtime, config.nickname)
-                elif runtime.rejoining is not None:
-                    nursery.start_soon(runtime.rejoining.accept_for_bot)
-                nursery.start_soon(_request_vote, runtime, seat)
-                if seat.admit_all:
-                    nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
+                if previous is not None:
+                    hand_over(previous, runtime, nursery)
+                    previous = None  # Free the old table's state.
+                _start_table_tasks(nursery, runtime, seat, config.nickname)
                 await _run_player(runtime, seat, read if interactive else None)
             if runtime.next_table is None:
                 break
-            table = runtime.next_table
+            previous, table = runtime, runtime.next_table
         services.cancel_scope.cancel()
     return 0
 
@@ -349,6 +349,21 @@ def _start_services(
         nursery.start_soon(_serve_metrics, node, seat.metrics)
     if seat.page_port is not None or seat.guests is not None:
         nursery.start_soon(_serve_page, data_dir, seat)
+
+
+def _start_table_tasks(
+    nursery: trio.Nursery, runtime: ProtocolRuntime, seat: SeatOptions, nickname: str
+) -> None:
+    """Start the tasks that end when the node leaves this table."""
+    nursery.start_soon(_request_vote, runtime, seat)
+    if seat.admit_all:
+        nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
+    if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
+        nursery.start_soon(_advertise, runtime, nickname)
+        return
+    nursery.start_soon(_run_until_node_stops, partial(agree_to_offers, Control(runtime)))
+    if runtime.rejoining is not None:
+        nursery.start_soon(runtime.rejoining.accept_for_bot)
 
 
 async def _run_player(runtime: ProtocolRuntime, seat: SeatOptions, read: ReadLine | None) -> None:
@@ -439,23 +454,25 @@ async def keyboard() -> AsyncIterator[ReadLine]:
         nursery.cancel_scope.cancel()
 
 
-async def _attach_terminal(data_dir: DataDir, client: ControlClient) -> None:
+async def attach_terminal(
+    data_dir: DataDir, client: ControlClient, quit_texts: QuitTexts, first: str = ""
+) -> None:
     """Run the terminal for a node in another process, reconnecting after a restart or move."""
     is_playing = True
-    farewell = QUIT_DETACHES.farewell.replace("`bitcraps play`", command_text(data_dir, "play"))
-    quit_texts = replace(QUIT_DETACHES, farewell=farewell)
     async with keyboard() as read:
         while is_playing:
             table = require_table(data_dir)
             async with client:
                 try:
-                    await run_terminal(client, rules_of(table), quit_texts=quit_texts, read=read)
+                    await run_terminal(
+                        client, rules_of(table), quit_texts=quit_texts, first=first, read=read
+                    )
                     is_playing = False
                 except* NodeEndedError:
                     if require_table(data_dir).chain_id == table.chain_id:
                         click.echo("\n  The node has stopped. Reconnecting...")
             if is_playing:
-                client = await _reconnect(data_dir)
+                client, first = await _reconnect(data_dir), ""
 
 
 async def _reconnect(data_dir: DataDir) -> ControlClient:

@@ -6,10 +6,10 @@ from typing import NamedTuple
 import click
 
 from consensus.encoding import Record
-from node.cli.table_options import format_rule_value
 from node.game.options import OptionFormat, rule_help
 from node.game.params import GameParams
 from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS
+from node.group.table_rules import format_rule_value
 
 
 class RuleRow(NamedTuple):

@@ -11,10 +11,10 @@ import trio
 from consensus.crypto.signing import PublicKey, key_id
 from consensus.protocol.validators import faults_tolerated
 from node.cli.options import data_option, input_validation, select_table, table_option
-from node.cli.table_options import describe_params
 from node.client.status_text import as_sentence, waiting_text
 from node.client.terminal import fault_tolerance_text
 from node.errors import FORGED_DATA_ERRORS, OperatorError
+from node.group.table_rules import describe_params
 from node.network.address_book import load_address_book
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import (

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from node.client.status_text import games_text, join_names
+from node.client.status_text import games_text
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -31,6 +31,8 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
+from node.runtime.control import NextGame
+from node.views.next_game import join_names
 from node.views.table import PayoutView, TableView
 
 LINE_CHARS_MAX = 200
@@ -39,7 +41,7 @@ SUGGESTION_CUTOFF = 0.7
 _COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
-    "end", "same", "rebuy", "pause", "resume", "standings",
+    "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -104,7 +106,9 @@ class Help:
     topic: str = ""
 
 
-Command: TypeAlias = Play | Message | Redraw | WatchGame | ListPlayers | ShowStandings | Help | Quit
+Command: TypeAlias = (
+    Play | NextGame | Message | Redraw | WatchGame | ListPlayers | ShowStandings | Help | Quit
+)
 
 
 def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
@@ -112,6 +116,8 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
     if len(line) > LINE_CHARS_MAX:
         return Message(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
     words = line.lower().split()
+    if request := _parse_next_game(words, view):
+        return request
     if words[:1] not in (["admit"], ["remove"], ["help"], ["?"]):
         words = _verb_first(tokenize(line))
     match words:
@@ -169,6 +175,26 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             )
         case _:
             return _parse_bet(words, view, rules)
+
+
+def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Message | None:
+    """Parse `continue`, `start` and `new game`. Return None for any other command."""
+    match words:
+        case ["continue"]:
+            return NextGame(offer=view.next_game.offer)
+        case ["start"]:
+            return NextGame(action="start")
+        case ["new", "game", *options]:
+            choices = {word for word in options if "=" not in word} - {"stacks"}
+            if choices not in (set(), {"keep"}, {"fresh"}):
+                return Message(
+                    "type `new game` for fresh stacks or `new game keep`, followed by any rules "
+                    "to change, such as buy_in=500"
+                )
+            rules = tuple(word for word in options if "=" in word)
+            return NextGame(action="new", keep_stacks="keep" in choices, rules=rules)
+        case _:
+            return None
 
 
 def _verb_first(words: list[str]) -> list[str]:

@@ -35,7 +35,7 @@ from node.game.rules import GameRules
 from node.replica.effects import SubmissionResult
 from node.replica.membership import Admit
 from node.replica.mempool import AnyOperation
-from node.runtime.control import NodeAccess, wait_for_change
+from node.runtime.control import NextGame, NodeAccess, wait_for_change
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
@@ -174,17 +174,23 @@ class Terminal:
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
                 nursery.start_soon(self._report_delay, line, command)
+            case NextGame():
+                self._pending[command] = line
+                nursery.start_soon(self._execute, line, command)
             case Quit():
                 raise AssertionError("`run` handles Quit before dispatching")
 
     async def _execute(
-        self, line: str, command: Play | WatchGame | ListPlayers | ShowStandings
+        self, line: str, command: Play | WatchGame | ListPlayers | ShowStandings | NextGame
     ) -> None:
         """Execute a command, and remove it from the pending commands when it finishes."""
         try:
             match command:
                 case Play():
                     await self._submit(line, command)
+                case NextGame():
+                    await self._node.next_game(command)
+                    await self._refresh()
                 case WatchGame(session):
                     await self._show_game(session)
                 case ShowStandings():
@@ -243,10 +249,8 @@ class Terminal:
         return message
 
     async def _wait_until_idle(self) -> None:
-        """Wait until no command is pending and no roll is in progress."""
-        while self._pending or not (
-            self._view.session < 0 or self._view.betting or self._view.ended
-        ):
+        """Wait until no command is pending, and no roll or next game is about to happen."""
+        while self._pending or _is_busy(self._view):
             self._changed = trio.Event()
             await self._changed.wait()
 
@@ -283,6 +287,13 @@ class Terminal:
             self._show(standings_text(final))
 
 
+def _is_busy(view: TableView) -> bool:
+    next_game = view.next_game
+    if next_game.is_possible and next_game.has_agreed:
+        return not next_game.is_left_alone
+    return not (view.session < 0 or view.betting or view.ended)
+
+
 class AutoApprover:
     """Client that approves requests to join the table, except those of uninvited guests."""
 
@@ -307,6 +318,29 @@ class AutoApprover:
                     await _try_submit(self._node, approvals)
                 with trio.move_on_after(RETRY_SECONDS if approvals else math.inf):
                     await wait_for_change(events, view)
+
+
+async def agree_to_offers(node: NodeAccess) -> None:
+    """Agree to the next game that another player proposes, as a bot does. Never propose one.
+
+    Raises:
+        NodeEndedError: The node stopped, or moved to the next game.
+    """
+    refused = ""
+
+    def is_asked(view: TableView) -> bool:
+        return view.next_game.offer not in {"", refused} and not view.next_game.has_agreed
+
+    while True:
+        offer = (await node.wait_for_view(is_asked)).next_game.offer
+        try:
+            await node.next_game(NextGame(offer=offer))
+        except NodeEndedError:
+            raise
+        except OperatorError as error:
+            log.info("the bot does not agree to the next game reason=%s", error)
+            refused = offer
+        await trio.sleep(RETRY_SECONDS)  # Checking a peer's rules is expensive.
 
 
 class Bot:

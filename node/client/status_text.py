@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from node.runtime.control import LeaveReply
+from node.views.next_game import join_names
 from node.views.table import GameView, MotionView, TableView
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
@@ -120,6 +121,8 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
             messages.append(waiting_text(after.quorum_shortfall, after.offline))
         elif before.quorum_shortfall:
             messages.append("Enough players are back online. Play resumes.")
+    if after.next_game.text not in {"", before.next_game.text}:
+        messages.append(after.next_game.text)
     if after.version_text not in {"", before.version_text}:
         messages.append(as_sentence(after.version_text))
     if after.offer_text != before.offer_text:
@@ -161,9 +164,3 @@ def _game_text(game: GameView, view: TableView) -> str:
 def as_sentence(clause: str) -> str:
     """Capitalize a clause and end it with a period."""
     return f"{clause[:1].upper()}{clause[1:]}."
-
-
-def join_names(names: Sequence[str]) -> str:
-    """Join names as an English list, such as `anna, ben and carla`."""
-    *leading, last = names or [""]
-    return f"{', '.join(leading)} and {last}" if leading else last

@@ -50,8 +50,15 @@ COMMAND_HELP = (
     ("remove NAME", "vote to remove a player from the table for good"),
     ("lock, unlock", "stop letting new players in, or start again"),
     ("end game", "vote to end the game for everyone"),
+    ("continue, new game", "play on after a game has stopped, or start afresh"),
     ("table", "show the table again (or just press Enter)"),
 )
+DETAILED_HELP = (
+    ("new game keep", "keep everyone's stack instead of starting with the buy-in"),
+    ("new game NAME=VALUE", "also change game, buy_in, bank or any table rule"),
+    ("start", "begin the next game without those who have not agreed"),
+)
+"""Entries that only `help NAME` shows, so that the list of commands fits on one screen."""
 
 
 def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDTH) -> str:
@@ -70,7 +77,9 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
         *(_wrap_labeled("  pending  ", " · ".join(pending), width) if pending else ()),
         *(() if view.ended else _wrap_labeled("  ", tolerance, width)),
         *(line for text in member_notices(view) for line in _wrap_labeled("  ", text, width)),
+        *(line for text in view.next_game.cashed_out for line in _wrap_labeled("  ", text, width)),
         *_wrap_labeled("  ", turn_text(view), width),
+        *(_wrap_labeled("  ", view.next_game.text, width) if view.next_game.text else ()),
     ]
     return "\n".join(line.rstrip() for line in parts) + "\n"
 
@@ -418,10 +427,11 @@ def help_text(
         width: The maximum line width.
     """
     bets, others = rules.bet_help, (*COMMAND_HELP, ("quit", quit_help))
+    topic = "new" if topic == "new game" else topic
     if topic == "bets":
         rows = bets
     elif topic:
-        rows = [row for row in (*bets, *others) if topic in _keywords(row)]
+        rows = [row for row in (*bets, *others, *DETAILED_HELP) if topic in _keywords(row)]
         if not rows and (word := _bet_word(topic, rules)):
             rows = [row for row in bets if word in _keywords(row)]
     else:

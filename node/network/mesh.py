@@ -20,6 +20,7 @@ import trio
 
 from consensus.protocol.messages import FrameType
 from node.errors import OperatorError
+from node.group.next_game import NEXT_GAME_FRAME
 from node.network import backoff
 from node.network.address_book import AddressBook
 from node.network.admission import DELEGATED_INVITE_FRAME
@@ -78,11 +79,18 @@ _MESH_FRAME_TYPES = frozenset(
         OBSERVED_ADDRESSES_FRAME,
         DELEGATED_INVITE_FRAME,
         RESULT_FRAME,
+        NEXT_GAME_FRAME,
     }
 )
 """Frame types that the mesh handles itself and does not pass to the replica."""
 _THROTTLED_FRAME_TYPES = frozenset(
-    {int(FrameType.PEER_ADDRS), OBSERVED_ADDRESSES_FRAME, DELEGATED_INVITE_FRAME, RESULT_FRAME}
+    {
+        int(FrameType.PEER_ADDRS),
+        OBSERVED_ADDRESSES_FRAME,
+        DELEGATED_INVITE_FRAME,
+        RESULT_FRAME,
+        NEXT_GAME_FRAME,
+    }
 )
 """Mesh frame types that are expensive to process, so each one delays reading from its sender."""
 
@@ -116,6 +124,18 @@ class AdmissionHandler(Protocol):
 
     def receive_delegation(self, member: bytes, frame: bytes) -> bool:
         """Handle a frame about an invite that one member serves for another; False if malformed."""
+        ...
+
+
+class NextGameReceiver(Protocol):
+    """Handles the frames with which members agree on the next game (PROTOCOL 17)."""
+
+    def hello(self, peer: bytes) -> list[bytes]:
+        """Return the frames to send to a member of the group that is at another table."""
+        ...
+
+    def receive(self, peer: bytes, frame: bytes) -> bool:
+        """Handle a frame from the member with this identity key; False if it is malformed."""
         ...
 
 
@@ -180,6 +200,7 @@ class Mesh:
         """Link changes that `take_changes` has not returned yet."""
         self.admission: AdmissionHandler | None = None
         """Handles links from newcomers. If None, only members may connect."""
+        self.next_game: NextGameReceiver | None = None
         self.local_links: LocalLinkProvider | None = None
         self.results: ResultExchange | None = None
         """Exchanges the group's results on every link. If None, such frames are dropped."""
@@ -739,6 +760,10 @@ class Mesh:
                 session = self._result_sessions.get(link)
                 if session is None or session.receive(frame):
                     continue
+            if frame[0] == NEXT_GAME_FRAME and (
+                self.next_game is None or self.next_game.receive(peer.identity, frame)
+            ):
+                continue
             if frame[0] != FrameType.PEER_ADDRS:
                 remaining.append(frame)
                 continue

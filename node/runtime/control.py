@@ -9,7 +9,7 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Annotated, Any, TypeAlias, TypeVar
+from typing import Annotated, Any, Literal, TypeAlias, TypeVar
 
 import msgspec
 import trio
@@ -27,6 +27,7 @@ from node.runtime.guest_actions import RELAYED_BYTES_MAX
 from node.runtime.reporting import diagnose, node_status, standings_report, table_view
 from node.runtime.runtime import ProtocolRuntime
 from node.views.diagnosis import diagnosis_to_dict
+from node.views.next_game import NextGameView
 from node.views.table import TableView
 
 log = logging.getLogger(__name__)
@@ -36,6 +37,8 @@ OPERATIONS_PER_SECOND = 2_000
 """Sustained rate limit per client: more than any player needs, less than a table can finalize."""
 OPERATIONS_BURST = 8_192
 ERROR_CHARS_MAX = 400
+RULES_MAX = 128
+"""Maximum changes to the rules in one request; more than any game has rules."""
 
 Id = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
 
@@ -141,6 +144,27 @@ class LeaveTable(_Request, frozen=True, tag="leave"):
     force: bool = False
 
 
+class NextGame(_Request, frozen=True, tag="next_game"):
+    """Consent to the next game, at a table that has ended or is stalled (PROTOCOL 17).
+
+    The reply comes at once. When the next game starts, the node closes all connections, and the
+    view's `chain` changes.
+
+    Attributes:
+        action: `continue` with the same rules and stacks, propose a `new` game, or `start` without
+            the players who have not agreed.
+        offer: With `continue`: agree to these terms instead, from the view's `next_game.offer`.
+        keep_stacks: With `new`: players keep their stacks instead of getting the buy-in.
+        rules: With `new`: the changes to the rules, as `NAME=VALUE`. The names include `game`,
+            `buy_in` and `bank`.
+    """
+
+    action: Literal["continue", "new", "start"] = "continue"
+    offer: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    keep_stacks: bool = False
+    rules: Annotated[tuple[str, ...], msgspec.Meta(max_length=RULES_MAX)] = ()
+
+
 class Stop(_Request, frozen=True, tag="stop"):
     """Shut the node down gracefully."""
 
@@ -218,6 +242,12 @@ class LeaveReply(msgspec.Struct, frozen=True):
     ended: bool = False
 
 
+class NextGameReply(msgspec.Struct, frozen=True):
+    """Reply to `NextGame`: the state of the agreement after the request."""
+
+    next_game: NextGameView
+
+
 class StopReply(msgspec.Struct, frozen=True):
     """Reply to `Stop`: confirms that the node is shutting down."""
 
@@ -236,6 +266,7 @@ Request: TypeAlias = (
     | GetInvite
     | SetGuestAddress
     | LeaveTable
+    | NextGame
     | Stop
 )
 Reply: TypeAlias = (
@@ -248,6 +279,7 @@ Reply: TypeAlias = (
     | InviteReply
     | GuestAddressReply
     | LeaveReply
+    | NextGameReply
     | StopReply
 )
 REPLIES: dict[type[Request], type[Reply]] = {
@@ -262,6 +294,7 @@ REPLIES: dict[type[Request], type[Reply]] = {
     GetInvite: InviteReply,
     SetGuestAddress: GuestAddressReply,
     LeaveTable: LeaveReply,
+    NextGame: NextGameReply,
     Stop: StopReply,
 }
 _decode_request = msgspec.json.Decoder(Request | Watch).decode
@@ -347,6 +380,10 @@ class NodeAccess(ABC):
     async def leave(self, *, force: bool) -> LeaveReply:
         """Leave the table and stop the node. See `LeaveTable`."""
         return await self._call_expecting(LeaveTable(force=force), LeaveReply)
+
+    async def next_game(self, request: NextGame) -> NextGameView:
+        """Consent to the next game, and return the state of the agreement."""
+        return (await self._call_expecting(request, NextGameReply)).next_game
 
     async def stop(self) -> None:
         """Shut the node down gracefully."""
@@ -434,6 +471,8 @@ class Control(NodeAccess):
                 return GuestAddressReply(address)
             case LeaveTable(force=force):
                 return await self._leave(force=force)
+            case NextGame():
+                return NextGameReply(await self._consent(request))
             case Stop():
                 log.info("stop requested by a client")
                 runtime.stop()
@@ -447,6 +486,19 @@ class Control(NodeAccess):
         log.info("the local player has left handed_over=%s", handed_over)
         runtime.stop()
         return LeaveReply(handed_over=handed_over, ended=runtime.replica.final.membership.has_ended)
+
+    async def _consent(self, request: NextGame) -> NextGameView:
+        handler = self._runtime.next_game
+        if handler is None:
+            raise OperatorError("this node has no data directory, so it cannot change tables")
+        match request.action:
+            case "continue":
+                await handler.continue_game(request.offer)
+            case "new":
+                await handler.new_game(request.rules, keeps_stacks=request.keep_stacks)
+            case "start":
+                handler.start()
+        return handler.view()
 
     def _check_rate(self, operations: int) -> None:
         now_ms = round(trio.current_time() * 1000)

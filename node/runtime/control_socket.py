@@ -25,6 +25,7 @@ from node.runtime.control import (
     REPLIES,
     Control,
     Id,
+    NextGame,
     NodeAccess,
     Reply,
     Request,
@@ -307,7 +308,7 @@ class ControlClient(NodeAccess):
         await self._connection.aclose()
 
     async def call(self, request: Request) -> Reply:  # type: ignore[explicit-override]  # typing.override is 3.12
-        """Send a request and return its reply. Retries after a disconnect, except for `Submit`."""
+        """Send a request and return its reply. Retries after a disconnect if that is safe."""
         for _ in range(ATTEMPTS_MAX):
             connection = self._connection
             try:
@@ -315,7 +316,7 @@ class ControlClient(NodeAccess):
                 return msgspec.convert(reply, REPLIES[type(request)])
             except _DisconnectedError:
                 await self._replace_connection(connection)
-            if isinstance(request, Submit):
+            if isinstance(request, Submit | NextGame):
                 break
         raise OperatorError(CONNECTION_LOST)
 

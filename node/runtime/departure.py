@@ -43,6 +43,8 @@ class Departure:
             is_up: Returns True if a slot is this node's own, or this node has a link to it.
             submit: Submits operations of the local player, and returns their results.
         """
+        self.wants_vote = True
+        """False if the node runs with `--no-vote`."""
         self._replica = replica
         self._is_up = is_up
         self._submit = submit
@@ -59,6 +61,7 @@ class Departure:
         A vote is not given up if that would end or stall the game. Returns when nothing is left to
         do, and raises `NodeEndedError` if the node stops during a request.
         """
+        self.wants_vote = votes
         while not (self.is_leaving or self._membership.has_ended):
             replica = self._replica()
             me = replica.player

@@ -92,6 +92,11 @@ class OfferChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class NextGameChanged:
+    """Event: `TableView.next_game` has changed."""
+
+
+@dataclass(frozen=True, slots=True)
 class EventsDropped:
     """Placeholder for `count` events that were dropped because the subscriber was too slow.
 
@@ -113,6 +118,7 @@ Event: TypeAlias = (
     | VotingChanged
     | ClockChanged
     | OfferChanged
+    | NextGameChanged
 )
 """All published event types. A subscriber may also receive `EventsDropped`."""
 EVENTS: dict[str, type[Event]] = {event_type.__name__: event_type for event_type in get_args(Event)}
@@ -126,6 +132,7 @@ VIEW_EVENTS = (
     VotingChanged,
     ClockChanged,
     OfferChanged,
+    NextGameChanged,
 )
 """Events that change the table view. `BlockExecuted` adds nothing to its `BlockFinalized`."""
 

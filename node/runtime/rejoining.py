@@ -18,6 +18,7 @@ from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
 from node.errors import OperatorError
 from node.game.registry import validate_offered_params
+from node.group.next_game import NEXT_GAME_FRAME
 from node.group.standings import Source
 from node.network import mdns
 from node.network.admission import admission_refusal
@@ -302,6 +303,9 @@ class _Session:
             async with trio.open_nursery() as nursery:
                 if self._results is not None:
                     nursery.start_soon(self._results.run, send)
+                if (next_game := self._rejoining.runtime.mesh.next_game) is not None:
+                    for frame in next_game.hello(self._peer):
+                        await send(frame)
                 sent = b""
                 while True:
                     if (offer := self._rejoining.offer_to(self._peer)) is not None:
@@ -314,9 +318,12 @@ class _Session:
             self._rejoining.on_link_closed(self._peer)
 
     def receive(self, frame: bytes) -> bool:
-        """Handle a result or an offer. Return False for a malformed frame or any other type."""
+        """Handle a result, an offer or a next table. Return False for anything else."""
         if frame[0] == RESULT_FRAME:
             return self._results is None or self._results.receive(frame)
+        if frame[0] == NEXT_GAME_FRAME:
+            next_game = self._rejoining.runtime.mesh.next_game
+            return next_game is None or next_game.receive(self._peer, frame)
         if frame[0] != OFFER_FRAME:
             return False
         try:

@@ -20,6 +20,7 @@ from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
 from node.views.fairness import fairness_to_dict
+from node.views.next_game import NextGameView
 from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import TableView, build_view, games_of
 from node.views.versions import versions_text
@@ -41,7 +42,7 @@ def table_view(
             sees only their own join request.
     """
     final, me = runtime.replica.final, runtime.replica.player
-    waits_for, away = _absent_validators(runtime)
+    waits_for, away = absent_validators(runtime)
     join_requests = runtime.admission.pending_requests(me)
     if member:
         me = final.membership.slot_of(key_id(member))
@@ -66,11 +67,16 @@ def table_view(
         version_text=_version_text(runtime),
         offer_text="" if member else runtime.offer_text,
         welcome_text="" if me is None else _welcome_text(runtime, me),
+        next_game=_next_game(runtime, member),
         pending=() if member else runtime.replica.pending,
         guest_servers=tuple(_guest_servers(runtime)),
         clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
         player_views=runtime.player_views,
     )
+
+
+def _next_game(runtime: ProtocolRuntime, member: bytes = b"") -> NextGameView:
+    return NextGameView() if runtime.next_game is None else runtime.next_game.view(member)
 
 
 def _version_text(runtime: ProtocolRuntime) -> str:
@@ -100,7 +106,7 @@ def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:
             yield member.nickname, address
 
 
-def _absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
+def absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
     """Return how many more validators a quorum needs, and the names of the disconnected ones."""
     membership = runtime.replica.final.membership
     if membership.has_ended:
@@ -128,7 +134,7 @@ def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
     status: dict[str, object] = asdict(collect_statistics(runtime))
     status["state_root"] = runtime.replica.final.root.hex()
     status["view"] = runtime.replica.engine.view
-    status["quorum_shortfall"], status["offline"] = _absent_validators(runtime)
+    status["quorum_shortfall"], status["offline"] = absent_validators(runtime)
     status["games"] = [asdict(game) for game in games_of(runtime.replica.final.game)]
     status["players"] = [asdict(player) for player in _player_sessions(runtime)]
     pause, members = runtime.replica.final.game.pause, runtime.replica.final.membership.members
@@ -136,6 +142,7 @@ def node_status(runtime: ProtocolRuntime) -> dict[str, object]:
     status["paused_by"] = "" if pause.paused_by is None else members[pause.paused_by].nickname
     membership = runtime.replica.final.membership
     status["ended"], status["locked"] = membership.has_ended, membership.is_locked
+    status["next_game"] = asdict(_next_game(runtime))
     status["halted"] = runtime.halted or ""
     status["offer"] = runtime.offer_text
     status["clock"] = runtime.health.clock_text
@@ -164,7 +171,9 @@ def diagnose(runtime: ProtocolRuntime) -> Diagnosis:
     if runtime.offer_text:
         return replace(diagnosis, player=runtime.offer_text.removesuffix("."))
     if notice := _version_text(runtime):
-        return replace(diagnosis, player=f"{diagnosis.player}; {notice}")
+        diagnosis = replace(diagnosis, player=f"{diagnosis.player}; {notice}")
+    if advice := _next_game(runtime).text:
+        diagnosis = replace(diagnosis, player=f"{diagnosis.player}. {advice.removesuffix('.')}")
     return diagnosis
 
 

@@ -10,7 +10,7 @@ import logging
 import operator
 import os
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, assert_never
 
@@ -67,6 +67,7 @@ from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs
 from node.storage.table_file import Table
+from node.views.next_game import NextGameView
 from node.views.table import PlayerViews
 from transport.base import Address
 from transport.link import Credentials
@@ -125,12 +126,46 @@ class OfferHolder(Protocol):
         ...
 
 
+class NextGameHandler(Protocol):
+    """Takes the node to the next table. See `NextGameService` for the details."""
+
+    def view(self, member: bytes = b"") -> NextGameView:
+        """Return the state of the agreement as `member` or the node's owner sees it."""
+        ...
+
+    async def continue_game(self, offer_id: str) -> None:
+        """Agree to an offer, or propose to go on with the same rules."""
+        ...
+
+    async def new_game(self, rules: Sequence[str], *, keeps_stacks: bool) -> None:
+        """Propose a new game."""
+        ...
+
+    def start(self) -> None:
+        """Go on without the computers that hold up the next game."""
+        ...
+
+
 class ProtocolRuntime:
     """A running node: connects the replica to the network, the disk and local clients.
 
     Only `run`, `submit` and `relay` wait; the other methods return immediately. Other code may read
     `replica` but must not pass inputs to it.
     """
+
+    # These belong to the data directory, so they are set from outside, if the node has one.
+    results: ResultStore | None = None
+    """The results of this player's games, or None if the node has no data directory."""
+    next_game: NextGameHandler | None = None
+    """Serves `continue` and `new game`; None if the node has no data directory."""
+    cashed_out: Mapping[bytes, tuple[str, ...]] | None = None
+    """If the process has moved here: sentences on each identity's bets at the old table."""
+    next_table: Table | None = None
+    """The table that replaces this one, once `move_to` has been called."""
+    result_keeper: ResultKeeper | None = None
+    """Writes this table's result to `results`, and is set together with it."""
+    rejoining: OfferHolder | None = None
+    """None if the node has no data directory, and thus cannot move to another table."""
 
     def __init__(
         self,
@@ -190,12 +225,6 @@ class ProtocolRuntime:
         """The addresses on which the node listens; empty until it has started."""
         self.ended = trio.Event()
         """Set when the node has stopped."""
-        self.results: ResultStore | None = None
-        """The results of this player's games, or None if the node has no data directory."""
-        self.next_table: Table | None = None
-        """The table that replaces this one, once `move_to` has been called."""
-        self.result_keeper: ResultKeeper | None = None
-        """Writes this table's result to `results`, and is set together with it."""
         self.replica = replica
         self._resume = resume
         self._is_restart_due = is_restart_due
@@ -220,8 +249,6 @@ class ProtocolRuntime:
             lambda: self.replica, self.admission.pending_requests, self.submit
         )
         self.departure = Departure(lambda: self.replica, self.mesh.is_up, self.submit)
-        self.rejoining: OfferHolder | None = None
-        """None if the node has no data directory, and thus cannot move to another table."""
         self.rolls: deque[RollResult] = deque(rolls, maxlen=ROLLS_KEPT)
         self.player_views = PlayerViews()
         self._scope = trio.CancelScope()

@@ -28,6 +28,7 @@ from node.replica.replica import Replica, Setup
 from node.runtime.clock import wall_clock_ms
 from node.runtime.control_socket import serve_control
 from node.runtime.log_setup import logging_to
+from node.runtime.next_game import NextGameService
 from node.runtime.personal_limits import PersonalLimits
 from node.runtime.rejoining import Rejoining
 from node.runtime.result_keeper import ResultKeeper, is_stored
@@ -220,6 +221,8 @@ async def serve_node(
             counters=restored.counters, rolls=restored.rolls,
         )  # fmt: skip
         runtime.mesh.local_links = bluetooth and bluetooth(table.descriptor.group, table.chain_id)
+        next_game = NextGameService(runtime, keys, partial(store_new_table, data_dir))
+        runtime.next_game = runtime.mesh.next_game = next_game
         runtime.sync_members()
         rejoining = Rejoining(runtime, data_dir, keys, partial(store_admitted, data_dir), bluetooth)
         if table.slot_of(keys.identity.public_key) is None:
@@ -239,6 +242,7 @@ async def serve_node(
             nursery.start_soon(rejoining.run)
             nursery.start_soon(save_statistics_periodically, runtime, table_dir.root)
             nursery.start_soon(keep_results)
+            nursery.start_soon(next_game.run)
             nursery.start_soon(run_status_log, runtime, data_dir.root)
             await nursery.start(serve_control, runtime, data_dir.root)
             task_status.started(runtime)

@@ -22,6 +22,7 @@ from node.game.session import NOBODY, GameSession, Phase
 from node.game.state import GameState
 from node.replica.membership import Membership, Remove, offence_text
 from node.replica.mempool import AnyOperation
+from node.views.next_game import NextGameView
 
 ROLLS_SHOWN = 6
 ROLLS_MISSED_MAX = 64
@@ -191,6 +192,7 @@ class TableView:
         version_text: A notice that players use different versions of BitCraps, or "".
         offer_text: A notice that the group plays at another table, which `continue` joins, or "".
         welcome_text: A greeting with their stack for a player who has just returned, or "".
+        next_game: The state of `continue` and `new game`.
         pending: The local player's bets that are not finalized yet, as terminal commands.
         guest_servers: The name and address of each member that admits browser guests.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
@@ -237,6 +239,7 @@ class TableView:
     version_text: str = ""
     offer_text: str = ""
     welcome_text: str = ""
+    next_game: NextGameView = field(default_factory=NextGameView)
     pending: tuple[str, ...] = ()
     guest_servers: tuple[tuple[str, str], ...] = ()
     roll_allowed_ms: int = 0
@@ -343,6 +346,7 @@ def build_view(
     version_text: str = "",
     offer_text: str = "",
     welcome_text: str = "",
+    next_game: NextGameView | None = None,
     pending: Sequence[AnyOperation] = (),
     guest_servers: Sequence[tuple[str, str]] = (),
     clock_ms: int = 0,
@@ -387,6 +391,7 @@ def build_view(
         version_text=version_text,
         offer_text=offer_text,
         welcome_text=welcome_text,
+        next_game=next_game or NextGameView(),
         pending=tuple(_bet_texts(pending, state)),
         guest_servers=tuple(guest_servers),
         paused=state.pause.is_paused,

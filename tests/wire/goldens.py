@@ -73,6 +73,7 @@ from node.game.operations import (
     Working,
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
+from node.group.next_game import Consent, Founded, Founder, Terms
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import Invite
 from node.network.lobby_messages import (
@@ -87,7 +88,7 @@ from node.network.lobby_messages import (
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail
-from node.replica.genesis import Join, lobby_id_of
+from node.replica.genesis import Descriptor, Join, lobby_id_of
 from node.replica.membership import Admit, EndGame, NextKeys, Remove, SetLocked, SetVote
 from node.replica.mempool import ActionBody
 from node.replica.state import ActionReceipts, StateRoots
@@ -468,6 +469,7 @@ def objects() -> list[Golden]:
         ),
     }
     encoded = [
+        *_next_game_goldens(example.descriptor),
         Golden("settle", "settle", example.settle(), Settle),
         Golden("evidence", "evidence", evidence, Evidence),
         Golden("evidence two dealings", "evidence", example.two_dealings(), Evidence),
@@ -481,6 +483,19 @@ def _message(frame_type: FrameType | LobbyFrameType, message: msgspec.Struct | b
     if isinstance(message, bytes):
         return Golden(name, "envelope", message, None, frame_type)
     return Golden(name, name, encode(message), type(message), frame_type)
+
+
+def _next_game_goldens(descriptor: Descriptor) -> list[Golden]:
+    """Return the records of frame type 141."""
+    terms, founder = Terms(1, b"rules"), Founder(descriptor.members[0], ADDRESSES[1], 1, b"")
+    consent = Consent(terms, 1, founder, (), (descriptor.members[1].identity,))
+    founded = Founded(descriptor, (b"accept",), (ADDRESSES[1],))
+    return [
+        _record("terms", terms),
+        _record("founder", founder),
+        _record("consent", consent),
+        _record("founded", founded),
+    ]
 
 
 def _record(name: str, record: msgspec.Struct) -> Golden:

@@ -239,7 +239,7 @@ def test_python_schema_and_cddl_rule_agree_on_integer_and_length_limits(name: st
     described = msgspec.inspect.type_info(golden.schema)
     assert isinstance(fields, list)
     assert isinstance(described, msgspec.inspect.StructType)
-    for index, field in enumerate(described.fields):
+    for index, field in enumerate(described.fields, described.tag is not None):
         for value in boundary_values(field.type):
             data = cbor2.dumps([*fields[:index], value, *fields[index + 1 :]])
             try:

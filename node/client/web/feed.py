@@ -374,6 +374,7 @@ class TableFeed:
             or view.chain != previous.chain  # The viewer's slot differs at the next table.
             or view.height < previous.height  # It may not contain this member yet.
             or len(view.games) > 1
+            or view.next_game.has_moved  # Each viewer has their own cashed-out bets.
         ):
             view = await self._fetch_view(previous, member)
         elif member:

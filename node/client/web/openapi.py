@@ -10,7 +10,7 @@ from node.client.web.feed import BlockReply, PageState, RollReply
 from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
 from node.group.report import StandingsReport
-from node.runtime.control import InviteReply, LeaveReply
+from node.runtime.control import InviteReply, LeaveReply, NextGame, NextGameReply
 
 _TYPES = (
     PageState,
@@ -34,8 +34,8 @@ class ErrorReply(msgspec.Struct, frozen=True):
 
 def openapi() -> dict[str, Any]:
     """Return the OpenAPI document, with schemas derived from the request and reply types."""
-    schemas, components = msgspec.json.schema_components(
-        (*_TYPES, ErrorReply), ref_template="#/components/schemas/{name}"
+    (consent, next_game, *schemas), components = msgspec.json.schema_components(
+        (NextGame, NextGameReply, *_TYPES, ErrorReply), ref_template="#/components/schemas/{name}"
     )
     table, operations, results, invite, leave, guests, odds, roll, block, standings, error = schemas
     bet = {"name": "bet", "in": "query", "required": True, "schema": {"type": "string"}}
@@ -75,8 +75,11 @@ def openapi() -> dict[str, Any]:
                 "post": endpoint(
                     "Submit operations and wait until each is final or refused.",
                     results,
-                    requestBody={"required": True, "content": _json_content(operations)},
+                    requestBody=_body(operations),
                 )
+            },
+            "/next-game": {
+                "post": endpoint("Consent to the next game.", next_game, requestBody=_body(consent))
             },
             "/invite": {"post": endpoint("Create a single-use invite.", invite)},
             "/leave": {
@@ -114,6 +117,10 @@ def _standings_paths(endpoint: Callable[..., object]) -> dict[str, object]:
         "/results/{id}/confirm": {"post": endpoint("Make a result count.", parameters=path)},
         "/results/{id}/reject": {"post": endpoint("Stop a result from counting.", parameters=path)},
     }
+
+
+def _body(schema: object) -> dict[str, object]:
+    return {"required": True, "content": _json_content(schema)}
 
 
 def _json_content(schema: object) -> dict[str, object]:

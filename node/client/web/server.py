@@ -22,7 +22,7 @@ from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.routes import BaseServer, error_response, json_response, query_parameter
 from node.errors import OperatorError
 from node.replica.mempool import AnyOperation
-from node.runtime.control import InviteReply
+from node.runtime.control import InviteReply, NextGame
 
 OPERATIONS_MAX = 64
 """Maximum operations per request: more than the number of bets in any repeated layout."""
@@ -133,6 +133,12 @@ class OwnerServer(BaseServer):
             case "POST", ["results", result, "confirm" | "reject" as decision]:
                 counts = decision == "confirm"
                 return json_response(await self.feed.node.decide_result(result, counts=counts))
+            case "POST", ["next-game"]:
+                try:
+                    consent = msgspec.json.decode(request.body, type=NextGame)
+                except msgspec.DecodeError as error:
+                    return error_response(400, f"invalid request: {error}")
+                return json_response(await self.feed.node.call(consent))
             case "POST", ["invite"]:
                 return json_response(InviteReply(await self.feed.node.invite()))
             case "POST", ["leave"]:

@@ -7,10 +7,10 @@ import pytest
 from consensus.encoding import Record
 from node.cli.main import run_command
 from node.cli.rules import rule_rows
-from node.cli.table_options import parse_params
 from node.game.options import rule_help
 from node.game.params import GameParams
 from node.game.registry import NUMBERS, OPTION_FORMATS, OPTIONS
+from node.group.table_rules import parse_params
 
 
 def output_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:

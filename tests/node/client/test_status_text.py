@@ -11,13 +11,14 @@ import trio
 from node.cli.demo_table import DemoPlan, NodeProcess, open_table, prepare
 from node.client.commands import Command, ListPlayers, Message, Play, WatchGame, parse_line
 from node.client.play import Terminal
-from node.client.status_text import QUIT_DETACHES, QuitTexts, games_text, join_names
+from node.client.status_text import QUIT_DETACHES, QuitTexts, games_text
 from node.client.terminal import WIDTH, describe_changes, turn_text
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
 from node.runtime.control import NodeAccess
 from node.runtime.control_socket import ControlClient, open_control
 from node.storage.config import DataDir
+from node.views.next_game import join_names
 from node.views.players import PlayerSession, players_text
 from node.views.table import GameView
 from tests.node.runtime.test_saved_statistics import data_dir, play, running_node  # noqa: F401  (a fixture)

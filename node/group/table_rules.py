@@ -1,0 +1,208 @@
+"""Parse and describe table parameters as text, for the command line and for `new game`.
+
+`NAME=VALUE` sets any field of `GameParams` or of a game's house rules that has a `RuleHelp`
+annotation.
+"""
+
+import difflib
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from consensus.encoding import DecodeError, Record, convert_as
+from node.errors import OperatorError
+from node.game.options import OptionFormat, StakeLimits, format_field_error, rule_help
+from node.game.params import GameParams
+from node.game.registry import (
+    NUMBERS,
+    OPTION_FORMATS,
+    OPTIONS,
+    encode_choice,
+    named_options,
+    rules_of_table,
+)
+from node.game.rules import GameRules
+
+VALUE_CHARS_MAX = 100
+_TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GameParams)}
+"""Default of each field of `GameParams` that `--rule` can set, by name.
+
+The other fields have options of their own, or cannot be chosen before the seats are filled.
+"""
+
+
+def describe_params(params: GameParams, rules: GameRules) -> str:
+    """Return one line with the game, the chip amounts and every rule that is not the default."""
+    changed = (f"{name}={value}" for name, value in _changed_rules(params, rules).items())
+    chips = (f"bank {params.bank:,}", f"buy-in {params.buy_in:,}")
+    return ", ".join((rules.name, *chips, *changed))
+
+
+def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
+    """Return the text of each rule that is not the default, by name."""
+    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    return {
+        name: format_rule_value(name, value, formats)
+        for defaults, record in (
+            (_TABLE_RULES, params),
+            (msgspec.structs.asdict(type(rules.options)()), rules.options),
+        )
+        for name, value in msgspec.structs.asdict(record).items()
+        if name in defaults and value != defaults[name]
+    }
+
+
+def _default_options(game: str) -> dict[str, Any]:
+    kind: type[Record] = OPTIONS[NUMBERS[game]]
+    return msgspec.structs.asdict(kind())
+
+
+def _parse_rules(game: str, assignments: Sequence[str]) -> dict[str, object]:
+    """Parse `NAME=VALUE` strings into a dict, or raise `OperatorError`."""
+    defaults = _TABLE_RULES | _default_options(game)
+    by_name: dict[str, object] = {}
+    for text in assignments:
+        name, value = _parse_rule(text, defaults, OPTION_FORMATS[NUMBERS[game]])
+        if name in by_name:
+            raise OperatorError(f"rule {name} is given twice")
+        by_name[name] = value
+    return by_name
+
+
+def _parse_rule(
+    text: str, defaults: Mapping[str, object], formats: Mapping[str, OptionFormat]
+) -> tuple[str, object]:
+    name, equals, value = text.partition("=")
+    if name not in defaults:
+        suggestions = difflib.get_close_matches(name, defaults, 1)
+        hint = f"did you mean {suggestions[0]!r}?" if suggestions else "`bitcraps rules` lists them"
+        raise OperatorError(f"unknown rule {name[:VALUE_CHARS_MAX]!r}; {hint}")
+    if not equals or len(value) > VALUE_CHARS_MAX:
+        raise OperatorError(f"rule {text[:VALUE_CHARS_MAX]!r} is not NAME=VALUE")
+    if name in formats:
+        parsed = formats[name].read(value)
+        if isinstance(parsed, str):
+            raise OperatorError(f"rule {name}: {parsed}")
+        return name, parsed
+    if isinstance(defaults[name], StakeLimits):
+        minimum, dash, maximum = value.partition("-")
+        if not (minimum and dash and maximum):
+            raise OperatorError(f"rule {name}: {value!r} is not MIN-MAX, such as {name}=1-500")
+        return name, [_parse_number(name, minimum), _parse_number(name, maximum)]
+    if isinstance(defaults[name], tuple):
+        return name, [_parse_number(name, part) for part in value.split(",") if part]
+    return name, _parse_number(name, value)
+
+
+def _parse_number(name: str, text: str) -> int:
+    if not (text.isascii() and text.isdigit() and len(text) <= 16):
+        raise OperatorError(f"rule {name}: {text!r} is not a whole number")
+    return int(text)
+
+
+def house_rules(game: str, assignments: Sequence[str]) -> GameRules:
+    """Build a game's rules from `NAME=VALUE` strings, or raise `OperatorError`.
+
+    The strings may also include table settings (`GameParams`), such as the buy-in. Those are not
+    part of a game's rules, so they are skipped here.
+    """
+    by_name = _parse_rules(game, assignments)
+    number, game_defaults = NUMBERS[game], _default_options(game)
+    options = named_options(
+        number, {name: v for name, v in by_name.items() if name in game_defaults}
+    )
+    if isinstance(options, str):
+        raise OperatorError(options)
+    rules = rules_of_table(encode_choice(number, options))
+    if isinstance(rules, str):
+        raise OperatorError(f"house rules: {rules}")
+    return rules
+
+
+def parse_params(
+    game: str,
+    assignments: Sequence[str],
+    *,
+    buy_in: int = GameParams().buy_in,
+    bank: int = GameParams().bank,
+) -> tuple[GameParams, GameRules]:
+    """Build the table parameters and game rules from `NAME=VALUE` strings.
+
+    Raises:
+        OperatorError: A name or value is invalid.
+    """
+    rules = house_rules(game, assignments)
+    table = {
+        name: value
+        for name, value in _parse_rules(game, assignments).items()
+        if name in _TABLE_RULES
+    }
+    return _game_params(buy_in, bank, table, encode_choice(NUMBERS[game], rules.options)), rules
+
+
+def _game_params(buy_in: int, bank: int, table: Mapping[str, object], rules: bytes) -> GameParams:
+    by_name = {**table, "buy_in": buy_in, "bank": bank, "rules": rules}
+    defaults = msgspec.structs.asdict(GameParams())
+    values = [by_name.get(name, defaults[name]) for name in GameParams.__struct_fields__]
+    try:
+        return convert_as(values, GameParams)
+    except DecodeError as error:
+        names = GameParams.__struct_fields__
+        raise OperatorError(format_field_error(str(error), names, values)) from None
+
+
+def format_rule_value(name: str, value: object, formats: Mapping[str, OptionFormat]) -> str:
+    """Return the value of a rule in the form that `--rule` accepts."""
+    if name in formats:
+        return formats[name].show(value)
+    if isinstance(value, StakeLimits):
+        return f"{value.minimum}-{value.maximum}"
+    if isinstance(value, tuple):
+        return ",".join(map(str, value))
+    return str(value)
+
+
+def inherited_rules(
+    params: GameParams, rules: GameRules, game: str, assignments: Sequence[str]
+) -> list[str]:
+    """Return as `NAME=VALUE` the rules of a table that a later table with `game` takes over.
+
+    These are the rules that differ from the default and that `assignments` do not set. The house
+    rules of another game are dropped.
+    """
+    named = {text.partition("=")[0] for text in assignments}
+    return [
+        f"{name}={value}"
+        for name, value in _changed_rules(params, rules).items()
+        if name not in named and (name in _TABLE_RULES or game == rules.name)
+    ]
+
+
+def change_params(params: GameParams, assignments: Sequence[str]) -> GameParams:
+    """Return a table's valid parameters with the changes in `NAME=VALUE` strings.
+
+    The names also include `game`, `buy_in` and `bank`. Another game starts with its default house
+    rules.
+
+    Raises:
+        OperatorError: A name or value is invalid.
+    """
+    if not assignments:
+        return params
+    rules = rules_of_table(params.rules)
+    assert not isinstance(rules, str), rules
+    given = {name: value for name, _, value in (text.partition("=") for text in assignments)}
+    game = given.get("game", rules.name)
+    if game not in NUMBERS:
+        raise OperatorError(
+            f"unknown game {game[:VALUE_CHARS_MAX]!r}; choose from {', '.join(NUMBERS)}"
+        )
+    buy_in, bank = (
+        _parse_number(name, given.get(name, str(getattr(params, name))))
+        for name in ("buy_in", "bank")
+    )
+    kept = inherited_rules(params, rules, game, assignments)
+    new = [text for text in assignments if text.partition("=")[0] not in {"game", "buy_in", "bank"}]
+    changed, _ = parse_params(game, (*kept, *new), buy_in=buy_in, bank=bank)
+    return msgspec.structs.replace(changed, bank_mode=params.bank_mode, banker=params.banker)

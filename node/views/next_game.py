@@ -1,0 +1,61 @@
+"""What a player sees of `continue` and `new game` (PROTOCOL 17)."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NextGameView:
+    """The way from a table that has stopped to the next one. Players are given by name.
+
+    Attributes:
+        is_possible: The table has ended or is stalled, so `continue` and `new game` are accepted.
+        absent: The validators to which this node has no link.
+        offer: The id of the terms with the most support, or "" if nobody has proposed any.
+        terms: A description of these terms, or "" if rules and stacks stay the same.
+        supporters: The players who have consented to the offer, proposers first.
+        has_agreed: The local player is one of them.
+        waiting_for: The players that `start` would leave out.
+        is_left_alone: The others have gone, so only `start` begins the next game.
+        text: What the node's owner should know or type now, as sentences, or "".
+        has_moved: The node has moved to this table, and no roll has been settled since.
+        cashed_out: While `has_moved`, a sentence for each bet that the viewer had at the old table.
+    """
+
+    is_possible: bool = False
+    absent: tuple[str, ...] = ()
+    offer: str = ""
+    terms: str = ""
+    supporters: tuple[str, ...] = ()
+    has_agreed: bool = False
+    waiting_for: tuple[str, ...] = ()
+    is_left_alone: bool = False
+    text: str = ""
+    has_moved: bool = False
+    cashed_out: tuple[str, ...] = ()
+
+
+def next_game_text(view: NextGameView) -> str:
+    """Return the sentences that suggest `continue`, show an offer, or list the awaited players."""
+    absent = join_names(view.absent)
+    if view.has_agreed:
+        if awaited := join_names(view.waiting_for):
+            return f"Waiting for {awaited} to agree. Type `start` to go on without {awaited}."
+        if view.is_left_alone:
+            return "The others have gone. Wait for them, or type `start` to go on alone."
+        return "Starting the next game."
+    if view.offer:
+        wish = f"a new game ({view.terms})" if view.terms else "to continue"
+        without = f" without {absent}" if absent else ""
+        verb = "wants" if len(view.supporters) == 1 else "want"
+        return f"{join_names(view.supporters)} {verb} {wish}{without}. Type `continue` to agree."
+    if absent:
+        verb = "is" if len(view.absent) == 1 else "are"
+        return f"{absent} {verb} disconnected. Wait, or type `continue` to go on without {absent}."
+    return "The game is stuck. Wait, or type `continue` to go on at a new table."
+
+
+def join_names(names: Sequence[str]) -> str:
+    """Join names as an English list, such as `anna, ben and carla`."""
+    *leading, last = names or [""]
+    return f"{', '.join(leading)} and {last}" if leading else last

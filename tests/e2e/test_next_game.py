@@ -1,0 +1,113 @@
+"""`continue` and `new game` with node processes, and everything that must outlive the move."""
+
+import json
+import re
+import urllib.error
+import urllib.request
+from typing import Any
+
+import pytest
+import trio
+
+from node.network.interfaces import local_addresses
+from node.runtime.next_game import GAME_IS_LIVE
+from node.storage.config import DataDir
+from node.views.table import TableView
+from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
+from tests.node.processes import (
+    TIMEOUT_SECONDS,
+    Process,
+    fetch_view,
+    run_checked,
+    start,
+    wait_until,
+)
+
+pytestmark = pytest.mark.process
+
+
+def read_until(stream: Any, pattern: str) -> re.Match[str]:
+    """Read lines until one matches. Fail if the process closes the stream first."""
+    lines = []
+    for line in stream:
+        lines.append(line)
+        if found := re.search(pattern, line):
+            return found
+    pytest.fail(f"{pattern!r} is not in {''.join(lines)}")
+
+
+def type_line(terminal: Process, line: str) -> None:
+    assert terminal.stdin is not None
+    terminal.stdin.write(f"{line}\n")
+    terminal.stdin.flush()
+
+
+def fetch(url: str, token: str = "", body: object = None) -> bytes:
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(url, data, {"Authorization": f"Bearer {token}"})
+    try:
+        with urllib.request.urlopen(request, timeout=TIMEOUT_SECONDS) as response:
+            content: bytes = response.read()
+    except urllib.error.HTTPError as error:
+        with error:
+            content = error.read()
+    return content
+
+
+def stacks(view: TableView) -> dict[str, int]:
+    return {player.name: player.bought_in for player in view.players}
+
+
+def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
+    nodes: NodeProcesses,  # noqa: F811
+) -> None:
+    nodes.open_table(["anna", "ben", "carla"], "--rule", "betting_min_ms=0", bot=())
+    for name in ("anna", "ben"):
+        nodes.processes[name].terminate()
+        nodes.processes[name].communicate()
+    guests = ("--guests", "1") if local_addresses() else ()
+    anna = nodes.start("anna", "run", "--standby", "--page", "--metrics", "0", *guests)
+    nodes.start("ben", "run", "--bot", "pass", "--rolls", "0")
+    links = [read_until(anna.stderr, r"http://127\S+")[0] for _ in range(2)]
+    (page, token), (metrics,) = sorted((link.split("/#") for link in links), key=len, reverse=True)
+    data_dir = DataDir(nodes.data_dir("anna"))
+    old = nodes.wait_for("anna", lambda view: not view.quorum_shortfall)
+    assert GAME_IS_LIVE in nodes.cli("anna", "continue", code=1)
+
+    with start("play", "--data", nodes.data_dir("anna")) as terminal:
+        type_line(terminal, "sit\npass 30")
+        nodes.wait_for("ben", lambda view: view.layout == 30)
+        nodes.processes["carla"].kill()
+        read_until(terminal.stdout, "carla is offline")
+        type_line(terminal, "continue")
+        read_until(terminal.stdout, r"Your pass.* bet of 30 was cashed out for 30\.")
+        read_until(terminal.stdout, "you take a seat|the shooter needs")
+        type_line(terminal, "field 10\npass 10\nroll")
+        second = nodes.wait_for("ben", lambda view: view.chain != old.chain and view.rolls > 0)
+        assert stacks(second) == {"anna": 10_000, "ben": 10_000}
+
+        # The same page proposes another game. Its rules reach the terminal and the page.
+        type_line(terminal, "end game")
+        nodes.wait_for("ben", lambda view: view.motions)
+        run_checked("end", "--data", nodes.data_dir("ben"))
+        nodes.wait_for("anna", lambda view: view.ended)
+        api = f"{page}/api/v1"
+        request = {"action": "new", "rules": ["game=sicbo", "buy_in=500"]}
+        wait_until(lambda: b'"game":"craps"' in fetch(f"{api}/table", token))
+        assert b'"has_agreed":true' in fetch(f"{api}/next-game", token, request)
+        read_until(terminal.stdout, r"> anna +500 ")
+        nodes.wait_for("anna", lambda view: view.chain != second.chain and view.own.seated)
+        type_line(terminal, "table\nbig 5")
+        wait_until(lambda: b'"name":"big","stake":5' in fetch(f"{api}/table", token))
+        assert json.loads(fetch(f"{api}/table", token))["game"] == "sicbo"
+        assert b"bitcraps_height" in fetch(metrics)
+        if guests:
+            guest_page = f"http://127.0.0.1:{int(data_dir.guest_port.read_text())}/api/v1/table"
+            wait_until(lambda: b'"game":"sicbo"' in fetch(guest_page))
+        terminal.communicate("quit\n", timeout=TIMEOUT_SECONDS)
+    assert terminal.returncode == 0
+
+    anna.kill()
+    read_until(anna.stderr, "is taking over")
+    assert trio.run(fetch_view, data_dir.root).buy_in == 500
+    assert len(data_dir.tables()) == 3
