@@ -147,7 +147,7 @@ def test_new_player_joins_after_validators_approve_and_connects_to_other_members
 ) -> None:
     nodes.open_table(["anna", "ben"], bot=())
     invite = nodes.cli("ben", "invite")
-    nodes.start("carla", "join", invite)
+    nodes.start("carla", "join", invite, "--no-vote")
     requests = nodes.wait_for("ben", lambda view: view.join_requests).join_requests
     assert [(request.name, request.approvals, request.needed) for request in requests] == [
         ("carla", 0, 2)
