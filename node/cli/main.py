@@ -27,7 +27,19 @@ COMMAND_GROUPS = (
     ("Playing", ("demo", "host", "join", "start", "play", "status", "standings", "limits")),
     (
         "Managing your table and seat",
-        ("invite", "admit", "remove", "lock", "unlock", "end", "continue", "new-game", "leave"),
+        (
+            "invite",
+            "admit",
+            "restore",
+            "guests",
+            "remove",
+            "lock",
+            "unlock",
+            "end",
+            "continue",
+            "new-game",
+            "leave",
+        ),
     ),
     (
         "Managing your data",
@@ -41,6 +53,7 @@ COMMAND_GROUPS = (
 _MODULES = MappingProxyType({
     "demo": "demo", "init": "init", "host": "lobby", "join": "lobby", "play": "play",
     "status": "status", "run": "play", "limits": "limits", "invite": "members",
+    "restore": "members", "guests": "members",
     "admit": "members", "remove": "members", "lock": "members", "unlock": "members",
     "end": "members", "leave": "members", "export": "seat_export",
     "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",

@@ -1,4 +1,4 @@
-"""`bitcraps invite`, `admit`, `remove`, `lock`, `unlock`, `end` and `leave`: manage a table.
+"""`bitcraps invite`, `admit`, `remove` and the other commands that manage a table's members.
 
 These commands use the control socket of the running node. Those that submit an operation exit once
 it is finalized.
@@ -9,15 +9,15 @@ import trio
 
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import data_option, input_validation, print_invite, qr_option, require_table
-from node.client.commands import Message, parse_admit, parse_remove
-from node.client.status_text import leave_text, motion_text
+from node.client.commands import Message, find_request, parse_admit, parse_remove, parse_restore
+from node.client.status_text import guest_seats_text, leave_text, motion_text
 from node.errors import OperatorError
 from node.game.receipts import describe
 from node.network.invite import parse_invite
 from node.network.upnp import unreachable_warning
 from node.replica.membership import EndGame, MemberOperation, Remove, SetLocked
-from node.replica.names import name_key, normalize_name
 from node.runtime.control_socket import ControlClient, open_control
+from node.runtime.guest_admission import GUEST_SEATS_MAX
 from node.storage.config import DataDir
 from transport.base import parse_address
 
@@ -61,31 +61,56 @@ def admit(data_dir: DataDir, name: str) -> int | None:
 
     Depending on the table's join_rule, several validators may have to approve.
     """
+    return _approve_request(data_dir, name, restores=False)
+
+
+@click.command()
+@data_option
+@click.argument("name")
+def restore(data_dir: DataDir, name: str) -> int | None:
+    """Approve giving guest NAME's seat and chips to the browser that asks for them.
+
+    It takes a majority of the validators. First make sure that it really is NAME who is asking.
+    """
+    return _approve_request(data_dir, name, restores=True)
+
+
+def _approve_request(data_dir: DataDir, name: str, *, restores: bool) -> int | None:
     _check_table(data_dir)
 
     async def approve() -> int:
         async with await open_control(data_dir.root) as client:
-            command = parse_admit(name, await client.view())
+            command = (parse_restore if restores else parse_admit)(name, await client.view())
             if isinstance(command, Message):
                 raise OperatorError(command.text)
             (operation,) = command.operations
             await _submit_and_wait(client, operation)  # type: ignore[arg-type]  # an `Admit`
-            view = await client.view()
-        request = next(
-            (
-                entry
-                for entry in view.join_requests
-                if name_key(entry.name) == name_key(normalize_name(name))
-            ),
-            None,
-        )
+            request = find_request(name, await client.view(), restores=restores)
         if request is None:
-            click.echo(f"{name} has joined the table")
+            click.echo(f"{name}'s seat is restored" if restores else f"{name} has joined the table")
         else:
             click.echo(f"{name} has {request.approvals} of the {request.needed} approvals needed")
         return 0
 
     return run_until_ended(approve)
+
+
+@click.command()
+@data_option
+@click.argument("seats", type=click.IntRange(1, GUEST_SEATS_MAX))
+def guests(data_dir: DataDir, seats: int) -> int | None:
+    """Let up to SEATS guests play at the table, without restarting your node.
+
+    Your node must already host guests. Those who are at the table stay.
+    """
+    _check_table(data_dir)
+
+    async def request() -> int:
+        async with await open_control(data_dir.root) as client:
+            click.echo(guest_seats_text(await client.set_guest_seats(seats)))
+        return 0
+
+    return run_until_ended(request)
 
 
 @click.command()

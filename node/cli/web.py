@@ -12,13 +12,12 @@ import click
 import trio
 
 from node.errors import OperatorError
+from node.group.table_rules import rule_settings
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_on_local_network, local_addresses
+from node.runtime.guest_admission import GUEST_SEATS_MAX
 from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
-from node.storage.table_file import load_table, rules_of
-
-GUEST_SEATS_MAX = 64
-"""A guest who has gone home keeps their seat, so this is well above the size of one party."""
+from node.storage.table_file import load_table, params_of, rules_of
 
 C = TypeVar("C", bound=Callable[..., object])
 R = TypeVar("R")
@@ -72,7 +71,10 @@ async def serve_web_ui(
         table_dir = data_dir.require_current()
         table = load_table(table_dir.table)
         prove = partial(prove_block, table_dir.root, table.descriptor)
-        return ServedTable(rules_of(table), table.chain_id, prove, partial(find_roll, table_dir))
+        return ServedTable(
+            rules_of(table), table.chain_id, prove, partial(find_roll, table_dir),
+            table.descriptor.group, rule_settings(params_of(table), rules_of(table)),
+        )  # fmt: skip
 
     feed = partial(TableFeed, data_dir.root, served_table)
     notify = partial(click.echo, err=True)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from node.client.status_text import games_text
+from node.client.terminal import join_request_text
 from node.game.operations import (
     CreateSession,
     Finish,
@@ -31,9 +32,9 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
-from node.runtime.control import NextGame
+from node.runtime.control import NextGame, SetGuestSeats
 from node.views.next_game import join_names
-from node.views.table import PayoutView, TableView
+from node.views.table import JoinRequestView, PayoutView, TableView
 
 LINE_CHARS_MAX = 200
 SUGGESTION_CUTOFF = 0.7
@@ -42,6 +43,7 @@ _COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
+    "restore", "guests",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -107,8 +109,9 @@ class Help:
 
 
 Command: TypeAlias = (
-    Play | NextGame | Message | Redraw | WatchGame | ListPlayers | ShowStandings | Help | Quit
-)
+    Play | NextGame | SetGuestSeats | Message | Redraw | WatchGame | ListPlayers | ShowStandings
+    | Help | Quit
+)  # fmt: skip
 
 
 def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
@@ -116,7 +119,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
     if len(line) > LINE_CHARS_MAX:
         return Message(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
     words = line.lower().split()
-    if request := _parse_next_game(words, view):
+    if request := _parse_next_game(words, view) or _parse_guest_command(words, view):
         return request
     if words[:1] not in (["admit"], ["remove"], ["help"], ["?"]):
         words = _verb_first(tokenize(line))
@@ -197,6 +200,21 @@ def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Messag
             return None
 
 
+def _parse_guest_command(
+    words: Sequence[str], view: TableView
+) -> Play | SetGuestSeats | Message | None:
+    """Parse `guests N` and `restore NAME`. Return None for any other command."""
+    match words:
+        case ["guests", number] if number.isascii() and number.isdigit():
+            return SetGuestSeats(seats=int(number[:9]))
+        case ["guests", *_]:
+            return Message("type `guests N` to let up to N guests play at the table")
+        case ["restore", *name]:
+            return parse_restore(" ".join(name), view)
+        case _:
+            return None
+
+
 def _verb_first(words: list[str]) -> list[str]:
     """Normalize a phrase so that the command comes first: `take the 6 down` -> `down the 6`."""
     match words:
@@ -226,11 +244,31 @@ def _verb_first(words: list[str]) -> list[str]:
             return words
 
 
+def find_request(name: str, view: TableView, *, restores: bool) -> JoinRequestView | None:
+    """Return the oldest request under `name` to restore a seat, or else to join, if any."""
+    key = name_key(normalize_name(name))
+    for request in view.join_requests:
+        if name_key(request.name) == key and bool(request.replaces) == restores:
+            return request
+    return None
+
+
+def parse_restore(name: str, view: TableView) -> Play | Message:
+    """Return the command that gives guest `name`'s seat to a new key, or an error message."""
+    if request := find_request(name, view, restores=True):
+        return Play((Admit(request.join, 0, request.replaces),))
+    return Message(
+        f"nobody is asking for the seat of {name!r}: the guest asks on the page under that name, "
+        "and the owner of that computer approves first"
+    )
+
+
 def parse_admit(name: str, view: TableView) -> Play | Message:
     """Return the command that approves `name`'s request to join, or an error message."""
-    for request in view.join_requests:
-        if name_key(request.name) == name_key(normalize_name(name)):
-            return Play((Admit(request.join, request.stack, request.replaces),))
+    if request := find_request(name, view, restores=False):
+        return Play((Admit(request.join, request.stack),))
+    if request := find_request(name, view, restores=True):
+        return Message(join_request_text(request, view.buy_in))
     if any(name_key(person.name) == name_key(normalize_name(name)) for person in view.players):
         return Message(f"{name} is already at the table")
     if not view.join_requests:

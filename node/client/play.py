@@ -26,7 +26,13 @@ from node.client.commands import (
     parse_line,
 )
 from node.client.standings_text import standings_text
-from node.client.status_text import QuitTexts, as_sentence, leave_text, quit_messages
+from node.client.status_text import (
+    QuitTexts,
+    as_sentence,
+    guest_seats_text,
+    leave_text,
+    quit_messages,
+)
 from node.client.strategies.moves import Move, Strategy
 from node.client.terminal import WIDTH, describe_changes, help_text, render_table, wrap_lines
 from node.errors import NodeEndedError, OperatorError
@@ -35,7 +41,7 @@ from node.game.rules import GameRules
 from node.replica.effects import SubmissionResult
 from node.replica.membership import Admit
 from node.replica.mempool import AnyOperation
-from node.runtime.control import NextGame, NodeAccess, wait_for_change
+from node.runtime.control import NextGame, NodeAccess, SetGuestSeats, wait_for_change
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
@@ -174,14 +180,18 @@ class Terminal:
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
                 nursery.start_soon(self._report_delay, line, command)
-            case NextGame():
+            case NextGame() | SetGuestSeats() if command in self._pending:
+                pass
+            case NextGame() | SetGuestSeats():
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
             case Quit():
                 raise AssertionError("`run` handles Quit before dispatching")
 
     async def _execute(
-        self, line: str, command: Play | WatchGame | ListPlayers | ShowStandings | NextGame
+        self,
+        line: str,
+        command: Play | WatchGame | ListPlayers | ShowStandings | NextGame | SetGuestSeats,
     ) -> None:
         """Execute a command, and remove it from the pending commands when it finishes."""
         try:
@@ -191,6 +201,8 @@ class Terminal:
                 case NextGame():
                     await self._node.next_game(command)
                     await self._refresh()
+                case SetGuestSeats(seats=seats):
+                    self._show(f"  {guest_seats_text(await self._node.set_guest_seats(seats))}\n")
                 case WatchGame(session):
                     await self._show_game(session)
                 case ShowStandings():

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from node.runtime.control import LeaveReply
+from node.runtime.control import GuestSeatsReply, LeaveReply
 from node.views.next_game import join_names
 from node.views.table import GameView, MotionView, TableView
 
@@ -56,6 +56,11 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
         if pending:
             yield f"Still pending, and will go through when play resumes: {', '.join(pending)}."
     yield quit_texts.farewell
+
+
+def guest_seats_text(reply: GuestSeatsReply) -> str:
+    """Return the confirmation of `guests N`."""
+    return f"Guest seats: {reply.seats}, of which {min(reply.guests, reply.seats)} taken."
 
 
 def leave_text(reply: LeaveReply, *, override: str) -> str:

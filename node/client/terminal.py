@@ -48,12 +48,14 @@ COMMAND_HELP = (
     ("sit N, game N", "take a seat in game N, or just watch it"),
     ("admit NAME", "let in a player who asked to join"),
     ("remove NAME", "vote to remove a player from the table for good"),
+    ("guests N", "let up to N guests play"),
     ("lock, unlock", "stop letting new players in, or start again"),
     ("end game", "vote to end the game for everyone"),
     ("continue, new game", "play on after a game has stopped, or start afresh"),
     ("table", "show the table again (or just press Enter)"),
 )
 DETAILED_HELP = (
+    ("restore NAME", "give a guest's seat to their new browser"),
     ("new game keep", "keep everyone's stack instead of starting with the buy-in"),
     ("new game NAME=VALUE", "also change game, buy_in, bank or any table rule"),
     ("start", "begin the next game without those who have not agreed"),
@@ -148,8 +150,10 @@ def join_request_text(request: JoinRequestView, buy_in: int) -> str:
     """Return the notice for a request to join, with the command that approves it."""
     progress = f" ({request.approvals} of {request.needed} approvals)" if request.needed > 1 else ""
     if request.replaces:
-        progress = f" with a new key, to get a lost seat back{progress}"
-    elif request.stack != buy_in:
+        name = request.name
+        advice = "you approved" if request.approved else f"if it is {name}, type `restore {name}`"
+        return f"Someone asks for {name}'s seat and chips{progress}: {advice}."
+    if request.stack != buy_in:
         progress = f" with {request.stack:,} chips{progress}"
     if request.approved:
         return f"{request.name} wants to join{progress}: you approved."
@@ -370,11 +374,11 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
     if before.locked and not after.locked:
         texts.append("The table is unlocked.")
     texts += [text for text in table_notices(after) if text not in table_notices(before)]
-    previous = {request.name for request in before.join_requests}
+    previous = {(request.name, request.replaces) for request in before.join_requests}
     return texts + [
         join_request_text(entry, after.buy_in)
         for entry in after.join_requests
-        if entry.name not in previous
+        if (entry.name, entry.replaces) not in previous
     ]
 
 

@@ -39,6 +39,18 @@ def describe_params(params: GameParams, rules: GameRules) -> str:
     return ", ".join((rules.name, *chips, *changed))
 
 
+def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
+    """Return the game, the buy-in and every rule as `NAME=VALUE`, including default values.
+
+    The bank is left out, because `continue` can change it without any player choosing that.
+    """
+    formats = OPTION_FORMATS[NUMBERS[rules.name]]
+    values = {"game": rules.name, "buy_in": params.buy_in}
+    values |= {name: getattr(params, name) for name in _TABLE_RULES}
+    values |= msgspec.structs.asdict(rules.options)
+    return tuple(f"{name}={format_rule_value(name, v, formats)}" for name, v in values.items())
+
+
 def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
     """Return the text of each rule that is not the default, by name."""
     formats = OPTION_FORMATS[NUMBERS[rules.name]]

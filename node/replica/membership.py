@@ -530,6 +530,11 @@ class Membership:
         self.join_requests = (*pending.values(), JoinRequest(applicant, approvers))
         return DONE
 
+    @property
+    def guest_count(self) -> int:
+        """The number of guests who have not been removed."""
+        return sum(member.guest and not member.removed for member in self.members)
+
     def may_approve(self, slot: int) -> bool:
         """Return True if the member is a validator that is neither convicted nor removed."""
         return slot in self.validator_slots and not self._is_barred(slot)

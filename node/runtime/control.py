@@ -37,6 +37,8 @@ OPERATIONS_PER_SECOND = 2_000
 """Sustained rate limit per client: more than any player needs, less than a table can finalize."""
 OPERATIONS_BURST = 8_192
 ERROR_CHARS_MAX = 400
+GAME_OVER_NOTICE_SECONDS = 1
+"""How long a node that ends the game by leaving keeps running, so that its guests see the end."""
 RULES_MAX = 128
 """Maximum changes to the rules in one request; more than any game has rules."""
 
@@ -116,12 +118,18 @@ class JoinAsGuest(_Request, frozen=True, tag="guest_join"):
         envelope: The join request (PROTOCOL 13.3).
         address: The guest's IP address. Addresses share the waiting places equally.
         invited: Whether the guest presented the guest invite. If not, the owner must approve.
-        seats: The request is refused if the table already has this many guests.
+        restores: Whether the guest asks for the seat of the guest who has the same name.
     """
 
     envelope: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
     address: str
     invited: bool
+    restores: bool = False
+
+
+class SetGuestSeats(_Request, frozen=True, tag="guest_seats"):
+    """Set the number of guests at the table up to which this node's guest server admits more."""
+
     seats: int
 
 
@@ -215,6 +223,13 @@ class GuestJoinReply(msgspec.Struct, frozen=True):
     refusal: str
 
 
+class GuestSeatsReply(msgspec.Struct, frozen=True):
+    """Reply to `SetGuestSeats`: the number of guest seats, and the number of guests."""
+
+    seats: int
+    guests: int
+
+
 class InviteReply(msgspec.Struct, frozen=True):
     """Reply to `GetInvite`: the text of a single-use invite."""
 
@@ -263,6 +278,7 @@ Request: TypeAlias = (
     | Submit
     | Relay
     | JoinAsGuest
+    | SetGuestSeats
     | GetInvite
     | SetGuestAddress
     | LeaveTable
@@ -276,6 +292,7 @@ Reply: TypeAlias = (
     | StandingsReply
     | SubmitReply
     | GuestJoinReply
+    | GuestSeatsReply
     | InviteReply
     | GuestAddressReply
     | LeaveReply
@@ -291,6 +308,7 @@ REPLIES: dict[type[Request], type[Reply]] = {
     Submit: SubmitReply,
     Relay: SubmitReply,
     JoinAsGuest: GuestJoinReply,
+    SetGuestSeats: GuestSeatsReply,
     GetInvite: InviteReply,
     SetGuestAddress: GuestAddressReply,
     LeaveTable: LeaveReply,
@@ -363,11 +381,17 @@ class NodeAccess(ABC):
         return _answers(await self._call_expecting(Relay(envelope=envelope), SubmitReply))
 
     async def join_as_guest(
-        self, envelope: bytes, *, address: str, invited: bool, seats: int
+        self, envelope: bytes, *, address: str, invited: bool, restores: bool = False
     ) -> GuestJoinReply:
         """Pass on a guest's join request. See `JoinAsGuest`."""
-        request = JoinAsGuest(envelope=envelope, address=address, invited=invited, seats=seats)
+        request = JoinAsGuest(
+            envelope=envelope, address=address, invited=invited, restores=restores
+        )
         return await self._call_expecting(request, GuestJoinReply)
+
+    async def set_guest_seats(self, seats: int) -> GuestSeatsReply:
+        """Change the number of guest seats. See `SetGuestSeats`."""
+        return await self._call_expecting(SetGuestSeats(seats=seats), GuestSeatsReply)
 
     async def invite(self) -> str:
         """Return a single-use invite to the node's table."""
@@ -456,12 +480,14 @@ class Control(NodeAccess):
                 self._check_rate(1)
                 height, receipts = await runtime.relay(envelope)
                 return SubmitReply(tuple((height, receipt) for receipt in receipts))
-            case JoinAsGuest(envelope=envelope, address=address, invited=invited, seats=seats):
+            case JoinAsGuest(envelope=envelope, address=address, invited=invited):
                 return GuestJoinReply(
                     *await runtime.guest_admission.receive(
-                        envelope, address=address, is_invited=invited, seats=seats
+                        envelope, address=address, is_invited=invited, restores=request.restores
                     )
                 )
+            case SetGuestSeats(seats=seats):
+                return self._set_guest_seats(seats)
             case GetInvite():
                 return InviteReply(runtime.invite())
             case SetGuestAddress(address=address):
@@ -478,14 +504,29 @@ class Control(NodeAccess):
                 runtime.stop()
                 return StopReply(stopping=True)
 
+    def _set_guest_seats(self, seats: int) -> GuestSeatsReply:
+        runtime = self._runtime
+        if not runtime.book.guest_address:
+            raise OperatorError(
+                "this computer does not host guests: start it with --guests N, or press Invite "
+                "and then Let phones join on your page"
+            )
+        runtime.guest_admission.set_seats(seats)
+        return GuestSeatsReply(seats, runtime.replica.final.membership.guest_count)
+
     async def _leave(self, *, force: bool) -> LeaveReply:
         runtime = self._runtime
         if not force and (names := runtime.departure.would_stall_on()):
             return LeaveReply(stalls_on=names)
         handed_over = await runtime.departure.leave()
         log.info("the local player has left handed_over=%s", handed_over)
-        runtime.stop()
-        return LeaveReply(handed_over=handed_over, ended=runtime.replica.final.membership.has_ended)
+        ended = runtime.replica.final.membership.has_ended
+        try:
+            if ended and runtime.book.guest_address:
+                await trio.sleep(GAME_OVER_NOTICE_SECONDS)
+        finally:
+            runtime.stop()
+        return LeaveReply(handed_over=handed_over, ended=ended)
 
     async def _consent(self, request: NextGame) -> NextGameView:
         handler = self._runtime.next_game

@@ -7,6 +7,9 @@ table has dropped is submitted again.
 A guest who presents the guest invite from the QR code is *invited*, and the node approves that
 request by itself. Any other request is only listed for the node's owner. It holds no seat and no
 name, and it never reaches the chain unless the owner approves it.
+
+A guest who returns from an earlier game of the group counts as invited, and needs no free seat. A
+request to restore a seat never counts as invited, because it takes another key's chips.
 """
 
 from collections import Counter
@@ -28,6 +31,7 @@ from node.replica.membership import (
     Admit,
     Member,
     Membership,
+    majority,
     verify_join_request,
 )
 from node.replica.names import name_key
@@ -35,6 +39,8 @@ from node.replica.replica import Replica
 from node.storage.table_file import Table
 from node.views.table import JoinRequestView
 
+GUEST_SEATS_MAX = 64
+"""A guest who has gone home keeps their seat, so this is well above the size of one party."""
 UNINVITED_MAX = 8
 """Maximum number of waiting requests without the guest invite: as many as the owner can review."""
 REQUEST_SECONDS = 30
@@ -55,6 +61,14 @@ class _GuestRequest:
     is_in_flight: bool = False
 
 
+def check_guest_seats(seats: int) -> None:
+    """Raise `OperatorError` unless a node can offer this number of guest seats."""
+    if not 1 <= seats <= GUEST_SEATS_MAX:
+        raise OperatorError(
+            f"can't offer {seats} guest seats: choose a number from 1 to {GUEST_SEATS_MAX}"
+        )
+
+
 class GuestAdmission:
     """Holds the join requests of this node's guests, and approves those of invited guests."""
 
@@ -73,7 +87,8 @@ class GuestAdmission:
             replica: Returns the node's current replica, which is only read.
             newcomers: Holds the join requests of players with their own node.
             submit: Submits operations of the local player, and returns their results.
-            on_requests_changed: Called when a request arrives that the owner must decide.
+            on_requests_changed: Called when a request arrives that the owner must decide, and when
+                the number of seats changes.
         """
         self._table = table
         self._replica = replica
@@ -81,9 +96,21 @@ class GuestAdmission:
         self._submit = submit
         self._on_requests_changed = on_requests_changed
         self._requests: dict[bytes, _GuestRequest] = {}
+        self.seats = 0
+        """New guests are refused while the table has this many guests who were not removed."""
+
+    def set_seats(self, seats: int) -> None:
+        """Change `seats`. Guests who are at the table stay, even if there are more of them.
+
+        Raises:
+            OperatorError: `seats` is not from 1 to `GUEST_SEATS_MAX`.
+        """
+        check_guest_seats(seats)
+        self.seats = seats
+        self._on_requests_changed()
 
     async def receive(
-        self, envelope: bytes, *, address: str, is_invited: bool, seats: int
+        self, envelope: bytes, *, address: str, is_invited: bool, restores: bool
     ) -> tuple[int, str]:
         """Handle a guest's join request, or a repetition of it.
 
@@ -91,7 +118,7 @@ class GuestAdmission:
             envelope: The signed join request.
             address: The IP address from which the request came.
             is_invited: Whether the guest presented this node's guest invite.
-            seats: The request is refused if the table already has this many guests.
+            restores: Whether the guest asks for the seat of the guest who has the same name.
 
         Returns:
             The height of the block with the approval that this call submitted, or 0, and the reason
@@ -105,12 +132,19 @@ class GuestAdmission:
             raise OperatorError("this is not a valid guest join request for this table")
         if self._is_member(guest):
             return 0, ""
+        if restores:
+            if (slot := self._slot_named(guest.nickname)) is None:
+                return 0, f"nobody at the table is named {guest.nickname}: join as a new player"
+            guest = replace(guest, replaces=(slot,))
         self._drop_finished()
         request = self._requests.get(guest.identity) or _GuestRequest(envelope, guest, address)
         if request.guest != guest:
             return 0, ""  # A new name must wait, or it could change just before the owner approves.
-        request.is_invited |= is_invited or self._is_approved(guest)
-        if refusal := self._refusal(request, seats) or self._make_room_for(request):
+        if not restores:
+            request.is_invited |= (
+                is_invited or self._is_approved(guest) or self._is_returning(guest)
+            )
+        if refusal := self._refusal(request) or self._make_room_for(request):
             self._requests.pop(guest.identity, None)
             return 0, refusal
         is_new = guest.identity not in self._requests
@@ -127,7 +161,7 @@ class GuestAdmission:
     async def _approve(self, request: _GuestRequest) -> tuple[int, str]:
         request.is_in_flight = True
         try:
-            (result,) = await self._submit((Admit(request.envelope, self._params.buy_in),))
+            (result,) = await self._submit((Admit(request.envelope, self._stack(request.guest)),))
         finally:
             request.is_in_flight = False
         # The next repetition detects any other lasting refusal. The rest are temporary.
@@ -146,13 +180,12 @@ class GuestAdmission:
             JoinRequestView(
                 name=request.guest.nickname,
                 approvals=0,
-                needed=approvals_needed(
-                    self._params, len(self._membership.validator_slots), self._params.buy_in
-                ),
+                needed=self._approvals_needed(request.guest),
                 approved=request.is_invited,
                 join=request.envelope,
-                stack=self._params.buy_in,
+                stack=self._stack(request.guest),
                 uninvited=not request.is_invited,
+                replaces=request.guest.replaces,
             )
             for identity, request in self._requests.items()
             if (identity == viewer if viewer else not request.is_invited)
@@ -166,6 +199,28 @@ class GuestAdmission:
     @property
     def _params(self) -> GameParams:
         return self._replica().setup.params
+
+    def _is_returning(self, guest: Member) -> bool:
+        return self._newcomers.returning_stack(guest) is not None
+
+    def _stack(self, guest: Member) -> int:
+        """Return the opening stack with which this node approves a guest."""
+        stack = self._newcomers.returning_stack(guest)
+        return self._params.buy_in if stack is None else stack
+
+    def _approvals_needed(self, guest: Member) -> int:
+        count = len(self._membership.validator_slots)
+        if guest.replaces:
+            return majority(count)
+        return approvals_needed(self._params, count, self._stack(guest))
+
+    def _slot_named(self, name: str) -> int | None:
+        """Return the slot of the member who has this name and was not removed, or None."""
+        key = name_key(name)
+        for slot, member in enumerate(self._membership.members):
+            if not member.removed and name_key(member.nickname) == key:
+                return slot
+        return None
 
     def _is_member(self, guest: Member) -> bool:
         return self._membership.slot_of(key_id(guest.identity)) is not None
@@ -187,25 +242,31 @@ class GuestAdmission:
             and not self._is_member(request.guest)
         }
 
-    def _refusal(self, request: _GuestRequest, seats: int) -> str:
+    def _refusal(self, request: _GuestRequest) -> str:
         """Return why a request cannot wait for approval, or "" if it can."""
         membership, me = self._membership, self._replica().player
         if self._params.join_rule == JoinRule.CLOSED:
             return describe(Receipt(ReceiptCode.CLOSED_TABLE))
         if me is None or not membership.may_approve(me):
             return describe(Receipt(ReceiptCode.NOT_A_VALIDATOR))
-        if receipt := membership.admission_refusal() or membership.validate_applicant(
-            request.guest
+        guest = request.guest
+        # A locked table still restores seats.
+        if (receipt := membership.admission_refusal()) and (
+            membership.has_ended or not guest.replaces
         ):
+            return describe(receipt)
+        if receipt := membership.validate_applicant(guest):
             return describe(receipt)
         others = [other for other in self._requests.values() if other is not request]
         invited = [other for other in others if other.is_invited]
-        guests = sum(member.guest and not member.removed for member in membership.members)
-        if guests + len(invited) >= seats:
+        needs_seat = not (guest.replaces or self._is_returning(guest))
+        if needs_seat and membership.guest_count + len(invited) >= self.seats:
             return f"the table is full: ask {membership.members[me].nickname} to add a seat"
         rivals = invited if request.is_invited else others
-        name = request.guest.nickname
+        name = guest.nickname
         if any(name_key(other.guest.nickname) == name_key(name) for other in rivals):
+            if guest.replaces:
+                return f"someone else is asking for {name}'s seat: tell the table that it isn't you"
             return f"another player named {name} is already waiting to join: choose another name"
         return ""
 
@@ -226,7 +287,8 @@ class GuestAdmission:
         places = Counter(other.address for other in waiting)
         newest = max(reversed(waiting), key=lambda other: places[other.address])
         if places[newest.address] <= places[request.address] + 1:
-            return f"{UNINVITED_MAX} others are already waiting to join: scan the QR code instead"
+            advice = "try again later" if request.guest.replaces else "scan the QR code instead"
+            return f"{UNINVITED_MAX} others are already waiting to join: {advice}"
         del self._requests[newest.guest.identity]
         return ""
 

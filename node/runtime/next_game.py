@@ -307,6 +307,7 @@ def hand_over(old: ProtocolRuntime, new: ProtocolRuntime, nursery: trio.Nursery)
     final, slot = old.replica.final, old.replica.player
     identities = [member.identity for member in final.membership.members]
     new.cashed_out = {identities[player]: texts for player, texts in _cash_outs(final.game).items()}
+    new.guest_admission.seats = old.guest_admission.seats
     if slot is not None and final.game.seated_in(slot) is not None:
         nursery.start_soon(_sit, Control(new))
 

@@ -48,7 +48,7 @@ def table_view(
         me = final.membership.slot_of(key_id(member))
         join_requests = tuple(request for request in join_requests if request.join == member)
     join_requests += runtime.guest_admission.pending_requests(member)
-    return build_view(
+    view = build_view(
         final.game,
         runtime.rolls,
         table=runtime.table.descriptor.name,
@@ -73,6 +73,8 @@ def table_view(
         clock_ms=runtime.replica.engine.timing.table_clock(runtime.now()),
         player_views=runtime.player_views,
     )
+    returning_name = _returning_name(runtime, member) if member and me is None else ""
+    return replace(view, guest_seats=runtime.guest_admission.seats, returning_name=returning_name)
 
 
 def _next_game(runtime: ProtocolRuntime, member: bytes = b"") -> NextGameView:
@@ -97,6 +99,11 @@ def _welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
     ):
         return ""
     return f"Welcome back. Your stack is {member.opening_stack:,}."
+
+
+def _returning_name(runtime: ProtocolRuntime, identity: bytes) -> str:
+    entry = known_entry(runtime.results, runtime.table, identity)
+    return entry.name if entry is not None and entry.guest else ""
 
 
 def _guest_servers(runtime: ProtocolRuntime) -> Iterator[tuple[str, str]]:

@@ -195,6 +195,9 @@ class TableView:
         next_game: The state of `continue` and `new game`.
         pending: The local player's bets that are not finalized yet, as terminal commands.
         guest_servers: The name and address of each member that admits browser guests.
+        guest_seats: The number of guests up to which this node admits more, or 0 if it hosts none.
+        returning_name: The name of a viewer who is not a member yet, but was a guest in an earlier
+            game of the group. A join request under this name is approved automatically.
         roll_allowed_ms: From this time, the shooter may roll even if other players are not ready.
         due_ms: At this time, the dice are rolled automatically.
         paused: The timers are stopped (PROTOCOL 12.4).
@@ -242,6 +245,8 @@ class TableView:
     next_game: NextGameView = field(default_factory=NextGameView)
     pending: tuple[str, ...] = ()
     guest_servers: tuple[tuple[str, str], ...] = ()
+    guest_seats: int = 0
+    returning_name: str = ""
     roll_allowed_ms: int = 0
     due_ms: int = 0
     paused: bool = False

@@ -54,6 +54,8 @@ class PageState:
     Attributes:
         host: The name of the player who runs the node.
         chain: The table id in hexadecimal. Every signature covers it.
+        group: The group id in hexadecimal. A guest has one key for each group.
+        terms: The table's rules as `NAME=VALUE`, which a page compares with those of the last game.
         view: The table from the viewer's seat.
         game: The name of the game played at the table.
         point: The point, or 0 if the puck is off or the game has no puck.
@@ -68,6 +70,8 @@ class PageState:
 
     host: str
     chain: str
+    group: str = ""
+    terms: tuple[str, ...] = ()
     view: TableView
     game: str
     point: int
@@ -161,6 +165,8 @@ class ServedTable:
     chain_id: bytes
     prove_block: ProveBlock
     find_roll: FindRoll
+    group: bytes = b""
+    terms: tuple[str, ...] = ()
 
 
 class TableFeed:
@@ -179,9 +185,10 @@ class TableFeed:
         self.guest_address = ""
         self.guest_invite = ""
         self.guest_seats = 0
-        """The number of guests up to which this node admits more; 0 in the owner's feed."""
+        """The number of guest seats to set at a node that has none, such as after its restart."""
         self._data_dir = data_dir
         self._node: NodeAccess | None = None
+        self._was_connected = False
         self._node_error = "the node is not responding yet"
         self._updated = trio.Event()
         self._update_timer = trio.CancelScope()
@@ -241,7 +248,10 @@ class TableFeed:
         self.host = view.own.name
         if self.guest_address:
             await node.set_guest_address(self.guest_address)
-        self._node = node
+        # The option of a server that has just started overrides what an earlier one has set.
+        if self.guest_seats and not (view.guest_seats and self._was_connected):
+            await node.set_guest_seats(self.guest_seats)
+        self._node, self._was_connected = node, True
         self._schedule_update()
 
     def _follow_move(self, view: TableView) -> None:
@@ -385,13 +395,15 @@ class TableFeed:
         return PageState(
             host=self.host,
             chain=self.chain_id.hex(),
+            group=self._table.group.hex(),
+            terms=self._table.terms,
             view=view,
             game=self.rules.name,
             point=board[POINT] if isinstance(self.rules, CrapsRules) else 0,
             betting_areas=betting_areas_for(self.rules, board, tuple(view.own_bets.items())),
             guest_address=self.guest_address,
             guest_invite="" if member else self.guest_invite,
-            full=0 < self.guest_seats <= guests,
+            full=0 < view.guest_seats <= guests,
             proof=self._proof,
         )
 

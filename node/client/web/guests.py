@@ -26,7 +26,13 @@ import trio
 from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, HttpServer, Request, Response
-from node.client.web.routes import BaseServer, OperationResult, error_response, json_response
+from node.client.web.routes import (
+    BaseServer,
+    OperationResult,
+    error_response,
+    json_response,
+    query_parameter,
+)
 from node.errors import INVALID_ACTION, OperatorError
 from node.replica.membership import JOIN_BYTES_MAX, validate_join_nickname, verify_join_request
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
@@ -87,13 +93,15 @@ class GuestServer(BaseServer):
     async def open(self, seats: int, nursery: trio.Nursery) -> str:
         """Start serving in `nursery` if necessary, and admit guests until the table has `seats`.
 
+        A server that is already running keeps its number of seats.
+
         Returns:
             The `host:port` address for guests.
 
         Raises:
             OperatorError: This computer has no network address, or no port is available.
         """
-        self.feed.guest_invite, self.feed.guest_seats = self._load_invite(), seats
+        self.feed.guest_invite = self._load_invite()
         host = self._find_host()
         if not self._port:
             saved_port = self._saved_port()
@@ -107,6 +115,7 @@ class GuestServer(BaseServer):
                 raise OperatorError(
                     f"cannot listen for guests on any port from {PORTS[0]} to {PORTS[-1]}"
                 )
+            self.feed.guest_seats = seats
             nursery.start_soon(self.feed.run)
             nursery.start_soon(self._serve, listeners)
         await self.feed.announce_guest_address(f"{host}:{self._port}")
@@ -245,7 +254,7 @@ class GuestServer(BaseServer):
             join,
             address=request.address,
             invited=self.has_guest_invite(request),
-            seats=self.feed.guest_seats,
+            restores=query_parameter(request, "restore") == "1",
         )
         return json_response([OperationResult(reply.height, reply.refusal)])
 

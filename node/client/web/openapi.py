@@ -43,7 +43,7 @@ def openapi() -> dict[str, Any]:
 
     height = {**number, "name": "height"}
     game = {**number, "name": "game", "in": "query", "required": False}
-    force = {**game, "name": "force"}
+    force, seats = ({**game, "name": name} for name in ("force", "seats"))
 
     def endpoint(summary: str, schema: object, **extra: object) -> dict[str, object]:
         failure = {"description": "The request failed.", "content": _json_content(error)}
@@ -87,7 +87,9 @@ def openapi() -> dict[str, Any]:
                     "Give up the seat and the vote, and stop the node.", leave, parameters=[force]
                 )
             },
-            "/guests": {"post": endpoint("Start the guest server and get its address.", guests)},
+            "/guests": {
+                "post": endpoint("Host guests, and get their address.", guests, parameters=[seats])
+            },
             **_standings_paths(partial(endpoint, schema=standings)),
             "/odds": {
                 "get": endpoint("Get a bet's house edge and win rate.", odds, parameters=[bet])

@@ -23,6 +23,7 @@ from node.client.web.routes import BaseServer, error_response, json_response, qu
 from node.errors import OperatorError
 from node.replica.mempool import AnyOperation
 from node.runtime.control import InviteReply, NextGame
+from node.runtime.guest_admission import check_guest_seats
 
 OPERATIONS_MAX = 64
 """Maximum operations per request: more than the number of bets in any repeated layout."""
@@ -145,7 +146,21 @@ class OwnerServer(BaseServer):
                 force = "force=1" in request.query.split("&")
                 return json_response(await self.feed.node.leave(force=force))
             case "POST", ["guests"]:
-                address = await self.start_guest_server(DEFAULT_GUEST_SEATS)
-                return json_response(GuestsReply(address, self.feed.guest_invite))
+                return await self._host_guests(query_parameter(request, "seats"))
             case _:
                 return await super().route(request, path, viewer_key)
+
+    async def _host_guests(self, seats_text: str) -> Response:
+        """Start the guest server if necessary, and set its number of seats if one is given."""
+        try:
+            seats = int(seats_text or DEFAULT_GUEST_SEATS)
+            check_guest_seats(seats)
+        except ValueError:
+            return error_response(400, f"seats must be a whole number, not {seats_text[:20]!r}")
+        except OperatorError as error:
+            return error_response(400, str(error))
+        was_running = bool(self.feed.guest_address)
+        address = await self.start_guest_server(seats)
+        if was_running and seats_text:
+            await self.feed.node.set_guest_seats(seats)
+        return json_response(GuestsReply(address, self.feed.guest_invite))

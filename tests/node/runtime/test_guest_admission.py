@@ -9,18 +9,21 @@ import pytest
 import trio
 import trio.testing
 
+from node.client.commands import Message, Play, parse_line
 from node.client.play import AutoApprover
+from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
 from node.game.params import GameParams, JoinRule, encode_params
 from node.game.receipts import ReceiptCode
 from node.replica.genesis import NO_INVITE, Join
-from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit
+from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit, Remove, SetLocked
 from node.replica.mempool import sign_action
 from node.runtime.control import Control
 from node.runtime.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
 from node.runtime.reporting import table_view
 from node.storage.keystore import Keys
-from node.storage.table_file import member_of, sign_join
+from node.storage.table_file import member_of, rules_of, sign_join
+from node.views.table import TableView
 from tests.node.runtime.test_runtime_table import MemberNode, wait_for_agreement
 from tests.node.tables import make_table
 
@@ -48,13 +51,15 @@ async def ask(
     address: str = "10.0.0.1",
     invited: bool = True,
     seats: int = 16,
+    restores: bool = False,
 ) -> str:
     """Send the join request of the guest with this number, and return the refusal or ""."""
     keys = Keys(bytes([100 + number]) * 32)
     join = Join(NO_INVITE, member_of(keys, name or f"guest {number}"), ())
     envelope = sign_join(keys, host.table.chain_id, join)
+    host.runtime.guest_admission.seats = seats
     reply = await Control(host.runtime).join_as_guest(
-        envelope, address=address, invited=invited, seats=seats
+        envelope, address=address, invited=invited, restores=restores
     )
     return reply.refusal
 
@@ -180,3 +185,82 @@ async def test_guest_can_open_the_first_game_by_sitting_down_but_no_other(tmp_pa
         _, receipts = await anna.runtime.relay(action.envelope)
         assert [receipt.code for receipt in receipts] == [ReceiptCode.DONE, ReceiptCode.GUEST]
         assert len(table_view(anna.runtime).games) == 1
+
+
+def typed(member: MemberNode, line: str) -> object:
+    return parse_line(line, table_view(member.runtime), rules_of(member.table))
+
+
+@pytest.mark.slow
+async def test_only_people_approve_a_restore_and_it_needs_no_free_seat(tmp_path: Path) -> None:
+    members = anna, ben = make_members(tmp_path, 2, JoinRule.ANY_VOTER)
+    restore = partial(ask, anna, restores=True, seats=1)
+    async with running(members) as nursery:
+        for member in members:
+            nursery.start_soon(AutoApprover(Control(member.runtime)).run)
+        assert await ask(anna, 0, "Bob") == ""
+        await anna.runtime.submit([SetLocked(1)])
+        assert "nobody at the table is named Bea" in await restore(1, "Bea")
+        assert "only a guest's seat" in await restore(1, table_view(anna.runtime).own.name)
+        assert await restore(1, "Bob") == ""
+        assert "someone else is asking" in await restore(2, "Bob")
+        assert not anna.runtime.replica.final.membership.join_requests
+        for approvals, member in enumerate(members):
+            await wait_for_agreement(members)
+            assert await restore(1, "Bob") == ""
+            (request,) = table_view(member.runtime).join_requests
+            assert (request.approvals, request.needed) == (approvals, 2)
+            refusal, command = typed(member, "admit bob"), typed(member, "restore bob")
+            assert isinstance(refusal, Message)
+            assert "type `restore Bob`" in refusal.text
+            assert isinstance(command, Play)
+            await member.runtime.submit(command.operations)
+        players = table_view(ben.runtime).players
+        assert [(p.name, p.left) for p in players if p.guest] == [("Bob", True), ("Bob", False)]
+
+
+async def test_removed_guest_frees_a_seat_and_the_number_of_seats_is_checked(
+    tmp_path: Path,
+) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    async with running(members):
+        assert await ask(anna, 0, seats=1) == ""
+        assert "is full" in await ask(anna, 1, seats=1)
+        await anna.runtime.submit([Remove(1)])
+        assert await ask(anna, 1, seats=1) == ""
+        node = Control(anna.runtime)
+        with pytest.raises(OperatorError, match="does not host guests"):
+            await node.set_guest_seats(2)
+        await node.set_guest_address("10.0.0.1:7777")
+        for seats in (0, 65):
+            with pytest.raises(OperatorError, match=f"{seats} guest seats: .* from 1 to 64"):
+                await node.set_guest_seats(seats)
+        assert (await node.view()).guest_seats == 1
+        assert (await node.set_guest_seats(2)).guests == 1
+        assert (await node.view()).guest_seats == 2
+
+
+@pytest.mark.slow
+async def test_guests_bet_ends_the_automatic_pause(tmp_path: Path) -> None:
+    params = encode_params(GameParams(betting_min_ms=200, betting_max_ms=200))
+    table, keys, ports = make_table(1, params=params)
+    anna, key = MemberNode(tmp_path, table, keys, ports, 0), Keys(bytes([100]) * 32).identity
+    async with running([anna]):
+        node, seq = Control(anna.runtime), 0
+        assert await ask(anna, 0) == ""
+
+        async def play(line: str) -> TableView:
+            nonlocal seq
+            seq += 1
+            command = parse_line(line, await node.view(member=key.public_key), rules_of(table))
+            assert isinstance(command, Play), command
+            action = sign_action(key, table.chain_id, 1, seq, command.operations)
+            await anna.runtime.relay(action.envelope)
+            return await node.view()
+
+        view = await play("sit")
+        while not view.paused:  # A bet that is decided early leaves nothing to roll for.
+            await play("hard 4 5")
+            view = await node.wait_for_view(lambda v: v.betting and (v.paused or not v.layout))
+        await play("field 5")
+        await node.wait_for_view(lambda later: later.rolls > view.rolls)

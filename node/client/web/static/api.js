@@ -85,13 +85,17 @@ function tryNextServer() {
   return !hasFailedOver();
 }
 
-/** Return true if the server that served this page can run the table with the id `chain` again. */
-async function isHostBack(chain) {
+/**
+ * Return true if the server that served this page is back at the table `chain`, or at another
+ * running table of the group. The page thus returns from a table that a fallback has made up.
+ */
+async function isHostBack(group, chain) {
   const timeout = new AbortController();
   setTimeout(() => timeout.abort(), HOST_CHECK_MS);
   try {
     const state = await (await fetch(`${API}table`, { signal: timeout.signal })).json();
-    return state.chain === chain && state.view.quorum_shortfall === 0;
+    const isCurrent = state.chain === chain || (state.group === group && !state.view.ended);
+    return isCurrent && state.view.quorum_shortfall === 0;
   } catch {
     return false;
   }
@@ -192,7 +196,8 @@ function claimSeat(onReplaced) {
  */
 export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   let wake = () => {};
-  let chain = ""; // A fallback address may belong to a different table by now.
+  let chain = "";
+  let group = ""; // A fallback address may belong to a different group by now.
   let isReplaced = false;
   const isInactive = () => chain && (isReplaced || document.hidden); // Every tab gets one state.
   const disconnectIfInactive = () => isInactive() && controller.abort();
@@ -209,7 +214,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   addEventListener("online", () => wake());
   // Otherwise one lost connection would leave the guest with a fallback for good.
   setInterval(async () => {
-    if (!hasFailedOver() || isInactive() || !(await isHostBack(chain))) return;
+    if (!hasFailedOver() || isInactive() || !(await isHostBack(group, chain))) return;
     if (hasFailedOver()) controller.abort();
     useServer("");
   }, HOST_CHECK_MS);
@@ -235,9 +240,10 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
       // A server whose node is down sends only heartbeats, which must not prevent a failover.
       const onData = () => (hasState || !fallbackAddresses.length) && abortAfter(IDLE_TIMEOUT_MS);
       await readEvents(response.body, onData, (state) => {
-        if (source !== server || (hasFailedOver() && state.chain !== chain)) throw new Error("");
+        if (source !== server || (hasFailedOver() && state.group !== group)) throw new Error("");
         if (state.node_error && fallbackAddresses.length) throw new Error(state.node_error);
-        chain = state.chain;
+        if (state.chain !== chain) pushedReplies = {};
+        ({ chain, group } = state);
         hasState = true;
         onData();
         updateFallbacks(state);

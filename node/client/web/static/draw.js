@@ -317,18 +317,19 @@ export function qrFigure({ guestAddress: address, guestInvite }) {
 }
 
 /** Draw the betting areas, or the join form or QR code that replaces them before play starts. */
-export function drawFelt(game, pending, onMoreBets) {
+export function drawFelt(game, pending, onMoreBets, onAskRestore) {
   if (game.scene) {
     const input = { id: "name", maxlength: 24, autocomplete: "nickname", enterkeyhint: "go" };
-    const warning =
-      game.takenName &&
-      h("p.warning", { role: "alert" }, fill(TEXT.nameTaken, { name: game.takenName }));
+    const { namesake } = game;
+    const taken = namesake && fill(namesake.guest ? TEXT.isThisYou : TEXT.nameTaken, namesake);
+    const warning = taken && h("p.warning", { role: "alert" }, taken);
     const notSaved = localStorage.isTemporary && h("p.warning", TEXT.seat.notSaved);
     const fields = [
       warning || notSaved || h("p", TEXT.hint.firstBet),
       h("label", TEXT.name, h("input", input)),
+      namesake?.guest && h("button.secondary", { onclick: onAskRestore }, TEXT.askRestore),
     ];
-    const form = !isTurnedAway(game) && fields;
+    const form = !isTurnedAway(game) && !game.isReturning && fields;
     patch($("felt"), game.scene === "join" ? form : qrFigure(game));
     patch($("side"));
     return;

@@ -56,9 +56,10 @@ function draw() {
     countdownTimer = setTimeout(draw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
   game.displayedBets = withPendingBets(game, pending);
   game.isJoining = isJoining;
+  game.isReturning = isReturning();
   drawBar();
   drawStage(game, openRollSheet);
-  drawFelt(game, pending, () => openSheet("more"));
+  drawFelt(game, pending, () => openSheet("more"), () => requestSeat(namesake.name, true));
   drawRail();
   if ($("sheet").open) $("sheet").refresh();
 }
@@ -66,7 +67,8 @@ function draw() {
 function drawBar() {
   const [level, values] = trustLevel(game);
   const waiting = isOwner ? game.joinRequests.length : 0;
-  const invite = waiting ? fill(TEXT.waitingToJoin, { n: waiting }) : TEXT.invite;
+  const idleLabel = game.isLocked ? TEXT.locked : TEXT.invite;
+  const invite = waiting ? fill(TEXT.waitingToJoin, { n: waiting }) : idleLabel;
   patch(
     $("bar"),
     h(
@@ -104,6 +106,7 @@ const PASSIVE_STEPS = [
   "tapBet",
   "joining",
   "full",
+  "locked",
   "waiting",
   "rolling",
   "rollSoon",
@@ -180,6 +183,8 @@ function performStep(step) {
       return location.reload();
     case "join":
       return join();
+    case "follow":
+      return follow();
     case "start":
     case "sit":
       return submit([[SIT, Math.max(0, game.session)]]);
@@ -209,7 +214,8 @@ function performStep(step) {
   }
 }
 
-let takenName; // Set if the name in the join form belongs to an existing member.
+let namesake; // The member whose name was entered in the join form, if any.
+let refusedAt = ""; // The id of a table that has refused to readmit this guest.
 let isJoining = false; // True from the tap until the table admits the guest.
 // A guest who returns to the tab or reconnects is seated again, in case the seat has timed out.
 let shouldSit = !isOwner;
@@ -222,28 +228,41 @@ async function join() {
     $("name").focus();
     return toast(TEXT.nameMissing);
   }
-  takenName = game.names.find((member) => member.toLowerCase() === name.toLowerCase());
-  if (takenName) {
-    game.takenName = takenName;
-    return draw();
-  }
-  return requestSeat(name);
+  game.namesake = namesake = memberNamed(name);
+  return namesake ? draw() : requestSeat(name);
 }
 
-async function requestSeat(name) {
+const memberNamed = (name) =>
+  game.members.find((member) => member.name.toLowerCase() === name.toLowerCase());
+
+/** Return true if the guest played in an earlier game of the group, and can join this one. */
+const isReturning = () =>
+  Boolean(game.returningName) && !game.isLocked && !game.hasEnded && refusedAt !== game.chain;
+
+/** Join the group's next game under the same name. After a refusal, the join form is shown. */
+const follow = () => requestSeat(game.returningName);
+
+async function requestSeat(name, restores = false) {
+  if (isJoining) return undefined;
   isJoining = true;
   draw();
-  const refusal = await guest.join(name, () => game.isMember || isInOtherTab);
+  const refusal = await guest.join(name, () => game.isMember || isInOtherTab, restores);
   if (!refusal) return undefined;
+  if (name === game.returningName) refusedAt = game.chain;
   isJoining = false;
   draw();
   return toast(refusal);
 }
 
-/** Ask for a rejoin code, and show that seat. A reload would lose it if site data is blocked. */
+/**
+ * Ask for a rejoin code, and show that seat. A reload would lose it if site data is blocked. A
+ * guest's name is accepted too, because a full or locked table has no join form.
+ */
 async function restoreSeat() {
   const code = prompt(TEXT.seat.enterCode);
   if (!code) return;
+  const member = memberNamed(code.normalize("NFC").trim());
+  if (member?.guest) return void requestSeat(member.name, true);
   const error = await guest.restoreSeat(code);
   if (error) toast(error);
   else reconnect();
@@ -275,6 +294,7 @@ async function flushOutbox() {
     const batch = outbox;
     outbox = [];
     const operations = batch.flatMap((entry) => entry.operations);
+    const { chain } = game;
     const heightBefore = Math.max(game.height, lastResultHeight);
     const reply = isOwner
       ? await request("POST", "operations", operations)
@@ -287,12 +307,12 @@ async function flushOutbox() {
       const refusal = results.map((result) => result.refused).find(Boolean);
       if (refusal) toast(refusal);
       const height = refusal ? 0 : Math.max(...results.map((result) => result.height));
-      lastResultHeight = Math.max(lastResultHeight, height);
+      if (chain === game.chain) lastResultHeight = Math.max(lastResultHeight, height);
       resolve(height);
     }
     // One at a time, or slow proofs would use up the browser's connections and block the next bet.
     if (Array.isArray(reply))
-      resultChecks = resultChecks.finally(() => verifyResults(reply, heightBefore));
+      resultChecks = resultChecks.finally(() => verifyResults(chain, reply, heightBefore));
   }
   isSending = false;
 }
@@ -560,7 +580,7 @@ function movedBetsSection(name) {
 let invite = ""; // A single-use invite, requested when the sheet first opens.
 
 function inviteSheet() {
-  if (!invite && isOwner) {
+  if (!invite && isOwner && !game.isLocked && !game.hasEnded) {
     invite = "…";
     request("POST", "invite").then((reply) => {
       invite = reply.invite ?? reply.error;
@@ -569,28 +589,37 @@ function inviteSheet() {
   }
   const [phoneHeading, scanText, enableLabel] = TEXT.byPhone;
   const qrCode = game.guestAddress && [h("p", scanText), qrFigure(game)];
-  if (!isOwner) return [phoneHeading, qrCode];
+  const closedStatus = game.hasEnded ? TEXT.status.ended : game.isLocked && TEXT.status.locked;
+  const closedNotice = closedStatus && h("p.warning", closedStatus.join(" "));
+  if (!isOwner) return [phoneHeading, closedNotice || qrCode];
   const startGuestServer = async () => {
     const reply = await request("POST", "guests");
     if (reply.error !== undefined) toast(reply.error || TEXT.blocked.disconnected);
   };
-  const [title, text, requestsHeading, approveLabel, uninvitedLabel] = TEXT.inviteSheet;
+  const [title, text, requestsHeading, approveLabel, uninvitedLabel, restoreLabel] =
+    TEXT.inviteSheet;
+  const labelOf = ({ replaces, uninvited }) =>
+    replaces.length ? restoreLabel : uninvited ? uninvitedLabel : approveLabel;
   const otherHosts = game.guestServers
     .filter(([, address]) => address !== game.guestAddress)
     .map(([name]) => name);
   const failoverText = fill(TEXT.failover[otherHosts.length ? 0 : 1], {
     name: formatList(otherHosts),
   });
-  return [
-    title,
+  const requests = [
     game.joinRequests.length > 0 && h("h3", requestsHeading),
     game.joinRequests.map((applicant) =>
       h(
         "button.secondary",
-        { onclick: () => submit([[ADMIT, applicant.join, applicant.stack]]) },
-        fill(applicant.uninvited ? uninvitedLabel : approveLabel, { name: applicant.name }),
+        { onclick: () => submit([[ADMIT, applicant.join, applicant.stack, applicant.replaces]]) },
+        fill(labelOf(applicant), { name: applicant.name }),
       ),
     ),
+  ];
+  if (closedNotice) return [title, requests, closedNotice];
+  return [
+    title,
+    requests,
     h("h3", phoneHeading),
     qrCode || h("button.primary", { onclick: startGuestServer }, h("strong", enableLabel)),
     !qrCode &&
@@ -620,7 +649,9 @@ async function verifyRecentRolls() {
     game.recentRolls.slice(-HISTORY_ROLLS).findLast((roll) => !rollValidity.has(roll.number));
   for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
     const results = rollValidity; // The map may be replaced during the await.
-    const { isValid } = await verifyRoll(game.chain, roll, game.height);
+    const { chain } = game;
+    const { isValid } = await verifyRoll(chain, roll, game.height);
+    if (chain !== game.chain) continue; // The proof may be from the next game.
     results.set(roll.number, isValid);
     if (isValid === false) reportVerificationFailure();
     clearTimeout(verifiedRedrawTimer);
@@ -640,13 +671,14 @@ function reportVerificationFailure() {
  *
  * Blocks up to `heightBefore` were final before the operations were sent, so they prove nothing.
  */
-async function verifyResults(results, heightBefore) {
+async function verifyResults(chain, results, heightBefore) {
   const countByHeight = new Map();
   for (const { height, refused } of results)
     if (!refused) countByHeight.set(height, (countByHeight.get(height) ?? 0) + 1);
   for (const [height, count] of countByHeight) {
     const isAccepted =
-      height > heightBefore && (await verifyAccepted(game.chain, height, game.myIndex, count));
+      height > heightBefore && (await verifyAccepted(chain, height, game.myIndex, count));
+    if (chain !== game.chain) return;
     if (isAccepted === false) reportVerificationFailure();
     if (receipt?.height === height) receipt.isVerified = isAccepted;
   }
@@ -804,22 +836,41 @@ addEventListener("beforeunload", (event) => hasFailedOver() && event.preventDefa
 
 let isInOtherTab = false;
 
+/** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
+function forgetTable() {
+  for (const { resolve } of outbox.splice(0)) resolve(0);
+  pending = {};
+  undoStack = [];
+  receipt = null;
+  namesake = undefined;
+  hasBetSinceRoll = false;
+  lastResultHeight = 0;
+  rollValidity = new Map();
+  houseEdges.clear();
+  shouldSit = true;
+  $("sheet").close();
+}
+
 if (!isOwner) await guest.loadSeat((message) => message && ($("hint").textContent = message));
 
 subscribe(
   () => guest.identity,
   (state) => {
-    // A different table now uses this address.
-    if (state.chain !== (game?.chain || guest.chain || state.chain)) return location.reload();
+    const hasMoved = game && state.chain !== game.chain;
+    // Another group at this address needs another key.
+    if (isOwner ? hasMoved : state.group !== guest.group) return location.reload();
+    if (hasMoved) forgetTable();
     const before = game;
     game = {
       ...buildGame(state),
       isInOtherTab,
       verificationFailed: before?.verificationFailed,
-      takenName,
+      namesake,
     };
+    if (!isOwner) guest.useTable(game);
+    if (game.returningName) game.changedTerms = guest.changedTerms(game);
     pageHost ||= game.host;
-    game.shooterChange = detectShooterChange(game, before);
+    game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
     if (before?.server.url && before.server !== game.server) {
       // The heights that a fallback reported may be forged.
       lastResultHeight = 0;
@@ -842,11 +893,13 @@ subscribe(
     if (shouldSit && game.isMember && !game.connectionError) {
       shouldSit = isJoining = false;
       // A fallback must not be able to open the approval dialog without a tap.
-      if (!game.isSeated && guest.isApproved(game)) performStep("sit");
+      const maySit = !(game.isSeated || game.hasEnded || game.isRemoved);
+      if (maySit && guest.isApproved(game)) performStep("sit");
     }
     // A guest who reloaded the page while waiting must keep repeating the join request.
     if (!before && game.scene === "join" && game.joinRequests.length)
-      requestSeat(game.joinRequests[0].name);
+      requestSeat(game.joinRequests[0].name, game.joinRequests[0].replaces.length > 0);
+    if (isReturning() && game.changedTerms?.length === 0 && !isInOtherTab) follow();
     draw();
     verifyRecentRolls();
   },

@@ -7,6 +7,10 @@ import { TEXT, fill } from "./texts.js";
 const COUNTDOWN_SECONDS = 10; // A deadline is shown only during its last seconds.
 // The owner's server is on the same computer, so being unreachable this long means it has exited.
 const EXPIRED_AFTER_MS = 5_000;
+const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name comes first.
+
+const shorten = (terms) =>
+  terms.length > TERMS_SHOWN ? [...terms.slice(0, TERMS_SHOWN), "…"] : terms;
 
 /** Return [label, rule] of a bet. Falls back to the node's wording if `TEXT` has none. */
 export function describeBet({ hasPuck, areas }, name) {
@@ -32,9 +36,12 @@ const isExpired = ({ connectionError, disconnectedAt }) =>
   disconnectedAt !== undefined &&
   performance.now() - disconnectedAt > EXPIRED_AFTER_MS;
 
-/** Return true if the viewer cannot join because other guests hold all guest seats. */
-export const isTurnedAway = ({ scene, isFull, isJoining, joinRequests }) =>
-  scene === "join" && isFull && !isJoining && !joinRequests.length;
+/** Return true if the viewer cannot join because the table is full, locked or has ended. */
+export const isTurnedAway = (game) =>
+  game.scene === "join" &&
+  (game.hasEnded || game.isLocked || (game.isFull && !game.returningName)) &&
+  !game.isJoining &&
+  !game.joinRequests.length;
 
 /** Return why the viewer cannot place any bet now, or "" if betting is open. */
 export function blockedReason(game) {
@@ -97,6 +104,8 @@ export function statusTexts(game) {
     approvals: request?.approvals,
     needed: request?.needed,
     name: name ?? "",
+    terms: shorten(game.changedTerms ?? []).join(", "),
+    returningName: game.returningName,
     n: game.decision ? last : game.point,
     last,
   };
@@ -114,6 +123,9 @@ export function statusTexts(game) {
   }
   if (!game.hasPuck && last && key.startsWith("nextRoll"))
     headline = `${fill(TEXT.rolled, values)} ${headline}`;
+  // These sentences stay until the viewer's first bet or the first roll of the next game.
+  if (game.cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length)
+    return [headline, `${game.isSeated ? "" : hint} ${game.cashedOut.join(" ")}`.trim(), countdown];
   if (game.isPaused) return [headline, hint, ""];
   const result = resultText(game);
   if (isPlaying && game.sitsOut && !isMyRoll) hint = TEXT.hint.sittingOut;
@@ -155,12 +167,14 @@ function resultText(game) {
 function statusKey(game, shooter, stillBetting) {
   const suffix = shooter?.me ? "Me" : "";
   if (game.isInOtherTab) return "otherTab";
-  if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
   if (game.isRemoved) return "removed";
   if (game.hasEnded) return "ended";
+  if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
+  if (game.scene === "join" && game.joinRequests[0]?.replaces.length) return "awaitingRestore";
   if (game.scene === "join" && game.joinRequests.length)
     return game.joinRequests[0].uninvited ? "awaitingHost" : "awaitingApproval";
-  if (isTurnedAway(game)) return "full";
+  if (isTurnedAway(game)) return game.isLocked ? "locked" : "full";
+  if (game.isReturning) return game.changedTerms?.length ? "newRules" : "returning";
   if (game.scene) return game.scene;
   if (!game.isMember) return "syncing";
   if (game.waitingFor.length) return "paused";
@@ -202,9 +216,12 @@ export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : game.isReady ? null : "ready";
   if (tool) return ["tool", { prompt: TEXT.toolPrompt[tool] }];
   if (game.isInOtherTab) return ["playHere"];
-  if (game.isRemoved && !game.connectionError) return ["removed"];
-  if (game.hasEnded && !game.connectionError) return ["ended"];
-  if (isTurnedAway(game) && !game.connectionError) return ["full", { host: game.host }, "restore"];
+  if (game.isRemoved && !isExpired(game)) return ["removed"];
+  if (game.hasEnded && !isExpired(game)) return ["ended"];
+  if (isTurnedAway(game) && !game.connectionError)
+    return [game.isLocked ? "locked" : "full", { host: game.host }, "restore"];
+  if (game.isReturning && !game.isJoining && !game.connectionError)
+    return ["follow", { name: game.returningName }];
   if (game.scene === "join" && !game.connectionError)
     return game.isJoining || game.joinRequests.length ? ["joining"] : ["join", {}, "restore"];
   if (isExpired(game)) return ["expired"];

@@ -8,14 +8,15 @@ import { diceFromProof, epochFromProof, fromHex, secretsFromProof, toHex } from 
 import { TEXT, fill } from "./texts.js";
 import { verifyRoll } from "./verify.js";
 
-const proofCache = new Map(); // Keyed by request path.
+const proofCache = new Map(); // Keyed by table id and request path.
 
 /** Return the cache entry for a roll's proof. `refresh` is called once a new entry has loaded. */
-function loadProof(serial, number, refresh) {
+function loadProof(chain, serial, number, refresh) {
   const path = `rolls/${number}?game=${serial}`;
-  if (!proofCache.has(path)) {
+  const key = `${chain} ${path}`;
+  if (!proofCache.has(key)) {
     const entry = { dice: null, secrets: [], message: "" };
-    proofCache.set(path, entry);
+    proofCache.set(key, entry);
     request("GET", path).then((reply) => {
       if (reply.error === undefined) {
         entry.proof = fromHex(reply.proof);
@@ -24,18 +25,18 @@ function loadProof(serial, number, refresh) {
         entry.secrets = secretsFromProof(entry.proof);
       } else {
         entry.message = reply.error || TEXT.blocked.disconnected;
-        proofCache.delete(path); // Retry the next time the roll is displayed.
+        proofCache.delete(key); // Retry the next time the roll is displayed.
       }
       refresh();
     });
   }
-  return proofCache.get(path);
+  return proofCache.get(key);
 }
 
 /** Return the elements that list a roll's secrets, with a button that verifies the dice. */
 export function fairnessSection(game, number, refresh) {
   const { serial, game: gameName } = game.recentRolls.at(-1);
-  const entry = loadProof(serial, number, refresh);
+  const entry = loadProof(game.chain, serial, number, refresh);
   const dice = game.recentRolls.find((roll) => roll.number === number)?.dice ?? entry.dice;
   // The page knows only the current validators, so it cannot name those of an earlier epoch.
   const isCurrentEpoch = (entry.epoch ?? game.epoch) === game.epoch;

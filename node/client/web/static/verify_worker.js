@@ -4,14 +4,14 @@ import { decode } from "./cbor.js";
 import { genesisValidators, nextValidators, readBlock } from "./finality.js";
 import { fromHex, toHex } from "./proof.js";
 
-const epochs = []; // The verified validator set of each epoch.
+let epochs = []; // The verified validator set of each epoch of one table.
 
 /** Verify a `BlockReply`. The root of trust is `chain`, the table id: the descriptor's hash. */
 function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
-  if (!epochs.length) {
+  if (!epochs.length || toHex(epochs[0].table) !== chain) {
     const genesis = genesisValidators(fromHex(descriptor));
     if (toHex(genesis.table) !== chain) throw new Error("the descriptor belongs to another table");
-    epochs.push(genesis);
+    epochs = [genesis];
   }
   while (epochs.length <= steps.length)
     epochs.push(nextValidators(epochs.at(-1), fromHex(steps[epochs.length - 1])));

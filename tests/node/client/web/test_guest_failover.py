@@ -280,5 +280,5 @@ def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party
     same_name = visit(party.guest_url)
     same_name.locator("#name").fill("gina")
     same_name.locator("#primary").click()
-    expect(same_name.get_by_role("alert")).to_contain_text("The name Gina is taken. Is that you?")
+    expect(same_name.get_by_role("alert")).to_contain_text("Is this you, Gina? Ask the table")
     assert accessibility_violations(same_name) == ""

@@ -83,7 +83,7 @@ def new_table(root: Path, guest_port: int) -> DataDir:
     return data_dir
 
 
-def test_join_survives_a_restart_and_the_next_table_gets_another_key(
+def test_join_survives_a_restart_and_another_group_gets_another_key(
     visit: Visit, tmp_path: Path
 ) -> None:
     (port,) = free_ports(1)
