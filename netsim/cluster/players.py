@@ -37,8 +37,6 @@ _PLACE_SIX = (_PLACE, 6)
 CREATE_SESSION_PROBABILITY = 0.2
 """The probability per decision that a player creates a session while there are too few."""
 RESUME_PROBABILITY = 0.2
-"""The probability per decision that a player resumes a paused table."""
-RESUME_PROBABILITY = 0.2
 """The probability per decision that a player resumes a paused table, or unlocks a locked one."""
 BETS_MAX = 8
 """A simulated player with this many bets adds only line bets."""
@@ -74,9 +72,7 @@ class Player:
             return ()
         if self._manage_probability:
             if self._rng.random() < self._manage_probability:
-                return (self._rng.choice((Rebuy(), Rebuy(), SetPaused(1), SetLocked(1))),)
-            if game.pause.manual and self._rng.random() < RESUME_PROBABILITY:
-                return (SetPaused(0),)
+                return (self._rng.choice((Rebuy(), Rebuy(), SetLocked(1))),)
             if membership.is_locked and self._rng.random() < RESUME_PROBABILITY:
                 return (SetLocked(0),)
         if len(game.sessions) < self._workload.sessions:

@@ -164,7 +164,7 @@ class WorkloadSection(_Section, frozen=True):
     pause_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
     """How often each player tries to pause the table. The players soon resume it."""
     manage_per_min: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.0
-    """How often each player rebuys, pauses or locks. If set, closing stacks are checked too."""
+    """How often each player rebuys or locks the table. If set, closing stacks are checked too."""
     bank: Annotated[int, msgspec.Meta(ge=0, le=10**9)] = 1_000_000
     """Chips in the table's bank. A small bank has to reject bets that it could not pay."""
 
