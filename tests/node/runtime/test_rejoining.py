@@ -346,3 +346,17 @@ async def test_offer_that_fails_is_explained_and_no_longer_blocks_continue(tmp_p
             await carla.accept_offer()
         assert not carla.offers
         assert table_view(carla).offer_text.startswith("You could not rejoin the others: the host")
+
+
+@pytest.mark.slow
+async def test_member_found_at_a_new_address_makes_an_offer_there(tmp_path: Path) -> None:
+    async with running_group(tmp_path) as group:
+        table = group.table("Anna")
+        await group.start("Anna", table)
+        old_ports = {"Carla": group.ports["Carla"], "Anna": group.ports["Ben"]}
+        carla = await group.start("Carla", group_table(old_ports))
+        advertised = Address(HOST, group.ports["Anna"])
+        group.nursery.start_soon(carla.mesh.dial_group_member, identity("Anna"), advertised)
+        await wait_for(carla, lambda view: view.offer_text)
+        await carla.accept_offer()
+        assert carla.next_table == table
