@@ -21,7 +21,7 @@ EMPTY_STATE = SimpleNamespace(
     height=0,
     time_ms=0,
     root=b"",
-    game=SimpleNamespace(sessions=()),
+    game=SimpleNamespace(sessions=(), pause=SimpleNamespace(is_paused=False, paused_by=None)),
     membership=SimpleNamespace(members=(), validator_slots=(), join_requests=(), has_ended=False),
 )
 
