@@ -87,14 +87,13 @@ def _version_text(runtime: ProtocolRuntime) -> str:
 
 
 def _welcome_text(runtime: ProtocolRuntime, slot: int) -> str:
-    """Return a greeting for a player who has returned to the group and not played yet, or ""."""
+    """Return a greeting for a player who has returned and still has their opening stack, or ""."""
     final = runtime.replica.final
     member = final.membership.members[slot]
     if (
         final.membership.has_ended
         or slot < len(runtime.table.descriptor.members)
         or final.game.accounts[slot].chips != member.opening_stack
-        or any(slot in game.seated for game in games_of(final.game))
         or known_entry(runtime.results, runtime.table, member.identity) is None
     ):
         return ""

@@ -6,7 +6,7 @@ import pytest
 
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.e2e.test_next_game import read_until, type_line
-from tests.node.processes import run_checked, start
+from tests.node.processes import TIMEOUT_SECONDS, run_checked, start
 
 pytestmark = pytest.mark.process
 NAMES = ["anna", "ben", "carla"]
@@ -25,20 +25,28 @@ def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings
     nodes.processes["carla"].communicate()
     for name in ("anna", "ben"):
         nodes.wait_for(name, lambda view: view.quorum_shortfall)
-        nodes.cli(name, "continue")
+    with start("continue", "--data", nodes.data_dir("anna")) as proposal:
+        nodes.wait_for("ben", lambda view: view.next_game.offer)
+        nodes.cli("ben", "continue")
+        proposal.communicate(timeout=TIMEOUT_SECONDS)
     new = nodes.wait_for("anna", lambda view: view.chain != old.chain and not view.quorum_shortfall)
     assert len(new.players) == 2
 
     carla = nodes.processes["carla"] = start("play", "--data", nodes.data_dir("carla"))
-    offer = r"anna and ben went on without you\. Type `continue` to rejoin with your stack of (\S+)\."
+    offer = (
+        r"anna and ben went on without you\. Type `continue` to rejoin with your stack of (\S+)\."
+    )
     stack = read_until(carla.stdout, offer)[1]
     type_line(carla, "continue")
     read_until(carla.stdout, rf"Welcome back\. Your stack is {stack}\.")
     for name in NAMES:
-        view = nodes.wait_for(name, lambda view: len(view.voters) == 3 and view.chain == new.chain)
+        nodes.wait_for(name, lambda view: len(view.voters) == 3 and view.chain == new.chain)
+    view = nodes.wait_for("carla", lambda view: view.own.votes)
     assert f"{view.own.bought_in:,}" == stack != "10,000"
 
-    anna, *others = (json.loads(nodes.cli(name, "standings", "--json"))["history"] for name in NAMES)
+    anna, *others = (
+        json.loads(nodes.cli(name, "standings", "--json"))["history"] for name in NAMES
+    )
     assert others == [anna, anna]
     nets = {player["name"]: player["net"] for player in anna["players"]}
     assert nets == {"anna": 0, "ben": 0, "carla": view.own.bought_in - 10_000}

@@ -22,7 +22,9 @@ EMPTY_STATE = SimpleNamespace(
     time_ms=0,
     root=b"",
     game=SimpleNamespace(sessions=(), pause=SimpleNamespace(is_paused=False, paused_by=None)),
-    membership=SimpleNamespace(members=(), validator_slots=(), join_requests=(), has_ended=False),
+    membership=SimpleNamespace(
+        members=(), validator_slots=(), join_requests=(), has_ended=False, is_locked=False
+    ),
 )
 
 
