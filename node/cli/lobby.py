@@ -45,10 +45,10 @@ from node.game.rules import GameRules
 from node.group.result_store import ResultStore
 from node.group.summary import PlayerResult
 from node.group.table_rules import describe_params
-from node.network.address_book import AddressBook, load_address_book
+from node.network.address_book import load_address_book
 from node.network.interfaces import announced_addresses
 from node.network.invite import TABLE_INVITE, Invite, OtherRulesError, format_invite
-from node.network.join import Admitted, join as join_lobby, join_running_table, report_version
+from node.network.join import join as join_lobby, join_running_table, report_version
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import AwaitingApproval, LobbyView
 from node.network.mesh import LocalLinkFactory
@@ -57,7 +57,7 @@ from node.replica.genesis import MEMBERS_MAX, Descriptor, lobby_id_of
 from node.replica.names import NAME_CHARS_MAX, normalize_name, validate_name
 from node.runtime.clock import wall_clock_ms
 from node.runtime.lobby_control import LobbyRequest, ask_lobby, serve_lobby_control
-from node.runtime.startup import load_results, store_new_table
+from node.runtime.startup import load_results, store_admitted, store_new_table
 from node.runtime.stored_games import StoredGame, latest_game, list_games, previous_params
 from node.storage.config import (
     OLD_LAYOUT,
@@ -301,12 +301,13 @@ async def _host_lobby(  # noqa: PLR0917  # passes the arguments of `host` throug
                 nursery.start_soon(console.read_commands, read)
             table = await host_lobby(
                 keys, config.nickname, plan.name, plan.params, seats, address,
-                on_change=console.show, save=partial(_store, data_dir, config, address),
+                on_change=console.show, save=partial(store_new_table, data_dir),
                 public_hosts=hosts, group=plan.group, stacks=plan.stacks, bluetooth=bluetooth,
                 votes=seat.votes, next_start=console.starts.receive,
                 next_approval=console.approvals.receive if admits_all or read else None,
             )  # fmt: skip
             nursery.cancel_scope.cancel()
+    _save_port(data_dir, config, address)
     if plan.stacks is not None:
         click.echo(_stacks_text(table.descriptor), err=True)
     _print_fault_tolerance(table)
@@ -437,18 +438,20 @@ async def _join_new_table(  # noqa: PLR0917  # passes the arguments of `join` th
         reserve_port(config.listen, saved_port(data_dir)) as address,
     ):
         addresses = announced_addresses(address, config.public)
-        store = partial(_store, data_dir, config, address)
         async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
             if invite.version == TABLE_INVITE:
-                return await _ask_to_join(
-                    data_dir, keys, config.nickname, invite, addresses, bluetooth, set_status, store
+                table = await _ask_to_join(
+                    data_dir, keys, config.nickname, invite, addresses, bluetooth, set_status
                 )
-            table = await join_lobby(
-                keys, config.nickname, format_invite(invite), addresses,
-                on_change=_LobbyConsole(set_status).show, save=store, on_descriptor=show_stacks,
-                votes=seat.votes, validate_params=validate_offered_params, bluetooth=bluetooth,
-            )  # fmt: skip
-    _print_fault_tolerance(table)
+            else:
+                table = await join_lobby(
+                    keys, config.nickname, format_invite(invite), addresses,
+                    on_change=_LobbyConsole(set_status).show, on_descriptor=show_stacks,
+                    save=partial(store_new_table, data_dir), votes=seat.votes,
+                    validate_params=validate_offered_params, bluetooth=bluetooth,
+                )  # fmt: skip
+                _print_fault_tolerance(table)
+    _save_port(data_dir, config, address)
     return table
 
 
@@ -500,11 +503,10 @@ def _stacks_text(descriptor: Descriptor) -> str:
     )
 
 
-def _store(data_dir: DataDir, config: Config, address: Address, table: Table) -> None:
-    """Store a new table, and the port if the node picked it."""
+def _save_port(data_dir: DataDir, config: Config, address: Address) -> None:
+    """Save the port if the node picked it, so that the next table can use it too."""
     if not config.listen.port:
         write_file(data_dir.port, f"{address.port}\n".encode(), replace=True)
-    store_new_table(data_dir, table)
 
 
 async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` through
@@ -515,19 +517,13 @@ async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` throu
     addresses: Sequence[Address],
     bluetooth: LocalLinkFactory | None,
     set_status: Callable[[str], None],
-    store: Callable[[Table], None],
 ) -> Table:
     def show(waiting: AwaitingApproval) -> None:
         approvals = f"{waiting.approvals} of {waiting.needed} approvals"
         click.echo(f"Waiting to be admitted: {approvals}.", err=True)
         set_status(f"this node is still waiting to be admitted to the table: it has {approvals}")
 
-    def save(admitted: Admitted) -> None:
-        # Save the table last, because its file marks the directory as a member's.
-        chain_id = admitted.table.chain_id
-        AddressBook(chain_id, admitted.entries, data_dir.table_dir(chain_id).address_book).save()
-        store(admitted.table)
-
+    save = partial(store_admitted, data_dir, keys.identity.public_key)
     admitted = await join_running_table(
         keys, nickname, invite, tuple(map(str, addresses)),
         on_wait=show, save=save, validate_params=validate_offered_params, bluetooth=bluetooth,

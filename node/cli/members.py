@@ -8,7 +8,14 @@ import click
 import trio
 
 from node.cli.lifecycle import run_until_ended
-from node.cli.options import data_option, input_validation, print_invite, qr_option, require_table
+from node.cli.options import (
+    command_text,
+    data_option,
+    input_validation,
+    print_invite,
+    qr_option,
+    require_table,
+)
 from node.client.commands import Message, find_request, parse_admit, parse_remove, parse_restore
 from node.client.status_text import guest_seats_text, leave_text, motion_text
 from node.errors import OperatorError
@@ -45,7 +52,7 @@ def invite(data_dir: DataDir, qr: bool) -> int | None:
             click.echo(warning, err=True)
         click.echo(
             "Send this invite to one person, who runs `bitcraps join` with it. Then let "
-            "them in with `bitcraps admit NAME`.",
+            f"them in with {command_text(data_dir, 'admit NAME')}.",
             err=True,
         )
         return 0

@@ -44,7 +44,7 @@ def tables(data_dir: DataDir, delete: str | None, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps([_game_to_dict(game) for game in games]))
     else:
-        click.echo("\n".join(map(printable_line, _lines(games))))
+        click.echo("\n".join(_lines(games)))
 
 
 def _game_to_dict(game: StoredGame) -> dict[str, object]:
@@ -72,7 +72,9 @@ def _files_text(game: StoredGame) -> str:
 def _lines(games: Sequence[StoredGame]) -> Iterator[str]:
     """Yield each group with its games, oldest first, under the name of its latest game."""
     for group, name in {game.group: game.name for game in games}.items():
-        yield f"{name} (group {group.hex()[:ID_CHARS]})" if group else "unknown group"
+        yield (
+            f"{printable_line(name)} (group {group.hex()[:ID_CHARS]})" if group else "unknown group"
+        )
         for game in games:
             if game.group == group:
                 yield (

@@ -163,11 +163,27 @@ def _keep_results(
     return partial(keeper.run, exchange, partial(is_blocked, runtime))
 
 
-def store_admitted(data_dir: DataDir, admitted: Admitted) -> None:
-    """Store the address book of a table that this node has joined, and then the table."""
-    chain_id = admitted.table.chain_id
-    AddressBook(chain_id, admitted.entries, data_dir.table_dir(chain_id).address_book).save()
-    store_new_table(data_dir, admitted.table)
+def store_admitted(data_dir: DataDir, identity: bytes, admitted: Admitted) -> None:
+    """Store the address book of a table that this node has joined, and then the table.
+
+    A founder whose directory may come from a backup could have voted at the table already. It runs
+    the recovery check before it votes (PROTOCOL 9.2).
+    """
+    table = admitted.table
+    table_dir = data_dir.table_dir(table.chain_id)
+    AddressBook(table.chain_id, admitted.entries, table_dir.address_book).save()
+    watermark = SigningWatermark(table_dir.root, table.chain_id)
+    if table.slot_of(identity) is not None and not watermark.exists and not _is_original(data_dir):
+        watermark.mark_as_copy()
+    store_new_table(data_dir, table)
+
+
+def _is_original(data_dir: DataDir) -> bool:
+    """Return True if the current table's watermark shows that the directory is not a copy."""
+    current = data_dir.current()
+    if current is None:
+        return False
+    return SigningWatermark(current.root, bytes.fromhex(current.root.name)).is_original
 
 
 async def serve_node(
@@ -224,7 +240,8 @@ async def serve_node(
         next_game = NextGameService(runtime, keys, partial(store_new_table, data_dir))
         runtime.next_game = runtime.mesh.next_game = next_game
         runtime.sync_members()
-        rejoining = Rejoining(runtime, data_dir, keys, partial(store_admitted, data_dir), bluetooth)
+        store_joined = partial(store_admitted, data_dir, keys.identity.public_key)
+        rejoining = Rejoining(runtime, data_dir, keys, store_joined, bluetooth)
         if table.slot_of(keys.identity.public_key) is None:
             # So far only the inviting member has this newcomer's address.
             own_addresses = book.addresses_of(keys.identity.public_key)

@@ -94,7 +94,7 @@ def running_pids(root: Path) -> list[int]:
         text = lock.read_text().strip()
         if text.isdecimal() and Path(f"/proc/{text}").exists() and process_state(int(text)) != "Z":
             pids.append(int(text))
-    return pids
+    return sorted({*pids})  # A node locks both its data directory and its table directory.
 
 
 def process_state(pid: int) -> str:

@@ -1,6 +1,7 @@
 """One data directory holds a player's tables: first use, `start`, next games and `tables`."""
 
 import json
+import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -19,9 +20,11 @@ from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
+from node.network.address_book import genesis_entries
+from node.network.join import Admitted
 from node.replica.genesis import build_descriptor
 from node.runtime.seat_export import export_seat, import_seat
-from node.runtime.startup import store_new_table
+from node.runtime.startup import store_admitted, store_new_table
 from node.runtime.stored_games import delete_table, latest_game, list_games
 from node.storage.config import DataDir, read_config
 from node.storage.files import lock_data_dir, write_atomic
@@ -85,6 +88,19 @@ def test_each_table_keeps_its_own_watermark_even_if_it_is_stored_again(anna: Dat
     store_new_table(anna, first)
     assert current_table(anna) == first
     assert [watermark_of(anna, table).position for table in (first, second)] == [(2, 37), (0, 0)]
+
+
+@pytest.mark.parametrize("is_backup", [False, True])
+def test_founder_that_joins_its_running_table_from_a_backup_needs_the_recovery_check(
+    anna: DataDir, tmp_path: Path, is_backup: bool
+) -> None:
+    add_table(anna, "friday", None)
+    data_dir = DataDir(shutil.copytree(anna.root, tmp_path / "backup")) if is_backup else anna
+    keys = load_keys(anna.identity)
+    table = build_signed_table([keys], PARAMS, name="later", addresses=[("127.0.0.1:7000",)])
+    admitted = Admitted(table, tuple(genesis_entries(table)))
+    store_admitted(data_dir, keys.identity.public_key, admitted)
+    assert watermark_of(data_dir, table).signing_floor((0, 0)).view == (None if is_backup else 0)
 
 
 def test_directory_of_an_earlier_version_is_explained(
