@@ -269,7 +269,7 @@ def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party
     other.on("framenavigated", lambda frame: urls.append(frame.url))
     other.on("request", lambda request: urls.append(request.url))
     enter_code(other, "ab" * 32)  # Such as the code for another table.
-    expect(other.locator(".toast")).to_contain_text("No seat at this table has that code.")
+    expect(other.locator(".toast")).to_contain_text("No seat at this table has that code or name")
     enter_code(other, f" {code.upper()} ")
     expect(other.locator("#bet-field .my-chip")).to_have_text("5")
     assert code not in " ".join(urls).lower()

@@ -71,14 +71,14 @@ def node_with_guests(data_dir: DataDir) -> Iterator[str]:
 
 
 def new_table(root: Path, guest_port: int) -> DataDir:
-    """Create a data directory with a table of its own and this port for guests."""
+    """Create a data directory with a table in a group of its own and this port for guests."""
     data_dir = DataDir(root)
     write_config(data_dir, "Anna", "127.0.0.1:0")
     keys, params = [create_keys(data_dir.identity)], encode_params(GameParams())
     addresses = [(f"127.0.0.1:{free_ports(1)[0]}",)]
-    store_new_table(
-        data_dir, build_signed_table(keys, params, nicknames=["Anna"], addresses=addresses)
-    )
+    group = root.name.encode().ljust(16)
+    table = build_signed_table(keys, params, nonce=group, nicknames=["Anna"], addresses=addresses)
+    store_new_table(data_dir, table)
     data_dir.guest_port.write_text(str(guest_port))
     return data_dir
 
