@@ -75,7 +75,7 @@ def admit(data_dir: DataDir, name: str) -> int | None:
 @data_option
 @click.argument("name")
 def restore(data_dir: DataDir, name: str) -> int | None:
-    """Approve giving guest NAME's seat and chips to the browser that asks for them.
+    """Approve giving guest NAME's seat to a new browser.
 
     It takes a majority of the validators. First make sure that it really is NAME who is asking.
     """
@@ -106,7 +106,7 @@ def _approve_request(data_dir: DataDir, name: str, *, restores: bool) -> int | N
 @data_option
 @click.argument("seats", type=click.IntRange(1, GUEST_SEATS_MAX))
 def guests(data_dir: DataDir, seats: int) -> int | None:
-    """Let up to SEATS guests play at the table, without restarting your node.
+    """Let up to SEATS guests play, without a restart.
 
     Your node must already host guests. Those who are at the table stay.
     """

@@ -37,7 +37,7 @@ def standings(
     as_json: bool,
     as_csv: bool,
 ) -> None:
-    """Show who is winning, in this game and in all of the group's games.
+    """Show who is winning, in this game and in all games.
 
     A player's net is their stack minus their buy-ins. Bets that are up count at their cash-out
     value. The nets, the bank's result and any chips on hold add up to zero. Your node does not need

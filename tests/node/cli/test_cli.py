@@ -114,7 +114,7 @@ def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None
     from node.cli.main import COMMAND_GROUPS
 
     text = run("--help").stdout
-    listed = re.findall(r"^  ([a-z]+) +[A-Z].*[^.]\.$", text, re.MULTILINE)
+    listed = re.findall(r"^  ([a-z-]+) +[A-Z].*[^.]\.$", text, re.MULTILINE)
     assert listed[:6] == ["demo", "host", "join", "start", "play", "status"]
     assert len(listed) == sum(len(names) for _, names in COMMAND_GROUPS)
 
@@ -149,7 +149,7 @@ def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["statsu"], "Did you mean 'status'?"),
+        (["statsu"], "Did you mean one of: 'start', 'status'?"),
         (["init"], "Missing option '--nickname'"),
         (["init", "--nickname", "x" * 25], "has 25 characters; it must have 1 to 24"),
         (["init", "--nickname", "a\x07b"], "unprintable character"),
