@@ -502,13 +502,11 @@ def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) ->
     terminal.read_until(r"everyone is ready|Place your bets|you bet pass 10")
     terminal.type("ready")
     terminal.roll()
-    terminal.type("quit")
+    os.kill(terminal.pid, signal.SIGTERM)  # `quit` would end a game with one computer.
     terminal.close()
     assert json.loads(run_checked("status", "--data", data_dirs[0], "--json")[0])["rolls"] >= 1
     # No node is running now, so `play` starts one.
-    output, _ = run_checked(
-        "play", "--data", data_dirs[0], stdin_text="sit\npass 10\nfield 5\nroll\n"
-    )
+    output, _ = run_checked("play", "--data", data_dirs[0], stdin_text="pass 10\nfield 5\nroll\n")
     assert "you bet field 5" in output
     assert re.search(r"\n +2  [1-6] [1-6]  = \d+ +anna: .*field [+-]", output)
 
