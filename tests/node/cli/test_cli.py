@@ -114,7 +114,7 @@ def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None
     from node.cli.main import COMMAND_GROUPS
 
     text = run("--help").stdout
-    listed = re.findall(r"^  ([a-z-]+) +[A-Z].*[^.]\.$", text, re.MULTILINE)
+    listed = re.findall(r"^  ([a-z][a-z-]*) +[A-Z].*[^.]\.$", text, re.MULTILINE)
     assert listed[:6] == ["demo", "host", "join", "start", "play", "status"]
     assert len(listed) == sum(len(names) for _, names in COMMAND_GROUPS)
 
