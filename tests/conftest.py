@@ -1,14 +1,17 @@
-"""Pytest configuration for the whole suite: test kinds, Hypothesis settings and `--rewrite`."""
+"""Pytest configuration for the whole suite: test kinds, Hypothesis, Chromium and `--rewrite`."""
 
 import os
 import signal
 import sys
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from hypothesis import settings
+from playwright.sync_api import Browser, sync_playwright
+
+from bench.browser import CHROMIUM, CHROMIUM_ARGS
 
 KINDS = frozenset({"unit", "simulation", "process", "browser", "namespace"})
 """The marks of which every test has exactly one. They are described in `pyproject.toml`."""
@@ -100,3 +103,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def rewrite(request: pytest.FixtureRequest) -> bool:
     """Return True if golden files should be regenerated instead of compared."""
     return bool(request.config.getoption("--rewrite"))
+
+
+@pytest.fixture(scope="session")
+def browser() -> Iterator[Browser]:
+    """The one Chromium of this test process. Playwright cannot be started twice in a thread."""
+    if CHROMIUM is None:
+        pytest.skip("Chromium not found: install it or set CHROMIUM to its path")
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
+        yield browser
+        browser.close()

@@ -11,9 +11,8 @@ from typing import NamedTuple
 from urllib.request import Request, urlopen
 
 import pytest
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Page
 
-from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import GameParams, encode_params
 from node.runtime.startup import store_new_table
@@ -37,16 +36,6 @@ def run_cli(*args: object) -> None:
         capture_output=True,
         timeout=TIMEOUT_SECONDS,
     )
-
-
-@pytest.fixture(scope="session")
-def browser() -> Iterator[Browser]:
-    if CHROMIUM is None:
-        pytest.skip("Chromium not found: install it or set CHROMIUM to its path")
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
-        yield browser
-        browser.close()
 
 
 @contextmanager
