@@ -122,9 +122,10 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
         before.quorum_shortfall,
         before.offline,
     ):
-        if after.quorum_shortfall:
+        # After `continue`, a player who seems offline may only have moved to the next game first.
+        if after.quorum_shortfall and not after.next_game.has_agreed:
             messages.append(waiting_text(after.quorum_shortfall, after.offline))
-        elif before.quorum_shortfall:
+        elif before.quorum_shortfall and not after.quorum_shortfall:
             messages.append("Enough players are back online. Play resumes.")
     if after.next_game.text not in {"", before.next_game.text}:
         messages.append(after.next_game.text)

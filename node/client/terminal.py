@@ -266,7 +266,7 @@ def _players(view: TableView, columns: int) -> list[str]:
     for index, player in enumerate(view.players):
         dice = "*" if index == view.shooter and not view.shooter_tentative else " "
         you = ">" if index == view.me else " "
-        state = "" if player.seated else "watching"
+        state = "" if player.seated else "removed" if player.left else "watching"
         state = "sits out" if player.sits_out else "ready" if player.ready else state
         label = f" {dice}{you} {player.name:<{width}} {player.rack:>11,}  {state:<8}  "
         lines += _wrap_labeled(label, _bets_text(player.bets), columns)

@@ -34,6 +34,7 @@ from node.game.operations import (
     Working,
 )
 from node.replica.membership import EndGame, Remove, SetLocked
+from node.views.next_game import NextGameView
 from node.views.table import BetView, MotionView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
@@ -525,3 +526,17 @@ def test_player_without_chips_is_told_to_rebuy_if_the_table_allows_it(
     broke = replace(TABLE.own, rack=0, bets=(), rebuy=rebuy)
     players = tuple(broke if player is TABLE.own else player for player in TABLE.players)
     assert advice in turn_text(replace(TABLE, players=players))
+
+
+def test_player_who_moves_to_the_next_game_first_is_not_reported_as_offline() -> None:
+    stalled = replace(TABLE, quorum_shortfall=1, offline=("carla", "dmitri"))
+    agreed = replace(stalled, next_game=NextGameView(is_possible=True, has_agreed=True))
+    for before, is_reported in ((stalled, True), (agreed, False)):
+        after = replace(before, quorum_shortfall=2, offline=("anna", "carla", "dmitri"))
+        assert bool(describe_changes(before, after)) == is_reported
+
+
+def test_removed_player_is_not_shown_as_watching() -> None:
+    removed = replace(DMITRI, seated=False, ready=False, bets=(), left=True)
+    view = replace(TABLE, players=(ANNA, BEN, CARLA, removed))
+    assert re.search(rf"{DMITRI.name} +[\d,]+  removed", render_table(view, ()))
