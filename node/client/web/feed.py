@@ -186,6 +186,8 @@ class TableFeed:
         self.guest_invite = ""
         self.guest_seats = 0
         """The number of guest seats to set at a node that has none, such as after its restart."""
+        self.started = trio.Event()
+        """Set once the first attempt to connect to the node has succeeded or failed."""
         self._data_dir = data_dir
         self._node: NodeAccess | None = None
         self._was_connected = False
@@ -223,6 +225,7 @@ class TableFeed:
                     await self._watch_node()
                 except OperatorError as error:
                     self._node, self._node_error = None, str(error)
+                    self.started.set()
                     self._schedule_update()
                 await trio.sleep(RETRY_SECONDS)
 
@@ -252,6 +255,7 @@ class TableFeed:
         if self.guest_seats and not (view.guest_seats and self._was_connected):
             await node.set_guest_seats(self.guest_seats)
         self._node, self._was_connected = node, True
+        self.started.set()
         self._schedule_update()
 
     def _follow_move(self, view: TableView) -> None:

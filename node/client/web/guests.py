@@ -149,6 +149,7 @@ class GuestServer(BaseServer):
         while not listeners:
             await trio.sleep(RETRY_SECONDS)
             listeners = await _listen((self._port,))
+        await self.feed.started.wait()  # Open pages reconnect at once, and would get errors.
         # The listeners use the wildcard address, because the computer can change networks.
         server = HttpServer(
             self.handle_request,
