@@ -166,14 +166,16 @@ def _keep_results(
 def store_admitted(data_dir: DataDir, identity: bytes, admitted: Admitted) -> None:
     """Store the address book of a table that this node has joined, and then the table.
 
-    A founder whose directory may come from a backup could have voted at the table already. It runs
-    the recovery check before it votes (PROTOCOL 9.2).
+    A player whose directory may come from a backup could have voted at the table already. Its node
+    runs the recovery check before it votes (PROTOCOL 9.2). A directory without any table counts as
+    new, unless its player is a founder.
     """
     table = admitted.table
     table_dir = data_dir.table_dir(table.chain_id)
     AddressBook(table.chain_id, admitted.entries, table_dir.address_book).save()
     watermark = SigningWatermark(table_dir.root, table.chain_id)
-    if table.slot_of(identity) is not None and not watermark.exists and not _is_original(data_dir):
+    has_played = table.slot_of(identity) is not None or data_dir.current() is not None
+    if has_played and not watermark.exists and not _is_original(data_dir):
         watermark.mark_as_copy()
     store_new_table(data_dir, table)
 

@@ -90,14 +90,16 @@ def test_each_table_keeps_its_own_watermark_even_if_it_is_stored_again(anna: Dat
     assert [watermark_of(anna, table).position for table in (first, second)] == [(2, 37), (0, 0)]
 
 
+@pytest.mark.parametrize("is_founder", [False, True])
 @pytest.mark.parametrize("is_backup", [False, True])
-def test_founder_that_joins_its_running_table_from_a_backup_needs_the_recovery_check(
-    anna: DataDir, tmp_path: Path, is_backup: bool
+def test_player_that_joins_a_running_table_from_a_backup_needs_the_recovery_check(
+    anna: DataDir, tmp_path: Path, is_backup: bool, is_founder: bool
 ) -> None:
     add_table(anna, "friday", None)
     data_dir = DataDir(shutil.copytree(anna.root, tmp_path / "backup")) if is_backup else anna
     keys = load_keys(anna.identity)
-    table = build_signed_table([keys], PARAMS, name="later", addresses=[("127.0.0.1:7000",)])
+    founder = keys if is_founder else Keys(bytes(32))
+    table = build_signed_table([founder], PARAMS, name="later", addresses=[("127.0.0.1:7000",)])
     admitted = Admitted(table, tuple(genesis_entries(table)))
     store_admitted(data_dir, keys.identity.public_key, admitted)
     assert watermark_of(data_dir, table).signing_floor((0, 0)).view == (None if is_backup else 0)
