@@ -63,6 +63,10 @@ class _Session:
     """The shooter of the last roll, if that player did nothing in its betting window."""
     is_called: bool = False
     """True from the call of a roll until it is paid."""
+    caller: int | None = None
+    """The player who called the last roll, or None if it was automatic."""
+    removed: list[int] = field(default_factory=list)
+    """Removed players who keep their seat until the called roll is paid."""
 
 
 @dataclass(slots=True)
@@ -165,6 +169,7 @@ class AccountingChecker:
                 "settlement for it"
             )
         self._check_provisional_stacks()
+        self._finish_removals()
         if len(actions) != len(result.actions):
             raise InvariantViolationError(
                 f"ledger: block {height} has {len(actions)} actions but reports "
@@ -223,7 +228,7 @@ class AccountingChecker:
             raise InvariantViolationError(
                 f"window: a roll was called after {open_ms} ms of block time instead of {needed_ms}"
             )
-        session.is_called = True
+        session.is_called, session.caller = True, caller
         session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
 
     def _restart_timers(self) -> None:
@@ -448,11 +453,15 @@ class AccountingChecker:
             self._approvals.clear()
         for session in self._sessions.values():
             if removed is not None and removed in session.seats and removed not in session.departed:
-                if session.closed_at:
-                    raise InvariantViolationError(
-                        f"late-bet: player {removed} was removed after betting closed"
-                    )
-                self._leave(removed, session)
+                if session.closed_at or (session.is_called and session.caller == removed):
+                    session.removed.append(removed)
+                else:
+                    self._leave(removed, session)
+
+    def _finish_removals(self) -> None:
+        for session in self._sessions.values():
+            while session.removed and not session.closed_at:
+                self._leave(session.removed.pop(), session)
 
     def _record_activity(self, player: int, session: _Session, tag: int, time_ms: int) -> None:
         if tag == TICK:

@@ -228,9 +228,9 @@ class GameState(SharedState):
         )
 
     def evict(self, player: int) -> None:
-        """Vacate all seats of a player who does not await dice, as `Leave` would (R30).
+        """Vacate all seats of a player as `Leave` would (R30), and withdraw their pool share.
 
-        The player's share of the pool is withdrawn, as far as it does not cover bets.
+        Whatever waits for dice stays, and so does the part of the share that covers bets.
         """
         for slot in range(len(self.sessions)):
             self._leave(player, op.Leave(slot), 0)

@@ -391,9 +391,21 @@ class _Transition:
             self._rolls.append(result)
             self._roll_proofs.append(RollRecord(result.serial, result.number, settled.proof))
 
+    def _finish_removals(self) -> None:
+        """Evict the removed members whose seat or pool share was held by this block's rolls."""
+        game = self.game
+        sessions = [session for roll in self._rolls if (session := game.sessions[roll.session])]
+        for slot, member in enumerate(self.membership.members):
+            if member.removed and (
+                game.accounts[slot].pooled or any(slot in session.seat_of for session in sessions)
+            ):
+                game.evict(slot)
+
     def apply_actions(self, actions: Sequence[Action]) -> str | None:
         """Apply actions in order. Return an error message if they make the block invalid."""
         game = self.game
+        if self._rolls:
+            self._finish_removals()
         # Decide this after the last system item, because any settlement can remove a dealer.
         game.can_close = self.beacon.can_close() and not self._is_validator_change_due()
         players = {action.player: None for action in actions}
@@ -470,8 +482,6 @@ class _Transition:
             # The others could otherwise go on betting against a bank whose owner is shut out.
             return Receipt(ReceiptCode.BANKER_IS_NEEDED)
         if self.membership.would_pass(player, motion, self.time_ms):
-            if self.game.awaits_dice(motion.slot):
-                return Receipt(ReceiptCode.DICE_ARE_OUT)
             self.game.evict(motion.slot)
         self.membership.approve_motion(player, motion, self.time_ms)
         return DONE

@@ -135,7 +135,8 @@ class Remove(Record, frozen=True, tag=23):
     """Operation that approves the permanent removal of the member in `slot`.
 
     It takes a majority of the validators, or a quorum if the member is a validator. The member's
-    seats are vacated as by `Leave` (R30), and its chips stay in the ledger.
+    seats are vacated as by `Leave` (R30), each after any roll that it waits for. Its chips stay in
+    the ledger.
     """
 
     slot: Slot

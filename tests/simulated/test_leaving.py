@@ -8,7 +8,8 @@ from consensus.protocol.messages import FrameType, VoteKind
 from netsim.cluster.craps_cluster import CrapsCluster
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
-from node.game.operations import PlaceBet, Roll, Sit
+from node.game.operations import Fund, PlaceBet, Roll, Sit
+from node.game.params import BankMode, GameParams
 from node.game.receipts import DONE, ReceiptCode
 from node.replica.membership import EndGame, Remove, SetVote
 from tests.simulated.scenarios import is_vote_or_certificate
@@ -25,10 +26,11 @@ def run_for(table: CrapsCluster, ms: int) -> None:
     table.network.run(table.network.now_ms + ms)
 
 
-def close_roll_without_settling(table: CrapsCluster, shooter: int) -> None:
+def close_roll_without_settling(table: CrapsCluster, shooter: int, *bets: PlaceBet) -> None:
     """Make `shooter` bet and roll, and drop all reveals until `should_drop` is reset."""
-    for operation in (Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10)):
-        assert table.submit_and_wait(shooter, operation).code == DONE.code
+    assert table.submit_and_wait(shooter, Sit(0)).code == DONE.code
+    for bet in (PlaceBet(0, CrapsBet.PASS, 0, 10), *bets):
+        assert table.submit_and_wait(shooter, bet).code == DONE.code
     run_for(table, 5_000)
     table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.REVEAL
     assert table.submit_and_wait(shooter, Roll(0)) == DONE
@@ -102,17 +104,47 @@ def test_non_voting_node_may_stop_as_soon_as_its_member_is_removed() -> None:
     table.play(1, limit_ms=300_000)
 
 
-def test_member_is_removed_only_after_its_closed_roll_is_settled() -> None:
+def test_removal_during_a_roll_shuts_the_member_out_and_settles_the_roll_first() -> None:
+    """A member who always has a roll pending could otherwise never be removed."""
     table = CrapsCluster(4, seed=1)
-    close_roll_without_settling(table, 3)
-    codes = [table.submit_and_wait(slot, Remove(3)).code for slot in range(3)]
-    assert codes == [ReceiptCode.DONE, ReceiptCode.DONE, ReceiptCode.DICE_ARE_OUT]
+    close_roll_without_settling(table, 3, PlaceBet(0, CrapsBet.PLACE, 6, 12))
+    assert [table.submit_and_wait(slot, Remove(3)) for slot in range(3)] == [DONE] * 3
+    run_for(table, 1_000)
+    assert table.submit_and_wait(3, SetVote(1)).code == ReceiptCode.REMOVED
+    assert table.replicas[0].final.game.chips_at_stake(3) == 22
     table.network.should_drop = None
-    table.settle()
-    assert len(table.rolls) == 1
-    assert table.submit_and_wait(2, Remove(3)) == DONE
-    assert table.submit_and_wait(3, Sit(0)).code == ReceiptCode.REMOVED
-    assert table.replicas[0].final.game.seated_in(3) is None
+    table.run_until(lambda: not table.replicas[0].final.closed)
+    game = table.replicas[0].final.game
+    assert (len(table.rolls), game.seated_in(3)) == (1, None)
+    assert game.chips_at_stake(3) in {0, 10}
+
+
+def test_member_who_calls_a_roll_in_the_block_of_the_removal_keeps_that_roll() -> None:
+    table = CrapsCluster(4, seed=1)
+    for operation in (Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(0, CrapsBet.FIELD, 0, 5)):
+        assert table.submit_and_wait(3, operation).code == DONE.code
+    for slot in range(2):
+        assert table.submit_and_wait(slot, Remove(3)) == DONE
+    run_for(table, 5_000)
+    table.submit(3, Roll(0), Remove(3))
+    table.run_until(lambda: bool(table.rolls))
+    assert CrapsBet.FIELD in [bet.kind for bet in table.rolls[0].bets]
+    assert table.replicas[0].final.membership.is_removed(3)
+
+
+def test_pool_share_of_a_member_removed_during_a_roll_is_paid_out_after_it() -> None:
+    params = GameParams(bank_mode=BankMode.POOL, bank=0)
+    table = CrapsCluster(4, seed=1, params=params)
+    for slot in (2, 3):
+        assert table.submit_and_wait(slot, Fund(1_000)) == DONE
+    close_roll_without_settling(table, 0, PlaceBet(0, CrapsBet.FIELD, 0, 100))
+    assert [table.submit_and_wait(slot, Remove(3)) for slot in range(3)] == [DONE] * 3
+    assert table.replicas[2].final.game.accounts[3].pooled == 1_000
+    table.network.should_drop = None
+    table.run_until(lambda: not table.replicas[0].final.closed)
+    _, _, stays, removed = table.replicas[0].final.game.accounts
+    assert removed.pooled == 0
+    assert removed.chips == stays.chips + stays.pooled != params.buy_in
 
 
 def test_table_ends_only_after_the_pending_roll_is_settled_and_then_executes_nothing() -> None:
