@@ -226,21 +226,26 @@ class AdmissionServer:
         membership = self._membership
         if membership is None:
             return ()
-        proposed = [
-            JoinRequestView(
-                name=newcomer.member.nickname,
-                approvals=len(newcomer.approvers),
-                needed=majority(len(membership.validator_slots))
-                if newcomer.member.replaces
-                else self._approvals_needed(membership, newcomer.member.opening_stack),
-                approved=me in newcomer.approvers,
-                join=newcomer.member.identity,
-                stack=newcomer.member.opening_stack,
-                returning_stack=self.returning_stack(newcomer.member),
-                replaces=newcomer.member.replaces,
+        proposed = []
+        for newcomer in membership.join_requests:
+            member = newcomer.member
+            approvals = sum(map(membership.may_approve, newcomer.approvers))
+            needed = self._approvals_needed(membership, member.opening_stack)
+            if member.replaces:
+                needed = majority(len(membership.validator_slots))
+            proposed.append(
+                JoinRequestView(
+                    name=member.nickname,
+                    approvals=approvals,
+                    needed=needed,
+                    # After validators have left, it can take a repeated approval to admit.
+                    approved=me in newcomer.approvers and approvals < needed,
+                    join=member.identity,
+                    stack=member.opening_stack,
+                    returning_stack=self.returning_stack(member),
+                    replaces=member.replaces,
+                )
             )
-            for newcomer in membership.join_requests
-        ]
         unproposed = [
             self._unproposed_view(membership, request)
             for identity, request in sorted(

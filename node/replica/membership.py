@@ -455,8 +455,10 @@ class Membership:
     def _register_keys(self, slot: int, member: Member, keys: NextKeys) -> Receipt:
         if keys.epoch != self.epoch + 1:
             return Receipt(ReceiptCode.KEYS_FOR_WRONG_EPOCH, (keys.epoch, self.epoch + 1))
+        # Join requests are public, and an applicant whose keys a member took could never join.
+        applicants = [request.member for request in self.join_requests]
         if not is_acceptable_key(keys.consensus_key) or not self._are_keys_unused(
-            keys.consensus_key, keys.dealing_key
+            keys.consensus_key, keys.dealing_key, *applicants
         ):
             return Receipt(ReceiptCode.KEYS_IN_USE)
         self._replace(
@@ -467,9 +469,9 @@ class Membership:
         )
         return DONE
 
-    def _are_keys_unused(self, consensus_key: bytes, dealing_key: bytes) -> bool:
+    def _are_keys_unused(self, consensus_key: bytes, dealing_key: bytes, *others: Member) -> bool:
         kid = key_id(consensus_key)
-        for member in self.members:
+        for member in (*self.members, *others):
             member_keys = (
                 member.consensus_key,
                 member.next_consensus_key,
@@ -501,10 +503,9 @@ class Membership:
             return refusal
         pending = {request.member: request for request in self.join_requests}
         request = pending.pop(applicant, JoinRequest(applicant, ()))
-        if slot in request.approvers:
-            return Receipt(ReceiptCode.APPROVED_ALREADY)
-        approvers = (*request.approvers, slot)
+        approvers = tuple(dict.fromkeys((*request.approvers, slot)))
         self._root = None
+        # Even a repeated approval can suffice, if validators have left since the first one.
         if sum(map(self.may_approve, approvers)) >= needed:
             # Requests with the same name or key can no longer be approved. If one were kept, its
             # applicant could not ask again: an approval by identity key would always refer to it.
@@ -522,6 +523,8 @@ class Membership:
             }
             self.members = (*self.members, applicant)
             return len(self.members) - 1
+        if slot in request.approvers:
+            return Receipt(ReceiptCode.APPROVED_ALREADY)
         if not request.approvers:
             own_requests = [
                 other.member for other in pending.values() if other.approvers[0] == slot

@@ -19,10 +19,11 @@ from consensus.protocol.messages import (
     vote_payload,
 )
 from consensus.simplex.engine import genesis
-from node.game.operations import CreateSession, Fund, PlaceBet, Ready, SetPaused, Sit
+from node.game.operations import CreateSession, Fund, PlaceBet, Ready, Rebuy, SetPaused, Sit
 from node.game.params import CHIPS_MAX, OPENING_STACK_MAX, BankMode, GameParams, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, OPERATION_COST_MS
 from node.game.receipts import ReceiptCode
+from node.game.session import Phase
 from node.replica import mempool
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
 from node.replica.genesis import NO_INVITE, Join, MemberKeys
@@ -412,3 +413,19 @@ def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> No
     assert (
         validator.apply(0, Admit(signed_join(b"third")[1], 0, (3,))) == ReceiptCode.NO_SUCH_PLAYER
     )
+
+
+def test_restored_seat_waits_for_a_closed_roll_and_keeps_the_number_of_rebuys() -> None:
+    validator = ExecutionHarness(1, params=GameParams(rebuys_max=1))
+    (old_key, old), (new_key, new) = signed_join(b"old"), signed_join(b"new")
+    assert validator.apply(0, Admit(old, 777)) == ReceiptCode.DONE
+    for operation in (Rebuy(), Sit(0), PlaceBet(0, 1, 0, 10)):
+        assert validator.apply(1, operation, old_key) == ReceiptCode.DONE
+    session = validator.execution.final.game.sessions[0]
+    assert session is not None
+    session.phase = Phase.CLOSED  # The harness has no dealings, so it cannot call a roll.
+    assert validator.apply(0, Admit(new, 0, (1,))) == ReceiptCode.DICE_ARE_OUT
+    assert [member.removed for member in validator.execution.final.membership.members] == [0, 0]
+    session.phase = Phase.BETTING
+    assert validator.apply(0, Admit(new, 0, (1,))) == ReceiptCode.DONE
+    assert validator.apply(2, Rebuy(), new_key) == ReceiptCode.NO_REBUYS_LEFT

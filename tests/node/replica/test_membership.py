@@ -553,3 +553,21 @@ def test_repeated_request_of_a_candidate_or_validator_does_not_count_toward_the_
     for _ in range(2 * MEMBER_VOTE_REQUESTS.burst):
         for slot, vote in ((4, 1), (0, 0), (0, 1)):
             assert membership.apply(slot, SetVote(vote), NOW_MS) == DONE
+
+
+def test_repeated_approval_admits_an_applicant_once_departures_have_made_it_a_majority() -> None:
+    membership, newcomer = make_membership(4), make_member("carla")
+    for slot in (0, 1):
+        assert membership.approve(slot, newcomer, 3) == DONE
+    for slot in (2, 3):
+        assert membership.apply(slot, SetVote(0), NOW_MS) == DONE
+    membership.seal(NOW_MS)
+    assert membership.approve(0, newcomer, 2) == 4
+
+
+def test_member_cannot_keep_an_applicant_out_by_registering_its_keys() -> None:
+    membership, newcomer = make_membership(2, followers=1), make_member("carla")
+    assert membership.approve(0, newcomer, 2) == DONE
+    for keys in ((newcomer.consensus_key, key_of("own")), (key_of("own"), newcomer.dealing_key)):
+        assert membership.apply(2, NextKeys(1, *keys), NOW_MS).code == ReceiptCode.KEYS_IN_USE
+    assert membership.approve(1, newcomer, 2) == 3
