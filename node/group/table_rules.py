@@ -25,6 +25,8 @@ from node.game.registry import (
 from node.game.rules import GameRules
 
 VALUE_CHARS_MAX = 100
+BETS_PER_BUY_IN = 5
+"""A default bet limit is lowered until the buy-in pays for this many maximum bets."""
 _TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GameParams)}
 """Default of each field of `GameParams` that `--rule` can set, by name.
 
@@ -58,7 +60,10 @@ def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
         name: format_rule_value(name, value, formats)
         for defaults, record in (
             (_TABLE_RULES, params),
-            (msgspec.structs.asdict(type(rules.options)()), rules.options),
+            (
+                _default_options(rules.name) | _default_limits(rules.name, params.buy_in),
+                rules.options,
+            ),
         )
         for name, value in msgspec.structs.asdict(record).items()
         if name in defaults and value != defaults[name]
@@ -68,6 +73,17 @@ def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:
 def _default_options(game: str) -> dict[str, Any]:
     kind: type[Record] = OPTIONS[NUMBERS[game]]
     return msgspec.structs.asdict(kind())
+
+
+def _default_limits(game: str, buy_in: int) -> dict[str, StakeLimits]:
+    """Return a game's default bet limits at a table with this buy-in, by name."""
+    return {
+        name: StakeLimits(
+            limits.minimum, max(min(limits.maximum, buy_in // BETS_PER_BUY_IN), limits.minimum)
+        )
+        for name, limits in _default_options(game).items()
+        if isinstance(limits, StakeLimits)
+    }
 
 
 def _parse_rules(game: str, assignments: Sequence[str]) -> dict[str, object]:
@@ -113,13 +129,15 @@ def _parse_number(name: str, text: str) -> int:
     return int(text)
 
 
-def house_rules(game: str, assignments: Sequence[str]) -> GameRules:
+def house_rules(game: str, assignments: Sequence[str], buy_in: int) -> GameRules:
     """Build a game's rules from `NAME=VALUE` strings, or raise `OperatorError`.
 
     The strings may also include table settings (`GameParams`), such as the buy-in. Those are not
-    part of a game's rules, so they are skipped here.
+    part of a game's rules, so they are skipped here. `buy_in` determines the default bet limits.
     """
-    by_name = _parse_rules(game, assignments)
+    limits = _default_limits(game, buy_in)
+    by_name: dict[str, object] = {name: [v.minimum, v.maximum] for name, v in limits.items()}
+    by_name |= _parse_rules(game, assignments)
     number, game_defaults = NUMBERS[game], _default_options(game)
     options = named_options(
         number, {name: v for name, v in by_name.items() if name in game_defaults}
@@ -144,7 +162,7 @@ def parse_params(
     Raises:
         OperatorError: A name or value is invalid.
     """
-    rules = house_rules(game, assignments)
+    rules = house_rules(game, assignments, buy_in)
     table = {
         name: value
         for name, value in _parse_rules(game, assignments).items()

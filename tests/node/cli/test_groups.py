@@ -20,6 +20,7 @@ from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params
 from node.group.result_store import ResultStore, Source
 from node.group.summary import PlayerResult, Result, Status, Summary
+from node.group.table_rules import change_params
 from node.network.address_book import genesis_entries
 from node.network.join import Admitted
 from node.replica.genesis import build_descriptor
@@ -332,7 +333,7 @@ def test_new_players_start_a_game_and_later_its_next_game(
     assert second.descriptor.group == first.descriptor.group
     assert second.addresses == first.addresses
     params = decode_params(second.descriptor.params)
-    assert (params.buy_in, params.rules) == (500, decode_params(first.descriptor.params).rules)
+    assert params == change_params(decode_params(first.descriptor.params), ["buy_in=500"])
     status, _ = run_checked("status", "--data", ben.root, "--table", first.chain_id.hex()[:8])
     assert "buy-in 10,000" in status
 

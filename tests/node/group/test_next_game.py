@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import encode
 from node.errors import OperatorError
+from node.game.craps.params import CrapsParams
 from node.game.params import CHIPS_MAX, BankMode, GameParams, decode_params, encode_params
 from node.game.registry import rules_of_table
 from node.group.next_game import (
@@ -436,3 +437,23 @@ def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() 
     assert described(third) == "sicbo, bank 1,000,000, buy-in 500, rake_bp=7"
     with pytest.raises(OperatorError, match="unknown game 'poker'"):
         change_params(PARAMS, ["game=poker"])
+
+
+@pytest.mark.parametrize(
+    ("changes", "maximum"),
+    [
+        (["buy_in=500"], 100),
+        (["buy_in=1"], 1),
+        (["buy_in=500", "buy_in=5000"], 1_000),
+        (["buy_in=500", "buy_in=50000"], 2_000),
+        (["buy_in=500", "field=1-2000", "buy_in=600"], 2_000),
+    ],
+)
+def test_default_bet_limits_follow_a_small_buy_in(changes: list[str], maximum: int) -> None:
+    params = PARAMS
+    for change in changes:
+        params = change_params(params, [change])
+    rules = rules_of_table(params.rules)
+    assert not isinstance(rules, str)
+    assert isinstance(rules.options, CrapsParams)
+    assert rules.options.field.maximum == maximum
