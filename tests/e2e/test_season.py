@@ -385,7 +385,7 @@ def arrive_late(season: Season, late: Computer) -> None:
 
 
 def remove_hugo_and_let_ben_quit(season: Season) -> None:
-    """Both have bets up. Play goes on without Ben, who then comes back."""
+    """Both have bets up. Play continues without Ben, who then comes back."""
     anna, ben, carla, dave = season.computers
     season.bet_on_field()
     for computer in (anna, carla, dave):
