@@ -65,7 +65,7 @@ def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> i
         async with await open_control(data_dir.root) as node:
             await node.next_game(request)
         start_at = trio.current_time() + (math.inf if start_after is None else start_after)
-        shown = ""
+        shown = failure = ""
         with trio.move_on_after((start_after or 0) + AGREEMENT_TIMEOUT_SECONDS):
             while True:
                 await trio.sleep(POLL_SECONDS)
@@ -79,14 +79,18 @@ def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> i
                         if view.chain == old_chain and not view.next_game.is_possible:
                             click.echo("Enough players are back online. Play resumes.")
                             return 0
+                        if view.chain == old_chain and not view.next_game.offer:
+                            failure = view.offer_text  # The node has withdrawn the consent.
+                            break
                         if view.next_game.text not in {"", shown}:
                             click.echo(shown := view.next_game.text, err=True)
                         is_held_up = view.next_game.waiting_for or view.next_game.is_left_alone
                         if is_held_up and trio.current_time() >= start_at:
                             await node.next_game(NextGame(action="start"))
         raise OperatorError(
-            "the next game has not started yet: it starts when the others agree, or go on without "
-            "them with --start-after"
+            failure
+            or "the next game has not started yet: it starts when the others agree, or go on "
+            "without them with --start-after"
         )
 
     return run_until_ended(wait_for_next_game)

@@ -262,6 +262,10 @@ class NextGameAgreement:
         self._is_proposal |= is_proposal
         self._may_found_alone = self._is_proposal and self._situation.linked <= self._excluded
 
+    def withdraw(self) -> None:
+        """Withdraw the local player's consent, if there is one."""
+        self.terms, self.waiting_for, self.is_left_alone = None, (), False
+
     def start(self, now_ms: int) -> None:
         """Stop waiting for the members in `waiting_for`. The local player must have consented."""
         self._exclude(set(self.waiting_for), now_ms)
@@ -336,7 +340,7 @@ class NextGameAgreement:
         candidates, self._candidates = self._candidates.values(), {}
         self.founded = next(filter(None, map(self._table_to_follow, candidates)), None)
         if not situation.is_stopped:
-            self.terms, self.waiting_for, self.is_left_alone = None, (), False
+            self.withdraw()
         if self.terms is None or self.founded is not None:
             self._signing_since_ms = now_ms
             return None

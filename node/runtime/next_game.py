@@ -54,7 +54,6 @@ It is also how long a table with a connected quorum must be stuck before `contin
 """
 HANDOVER_SECONDS = 0.3
 """How long the old links stay open after the new table has been sent over them."""
-JOIN_RETRY_SECONDS = 3
 _STALLS = frozenset({Cause.VOTES, Cause.SHARES, Cause.DEALINGS, Cause.NO_SIGNING_FLOOR})
 GAME_IS_LIVE = "this game is still running: type `end game` first, to end it for everyone"
 
@@ -76,7 +75,7 @@ class NextGameService:
         self._checking = trio.Lock()
         self._summary: Summary | None = None
         self._rolls = 0
-        self._stalled_since = self._sampled_at = self._join_at = -math.inf
+        self._stalled_since = self._sampled_at = -math.inf
         self._joins_running_game = False
 
     def view(self, member: bytes = b"") -> NextGameView:
@@ -161,13 +160,18 @@ class NextGameService:
         self._runtime.move_to(table)
 
     async def _join_running_game(self) -> None:
-        """Join a newer table of the group, if there is one and the player has asked to continue."""
-        if self._is_joining and trio.current_time() >= self._join_at:
+        """Join a newer table of the group, if there is one and the player has asked to continue.
+
+        A failure withdraws the consent. The player wanted to join the others, and must not become
+        the house of a table without them instead.
+        """
+        if self._is_joining:
             try:
                 await self._runtime.accept_offer()
             except OperatorError as error:
                 log.warning("cannot join the group's newer table reason=%s", error)
-                self._join_at = trio.current_time() + JOIN_RETRY_SECONDS
+                self._agreement.withdraw()
+                self._step()
 
     @property
     def _is_joining(self) -> bool:

@@ -198,6 +198,7 @@ class Rejoining:
             if runtime.next_table is not None:
                 raise OperatorError("this node has moved to another game meanwhile")
             self._save(admitted)
+            runtime.next_table = admitted.table  # From now on, no other table may become current.
             saved.append(admitted)
 
         with trio.move_on_after(JOIN_SECONDS):

@@ -21,7 +21,7 @@ from node.network.relay import RELAY_FRAME
 from node.network.table_offer import OFFER_FRAME, TableOffer, offer_frame, parse_offer
 from node.replica.genesis import RULES_VERSION, Join, build_descriptor
 from node.replica.membership import Admit, Membership, SetLocked, genesis_members, new_member
-from node.runtime.control import Control
+from node.runtime.control import Control, NextGame
 from node.runtime.readmission import returning_stack
 from node.runtime.reporting import diagnose, table_view
 from node.runtime.runtime import ProtocolRuntime
@@ -335,17 +335,18 @@ async def test_bot_accepts_an_offer_but_not_that_of_a_table_it_has_left(tmp_path
 
 
 @pytest.mark.slow
-async def test_offer_that_fails_is_explained_and_no_longer_blocks_continue(tmp_path: Path) -> None:
+async def test_offer_that_fails_is_explained_and_withdraws_the_consent(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
         anna = await group.start("Anna", group.table("Anna"))
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         await wait_for(carla, lambda view: view.offer_text)
         anna.stop()
         await group.stopped["Anna"].wait()
-        with pytest.raises(OperatorError, match="cannot rejoin: the host is not responding"):
-            await carla.accept_offer()
+        assert (await Control(carla).next_game(NextGame())).has_agreed
+        view = await wait_for(carla, lambda view: view.offer_text.startswith("You could not"))
+        assert not view.next_game.has_agreed  # Otherwise she would found a table alone.
         assert not carla.offers
-        assert table_view(carla).offer_text.startswith("You could not rejoin the others: the host")
+        assert view.offer_text.startswith("You could not rejoin the others: the host")
 
 
 @pytest.mark.slow
