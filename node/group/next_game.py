@@ -13,7 +13,7 @@ This module does no I/O and reads no clock. `node/runtime/next_game.py` drives i
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Annotated
@@ -159,9 +159,16 @@ def same_terms(table: Table) -> Terms:
     return Terms(1, table.descriptor.params)
 
 
-def next_nonce(chain_id: bytes) -> bytes:
-    """Return the nonce of every table that follows the table `chain_id`."""
-    return digest("next-game", chain_id)[:NONCE_BYTES]
+def next_nonce(
+    chain_id: bytes, founders: Iterable[MemberKeys], stacks: Mapping[bytes, int]
+) -> bytes:
+    """Return the nonce of a table that follows the table `chain_id`.
+
+    It covers the founders' closing stacks even if they are not kept. An acceptance therefore
+    expires when the old game goes on.
+    """
+    closing = tuple(stacks.get(founder.identity, 0) for founder in founders)
+    return digest("next-game", encode((chain_id, closing)))[:NONCE_BYTES]
 
 
 def founded_frame(table: Table) -> bytes:
@@ -209,9 +216,10 @@ def next_descriptor(
     params = replace(params, bank=min(params.bank, room))
     if room < 0 or validate_params(params, len(members)):
         return None
+    nonce = next_nonce(table.chain_id, members, stacks)
     members.sort(key=lambda member: not founders[member.identity].votes)
     return build_descriptor(
-        table.descriptor.name, next_nonce(table.chain_id), members, encode_params(params),
+        table.descriptor.name, nonce, members, encode_params(params),
         sum(entry.votes for entry in founders.values()) or None,
         group=table.descriptor.group, stacks=opening, keeps_stacks=bool(terms.keeps_stacks),
     )  # fmt: skip
@@ -353,7 +361,7 @@ class NextGameAgreement:
     def _advance(self, terms: Terms, own: Founder, now_ms: int) -> bytes | None:
         """Sign if no linked computer is missing. Return the consent, or None once all signed."""
         for consent in self._agreeing():
-            # A peer can only confirm what this node sees itself, so it cannot evict a founder.
+            # A peer can only confirm what this node sees itself.
             if consent.sender.member.identity not in self._excluded:
                 self._exclude(set(consent.excluded).intersection(self.waiting_for), now_ms)
         entries = self._entries(own)
@@ -427,13 +435,11 @@ class NextGameAgreement:
         """
         descriptor, situation = message.descriptor, self._situation
         table = Table(descriptor, message.accepts, message.addresses)
-        if descriptor.nonce != next_nonce(self._table.chain_id):
+        nonce = next_nonce(self._table.chain_id, descriptor.members, situation.stacks)
+        if not (descriptor in self._signed or (situation.is_stopped and descriptor.nonce == nonce)):
             return None
-        has_current_stacks = not descriptor.keeps_stacks or descriptor.stacks == tuple(
-            situation.stacks.get(member.identity) for member in descriptor.members
-        )
-        if not (descriptor in self._signed or (situation.is_stopped and has_current_stacks)):
-            return None
+        if any(member.identity not in situation.computers for member in descriptor.members):
+            return None  # A founder was removed after this node had signed.
         is_founder = sign_accept(self._keys, descriptor) in message.accepts
         return table if is_founder and table.validate() is None else None
 

@@ -65,6 +65,7 @@ class Network:
         self.nodes = [NextGameAgreement(OLD, KEYS[node], 0) for node in range(size)]
         self.links = {frozenset(pair) for pair in combinations(range(size), 2)}
         self.stacks = [dict(STACKS) for _ in range(size)]
+        self.computers = dict(NAMES)
         self.is_stopped = True
         self.is_lost: Callable[[int, int], bool] = lambda _sender, _receiver: False
         self.injected: list[tuple[int, bytes]] = []
@@ -89,7 +90,7 @@ class Network:
             for index in active:
                 node = self.nodes[index]
                 situation = Situation(
-                    is_stopped=self.is_stopped, computers=NAMES, stacks=self.stacks[index],
+                    is_stopped=self.is_stopped, computers=self.computers, stacks=self.stacks[index],
                     linked=frozenset(IDS[other] for other in self.neighbors(index)),
                 )  # fmt: skip
                 frame = node.step(situation, entry(index), self.now_ms)
@@ -296,13 +297,13 @@ def test_lost_frames_never_split_the_founders(seed: int) -> None:
     network.table_of(ANNA, BEN, CARLA, DAVE)
 
 
-def ben_misses_the_table() -> tuple[Network, Table]:
+def ben_misses_the_table(terms: Terms = SAME) -> tuple[Network, Table]:
     """Return a network in which Ben has signed and Anna has moved, and Anna's table."""
     network = Network(2)
-    network.type_continue(ANNA)
+    network.type_continue(ANNA, terms=terms)
     network.run(STEP_MS)
     network.is_lost = lambda sender, _receiver: sender == ANNA
-    network.type_continue(BEN)
+    network.type_continue(BEN, terms=terms)
     network.run(1_000)
     table = network.nodes[ANNA].founded
     assert table is not None
@@ -328,8 +329,15 @@ def test_fresh_signature_binds_although_the_quorum_has_returned() -> None:
     assert follows(network, table)
 
 
-def test_old_signature_is_worthless_once_the_game_has_gone_on() -> None:
+def test_table_is_not_followed_once_one_of_its_founders_is_removed() -> None:
     network, table = ben_misses_the_table()
+    del network.computers[IDS[ANNA]]
+    assert not follows(network, table)
+
+
+@pytest.mark.parametrize("terms", [SAME, FRESH], ids=["same stacks", "fresh stacks"])
+def test_old_signature_is_worthless_once_the_game_has_gone_on(terms: Terms) -> None:
+    network, table = ben_misses_the_table(terms)
     network.is_stopped = False
     network.run(SIGNATURE_LIFETIME_MS)
     assert not follows(network, table)

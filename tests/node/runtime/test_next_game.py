@@ -98,7 +98,8 @@ async def test_founder_that_crashed_after_signing_follows_when_the_new_table_rea
 ) -> None:
     old, keys, _ = make_table(2, params=encode_params(PARAMS))
     founders = {member.identity: Founder(member, (), 1, b"") for member in old.descriptor.members}
-    descriptor = next_descriptor(old, same_terms(old), founders, {})
+    stacks = dict.fromkeys(founders, PARAMS.buy_in)
+    descriptor = next_descriptor(old, same_terms(old), founders, stacks)
     assert descriptor is not None
     new = Table(descriptor, tuple(sign_accept(key, descriptor) for key in keys), old.addresses)
     async with (
