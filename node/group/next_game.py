@@ -346,7 +346,8 @@ class NextGameAgreement:
         }
         self._signed = {signed: at_ms for signed, at_ms in self._signed.items() if now_ms < at_ms}
         candidates, self._candidates = self._candidates.values(), {}
-        self.founded = next(filter(None, map(self._table_to_follow, candidates)), None)
+        if table := next(filter(None, map(self._table_to_follow, candidates)), None):
+            self.founded = self._with_known_addresses(table, own)
         if not situation.is_stopped:
             self.withdraw()
         if self.terms is None or self.founded is not None:
@@ -442,6 +443,19 @@ class NextGameAgreement:
             return None  # A founder was removed after this node had signed.
         is_founder = sign_accept(self._keys, descriptor) in message.accepts
         return table if is_founder and table.validate() is None else None
+
+    def _with_known_addresses(self, table: Table, own: Founder) -> Table:
+        """Prefer the addresses that founders have sent themselves, because none are signed.
+
+        This node will listen on the port of its own address, and cannot start without one.
+        """
+        entries = (*(consent.sender for consent, _ in self._consents.values()), own)
+        known = {entry.member.identity: entry.addresses for entry in entries}
+        addresses = tuple(
+            known.get(member.identity, relayed)
+            for member, relayed in zip(table.descriptor.members, table.addresses, strict=True)
+        )
+        return Table(table.descriptor, table.accepts, addresses)
 
 
 def _frame(message: Consent | Founded) -> bytes:

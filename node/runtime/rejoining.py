@@ -21,6 +21,7 @@ from node.game.registry import validate_offered_params
 from node.group.next_game import NEXT_GAME_FRAME
 from node.group.standings import Source
 from node.network import mdns
+from node.network.address_book import AddressEntry
 from node.network.admission import admission_refusal
 from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite
 from node.network.join import Admitted, join_running_table
@@ -193,18 +194,22 @@ class Rejoining:
             tuple(dict.fromkeys(candidates))[:ADDRESSES_MAX], EXPIRES_S_MAX,
             runtime.table.descriptor.group,
         )  # fmt: skip
+        own = AddressEntry(
+            identity, dict(runtime.book.members)[identity], runtime.book.addresses_of(identity)
+        )
 
         def save(admitted: Admitted) -> None:
             if runtime.next_table is not None:
                 raise OperatorError("this node has moved to another game meanwhile")
-            self._save(admitted)
+            # This node will listen on the port of its own address, and cannot start without one.
+            entries = (own if entry.identity == identity else entry for entry in admitted.entries)
+            self._save(Admitted(admitted.table, tuple(entries)))
             runtime.next_table = admitted.table  # From now on, no other table may become current.
             saved.append(admitted)
 
         with trio.move_on_after(JOIN_SECONDS):
             await join_running_table(
-                self._keys, dict(runtime.book.members)[identity], invite,
-                runtime.book.addresses_of(identity), on_wait=lambda _: None, save=save,
+                self._keys, own.nickname, invite, own.addresses, on_wait=lambda _: None, save=save,
                 validate_params=validate_offered_params, bluetooth=self._bluetooth,
             )  # fmt: skip
         if not saved:

@@ -323,6 +323,22 @@ def test_founder_that_missed_the_table_and_restarted_follows_when_it_arrives() -
     assert follows(network, table)
 
 
+def test_sender_of_a_table_cannot_change_the_addresses_of_other_founders() -> None:
+    network = Network(3)
+    network.is_lost = lambda sender, _receiver: sender == ANNA
+    network.type_continue(ANNA, BEN, CARLA)
+    assert network.nodes[BEN].receive(IDS[ANNA], consent_frame(entry(ANNA)), network.now_ms)
+    founders = {IDS[node]: entry(node) for node in (ANNA, BEN, CARLA)}
+    descriptor = next_descriptor(OLD, SAME, founders, STACKS)
+    assert descriptor is not None
+    order = [IDS.index(member.identity) for member in descriptor.members]
+    accepts = tuple(sign_accept(KEYS[node], descriptor) for node in order)
+    network.run(STEP_MS)
+    follows(network, Table(descriptor, accepts, ((),) * 3))
+    expected = Table(descriptor, accepts, tuple(entry(node).addresses for node in order))
+    assert network.nodes[BEN].founded == expected
+
+
 def test_fresh_signature_binds_although_the_quorum_has_returned() -> None:
     network, table = ben_misses_the_table()
     network.is_stopped = False
