@@ -237,6 +237,8 @@ class NextGameAgreement:
         """The terms to which the local player has consented, or None."""
         self.founded: Table | None = None
         """The next table. The driver stores it, then sends `founded_frame`, and then moves."""
+        self.may_have_voted = False
+        """True if `founded` was signed earlier. A restored node may have been there already."""
         self.waiting_for: tuple[bytes, ...] = ()
         """The members that hold up the agreement, and that `start` would leave out."""
         self.is_left_alone = False
@@ -348,6 +350,7 @@ class NextGameAgreement:
         candidates, self._candidates = self._candidates.values(), {}
         if table := next(filter(None, map(self._table_to_follow, candidates)), None):
             self.founded = self._with_known_addresses(table, own)
+            self.may_have_voted = table.descriptor not in self._signed
         if not situation.is_stopped:
             self.withdraw()
         if self.terms is None or self.founded is not None:

@@ -62,9 +62,9 @@ class NextGameService:
     """Takes one node from a table that has stopped to the next one."""
 
     def __init__(
-        self, runtime: ProtocolRuntime, keys: Keys, store: Callable[[Table], None]
+        self, runtime: ProtocolRuntime, keys: Keys, store: Callable[[Table, bool], None]
     ) -> None:
-        """Serve `runtime`. `store` stores a table durably and makes it the current one."""
+        """Serve `runtime`. `store` is `store_new_table`, bound to the data directory."""
         self._runtime = runtime
         self._keys = keys
         self._identity: bytes = keys.identity.public_key
@@ -153,7 +153,7 @@ class NextGameService:
         table = self._agreement.founded
         if table is None or self._runtime.next_table is not None:
             return  # The node has joined a table that was already running.
-        self._store(table)
+        self._store(table, self._agreement.may_have_voted)
         self._runtime.next_table = table  # From now on, no other table may become current.
         self._broadcast(founded_frame(table))
         await trio.sleep(HANDOVER_SECONDS)

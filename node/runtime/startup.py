@@ -85,10 +85,13 @@ def announced_port(table: Table, book: AddressBook, keys: Keys) -> int:
     return parse_address(addresses[0]).port
 
 
-def store_new_table(data_dir: DataDir, table: Table) -> None:
+def store_new_table(data_dir: DataDir, table: Table, may_have_voted: bool = False) -> None:
     """Store a table and, as the last and atomic step, make it the current one.
 
     If this node has been at the table before, it keeps its signing watermark and its store.
+
+    Pass `may_have_voted` if the table may have run before this call. If the directory may come
+    from a backup, the node then runs the recovery check before it votes (PROTOCOL 9.2).
 
     Raises:
         OperatorError: A file cannot be written.
@@ -98,8 +101,11 @@ def store_new_table(data_dir: DataDir, table: Table) -> None:
         # Create the signing watermark first: a table file without one means that the watermark was
         # lost. A deleted table leaves its watermark behind.
         make_directory(table_dir.root)
-        if not (table_dir.root / WATERMARK_FILE).exists():
-            SigningWatermark(table_dir.root, table.chain_id).initialize()
+        watermark = SigningWatermark(table_dir.root, table.chain_id)
+        if may_have_voted and not watermark.exists and not _is_original(data_dir):
+            watermark.mark_as_copy()
+        elif not (table_dir.root / WATERMARK_FILE).exists():
+            watermark.initialize()
         save_table(table_dir.table, table)
     data_dir.make_current(table.chain_id)
 
@@ -166,18 +172,13 @@ def _keep_results(
 def store_admitted(data_dir: DataDir, identity: bytes, admitted: Admitted) -> None:
     """Store the address book of a table that this node has joined, and then the table.
 
-    A player whose directory may come from a backup could have voted at the table already. Its node
-    runs the recovery check before it votes (PROTOCOL 9.2). A directory without any table counts as
-    new, unless its player is a founder.
+    A directory without any table counts as new, unless its player is a founder.
     """
     table = admitted.table
     table_dir = data_dir.table_dir(table.chain_id)
     AddressBook(table.chain_id, admitted.entries, table_dir.address_book).save()
-    watermark = SigningWatermark(table_dir.root, table.chain_id)
     has_played = table.slot_of(identity) is not None or data_dir.current() is not None
-    if has_played and not watermark.exists and not _is_original(data_dir):
-        watermark.mark_as_copy()
-    store_new_table(data_dir, table)
+    store_new_table(data_dir, table, may_have_voted=has_played)
 
 
 def _is_original(data_dir: DataDir) -> bool:

@@ -1,5 +1,6 @@
 """Nodes with data directories that go from a stopped table to the next one."""
 
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -19,6 +20,7 @@ from node.runtime.startup import serve_node, store_new_table
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, sign_accept
+from node.storage.watermark import SigningWatermark
 from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.tables import LOOPBACK_CONFIG, make_table
 
@@ -93,8 +95,9 @@ async def test_new_game_needs_an_ended_table_sound_rules_and_consent_to_the_same
     )
 
 
+@pytest.mark.parametrize("is_backup", [False, True])
 async def test_founder_that_crashed_after_signing_follows_when_the_new_table_reaches_it(
-    tmp_path: Path,
+    tmp_path: Path, is_backup: bool
 ) -> None:
     old, keys, _ = make_table(2, params=encode_params(PARAMS))
     founders = {member.identity: Founder(member, (), 1, b"") for member in old.descriptor.members}
@@ -102,12 +105,18 @@ async def test_founder_that_crashed_after_signing_follows_when_the_new_table_rea
     descriptor = next_descriptor(old, same_terms(old), founders, stacks)
     assert descriptor is not None
     new = Table(descriptor, tuple(sign_accept(key, descriptor) for key in keys), old.addresses)
+    if is_backup:
+        (tmp_path / "original").mkdir()
+        store_new_table(DataDir(tmp_path / "original"), old)
+        shutil.copytree(tmp_path / "original", tmp_path / "b")
     async with (
         running(tmp_path / "b", old, keys[1]) as behind,
         running(tmp_path / "a", new, keys[0]),
     ):
         await behind.ended.wait()
     assert behind.next_table == new
+    watermark = SigningWatermark(DataDir(tmp_path / "b").table_dir(new.chain_id).root, new.chain_id)
+    assert watermark.signing_floor((0, 0)).view == (None if is_backup else 0)
 
 
 async def test_continue_joins_the_newer_table_at_which_the_others_already_play(
