@@ -149,8 +149,12 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
     except (DecodeError, MissingError, RefutedError) as error:
         return f"invalid evidence: {error}"
     except Exception as error:  # noqa: BLE001  (the founder of a fake table can sign any state)
-        return f"the evidence has a state that the rules cannot produce: {type(error).__name__}"
+        return _impossible_state(error)
     return proved
+
+
+def _impossible_state(error: Exception) -> str:
+    return f"the evidence has a state that the rules cannot produce: {type(error).__name__}"
 
 
 def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> ProvedState:
@@ -228,7 +232,8 @@ def merge_result(
 
     Returns:
         The best result, which equals `stored` if nothing is new. An error message if the two
-        results are on different branches, which takes a quorum of cheating validators.
+        results are on different branches, or if the merged shares reveal an impossible state. Both
+        take a quorum of cheating validators.
     """
     if stored is not None and stored.evidence:
         verify = proved.state.beacon.context.verify
@@ -240,7 +245,10 @@ def merge_result(
         ):
             return f"block {proved.state.height} conflicts with block {known.state.height}"
         proved = higher.with_shares((*known.evidence.shares, *proved.evidence.shares))
-    return result_of(proved, _own_shares(proved, identity, load_own_shares))
+    try:
+        return result_of(proved, _own_shares(proved, identity, load_own_shares))
+    except Exception as error:  # noqa: BLE001  (a forged state may fail only with more shares)
+        return _impossible_state(error)
 
 
 def _own_shares(

@@ -344,6 +344,16 @@ def test_signed_state_that_the_rules_cannot_produce_is_refused(withheld: Withhel
     assert "has height 50" in str(verify_result(forged_branch(withheld, 50, claimed=60), verify))
 
 
+def test_signed_state_that_fails_only_with_merged_shares_is_refused(withheld: Withheld) -> None:
+    stalled = read_evidence(withheld.stalled[0].evidence, verify)
+    beacon = stalled.state.beacon
+    bound = type(beacon).from_leaves(beacon.context, beacon.leaves())
+    bound.pending = tuple(stalled.pending_rolls())
+    forged = read_evidence(forged_branch(withheld, 50, beacon=bound, closed={}).evidence, verify)
+    parts = [result_of(forged.with_shares(evidence_of(own).shares)) for own in withheld.stalled]
+    assert "the rules cannot produce" in str(as_observer(parts[2], merged(*parts[:2])))
+
+
 def with_game(withheld: Withheld, change: Callable[[GameState, GameSession], object]) -> Result:
     """Return the stalled result, signed again after `change` has edited its game and session."""
     state = read_evidence(withheld.stalled[0].evidence, verify).state
