@@ -98,12 +98,16 @@ class ResultStore:
     ) -> PlayerResult | None:
         """Return a player's entry in the latest counted result that has one, or None.
 
+        A removal in the player's last game with this node stands, whatever other tables report.
         The table with the chain id `before` is ignored. Pass the table that the player is joining.
         """
-        for result in reversed(self.results(group)):
-            if result.summary.chain_id != before and (entry := result.summary.player(identity)):
-                return entry
-        return None
+        latest = None
+        for held in reversed(self._counts(group)):
+            if held.summary.chain_id != before and (entry := held.summary.player(identity)):
+                latest = latest or entry
+                if held.source == Source.OWN:
+                    return entry if entry.removed else latest
+        return latest
 
     def add(self, result: Result, source: Source, sender: bytes = b"") -> bool:
         """Merge a result into the store, and return True if that changed anything.

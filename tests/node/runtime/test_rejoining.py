@@ -22,7 +22,7 @@ from node.network.table_offer import OFFER_FRAME, TableOffer, offer_frame, parse
 from node.replica.genesis import RULES_VERSION, Join, build_descriptor
 from node.replica.membership import Admit, Membership, SetLocked, genesis_members, new_member
 from node.runtime.control import Control, NextGame
-from node.runtime.readmission import returning_stack
+from node.runtime.readmission import known_entry, returning_stack
 from node.runtime.reporting import diagnose, table_view
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import serve_node, store_new_table
@@ -197,6 +197,20 @@ def test_only_a_known_unremoved_player_with_the_same_name_and_role_is_readmitted
     assert stack_at(group_table({"Anna": 1})) == stack
     assert stack_at(group_table({"Anna": 1}, keeps_stacks=False)) == (stack and BUY_IN)
     assert stack_at(group_table({"Anna": 1}, params=GameParams(join_rule=JoinRule.CLOSED))) is None
+
+
+def test_game_that_this_node_missed_does_not_undo_a_removal(tmp_path: Path) -> None:
+    results = earlier_results(tmp_path, "Anna")
+    [earlier] = results.results(GROUP)
+    friends = [player for player in earlier.summary.players if player.name in {"Ben", "Carla"}]
+    troll = PlayerResult(identity("Troll"), "Troll", 0, 0, 5, 5)
+    later = replace(
+        earlier.summary, chain_id=bytes(32), time_ms=2, players=(*friends, troll),
+        founders=tuple(friend.identity for friend in friends),
+    )  # fmt: skip
+    assert results.add(Result(later, b""), Source.VERIFIED, identity("Ben"))
+    assert len(results.results(GROUP)) == 2
+    assert known_entry(results, group_table({"Anna": 1}), identity("Troll")) is None
 
 
 @pytest.mark.slow
