@@ -74,6 +74,10 @@ MODULES = (
     "node/game/state.py",
     "node/group/evidence.py",
     "node/network/result_exchange.py",
+    "node/network/table_offer.py",
+    "node/runtime/readmission.py",
+    "node/runtime/rejoining.py",
+    "node/runtime/next_game.py",
 )  # fmt: skip
 """The modules to mutate: those that validate input from other nodes and players."""
 TESTS = (
@@ -104,6 +108,8 @@ TESTS = (
     "tests/node/network/test_group_links.py",
     "tests/node/game/test_cash_out.py",
     "tests/node/group/test_next_game.py",
+    "tests/node/runtime/test_next_game.py",
+    "tests/node/runtime/test_rejoining.py",
     "tests/node/game/test_dice.py",
     "tests/node/game/test_pause.py",
     "tests/node/game/test_sitting_out.py",

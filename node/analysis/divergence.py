@@ -14,12 +14,12 @@ from consensus.encoding import DecodeError
 from consensus.protocol.effects import Committed
 from consensus.protocol.messages import VoteKind, parse_vote
 from node.analysis.sources import Divergence, Recording, Step, entries_in_range, replay_entries
-from node.analysis.summary import join_names
 from node.analysis.time_format import format_time
 from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.errors import OperatorError
 from node.recording.ring_buffer import Gap, read_entries
 from node.recording.tape import DivergenceError
+from node.views.next_game import join_names
 
 CONTEXT_EVENTS = 8
 """Number of events shown before a divergence."""

@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass
 from node.analysis.run_summaries import LOST, slow_validators
 from node.analysis.time_format import format_duration, format_time, local_time
 from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
+from node.views.next_game import join_names
 
 OFFLINE_MS_MIN = 2_000
 """Shorter disconnections are not reported, because they did not disturb play."""
@@ -105,11 +106,6 @@ def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingS
 
 def _name(names: Sequence[str], slot: int | None) -> str:
     return names[slot] if slot is not None and slot < len(names) else "a new player"
-
-
-def join_names(names: Sequence[str]) -> str:
-    """Join names in the form "a, b and c"."""
-    return " and ".join((", ".join(names[:-1]), names[-1])) if len(names) > 1 else "".join(names)
 
 
 def _header_lines(reports: Sequence[NodeReport], names: Sequence[str]) -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from node.game.options import Bit
 from node.replica.genesis import ADDRESSES_MAX, MEMBERS_MAX, AddressText, Text
 from node.replica.names import validate_name
 from node.storage.table_file import validate_addresses
+from node.views.next_game import join_names
 
 OFFER_FRAME = 142
 """Frame type of a table offer. A frame without a body withdraws the offer."""
@@ -55,8 +56,7 @@ def parse_offer(frame: bytes) -> TableOffer | None:
 
 def offer_text(offer: TableOffer) -> str:
     """Return the sentences that tell the recipient about an offer."""
-    *others, last = offer.names
-    names = f"{', '.join(others)} and {last}" if others else last
+    names = join_names(offer.names)
     if not offer.is_open:
         return f"{names} went on without you, but that table admits nobody now."
     text = (

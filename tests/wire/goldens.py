@@ -85,6 +85,7 @@ from node.network.lobby_messages import (
     Saved,
     TableMessage,
 )
+from node.network.table_offer import TableOffer
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, GamePart, RollPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail
@@ -486,7 +487,7 @@ def _message(frame_type: FrameType | LobbyFrameType, message: msgspec.Struct | b
 
 
 def _next_game_goldens(descriptor: Descriptor) -> list[Golden]:
-    """Return the records of frame type 141."""
+    """Return the records of frame types 141 and 142."""
     terms, founder = Terms(1, b"rules"), Founder(descriptor.members[0], ADDRESSES[1], 1, b"")
     consent = Consent(terms, 1, founder, (), (descriptor.members[1].identity,))
     founded = Founded(descriptor, (b"accept",), (ADDRESSES[1],))
@@ -495,6 +496,7 @@ def _next_game_goldens(descriptor: Descriptor) -> list[Golden]:
         _record("founder", founder),
         _record("consent", consent),
         _record("founded", founded),
+        _record("table-offer", TableOffer(("anna", "ben"), "anna", 8_400, 1, ADDRESSES[1])),
     ]
 
 
