@@ -73,6 +73,7 @@ from node.game.operations import (
     Working,
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
+from node.group.evidence import ResultEvidence
 from node.group.next_game import Consent, Founded, Founder, Terms
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import Invite
@@ -85,6 +86,7 @@ from node.network.lobby_messages import (
     Saved,
     TableMessage,
 )
+from node.network.result_exchange import GetResult, ResultChunk, ResultOffer, ResultOffers
 from node.network.table_offer import TableOffer
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, GamePart, RollPart
@@ -471,6 +473,7 @@ def objects() -> list[Golden]:
     }
     encoded = [
         *_next_game_goldens(example.descriptor),
+        *_result_goldens(example.descriptor),
         Golden("settle", "settle", example.settle(), Settle),
         Golden("evidence", "evidence", evidence, Evidence),
         Golden("evidence two dealings", "evidence", example.two_dealings(), Evidence),
@@ -497,6 +500,16 @@ def _next_game_goldens(descriptor: Descriptor) -> list[Golden]:
         _record("consent", consent),
         _record("founded", founded),
         _record("table-offer", TableOffer(("anna", "ben"), "anna", 8_400, 1, ADDRESSES[1])),
+    ]
+
+
+def _result_goldens(descriptor: Descriptor) -> list[Golden]:
+    """Return a result's evidence, and the records of frame type 140."""
+    return [
+        _record("result-evidence", ResultEvidence(descriptor, (b"accept",), (), (), b"", ())),
+        _record("result-offers", ResultOffers((ResultOffer(bytes(32), 9, bytes(32)),))),
+        _record("get-result", GetResult(bytes(32), 16_384)),
+        _record("result-chunk", ResultChunk(b"result")),
     ]
 
 
