@@ -7,7 +7,7 @@ table stays current until the new one is stored.
 
 import math
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -187,14 +187,16 @@ def host(
             table = await _host_lobby(data_dir, keys, config, table, seat, seats, read, qr=qr)
         return await run_seat(data_dir, table, keys, config, seat, read=read)
 
-    async def play_interactively() -> int:
-        async with keyboard() as read:
-            return await play(read)
-        raise AssertionError("`keyboard` does not suppress exceptions")
-
     return run_until_ended(
-        play_interactively if is_interactive else play, exit_on_eof=seat.exit_on_eof
+        partial(_with_keyboard, play) if is_interactive else play, exit_on_eof=seat.exit_on_eof
     )
+
+
+async def _with_keyboard(play: Callable[[ReadLine], Awaitable[int]]) -> int:
+    """Run `play` with one reader of the keyboard, for both the lobby and the game."""
+    async with keyboard() as read:
+        return await play(read)
+    raise AssertionError("`keyboard` does not suppress exceptions")
 
 
 def _is_interactive(seat: SeatOptions) -> bool:
@@ -365,14 +367,28 @@ def join(
     if stored is not None:
         _make_current(data_dir, stored, target if isinstance(target, Invite) else None, keys)
 
-    async def play() -> int:
+    async def play(read: ReadLine | None = None) -> int:
         table = stored
         if table is None:
             assert isinstance(target, Invite), "an invite is required when there is no table"
-            table = await _join_new_table(data_dir, keys, config, target, seat, results)
-        return await run_seat(data_dir, table, keys, config, seat)
+            async with trio.open_nursery() as nursery:
+                if read is not None:
+                    nursery.start_soon(_refuse_commands, read)
+                table = await _join_new_table(data_dir, keys, config, target, seat, results)
+                nursery.cancel_scope.cancel()
+        return await run_seat(data_dir, table, keys, config, seat, read=read)
 
-    return run_until_ended(play, exit_on_eof=seat.exit_on_eof)
+    return run_until_ended(
+        partial(_with_keyboard, play) if _is_interactive(seat) else play,
+        exit_on_eof=seat.exit_on_eof,
+    )
+
+
+async def _refuse_commands(read: ReadLine) -> None:
+    """Answer the lines that a waiting player types, which would otherwise run at the table."""
+    while line := await read():
+        if line.strip():
+            click.echo("You are not at the table yet. Wait, or press Ctrl-C to quit.", err=True)
 
 
 def _choose_table(
