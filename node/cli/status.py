@@ -157,7 +157,7 @@ def _member_text(member: Mapping[str, object]) -> str:
     if member["cheated"]:
         notes.append(f"caught cheating: {member['offence']}")
     if member["left"]:
-        notes.append("left")
+        notes.append("removed")
     elif member["guest"]:
         notes.append("browser guest")
     elif not member["votes"]:
@@ -208,8 +208,8 @@ def _status_text(status: dict[str, Any], table: Table) -> str:
     if status["live"] is not None:
         if status["live"]["paused"]:
             lines.append(f"paused  {pause_text(status['live']['paused_by'])}")
-        unlisted = {status["me"], *(member["name"] for member in members if member["guest"])}
-        others = [peer for peer in status["live"]["peers"] if peer["name"] not in unlisted]
+        listed = {member["name"] for member in active if not member["guest"]} - {status["me"]}
+        others = [peer for peer in status["live"]["peers"] if peer["name"] in listed]
         lines += [f"link    {link_text(peer)}" for peer in others]
     return "\n".join(lines)
 

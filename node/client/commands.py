@@ -32,7 +32,7 @@ from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.replica.mempool import AnyOperation
 from node.replica.names import name_key, normalize_name
-from node.runtime.control import NextGame, SetGuestSeats
+from node.runtime.control import GetInvite, NextGame, SetGuestSeats
 from node.views.next_game import join_names
 from node.views.table import JoinRequestView, PayoutView, TableView
 
@@ -43,7 +43,7 @@ _COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
-    "restore", "guests",
+    "restore", "guests", "invite",
 )  # fmt: skip
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -110,7 +110,7 @@ class Help:
 
 Command: TypeAlias = (
     Play | NextGame | SetGuestSeats | Message | Redraw | WatchGame | ListPlayers | ShowStandings
-    | Help | Quit
+    | GetInvite | Help | Quit
 )  # fmt: skip
 
 
@@ -136,6 +136,8 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return ListPlayers()
         case ["standings"]:
             return ShowStandings()
+        case ["invite", *_]:
+            return GetInvite()
         case ["open"]:
             return Play((CreateSession(NUMBERS[rules.name]),))
         case ["sit" | "game" | "finish" as word, number]:

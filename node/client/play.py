@@ -8,6 +8,7 @@ poll.
 import logging
 import math
 from collections.abc import Awaitable, Callable, Sequence
+from typing import TypeAlias
 
 import msgspec
 import trio
@@ -41,7 +42,7 @@ from node.game.rules import GameRules
 from node.replica.effects import SubmissionResult
 from node.replica.membership import Admit
 from node.replica.mempool import AnyOperation
-from node.runtime.control import NextGame, NodeAccess, SetGuestSeats, wait_for_change
+from node.runtime.control import GetInvite, NextGame, NodeAccess, SetGuestSeats, wait_for_change
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
@@ -64,6 +65,10 @@ OPEN_GAME_DELAY_SECONDS = 0.3
 
 The bot's pace is added, so that a human player at the table opens the game and shoots first.
 """
+_RemoteCommand: TypeAlias = (
+    Play | WatchGame | ListPlayers | ShowStandings | NextGame | SetGuestSeats | GetInvite
+)
+"""A command that waits for a reply from the node."""
 
 
 class Terminal:
@@ -180,9 +185,9 @@ class Terminal:
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
                 nursery.start_soon(self._report_delay, line, command)
-            case NextGame() | SetGuestSeats() if command in self._pending:
+            case NextGame() | SetGuestSeats() | GetInvite() if command in self._pending:
                 pass
-            case NextGame() | SetGuestSeats():
+            case NextGame() | SetGuestSeats() | GetInvite():
                 self._pending[command] = line
                 nursery.start_soon(self._execute, line, command)
             case Quit():
@@ -191,7 +196,7 @@ class Terminal:
     async def _execute(
         self,
         line: str,
-        command: Play | WatchGame | ListPlayers | ShowStandings | NextGame | SetGuestSeats,
+        command: _RemoteCommand,
     ) -> None:
         """Execute a command, and remove it from the pending commands when it finishes."""
         try:
@@ -203,6 +208,11 @@ class Terminal:
                     await self._refresh()
                 case SetGuestSeats(seats=seats):
                     self._show(f"  {guest_seats_text(await self._node.set_guest_seats(seats))}\n")
+                case GetInvite():
+                    self._print(f"{await self._node.invite()}\n")  # Wrapping would break it.
+                    self._show(
+                        "  Send this invite to one person, who runs `bitcraps join` with it.\n"
+                    )
                 case WatchGame(session):
                     await self._show_game(session)
                 case ShowStandings():
@@ -211,7 +221,9 @@ class Terminal:
                     players = (await self._node.status())["players"]
                     self._show(players_text(msgspec.convert(players, tuple[PlayerSession, ...])))
         except OperatorError as error:
-            self._show(f"  {line}: {error}\n")
+            moved = isinstance(error, NodeEndedError) and self._view.next_game.has_agreed
+            reason = "not confirmed before this game stopped" if moved else error
+            self._show(f"  {line}: {reason}\n")
         finally:
             del self._pending[command]
             self._changed.set()

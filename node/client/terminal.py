@@ -46,7 +46,7 @@ COMMAND_HELP = (
     ("standings", "show who is winning, in this game and in all games"),
     ("open, finish N", "open another game, or end an empty one"),
     ("sit N, game N", "take a seat in game N, or just watch it"),
-    ("admit NAME", "let in a player who asked to join"),
+    ("invite, admit NAME", "print an invite, or let in a player who asked to join"),
     ("remove NAME", "vote to remove a player from the table for good"),
     ("guests N", "let up to N guests play"),
     ("lock, unlock", "stop letting new players in, or start again"),
@@ -69,7 +69,8 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
     `pending` lists the player's commands that are not finalized yet; everything else shown is
     final.
     """
-    tolerance = fault_tolerance_text(len(view.players), view.tolerated, len(view.voters))
+    members = sum(not player.left for player in view.players)
+    tolerance = fault_tolerance_text(members, view.tolerated, len(view.voters))
     parts = [
         *_header(view, width),
         *_board(view, width),
@@ -325,7 +326,7 @@ def describe_changes(before: TableView, after: TableView, width: int = WIDTH) ->
             actions.append(("sit", "out"))
         if index == after.me:
             lines += [f"  you {verb} {target}" for verb, target in actions]
-            if old.seated and not new.seated:
+            if old.seated and not (new.seated or new.left):
                 lines.append("  type `sit` to rejoin; idle players lose their seat")
             if old.seated and not new.seated and new.bets:
                 lines.append(f"  {_riding_text(new.bets)}")

@@ -15,6 +15,7 @@ from node.client.status_text import QUIT_DETACHES, QuitTexts, games_text
 from node.client.terminal import WIDTH, describe_changes, turn_text
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Finish, PlaceBet, Roll, Sit
+from node.network.invite import parse_invite
 from node.runtime.control import NodeAccess
 from node.runtime.control_socket import ControlClient, open_control
 from node.storage.config import DataDir
@@ -137,6 +138,13 @@ async def open_terminal(client: ControlClient) -> AsyncIterator[TerminalDriver]:
         nursery.start_soon(driver.run)
         yield driver
         nursery.cancel_scope.cancel()
+
+
+async def test_terminal_prints_an_invite_on_one_line(data_dir: DataDir) -> None:  # noqa: F811
+    async with running_node(data_dir) as client, open_terminal(client) as driver:
+        driver.type("invite")
+        await driver.expect("bitcraps3:")
+        assert parse_invite("bitcraps3:" + driver.text.splitlines()[0]).addresses
 
 
 async def test_terminal_prints_standings_on_request_and_when_the_game_ends(

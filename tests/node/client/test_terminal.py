@@ -540,3 +540,10 @@ def test_removed_player_is_not_shown_as_watching() -> None:
     removed = replace(DMITRI, seated=False, ready=False, bets=(), left=True)
     view = replace(TABLE, players=(ANNA, BEN, CARLA, removed))
     assert re.search(rf"{DMITRI.name} +[\d,]+  removed", render_table(view, ()))
+
+
+def test_removed_player_is_neither_counted_nor_told_to_sit() -> None:
+    removed = replace(ANNA, seated=False, ready=False, bets=(), left=True, votes=False)
+    view = replace(TABLE, players=(removed, BEN, CARLA, DMITRI), me=0)
+    assert "`sit`" not in "".join(describe_changes(replace(TABLE, me=0), view))
+    assert "With 3 players, the game pauses" in render_table(replace(view, tolerated=0), ())
