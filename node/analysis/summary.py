@@ -192,6 +192,17 @@ def _node_incidents(
         yield Incident(report.runs[-1].until_ms, f"{name}'s node halted: {report.halt_reason}")
 
 
+def _main_reason(stall: Stall) -> tuple[str, bool]:
+    """Return the explanation that best describes a stall, and whether it names members.
+
+    The explanations that name members count together, because their wording changes as votes
+    arrive and links close.
+    """
+    named = Counter({reason: count for reason, count in stall.reasons.items() if reason[1]})
+    reasons = named if 2 * named.total() >= stall.reasons.total() else stall.reasons
+    return reasons.most_common(1)[0][0]
+
+
 def _stall_incidents(reports: Sequence[NodeReport]) -> Iterator[Incident]:
     """Yield each stall once, as reported by the node with the best explanation.
 
@@ -221,11 +232,11 @@ def _stall_incidents(reports: Sequence[NodeReport]) -> Iterator[Incident]:
             group,
             key=lambda candidate: (
                 candidate[2],
-                candidate[0].reasons.most_common(1)[0][0][1],
+                _main_reason(candidate[0])[1],
                 candidate[1] - candidate[0].since_ms,
             ),
         )
-        ((text, _), _) = stall.reasons.most_common(1)[0]
+        text, _ = _main_reason(stall)
         until_ms = 0 if stall.until_ms is None else end_ms
         yield Incident(stall.since_ms, f"stalled: {text}", until_ms)
 

@@ -291,7 +291,7 @@ def _behind(status: ReplicaStatus) -> Diagnosis | None:
             ),
         )
     missing_block = status.progress.fetching
-    if not missing_block:
+    if not missing_block or _lacks_quorum(status):
         return None
     return Diagnosis(
         cause=Cause.BEHIND,
@@ -302,6 +302,17 @@ def _behind(status: ReplicaStatus) -> Diagnosis | None:
             f"{status.final.height}, view {status.progress.view}"
         ),
     )
+
+
+def _lacks_quorum(status: ReplicaStatus) -> bool:
+    """Return True if the table would also wait for validators if this node had every block.
+
+    Missing votes show this only once another validator has voted to nullify the current view.
+    Until then, the others may have left that view without this node's knowledge.
+    """
+    progress = status.progress
+    is_view_shared = any(index != progress.own_index for index in progress.current.nullify)
+    return bool(_no_quorum_connected(status) or (is_view_shared and _missing_votes(status)))
 
 
 def _missing_votes(status: ReplicaStatus) -> Diagnosis | None:

@@ -265,3 +265,26 @@ def test_node_missing_blocks_reports_that_it_is_behind(table: CrapsCluster) -> N
     table.network.should_drop = None
     table.settle()
     assert diagnose(table, 3).cause is Cause.PLAYERS
+
+
+@pytest.mark.parametrize("links_stay_up", [True, False])
+def test_node_missing_blocks_reports_the_absent_validators_if_there_is_no_quorum(
+    table: CrapsCluster, *, links_stay_up: bool
+) -> None:
+    """The links to a paused node stay up for a while, so only its missing votes reveal it."""
+    block_frames = (FrameType.PROPOSAL, FrameType.DRAFT, FrameType.BLOCKS)
+    table.network.should_drop = lambda _sender, to, frame: to == 3 and frame[0] in block_frames
+    for _ in range(10):
+        table.play_turn(400, range(3))
+    for absent in (1, 2):
+        table.network.crash(absent)
+    if links_stay_up:
+        for index in (0, 3):
+            table.submit(index, Ready(0))
+        advance_time(table, 10_000)
+    status = table.replicas[3].status(lambda slot: links_stay_up or slot in {0, 3})
+    assert status.progress.fetching
+    diagnosis = explain(status)
+    assert diagnosis.cause is Cause.VOTES, diagnosis.developer
+    assert set(diagnosis.slots) >= {1, 2}
+    assert not links_stay_up or len(diagnosis.slots) == 2

@@ -60,6 +60,17 @@ def test_node_stop_near_end_of_recording_is_reported_only_if_other_nodes_kept_pl
     assert stopped == (["ben"] if until_ms else [])
 
 
+@pytest.mark.parametrize(("behind_samples", "expected"), [(4, "waiting for ben"), (6, "behind")])
+def test_stall_is_attributed_to_members_if_most_samples_name_them_in_any_wording(
+    behind_samples: int, expected: str
+) -> None:
+    reasons = Counter({("waiting for ben", True): 3, ("ben is offline", True): 2})
+    reasons["behind", False] = behind_samples
+    stalls = [Stall(15_000, 25_000, reasons)]
+    anna = NodeReport(0, ("anna", "ben"), runs=[NodeRun(1_000, 50_000, STOPPED)], stalls=stalls)
+    assert f"stalled: {expected}" in summarize([anna], [False]).text
+
+
 def test_roll_count_sums_recordings_of_a_moved_player_but_not_of_a_copied_directory() -> None:
     old = NodeReport(0, ("anna",), runs=[NodeRun(1_000, 5_000, STOPPED)], rolls=3, height=9)
     new = NodeReport(0, old.names, runs=[NodeRun(6_000, 9_000, STOPPED)], rolls=4, height=20)
