@@ -23,7 +23,7 @@ from consensus.protocol.effects import (
     RollLogged,
     SnapshotLogged,
 )
-from consensus.protocol.messages import block_hash
+from consensus.protocol.messages import Body, Certificate, VoteKind, block_hash
 from netsim.cluster.genesis import build_signed_table
 from node.cli.main import run_command
 from node.errors import OperatorError
@@ -176,23 +176,54 @@ def test_validator_that_caught_up_produces_bet_proofs_under_16_kib() -> None:
     assert max(sizes) < BUNDLE_BYTES_LIMIT
 
 
+def path_length_without_stored_certificates(chain: StoredChain, height: int) -> int:
+    def final_without_certificate(height: int) -> FinalBlock | None:
+        block = chain.final(height)
+        return None if block is None else block._replace(certificate=b"")
+
+    proof = finality_of(replace(chain, final=final_without_certificate), height)
+    assert proof is not None
+    assert decode_as(proof.certificate, Certificate).digest == block_hash(
+        (proof.header, *proof.path)[-1]
+    )
+    return len(proof.path)
+
+
 @pytest.mark.slow
 @pytest.mark.simulation
 def test_finality_is_provable_from_certificates_inside_child_blocks(
     played_table: SignedTable,
 ) -> None:
-    """Leaders include finalizations in their blocks, so a chain needs no stored certificates."""
+    """The path ends at the first block whose child includes a finalization.
 
-    def final_without_certificate(height: int) -> FinalBlock | None:
-        block = played_table.chain.final(height)
-        return None if block is None else block._replace(certificate=b"")
-
-    proofs = [
-        finality_of(replace(played_table.chain, final=final_without_certificate), height)
-        for height in range(1, 40)
+    A leader with pending work proposes as soon as the parent is notarized (R1), so the length of a
+    path depends on how many blocks follow each other without a break.
+    """
+    chain = played_table.chain
+    finalized_by_child = [
+        height - 1
+        for height in range(2, chain.newest + 1)
+        if (child := chain.final(height))
+        and (certificate := decode_as(child.body, Body).parent_cert)
+        and decode_as(certificate, Certificate).kind == VoteKind.FINALIZE
     ]
-    assert max(len(proof.path) for proof in proofs if proof is not None) <= 3
-    assert None not in proofs
+    for height in range(1, 40):
+        nearest = min(other for other in finalized_by_child if other >= height)
+        assert path_length_without_stored_certificates(chain, height) == nearest - height
+
+
+@pytest.mark.simulation
+def test_block_after_an_idle_period_proves_that_its_parent_is_final() -> None:
+    table = SignedTable()
+    table.play(1, limit_ms=300_000)
+    heights = []
+    for player in range(4):
+        table.network.run(table.network.now_ms + 1_000)
+        heights.append(table.replicas[0].final.height)
+        assert not table.submit_and_wait(player, PlaceBet(0, CrapsBet.FIELD, 0, 5)).code
+    table.play(2, limit_ms=300_000)  # A node stores its newest final block only with a later write.
+    for height in heights:
+        assert path_length_without_stored_certificates(table.chain, height) == 0
 
 
 @pytest.mark.slow
