@@ -101,6 +101,7 @@ class Terminal:
         """Commands from this terminal that are still in progress, with the line that was typed."""
         self._changed = trio.Event()
         self._shown_session = -1
+        self._is_quitting = False
         self._was_warned = False
         """True if the previous command was a `quit` that would have stalled the table."""
 
@@ -255,10 +256,11 @@ class Terminal:
         """Leave the table if `quit` does that here. Return False after a warning instead."""
         if self._quit_texts.leaves_table:
             self._show("  Leaving the table...\n")
+            self._is_quitting = True
             reply = await self._node.leave(force=self._was_warned)
             self._show(f"  {leave_text(reply, override='Type `quit` again to leave anyway.')}\n")
             if reply.stalls_on:
-                self._was_warned = True
+                self._is_quitting, self._was_warned = False, True
                 return False
         texts = quit_messages(self._view, self._pending_lines, self._quit_texts)
         self._show("".join(f"  {text}\n" for text in texts))
@@ -305,7 +307,7 @@ class Terminal:
             return
         before, self._view = self._view, view
         self._changed.set()
-        if lines := describe_changes(before, view, self._width):
+        if lines := describe_changes(before, view, self._width, is_quitting=self._is_quitting):
             self._show("\n".join(lines) + "\n")
         if final is not None and not before.ended:
             self._show(standings_text(final))

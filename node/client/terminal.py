@@ -169,6 +169,14 @@ def _listed(names: Sequence[str]) -> str:
     return ", ".join(names[:-1]) + (" and " if len(names) > 1 else "") + names[-1]
 
 
+def _no_seat_text(view: TableView) -> str:
+    if view.next_game.is_seating:
+        return "Taking your seat..."
+    if view.session < 0:
+        return "No game is open yet: type `sit` to open one."
+    return "You're watching: type `sit` to take a seat."
+
+
 def turn_text(view: TableView) -> str:
     """Return the prompt that tells the local player whose turn it is and what to do next."""
     if view.me < 0:
@@ -181,10 +189,8 @@ def turn_text(view: TableView) -> str:
         return waiting_text(view.quorum_shortfall, view.offline)
     if view.paused and (view.betting or view.session < 0):
         return as_sentence(pause_text(view.paused_by))
-    if view.session < 0:
-        return "No game is open yet: type `sit` to open one."
-    if not view.own.seated:
-        return "You're watching: type `sit` to take a seat."
+    if view.session < 0 or not view.own.seated:
+        return _no_seat_text(view)
     if not view.betting:
         return "No more bets: the dice are out."
     if not (view.own.rack or view.own.bets):
@@ -308,8 +314,13 @@ def render_roll(roll: RollView, names: Sequence[str], width: int = WIDTH) -> lis
     return _wrap_labeled(label, " · ".join(texts) or "no bet decided", width)
 
 
-def describe_changes(before: TableView, after: TableView, width: int = WIDTH) -> list[str]:
-    """Return one line for each change between two views: rolls, bets, players and turn."""
+def describe_changes(
+    before: TableView, after: TableView, width: int = WIDTH, *, is_quitting: bool = False
+) -> list[str]:
+    """Return one line for each change between two views: rolls, bets, players and turn.
+
+    A player who `is_quitting` gets no advice on what to type next.
+    """
     names = [player.name for player in after.players]
     same_game = before.session in {-1, after.session}
     rolled = [roll for roll in after.recent_rolls if same_game and roll.number > before.rolls]
@@ -326,7 +337,7 @@ def describe_changes(before: TableView, after: TableView, width: int = WIDTH) ->
             actions.append(("sit", "out"))
         if index == after.me:
             lines += [f"  you {verb} {target}" for verb, target in actions]
-            if old.seated and not (new.seated or new.left):
+            if old.seated and not (new.seated or new.left or is_quitting):
                 lines.append("  type `sit` to rejoin; idle players lose their seat")
             if old.seated and not new.seated and new.bets:
                 lines.append(f"  {_riding_text(new.bets)}")
@@ -339,8 +350,9 @@ def describe_changes(before: TableView, after: TableView, width: int = WIDTH) ->
         lines.append("  Play resumes.")
     concerns_me = after.shooter == after.me or not after.betting
     shooter_decided = before.shooter_tentative and not after.shooter_tentative
-    prompt_changed = turn_text(after) != turn_text(before) and not after.quorum_shortfall
-    was_waiting = before.quorum_shortfall or before.me < 0
+    shows_prompt = not (after.quorum_shortfall or is_quitting)
+    prompt_changed = shows_prompt and turn_text(after) != turn_text(before)
+    was_waiting = before.quorum_shortfall or before.me < 0 or before.next_game.is_seating
     was_shooter = before.own.seated and before.shooter == before.me
     if prompt_changed and (
         was_waiting

@@ -84,7 +84,8 @@ class NextGameService:
         if cashed_out is None or self._runtime.rolls:
             return self._view
         own = cashed_out.get(member or self._identity, ())
-        return replace(self._view, has_moved=True, cashed_out=own)
+        is_seating = self._runtime.is_seating and not member
+        return replace(self._view, has_moved=True, cashed_out=own, is_seating=is_seating)
 
     async def continue_game(self, offer_id: str) -> None:
         """Agree to the offer with this id or, if it is "", propose to go on with the same rules.
@@ -313,13 +314,16 @@ def hand_over(old: ProtocolRuntime, new: ProtocolRuntime, nursery: trio.Nursery)
     new.cashed_out = {identities[player]: texts for player, texts in _cash_outs(final.game).items()}
     new.guest_admission.seats = old.guest_admission.seats
     if slot is not None and final.game.seated_in(slot) is not None:
-        nursery.start_soon(_sit, Control(new))
+        new.is_seating = True
+        nursery.start_soon(_sit, new)
 
 
-async def _sit(node: Control) -> None:
+async def _sit(runtime: ProtocolRuntime) -> None:
+    node = Control(runtime)
     with suppress(OperatorError):  # The node has stopped, or the player can still type `sit`.
         view = await node.wait_for_view(lambda view: view.me >= 0)
         await node.submit((Sit(max(0, view.session)),))
+    runtime.is_seating = False
 
 
 def _cash_outs(game: GameState) -> dict[int, tuple[str, ...]]:

@@ -160,6 +160,8 @@ class ProtocolRuntime:
     """Serves `continue` and `new game`; None if the node has no data directory."""
     cashed_out: Mapping[bytes, tuple[str, ...]] | None = None
     """If the process has moved here: sentences on each identity's bets at the old table."""
+    is_seating: bool = False
+    """True while the node takes a seat for its player after a move."""
     next_table: Table | None = None
     """The table that replaces this one, once `move_to` has been called."""
     result_keeper: ResultKeeper | None = None

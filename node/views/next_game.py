@@ -20,6 +20,7 @@ class NextGameView:
         text: What the node's owner should know or type now, as sentences, or "".
         has_moved: The node has moved to this table, and no roll has been settled since.
         cashed_out: While `has_moved`, a sentence for each bet that the viewer had at the old table.
+        is_seating: While `has_moved`, the node is taking a seat for the viewer, who had one before.
     """
 
     is_possible: bool = False
@@ -33,6 +34,7 @@ class NextGameView:
     text: str = ""
     has_moved: bool = False
     cashed_out: tuple[str, ...] = ()
+    is_seating: bool = False
 
 
 def next_game_text(view: NextGameView) -> str:

@@ -481,6 +481,20 @@ def test_former_shooter_gets_a_new_prompt_on_losing_the_dice(
     )
 
 
+def test_quitting_player_is_not_told_to_sit() -> None:
+    shooting = replace(TABLE, shooter=1)
+    left = replace(TABLE, players=(ANNA, replace(BEN, seated=False, bets=()), CARLA, DMITRI))
+    assert "`sit`" in "".join(describe_changes(shooting, left))
+    assert "`sit`" not in "".join(describe_changes(shooting, left, is_quitting=True))
+
+
+@pytest.mark.parametrize("unseated", [replace(TABLE, session=-1), replace(TABLE, me=3)])
+def test_moved_player_is_told_to_sit_only_if_automatic_seating_fails(unseated: TableView) -> None:
+    seating = replace(unseated, next_game=replace(TABLE.next_game, is_seating=True))
+    assert turn_text(seating) == "Taking your seat..."
+    assert "`sit`" in describe_changes(seating, unseated)[-1]
+
+
 def test_quit_messages_explain_what_happens_to_chips_and_bets() -> None:
     assert list(quit_messages(TABLE, (), QUIT_DETACHES)) == [
         f"Your {BEN.rack:,} chips and your bets, pass 10 and place 8 12, stay at the table.",

@@ -10,11 +10,13 @@ import trio
 import trio.testing
 
 from node.errors import OperatorError
+from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
 from node.group.next_game import Founder, next_descriptor, same_terms
 from node.replica.membership import EndGame
 from node.runtime.control import Control, NextGame
-from node.runtime.next_game import STALL_SECONDS
+from node.runtime.next_game import STALL_SECONDS, hand_over
+from node.runtime.reporting import table_view
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.startup import serve_node, store_new_table
 from node.storage.config import DataDir
@@ -136,3 +138,16 @@ async def test_continue_joins_the_newer_table_at_which_the_others_already_play(
         await late.ended.wait()
     assert late.next_table is not None
     assert late.next_table.chain_id == new.chain_id
+
+
+async def test_view_shows_that_a_moved_player_is_being_seated(tmp_path: Path) -> None:
+    table, keys, _ = make_table(1, params=encode_params(PARAMS))
+    async with running(tmp_path / "old", table, keys[0]) as old:
+        await Control(old).submit((Sit(0),))
+    async with running(tmp_path / "new", table, keys[0]) as new:
+        async with trio.open_nursery() as nursery:
+            hand_over(old, new, nursery)
+            assert table_view(new).next_game.is_seating
+        view = table_view(new)
+        assert view.own.seated
+        assert not view.next_game.is_seating
