@@ -23,6 +23,8 @@ function ensure(condition, message) {
 
 /** Return the Merkle root implied by a leaf proof: [leaf count, leaf index, content, path]. */
 function merkleRoot([count, index, content, path]) {
+  // JavaScript would otherwise treat an empty array as the number 0.
+  ensure([count, index].every(Number.isInteger), "leaf count or index is not an integer");
   const siblings = [...path];
   let node = digest("merkle/leaf", content);
   ensure(index < count, "leaf index is outside the Merkle tree");

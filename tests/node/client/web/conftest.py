@@ -68,9 +68,11 @@ def single_node_table(
     matches = (re.search(r"http://\S+", line) for line in node.stderr)
     address = next(match[0] for match in matches if match)
     wait_for_table(address)
-    yield address, node.pid
-    node.terminate()
-    node.communicate(timeout=TIMEOUT_SECONDS)
+    try:
+        yield address, node.pid
+    finally:
+        node.terminate()
+        node.communicate(timeout=TIMEOUT_SECONDS)
 
 
 def wait_for_table(address: str) -> None:

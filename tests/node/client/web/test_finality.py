@@ -161,7 +161,8 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
     forged.append((0, encode([proof, [*leaves, leaves[0]]]).hex()))
     bad_index = msgspec.structs.replace(leaves[0], index=len(leaves))
     long_path = msgspec.structs.replace(leaves[0], path=(*leaves[0].path, bytes(32)))
-    forged += [(0, encode([proof, [leaf]]).hex()) for leaf in (bad_index, long_path)]
+    array_index = [len(leaves), [], *msgspec.structs.astuple(leaves[0])[2:]]
+    forged += [(0, encode([proof, [leaf]]).hex()) for leaf in (bad_index, long_path, array_index)]
     child = msgspec.structs.replace(proof, header=blocks[0].final.header, path=(proof.header,))
     assert blocks[1] is not with_rolls[0], "the first block must not be the roll's parent"
     forged.append((0, encode([child, []]).hex()))
