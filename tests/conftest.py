@@ -65,12 +65,15 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Give each test exactly one kind before `-m` selects tests, and propagate `trio` marks."""
+    """Give each test exactly one kind before `-m` selects tests, and apply the other marks."""
     for item in items:
         kinds = KINDS.intersection(mark.name for mark in item.iter_markers())
         assert len(kinds) <= 1, f"{item.nodeid} is marked with several kinds: {sorted(kinds)}"
         if not kinds:
             item.add_marker(_default_kind(item))
+        if mark := item.get_closest_marker("posix"):
+            (reason,) = mark.args
+            item.add_marker(pytest.mark.skipif(os.name != "posix", reason=f"POSIX only: {reason}"))
         # pytest-trio reads only the test's own marks, so copy a module-level mark to the test.
         if mark := item.get_closest_marker("trio"):
             item.add_marker(pytest.mark.trio(**mark.kwargs))
