@@ -41,9 +41,10 @@ FLOOD_FRAMES = 10
 HOUR_MS = 3_600_000
 INVALID_BETS_PER_ACTION = 400
 """Invalid bets per action. About 3,500 would fit, but would only slow down the simulation."""
-_INITIAL_STACK = 10_000
+_CENTER_STAKE, _NUMBER_STAKE = 1_000, 1_980
+"""Large stakes that the default table limits allow. Six number bets exceed the default buy-in."""
 """A player's initial stack."""
-_PASS, _FIELD, _ANY_SEVEN, _ANY_CRAPS = 1, 16, 18, 19
+_PASS, _PLACE, _FIELD, _ANY_SEVEN = 1, 9, 16, 18
 
 
 def _decode(data: bytes) -> Any:  # noqa: ANN401  (decodes without a schema)
@@ -166,13 +167,13 @@ class DoubleBettor(HonestStrategy):
     def on_receive(
         self, adversary: a.Adversary, sender: int, data: bytes
     ) -> Iterable[Send[PeerId]]:
-        """Occasionally send each half of the peers a different bet of half of the initial stack."""
+        """Occasionally send each half of the peers a different large bet."""
         del sender
         if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
             return ()
         seq = _account(adversary).seq + 1
         left, right = (
-            _action_frame(adversary, seq, [[2, 0], [4, 0, kind, 0, _INITIAL_STACK // 2]])
+            _action_frame(adversary, seq, [[2, 0], [4, 0, kind, 0, _CENTER_STAKE]])
             for kind in (_FIELD, _ANY_SEVEN)
         )
         left_peers, right_peers = adversary.random_halves()
@@ -185,15 +186,14 @@ class Overspender(HonestStrategy):
     def on_receive(
         self, adversary: a.Adversary, sender: int, data: bytes
     ) -> Iterable[Send[PeerId]]:
-        """Occasionally broadcast actions whose bets far exceed the initial stack."""
+        """Occasionally broadcast actions whose bets together exceed the initial stack."""
         del sender
         if data[0] not in a.BLOCK_FRAME_TYPES or adversary.rng.random() < 0.7:
             return ()
         seq = _account(adversary).seq
-        stakes = [
-            [4, 0, kind, 0, _INITIAL_STACK // 2] for kind in (_FIELD, _PASS, _ANY_SEVEN, _ANY_CRAPS)
-        ]
-        bets = [[2, 0], *stakes, *stakes, [4, 0, _FIELD, 0, 2**53 - 1]]
+        stakes = [[4, 0, _PLACE, number, _NUMBER_STAKE] for number in (4, 5, 6, 8, 9, 10)]
+        stakes += [[4, 0, _FIELD, 0, _NUMBER_STAKE], [4, 0, _ANY_SEVEN, 0, _CENTER_STAKE]]
+        bets = [[2, 0], *stakes, [4, 0, _FIELD, 0, 2**53 - 1]]
         seqs = seq + 1, seq + adversary.rng.randrange(2, 60)
         return a.send_to_all(
             adversary.others, *(_action_frame(adversary, number, bets) for number in seqs)
