@@ -1,18 +1,15 @@
-"""Unix socket through which other local processes use a node's control API.
+"""Socket through which other local processes use a node's control API.
 
-The socket is `DIR/control.sock` with mode 0600, so file permissions control access. Each direction
+The socket is `DIR/control.sock`, and only its owner can connect (`local_socket.py`). Each direction
 carries one JSON object per line. A request has a command in `do` and an `id`, which its reply
 echoes; replies may arrive in any order. A request that cannot be served gets an `error` reply and
 has no effect.
 """
 
 import logging
-import os
-import socket
-import stat
 from collections import deque
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -35,15 +32,12 @@ from node.runtime.control import (
     parse_request,
 )
 from node.runtime.events import EVENTS, Event, EventsDropped, EventSource
+from node.runtime.local_socket import connect_local, serve_local
 from node.runtime.runtime import ProtocolRuntime
 
 log = logging.getLogger(__name__)
 
 SOCKET_FILE = "control.sock"
-SOCKET_PATH_BYTES_MAX = 107
-"""Maximum length of a Unix socket path (unix(7))."""
-PROC_FD_DIR = Path("/proc/self/fd")
-"""The directory in which Linux lists a process's open file descriptors (proc(5))."""
 CLIENTS_MAX = 64
 REQUESTS_MAX = 64
 """Maximum concurrent requests per client. At the limit, reading pauses until one completes."""
@@ -70,63 +64,16 @@ async def serve_control(
 ) -> None:
     """Serve the control socket in a data directory until the node stops or this is cancelled.
 
-    The caller must hold the data directory's lock. An existing socket file is therefore left over
-    from a crash, and is replaced.
+    The caller must hold the data directory's lock.
 
     Raises:
         OperatorError: The socket cannot be created. A nursery wraps it in an exception group.
     """
-    path = data_dir / SOCKET_FILE
-    listener = trio.SocketListener(trio.socket.from_stdlib_socket(listen_unix(path)))
-    server = _Server(runtime)
-    try:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(trio.serve_listeners, server.handle, [listener])
-            task_status.started()
-            await runtime.ended.wait()
-            nursery.cancel_scope.cancel()
-    finally:
-        path.unlink(missing_ok=True)
-
-
-def listen_unix(path: Path) -> socket.socket:
-    """Listen at `path` with mode 0600, replacing an old socket file. Raises `OperatorError`."""
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
-        path.unlink(missing_ok=True)
-        with socket_name(path) as name:
-            listener.bind(name)
-        # No client can connect before `listen`, so setting the mode here is safe.
-        path.chmod(stat.S_IRUSR | stat.S_IWUSR)
-        listener.listen(CLIENTS_MAX)
-    except OSError as error:
-        listener.close()
-        raise OperatorError(f"cannot create {path}: {error.strerror}") from None
-    except OperatorError:
-        listener.close()
-        raise
-    return listener
-
-
-@contextmanager
-def socket_name(path: Path) -> Iterator[str]:
-    """Yield a path to a socket that fits the length limit for socket paths.
-
-    If the real path is too long, the socket is addressed through a descriptor of its directory.
-    """
-    if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX:
-        yield str(path)
-        return
-    if not PROC_FD_DIR.is_dir():
-        raise OperatorError(
-            f"the socket path {path} has {len(os.fsencode(path))} bytes, but the limit is "
-            f"{SOCKET_PATH_BYTES_MAX}: use a data directory with a shorter path"
-        )
-    descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        yield str(PROC_FD_DIR / str(descriptor) / path.name)
-    finally:
-        os.close(descriptor)
+    async with trio.open_nursery() as nursery:
+        await nursery.start(serve_local, data_dir / SOCKET_FILE, _Server(runtime).handle)
+        task_status.started()
+        await runtime.ended.wait()
+        nursery.cancel_scope.cancel()
 
 
 class _Server:
@@ -269,8 +216,7 @@ async def open_control(data_dir: Path) -> "ControlClient":
 async def _connect(data_dir: Path) -> "_ClientConnection":
     path = data_dir / SOCKET_FILE
     try:
-        with socket_name(path) as name:
-            return _ClientConnection(await trio.open_unix_socket(name))
+        return _ClientConnection(await connect_local(path))
     except (FileNotFoundError, ConnectionRefusedError):
         raise OperatorError(
             f"no node is running in {data_dir}: start one with `play` or `run`"

@@ -1,4 +1,4 @@
-"""The Unix socket through which local processes read and start the lobby that a node hosts.
+"""The socket through which local processes read and start the lobby that a node hosts.
 
 It has the line format and the permissions of the control socket. It is a separate socket because
 clients take a connection to the control socket to mean that a table is running.
@@ -19,9 +19,8 @@ from node.runtime.control_socket import (
     WRITE_TIMEOUT_SECONDS,
     LineReader,
     LineTooLongError,
-    listen_unix,
-    socket_name,
 )
+from node.runtime.local_socket import connect_local, serve_local
 
 LOBBY_SOCKET_FILE = "lobby.sock"
 LINE_BYTES_MAX = 16 << 10
@@ -78,12 +77,7 @@ async def serve_lobby_control(
                 if (line := await LineReader(stream, LINE_BYTES_MAX).next()) is not None:
                     await stream.send_all(msgspec.json.encode(answer(line)) + b"\n")
 
-    path = data_dir / LOBBY_SOCKET_FILE
-    listener = trio.SocketListener(trio.socket.from_stdlib_socket(listen_unix(path)))
-    try:
-        await trio.serve_listeners(handle, [listener])
-    finally:
-        path.unlink(missing_ok=True)
+    await serve_local(data_dir / LOBBY_SOCKET_FILE, handle)
 
 
 async def ask_lobby(data_dir: Path, request: LobbyRequest) -> LobbyView:
@@ -94,9 +88,7 @@ async def ask_lobby(data_dir: Path, request: LobbyRequest) -> LobbyView:
     """
     line = None
     with trio.move_on_after(WRITE_TIMEOUT_SECONDS), suppress(OSError, trio.BrokenResourceError):
-        with socket_name(data_dir / LOBBY_SOCKET_FILE) as name:
-            stream = await trio.open_unix_socket(name)
-        async with stream:
+        async with await connect_local(data_dir / LOBBY_SOCKET_FILE) as stream:
             await stream.send_all(msgspec.json.encode(request) + b"\n")
             line = await LineReader(stream, LINE_BYTES_MAX).next()
     if line is None:

@@ -1,7 +1,6 @@
 """Helpers that run `bitcraps` commands as subprocesses without a terminal."""
 
 import os
-import socket
 import subprocess
 import sys
 import time
@@ -82,11 +81,14 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 def is_node_running(data_dir: Path) -> bool:
     """Return True if a node accepts connections on the data directory's control socket."""
-    with socket.socket(socket.AF_UNIX) as client:
-        try:
-            client.connect(str(data_dir / "control.sock"))
-        except OSError:
-            return False
+
+    async def connect() -> None:
+        await (await open_control(data_dir)).aclose()
+
+    try:
+        trio.run(connect)
+    except OperatorError:
+        return False
     return True
 
 

@@ -1,8 +1,7 @@
-"""The control socket: requests and events, access control, limits and reconnection."""
+"""The control socket: requests and events, limits and reconnection."""
 
 import contextlib
 import json
-import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any
@@ -28,6 +27,7 @@ from node.runtime.control_socket import (
 )
 from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted, LinkChanged
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
+from node.runtime.local_socket import connect_local
 from node.runtime.reporting import collect_statistics
 from node.runtime.runtime import ProtocolRuntime
 from tests.node.fake_replicas import AnyReplica, ScriptedReplica, single_player_replica
@@ -77,7 +77,7 @@ class RawConnection:
 
 @contextlib.asynccontextmanager
 async def raw_connection(data_dir: Path) -> AsyncIterator[RawConnection]:
-    stream = await trio.open_unix_socket(data_dir / SOCKET_FILE)
+    stream = await connect_local(data_dir / SOCKET_FILE)
     async with stream:
         yield RawConnection(stream)
 
@@ -229,54 +229,10 @@ async def test_stop_request_ends_the_node_and_fails_all_pending_requests(tmp_pat
         await open_control(tmp_path)
 
 
-# Access control, invalid requests and limits
-
-
-async def test_socket_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
-    async with running_with_control(tmp_path, ScriptedReplica()):
-        assert stat.S_IMODE((tmp_path / SOCKET_FILE).stat().st_mode) == 0o600
-
-
-async def test_stale_socket_file_from_a_crash_is_replaced(tmp_path: Path) -> None:
-    with contextlib.closing(control_module.listen_unix(tmp_path / "control.sock")):
-        pass
-    with pytest.raises(OperatorError, match="no node is running in"):
-        await open_control(tmp_path)
-    async with (
-        running_with_control(tmp_path, ScriptedReplica()),
-        await open_control(tmp_path) as client,
-    ):
-        assert (await client.status())["height"] == 0
-
-
-async def test_data_directory_path_may_exceed_the_unix_socket_path_limit(tmp_path: Path) -> None:
-    data_dir = tmp_path / ("x" * 200)
-    data_dir.mkdir()
-    async with (
-        running_with_control(data_dir, ScriptedReplica()),
-        await open_control(data_dir) as client,
-    ):
-        assert (await client.status())["height"] == 0
-        assert (data_dir / SOCKET_FILE).is_socket()
-
-
-async def test_long_socket_path_raises_operator_error_on_systems_without_proc_fd(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(control_module, "PROC_FD_DIR", tmp_path / "nothing")
-    data_dir = tmp_path / ("x" * 200)
-    data_dir.mkdir()
-    with pytest.raises(
-        OperatorError, match="the limit is 107: use a data directory with a shorter path"
-    ):
-        control_module.listen_unix(data_dir / "control.sock")
-    with pytest.raises(OperatorError, match="but the limit is 107"):
-        await open_control(data_dir)
+# Invalid requests and limits
 
 
 async def test_missing_data_directory_raises_operator_error(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match=r"cannot create .*No such file or directory"):
-        control_module.listen_unix(tmp_path / "gone" / "control.sock")
     with pytest.raises(OperatorError, match="no node is running in"):
         await open_control(tmp_path / "gone")
 
