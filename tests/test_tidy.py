@@ -27,10 +27,10 @@ FUNCTION_LINES_MAX = 70
 MODULE_LINES_MAX = 800
 
 REPLICA = ("node.replica", "node.game", "consensus")
-STORAGE = ("node.storage", "node.errors", "transport", *REPLICA)
+STORAGE = ("node.storage", "node.system", "node.errors", "transport", *REPLICA)
 GROUP = ("node.group", "node.proofs", *STORAGE)
 RESULTS = ("node.group.report", "node.group.summary", "node.group.standings", *REPLICA)
-PROOFS = ("node.proofs", "node.storage", "node.errors", *REPLICA)
+PROOFS = ("node.proofs", "node.storage", "node.system", "node.errors", *REPLICA)
 PROTOCOL = ("consensus.protocol", "consensus.crypto", "consensus.encoding")
 MODEL = ("netsim.model", "node", "consensus", "transport")
 CLUSTER = ("netsim.cluster", "netsim.checkers", "netsim.scenario", *MODEL)
@@ -58,12 +58,19 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "node/storage": STORAGE,
     "node/group": GROUP,
     "node/views": ("node.views", *REPLICA),
-    "node/recording": ("node.recording", "node.views", *REPLICA),
+    "node/recording": ("node.recording", "node.views", "node.system", *REPLICA),
     "node/network": ("node.network", "node.views", *GROUP),
     "node/proofs": PROOFS,
     "node/analysis": ("node.analysis", "node.recording", "node.views", *PROOFS),
     "node/runtime": ("node.runtime", "node.recording", "node.network", "node.views", *GROUP),
-    "node/client": ("node.client", "node.runtime", "node.views", "node.errors", *RESULTS),
+    "node/client": (
+        "node.client",
+        "node.system",
+        "node.runtime",
+        "node.views",
+        "node.errors",
+        *RESULTS,
+    ),
     "node": ("node", "consensus", "transport"),
     "netsim": ("netsim", "node", "consensus", "transport"),
     "bench": ("bench", "netsim", "node", "consensus", "transport"),

@@ -17,7 +17,7 @@ from netsim.scenario.replay_token import TOKEN_PATTERN
 from netsim.tiers.outcome import Outcome
 from node.errors import OperatorError
 from node.storage.files import open_regular, write_file
-from node.storage.memory_limit import limit_memory
+from node.system import limit_memory
 
 MESSAGES_MAX = 10_000
 """Limit on message arrows per report, so that a browser can draw them without delay."""

@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 
 import click
 import trio
 
 from consensus.protocol.validators import faults_tolerated
+from node import system
 from node.cli.bluetooth import open_bluetooth
 from node.cli.init import player_config, player_keys
 from node.cli.lifecycle import run_until_ended
@@ -66,7 +66,7 @@ from node.storage.config import (
     reserve_port,
     saved_port,
 )
-from node.storage.files import lock_data_dir, status_file, write_file
+from node.storage.files import LOCK_FILE, lock_data_dir, status_file, write_file
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, rules_of
 from transport.base import Address
@@ -581,7 +581,8 @@ def _lock_for_lobby(data_dir: DataDir) -> Iterator[Callable[[str], None]]:
                 yield set_status
         finally:
             if not data_dir.table_ids():
-                Path(lock.name).unlink(missing_ok=True)  # Leave the directory as it was.
+                # Leave the directory as it was.
+                system.remove_locked(lock, data_dir.root / LOCK_FILE)
 
 
 class _LobbyConsole:

@@ -11,6 +11,7 @@ because the operating system still writes out the data of a killed process.
 import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
@@ -20,6 +21,7 @@ from typing import Annotated, NamedTuple
 import trio
 from msgspec import DecodeError, Meta, msgpack
 
+from node import system
 from node.recording.entries import RUN_REPORT, RUN_START, BareInput, Entry, RunReportEntry
 from node.recording.recorder import EntryValues
 
@@ -158,7 +160,8 @@ class RecordingRing:
     def _open_next(self) -> None:
         if self._file is not None:
             os.close(self._file)
-        self._ring_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._ring_dir.parent.mkdir(parents=True, exist_ok=True)
+        system.make_private_directory(self._ring_dir)
         files = ring_files(self._ring_dir)
         if self._chain_hash is None:
             self._file_number = int(files[-1].stem) if files else 0
@@ -168,10 +171,12 @@ class RecordingRing:
             if total_bytes + FILE_BYTES_MAX <= self._bytes_max:
                 break
             total_bytes -= file.stat().st_size
-            file.unlink()
+            # On Windows `bitcraps log` may keep the file open for long. The next call removes it.
+            with suppress(PermissionError):
+                file.unlink()
         self._file_number += 1
         path = self._ring_dir / f"{self._file_number:08}.rec"
-        self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        self._file = system.open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
         self._size = os.write(self._file, MAGIC + self._chain_hash)
 
 

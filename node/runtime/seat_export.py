@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
+from node import system
 from node.errors import OperatorError
 from node.network.address_book import load_address_book
 from node.runtime.personal_limits import PersonalLimits
@@ -41,7 +42,6 @@ from node.storage.files import (
     make_directory,
     open_regular,
     require_absent,
-    sync_directory,
     write_file,
 )
 from node.storage.keystore import is_encrypted
@@ -121,21 +121,21 @@ def _seat_names(seat: DataDir) -> list[str]:
 def _write_archive(data_dir: DataDir, file: Path, progress: _SeatProgress) -> None:
     # A killed process would leave the keys in a temporary file that the user does not know about.
     # None is needed, because a ZIP file is invalid until closing it appends the list of files.
-    fd = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    stream = system.create_private(file)
     try:
-        with os.fdopen(fd, "wb") as stream:
+        with stream:
             with zipfile.ZipFile(stream, "w", strict_timestamps=False) as archive:
                 for name in _seat_names(data_dir):
                     archive.write(data_dir.root / name, name)
                 stream.flush()
-                os.fsync(fd)
+                system.sync(stream.fileno())
                 _disable(data_dir, file, progress)
             stream.flush()
-            os.fsync(fd)
-        sync_directory(file.parent)
+            system.sync(stream.fileno())
+        system.sync_directory(file.parent)
     except BaseException:
-        file.unlink()
-        data_dir.moved.unlink(missing_ok=True)
+        system.remove(file)
+        system.remove(data_dir.moved)
         raise
 
 
@@ -156,7 +156,7 @@ def import_seat(data_dir: DataDir, file: Path) -> None:
             try:
                 progress = _check_seat(seat)
             except OperatorError as error:
-                raise ArchiveError(str(error).replace(f"{seat.root}/", "its ")) from None
+                raise ArchiveError(str(error).replace(f"{seat.root}{os.sep}", "its ")) from None
             _check_destination(data_dir, seat, file, progress)
             with lock_data_dir(data_dir.root):
                 # Another command may have been faster.
@@ -166,8 +166,8 @@ def import_seat(data_dir: DataDir, file: Path) -> None:
     except (OSError, ArchiveError) as error:
         raise OperatorError(f"cannot import the seat from {file}: {error}") from None
     try:
-        file.resolve().unlink()  # Deleting only a link to it would leave a second copy of the keys.
-        file.unlink(missing_ok=True)
+        system.remove(file.resolve())  # Deleting only a link would leave a second copy of the keys.
+        system.remove(file)
     except OSError as error:
         raise OperatorError(
             f"the seat was imported, but {file} cannot be deleted ({error.strerror}): delete it "
@@ -182,24 +182,23 @@ def _staging_dir(data_dir: DataDir) -> Iterator[DataDir]:
     Afterwards, remove it, and any directory that was created for it and is still empty.
     """
     staging = data_dir.import_staging
-    if staging.is_symlink() or (staging.exists() and staging.stat().st_uid != os.geteuid()):
+    if system.is_link(staging) or (staging.exists() and not system.is_own(staging)):
         raise OperatorError(f"{staging} is a link or belongs to another user: rename it")
     created = [path for path in staging.absolute().parents if not path.exists()]
 
     def delete_seat_files() -> None:
         for name in SEAT_FILES:
-            (staging / name).unlink(missing_ok=True)
+            system.remove(staging / name)
         for name in SEAT_DIRS:
             shutil.rmtree(staging / name, ignore_errors=True)
 
-    data_dir.root.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with lock_data_dir(staging):
+    with lock_data_dir(staging) as lock:
         try:
             delete_seat_files()
             yield DataDir(staging)
         finally:
             delete_seat_files()
-            (staging / LOCK_FILE).unlink()
+            system.remove_locked(lock, staging / LOCK_FILE)
             with suppress(OSError):
                 for directory in (staging, *created):
                     directory.rmdir()
@@ -298,7 +297,7 @@ def _move_seat(seat: DataDir, data_dir: DataDir) -> None:
     targets = [data_dir.root / name for name in names]
     for name, target in zip(names, targets, strict=True):
         make_directory(target.parent)
-        (seat.root / name).replace(target)
+        system.replace(seat.root / name, target)
     # An old log must not be applied to an imported store, and deleted files must not return.
     old_paths = {data_dir.root / name for name in _seat_names(data_dir)}
     for chain_id in seat.table_ids():
@@ -306,8 +305,8 @@ def _move_seat(seat: DataDir, data_dir: DataDir) -> None:
         old_paths |= {table_root / name for name in LOCAL_TABLE_FILES}
         SigningWatermark(table_root, chain_id).mark_as_moved()
     for path in old_paths.difference(targets):
-        path.unlink(missing_ok=True)
+        system.remove(path)
     for directory in {path.parent for path in old_paths}:
-        sync_directory(directory)
-    data_dir.moved.unlink()
-    sync_directory(data_dir.root)
+        system.sync_directory(directory)
+    system.remove(data_dir.moved)
+    system.sync_directory(data_dir.root)

@@ -4,7 +4,7 @@ Normal play produces at most one line per minute. The details are in the node's 
 """
 
 import logging
-import os
+import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib.metadata import version
@@ -110,8 +110,7 @@ async def run_status_log(runtime: ProtocolRuntime, data_dir: Path) -> None:
 def _take_sample(runtime: ProtocolRuntime, data_dir: Path) -> StatusSample:
     diagnosis, (height, rolls) = diagnose(runtime), runtime.progress
     try:
-        disk = os.statvfs(data_dir)
-        free = disk.f_bavail * disk.f_frsize
+        free = shutil.disk_usage(data_dir).free
     except OSError:  # If the disk has failed, the journal stops the node.
         free = 0
     return StatusSample(

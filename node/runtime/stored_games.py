@@ -5,6 +5,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from consensus.encoding import DecodeError, decode_as
+from node import system
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params
 from node.group.evidence import ResultEvidence
@@ -13,7 +14,7 @@ from node.group.summary import Status, Summary
 from node.recording.ring_buffer import RING_DIR
 from node.replica.names import name_key
 from node.storage.config import LOCAL_TABLE_FILES, TABLE_FILES, DataDir, require_no_links
-from node.storage.files import lock_data_dir, sync_directory
+from node.storage.files import lock_data_dir
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
 from node.storage.table_file import OtherVersionError, Table, load_table, params_of
@@ -141,8 +142,8 @@ def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
         last = table_dir.table.name
         names = {*TABLE_FILES, *LOCAL_TABLE_FILES} - {WATERMARK_FILE, STORE_FILE, last}
         for name in (STORE_FILE, *sorted(names), last):
-            (table_dir.root / name).unlink(missing_ok=True)
-        sync_directory(table_dir.root)
+            system.remove(table_dir.root / name)
+        system.sync_directory(table_dir.root)
 
 
 def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:

@@ -12,6 +12,7 @@ import zlib
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from node import system
 from node.storage.files import open_regular
 
 EXPANSION_MAX = 4
@@ -57,7 +58,7 @@ def _index_too_long(size: int) -> ArchiveError:
 
 
 def extract(path: Path, directory: Path, is_expected: Callable[[str], object]) -> None:
-    """Extract an archive into an empty directory. The files get mode 0600 and are synced.
+    """Extract an archive into an empty directory. The files are private and synced.
 
     Args:
         path: The archive.
@@ -74,11 +75,10 @@ def extract(path: Path, directory: Path, is_expected: Callable[[str], object]) -
             for member in zip_.infolist():
                 target = directory / member.filename
                 target.parent.mkdir(parents=True, exist_ok=True)
-                target.touch(0o600, exist_ok=False)
-                with zip_.open(member) as source, target.open("wb") as copy:
+                with zip_.open(member) as source, system.create_private(target) as copy:
                     shutil.copyfileobj(source, copy, _COPY_BYTES)
                     copy.flush()
-                    os.fsync(copy.fileno())
+                    system.sync(copy.fileno())
     # `zipfile` raises `RuntimeError` for encryption, and `ValueError` for a bad name or offset.
     except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OverflowError):
         raise ArchiveError("it is corrupt or not a ZIP file") from None

@@ -4,10 +4,9 @@ Small files are written with a checksum to a temporary file, which is synced and
 """
 
 import errno
-import fcntl
 import os
+import secrets
 import stat
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -15,7 +14,10 @@ from io import BufferedReader
 from pathlib import Path
 from typing import IO
 
+from filelock import lock_descriptor, unlock_descriptor
+
 from consensus.encoding import DIGEST_BYTES, digest
+from node import system
 from node.errors import OperatorError
 
 LOCK_FILE = "store.lock"
@@ -25,6 +27,12 @@ LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
 """Retries for taking the lock. A process that checks whether a node is running holds the lock
 briefly, and that must not prevent a node from starting.
 """
+PROBE_RETRIES = 10
+"""Retries when checking a lock, so that two processes that check it do not mistake each other for
+its holder.
+"""
+_LOCKED_BYTE = b" "
+"""The first byte of a locked file. It carries nothing, because Windows lets no one else read it."""
 
 
 def require_absent(path: Path) -> None:
@@ -42,7 +50,7 @@ def require_regular(path: Path) -> None:
 
 @contextmanager
 def atomic_file(path: Path, *, replace: bool) -> Iterator[IO[bytes]]:
-    """Yield a new temporary file with mode 0600, then sync it and rename it to `path`.
+    """Yield a new private temporary file, then sync it and rename it to `path`.
 
     If the block raises, `path` is unchanged. No existing file is ever opened, so neither its mode
     nor a symbolic link in its place has any effect.
@@ -57,21 +65,21 @@ def atomic_file(path: Path, *, replace: bool) -> Iterator[IO[bytes]]:
     if not replace:
         require_absent(path)
     try:
-        fd, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
-        temp_path = Path(name)
+        temp_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+        stream = system.create_private(temp_path)
         try:
-            with os.fdopen(fd, "wb") as stream:
+            with stream:
                 yield stream
                 stream.flush()
-                os.fsync(stream.fileno())
+                system.sync(stream.fileno())
             if replace:
-                temp_path.replace(path)
+                system.replace(temp_path, path)
             else:
                 _rename_without_replacing(temp_path, path)
         except BaseException:
-            temp_path.unlink(missing_ok=True)
+            system.remove(temp_path)
             raise
-        sync_directory(path.parent)
+        system.sync_directory(path.parent)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
@@ -81,13 +89,13 @@ def _rename_without_replacing(source: Path, path: Path) -> None:
         path.hardlink_to(source)  # unlike a rename, this fails if the file exists
     except OSError:  # or if the file system has no hard links, as on most USB sticks
         require_absent(path)
-        source.rename(path)
+        system.replace(source, path)
     else:
-        source.unlink()
+        system.remove(source)
 
 
 def make_directory(path: Path) -> None:
-    """Durably create a directory and its missing parents, with mode 0700.
+    """Durably create a private directory and its missing parents.
 
     Raises:
         OperatorError: A directory cannot be created.
@@ -95,8 +103,8 @@ def make_directory(path: Path) -> None:
     try:
         for directory in (*reversed(path.parents), path):
             if not directory.is_dir():
-                directory.mkdir(mode=0o700, exist_ok=True)
-                sync_directory(directory.parent)
+                system.make_private_directory(directory)
+                system.sync_directory(directory.parent)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
@@ -120,15 +128,6 @@ def open_regular(path: Path) -> BufferedReader:
     return path.open("rb")
 
 
-def sync_directory(directory: Path) -> None:
-    """Sync a directory so that created and renamed files survive a crash. Raises `OSError`."""
-    fd = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
-
-
 def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
     """Read a file written by `write_atomic`, verify its checksum and return its contents.
 
@@ -150,7 +149,7 @@ def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
     return data
 
 
-def lock_data_dir(data_dir: Path) -> IO[str]:
+def lock_data_dir(data_dir: Path) -> IO[bytes]:
     """Lock a data directory against other nodes and lobbies, and return the lock file.
 
     The lock is released when the file is closed or the process exits.
@@ -159,60 +158,74 @@ def lock_data_dir(data_dir: Path) -> IO[str]:
         OperatorError: Another process holds the lock, or the lock file cannot be written.
     """
     path = data_dir / LOCK_FILE
+    make_directory(data_dir)
     try:
-        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         require_regular(path)
-        lock = path.open("a+", encoding="ascii")
+        lock = _open_lockable(path)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
     if os.fstat(lock.fileno()).st_size > LOCK_BYTES_MAX:
         lock.close()
         raise OperatorError(f"{path} is not a lock file and will not be overwritten: rename it")
     try:
-        _lock_exclusive(lock)
-    except BlockingIOError:
-        lock.seek(0)
-        process = lock.read(LOCK_BYTES_MAX).strip() or "unknown"
-        lock.close()
-        raise OperatorError(
-            f"another node is already running in {data_dir} (process {process})"
-        ) from None
+        is_acquired = _try_lock(lock, LOCK_RETRIES)
     except OSError as error:  # some network file systems do not support locks
         lock.close()
         raise OperatorError(f"cannot lock {path}: {error.strerror}") from None
+    if not is_acquired:
+        with lock:
+            process = _read_locked(lock).strip() or "unknown"
+        raise OperatorError(f"another node is already running in {data_dir} (process {process})")
     if not os.fstat(lock.fileno()).st_nlink:
         lock.close()  # the previous holder deleted the file, so this lock excludes no one
         return lock_data_dir(data_dir)
     try:
-        os.ftruncate(lock.fileno(), 0)
-        os.write(lock.fileno(), f"{os.getpid()}\n".encode())
+        _write_locked(lock, f"{os.getpid()}\n")
     except OSError as error:
         lock.close()
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
     return lock
 
 
-def _lock_exclusive(lock: IO[str]) -> None:
-    """Take an exclusive lock. Raises `BlockingIOError` if another process keeps holding it."""
+def _open_lockable(path: Path) -> IO[bytes]:
+    return os.fdopen(system.open_private(path, os.O_RDWR | os.O_CREAT), "r+b", buffering=0)
+
+
+def _try_lock(stream: IO[bytes], retries: int) -> bool:
+    """Take an exclusive lock, or return False if another process keeps holding it."""
     # Count attempts instead of using a deadline: simulated nodes also lock, and have no clock.
-    for _ in range(LOCK_RETRIES):
-        with suppress(BlockingIOError):
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            return
+    for _ in range(retries):
+        if lock_descriptor(stream.fileno(), blocking=False):
+            return True
         time.sleep(LOCK_RETRY_SECONDS)
-    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    return lock_descriptor(stream.fileno(), blocking=False)
+
+
+def _write_locked(stream: IO[bytes], text: str) -> None:
+    stream.truncate(0)
+    stream.seek(0)
+    stream.write(_LOCKED_BYTE + text.encode())
+
+
+def _read_locked(stream: IO[bytes]) -> str:
+    stream.seek(len(_LOCKED_BYTE))
+    return stream.read().decode(errors="replace")
+
+
+def _is_held(stream: IO[bytes]) -> bool:
+    if not _try_lock(stream, PROBE_RETRIES):
+        return True
+    unlock_descriptor(stream.fileno())
+    return False
 
 
 def is_locked(data_dir: Path) -> bool:
     """Return True if a process currently holds the lock on the data directory."""
     try:
         with open_regular(data_dir / LOCK_FILE) as lock:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return True
-    except OSError:
-        pass  # there is no lock file, or the file system does not support locks
-    return False
+            return _is_held(lock)
+    except OSError:  # there is no lock file, or the file system does not support locks
+        return False
 
 
 @contextmanager
@@ -225,33 +238,26 @@ def status_file(path: Path) -> Iterator[Callable[[str], None]]:
         OperatorError: The file cannot be created.
     """
     try:
-        stream = path.open("w", encoding="utf-8")
+        stream = _open_lockable(path)
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
     def write_status(text: str) -> None:
         with suppress(OSError):  # on a full disk, readers just see no status
-            stream.seek(0)
-            stream.truncate()
-            stream.write(text)
-            stream.flush()
+            _write_locked(stream, text)
 
-    with stream:
-        fcntl.flock(stream, fcntl.LOCK_EX)
-        try:
-            yield write_status
-        finally:
-            path.unlink(missing_ok=True)
+    try:
+        write_status("")  # a killed process may have left its status
+        lock_descriptor(stream.fileno())
+        yield write_status
+    finally:
+        system.remove_locked(stream, path)
 
 
 def read_status_file(path: Path) -> str:
     """Return the text of a status file, or "" if it is missing or its writer has exited."""
     try:
         with open_regular(path) as stream:
-            try:
-                fcntl.flock(stream, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except BlockingIOError:
-                return stream.read().decode(errors="replace")
+            return _read_locked(stream) if _is_held(stream) else ""
     except OSError:
-        pass
-    return ""
+        return ""

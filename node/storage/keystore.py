@@ -6,7 +6,6 @@ agreement from one protocol cannot be replayed in another.
 
 import os
 import re
-import stat
 from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
@@ -29,6 +28,7 @@ from consensus.crypto.signing import (
     verify,
 )
 from consensus.encoding import DecodeError, Record, decode_as, encode
+from node import system
 from node.errors import OperatorError
 from node.replica.genesis import RULES_VERSION
 from node.storage.files import read_checksummed, write_atomic
@@ -105,7 +105,7 @@ def _link_message(handshake_hash: bytes) -> bytes:
 
 
 def create_keys(path: Path, passphrase: str = "") -> Keys:
-    """Generate a new master secret, write it to `path` with mode 0600 and return its keys.
+    """Generate a new master secret, write it to the private file `path` and return its keys.
 
     The secret is encrypted unless `passphrase` is empty.
 
@@ -153,16 +153,13 @@ def load_keys(path: Path, passphrase: str = "") -> Keys:
 
 def _read_key_file(path: Path) -> _KeyFile:
     try:
-        mode = path.stat().st_mode
+        problem = system.privacy_problem(path)
     except FileNotFoundError:
         raise OperatorError(f"{path} does not exist: create an identity with `init`") from None
     except OSError as error:
         raise OperatorError(f"cannot read {path}: {error.strerror}") from None
-    if mode & (stat.S_IRWXG | stat.S_IRWXO):
-        raise OperatorError(
-            f"{path} has mode {stat.S_IMODE(mode):04o}, so other users can access it: run "
-            f"`chmod 600 {path}`"
-        )
+    if problem:
+        raise OperatorError(problem)
     data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX)
     try:
         record = decode_as(data, _KeyFile)

@@ -6,7 +6,6 @@ row therefore carries a hash of its table, position and content, which is verifi
 Each commit also updates a checksum over the rows, which reveals missing rows at the next start.
 """
 
-import os
 import sqlite3
 import struct
 from collections.abc import Callable, Iterator, Sequence
@@ -40,8 +39,9 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.protocol.messages import Body, Header
+from node import system
 from node.errors import OperatorError
-from node.storage.files import lock_data_dir, sync_directory
+from node.storage.files import lock_data_dir
 from node.storage.sqlite_connection import connect, describe_sqlite_error, open_writer
 from node.storage.sqlite_wal import check_log
 from node.storage.watermark import SigningWatermark, newest_vote
@@ -290,7 +290,7 @@ class Store:
             raise OperatorError(f"{data_dir} has no {STORE_FILE}: no node has run there yet")
         uri = f"{self.path.absolute().as_uri()}?mode=ro"
         log = self.path.with_name(f"{STORE_FILE}-wal")
-        if not (log.exists() or os.access(data_dir, os.W_OK, effective_ids=True)):
+        if not (log.exists() or system.is_writable(data_dir)):
             # otherwise SQLite tries to create a log in this read-only directory
             uri += "&immutable=1"
         with self._reading(), ExitStack() as resources:
@@ -779,9 +779,9 @@ def _create(path: Path, chain_id: bytes, owner: bytes) -> None:
     temp_path = path.with_name(f"{STORE_FILE}.new")
     try:
         for suffix in ("", "-journal", "-wal", "-shm"):
-            temp_path.with_name(f"{temp_path.name}{suffix}").unlink(missing_ok=True)
+            system.remove(temp_path.with_name(f"{temp_path.name}{suffix}"))
         # it will hold secrets, and SQLite's other files inherit this mode
-        temp_path.touch(mode=0o600)
+        system.create_private(temp_path).close()
         with closing(connect(temp_path.absolute().as_uri())) as db:
             db.execute("BEGIN")
             for statement in _SCHEMA:
@@ -796,8 +796,8 @@ def _create(path: Path, chain_id: bytes, owner: bytes) -> None:
             # with which `Store` cannot open the file. Fetch the result, because SQLite reports a
             # disk error only after it.
             db.execute("PRAGMA journal_mode = WAL").fetchall()
-        temp_path.rename(path)
-        sync_directory(path.parent)
+        system.replace(temp_path, path)
+        system.sync_directory(path.parent)
     except sqlite3.Error as error:
         raise OperatorError(describe_sqlite_error(path, error)) from error
     except OSError as error:

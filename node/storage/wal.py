@@ -7,17 +7,13 @@ secret, so bytes supplied by a peer cannot be mistaken for an entry during recov
 """
 
 import os
-import sys
 from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path
 from struct import Struct
 
+from node import system
 from node.errors import OperatorError
-from node.storage.files import sync_directory
-
-if sys.platform == "darwin":
-    from fcntl import F_FULLFSYNC, fcntl
 
 WAL_FILE = "steps.bin"
 WAL_BYTES = 1 << 20
@@ -41,15 +37,15 @@ class WriteAheadLog:
 
     def __init__(self, data_dir: Path) -> None:
         """Open the log, and initialize it if it is missing or invalid. Raises `OSError`."""
-        self._fd = os.open(data_dir / WAL_FILE, os.O_RDWR | os.O_CREAT, 0o600)
-        secret = _parse_secret(os.pread(self._fd, SECTOR_BYTES, 0))
+        self._fd = system.open_private(data_dir / WAL_FILE, os.O_RDWR | os.O_CREAT)
+        secret = _parse_secret(os.read(self._fd, SECTOR_BYTES))
         if secret is None or os.fstat(self._fd).st_size < WAL_BYTES:
             secret = os.urandom(_CHECKSUM_BYTES)
             header = _FILE_HEADER.pack(_MAGIC, secret, _file_checksum(secret))
-            os.pwrite(self._fd, bytes(WAL_BYTES), 0)
-            os.pwrite(self._fd, header, 0)
-            os.fsync(self._fd)
-            sync_directory(data_dir)
+            system.write_at(self._fd, bytes(WAL_BYTES), 0)
+            system.write_at(self._fd, header, 0)
+            system.sync(self._fd)
+            system.sync_directory(data_dir)
         self._secret = secret
         self._position, self._number, self._offset = -1, 0, SECTOR_BYTES
 
@@ -71,8 +67,8 @@ class WriteAheadLog:
         size = _aligned_size(len(entry))
         if self._offset + size > WAL_BYTES:
             return False
-        os.pwrite(self._fd, data.ljust(size, b"\0"), self._offset)
-        sync(self._fd)
+        system.write_at(self._fd, data.ljust(size, b"\0"), self._offset)
+        system.sync_data(self._fd)
         self._number += 1
         self._offset += size
         return True
@@ -124,14 +120,6 @@ def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
             raise OperatorError(
                 f"{path} is damaged: valid entries follow a corrupted one. {_ADVICE}"
             )
-
-
-def sync(fd: int) -> None:
-    """Flush the data of an open file to the disk. Raises `OSError`."""
-    if sys.platform == "darwin":  # on macOS, fsync does not flush the drive's cache
-        fcntl(fd, F_FULLFSYNC)
-    else:
-        os.fdatasync(fd)
 
 
 def _parse_secret(content: bytes) -> bytes | None:

@@ -6,9 +6,9 @@ records the highest view in which the node may have voted. That view is set some
 file is rarely written. The file has two checksummed slots that are written alternately, so a crash
 can tear at most one.
 
-The file also records its own inode number. A copy, a restored backup or a directory moved to
-another device has a different one. Such a node runs the recovery check with its peers before it
-votes.
+The file also records its own inode number (on Windows, its file id). A copy, a restored backup or a
+directory moved to another device has a different one. Such a node runs the recovery check with its
+peers before it votes.
 """
 
 import logging
@@ -21,8 +21,8 @@ from pathlib import Path
 
 from consensus.protocol.effects import FloorLogged, LogRecord, VoteLogged
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
+from node import system
 from node.errors import OperatorError
-from node.storage.files import sync_directory
 
 log = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ class SigningWatermark:
         self.is_intact = True
         """False if a slot is corrupted. That slot may have held a higher watermark."""
         self._slot = self._read()
-        self._is_original = self._slot is not None and self._slot.inode == self._path.stat().st_ino
+        self._is_original = self._slot is not None and 0 < self._slot.inode == _inode(self._path)
 
     @property
     def exists(self) -> bool:
@@ -147,22 +147,28 @@ class SigningWatermark:
     def _write(self, epoch: int, view: int, *, is_original: bool = True) -> None:
         writes = 1 if self._slot is None else self._slot.writes + 1
         try:
-            fd = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+            fd = system.open_private(self._path, os.O_RDWR | os.O_CREAT)
             try:
-                inode = os.fstat(fd).st_ino if is_original else 0
+                inode = _inode(self._path) if is_original else 0
                 body = _SLOT.pack(_MAGIC, self._chain_id, writes, epoch, view, inode)
                 checksum = blake2b(body, digest_size=_CHECKSUM_BYTES).digest()
-                os.pwrite(fd, body + checksum, writes % 2 * _SLOT_BYTES)
+                system.write_at(fd, body + checksum, writes % 2 * _SLOT_BYTES)
                 if writes == 1:  # clear any slot left by an earlier table
-                    os.pwrite(fd, bytes(_SLOT_BYTES), 0)
-                os.fsync(fd)
+                    system.write_at(fd, bytes(_SLOT_BYTES), 0)
+                system.sync(fd)
             finally:
                 os.close(fd)
-            sync_directory(self._path.parent)
+            system.sync_directory(self._path.parent)
         except OSError as error:
             raise OperatorError(f"cannot write {self._path}: {error.strerror}") from None
         self._slot = _Slot(writes, epoch, view, inode)
         self._is_original = is_original
+
+
+def _inode(path: Path) -> int:
+    """Return a file's inode number in 64 bits, or 0 if its file system has no such numbers."""
+    high, low = divmod(path.stat().st_ino, 1 << 64)  # ReFS on Windows has 128 bits
+    return high ^ low
 
 
 def newest_vote(records: Sequence[LogRecord]) -> tuple[int, int]:

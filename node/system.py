@@ -1,0 +1,333 @@
+"""Everything that differs between Linux, macOS and Windows.
+
+No other module of the node tests the platform. Functions raise `OSError` unless they say otherwise.
+A private file or directory is accessible only to its owner and the system's administrators. It has
+mode 0600 or 0700, or on Windows an access control list (DACL) that inherits no entries.
+"""
+
+import errno
+import os
+import re
+import stat
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache, partial
+from pathlib import Path
+from typing import IO, Any, BinaryIO
+
+if sys.platform == "win32":
+    import ctypes
+    from ctypes import wintypes
+else:
+    import fcntl
+    import resource
+
+IS_WINDOWS = sys.platform == "win32"
+BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
+"""How long Windows may refuse to replace or remove a file because another program has it open.
+Two seconds are enough for a reader or a virus scanner to finish with one of our small files.
+"""
+
+
+def create_private(path: Path) -> BinaryIO:
+    """Create a private file and open it for writing. Raises `FileExistsError`, also for a link."""
+    return os.fdopen(open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL), "wb")
+
+
+def open_private(path: Path, flags: int) -> int:
+    """Open a file in binary mode, unless it is a link, and return its descriptor.
+
+    `flags` are those of `os.open`. A new file is private from the moment that it exists.
+    """
+    if sys.platform == "win32":
+        if is_link(path):
+            code = errno.EEXIST if flags & os.O_EXCL else errno.ELOOP
+            raise OSError(code, "it is a link", str(path))
+        if flags & os.O_CREAT:
+            try:
+                with _private_attributes(inheritance="") as attributes:
+                    _kernel32.CloseHandle(_open_handle(path, _CREATE_NEW, 0, attributes))
+            except FileExistsError:
+                if flags & os.O_EXCL:
+                    raise
+        return os.open(path, flags & ~(os.O_CREAT | os.O_EXCL) | os.O_BINARY)
+    return os.open(path, flags | os.O_NOFOLLOW, 0o600)
+
+
+def make_private_directory(path: Path) -> None:
+    """Create a private directory, unless it exists. Its parent must exist."""
+    if sys.platform == "win32":
+        try:  # Files that SQLite creates in the directory inherit its list.
+            with _private_attributes(inheritance="OICI") as attributes:
+                _check(_kernel32.CreateDirectoryW(str(path), attributes), path)
+        except OSError:
+            if not path.is_dir():
+                raise
+    else:
+        path.mkdir(mode=0o700, exist_ok=True)
+
+
+def privacy_problem(path: Path) -> str:
+    """Return "" if a file is private, or else a message that names the command to make it so."""
+    if sys.platform == "win32":
+        dacl = _security_text(path, _DACL_INFORMATION)
+        others = set(re.findall(r"\(X?A;[^;]*;[^;]+;[^;]*;[^;]*;([^;)]+)", dacl))
+        others -= {_user_sid(), *_TRUSTED_ACCOUNTS}
+        if not others and "(" in dacl:  # A file on FAT has no list, so everyone has access.
+            return ""
+        return (
+            f'other users can access {path}: keep it on an NTFS drive, and run `icacls "{path}" '
+            f'/reset` and `icacls "{path}" /inheritance:r /grant:r *{_user_sid()}:F`'
+        )
+    mode = stat.S_IMODE(path.stat().st_mode)
+    if not mode & (stat.S_IRWXG | stat.S_IRWXO):
+        return ""
+    return f"{path} has mode {mode:04o}, so other users can access it: run `chmod 600 {path}`"
+
+
+def is_own(path: Path) -> bool:
+    """Return True if a file belongs to this user, or on Windows to the administrators."""
+    if sys.platform == "win32":
+        owner = _security_text(path, _OWNER_INFORMATION).removeprefix("O:")
+        return owner in {_user_sid(), *_TRUSTED_ACCOUNTS}
+    return path.stat().st_uid == os.geteuid()
+
+
+def is_link(path: Path) -> bool:
+    """Return True for a symbolic link or a Windows junction, and False for a missing file."""
+    if sys.platform == "win32":
+        with suppress(OSError):
+            if path.lstat().st_reparse_tag == stat.IO_REPARSE_TAG_MOUNT_POINT:
+                return True
+    return path.is_symlink()
+
+
+def is_writable(path: Path) -> bool:
+    """Return True if this process may write to a file or directory. Never raises."""
+    return os.access(path, os.W_OK, effective_ids=os.access in os.supports_effective_ids)
+
+
+def write_at(fd: int, data: bytes, offset: int) -> None:
+    """Write all of `data` at a byte offset. Afterwards the file position is unspecified."""
+    while data:
+        if sys.platform == "win32":
+            os.lseek(fd, offset, os.SEEK_SET)
+            written = os.write(fd, data)
+        else:
+            written = os.pwrite(fd, data, offset)
+        data, offset = data[written:], offset + written
+
+
+def sync(fd: int) -> None:
+    """Flush an open file and its metadata to the disk, through the drive's own cache."""
+    if sys.platform == "darwin":  # There, fsync does not flush the drive's cache.
+        try:
+            fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in {errno.ENOTSUP, errno.ENOTTY, errno.EINVAL}:
+                raise
+            os.fsync(fd)  # Network file systems offer nothing stronger.
+    else:
+        os.fsync(fd)
+
+
+def sync_data(fd: int) -> None:
+    """Like `sync`, but skip the file's timestamps where that is faster."""
+    if sys.platform == "linux":
+        os.fdatasync(fd)
+    else:
+        sync(fd)
+
+
+def sync_directory(directory: Path) -> None:
+    """Sync a directory so that created, renamed and removed files survive a crash."""
+    if sys.platform == "win32":
+        try:
+            handle = _open_handle(directory, _OPEN_EXISTING, _BACKUP_SEMANTICS, None)
+            try:
+                _check(_kernel32.FlushFileBuffers(handle), directory)
+            finally:
+                _kernel32.CloseHandle(handle)
+        except OSError as error:  # Not every file system, and not every user, can do this.
+            if error.winerror not in _CANNOT_FLUSH_ERRORS:
+                raise
+    else:
+        fd = os.open(directory, os.O_RDONLY)
+        try:
+            sync(fd)
+        finally:
+            os.close(fd)
+
+
+def replace(source: Path, target: Path) -> None:
+    """Atomically rename `source` to `target`, waiting for other programs to close them."""
+    _retry_while_busy(partial(source.replace, target))
+
+
+def remove(path: Path) -> None:
+    """Remove a file if it exists, waiting for other programs to close it."""
+    _retry_while_busy(partial(path.unlink, missing_ok=True))
+
+
+def _retry_while_busy(operation: Callable[[], object]) -> None:
+    for _ in range(BUSY_RETRIES if IS_WINDOWS else 0):
+        with suppress(PermissionError):
+            operation()
+            return
+        time.sleep(BUSY_RETRY_SECONDS)
+    operation()
+
+
+def remove_locked(stream: IO[bytes], path: Path) -> None:
+    """Close and remove a file that this process has locked, but never under a later holder."""
+    if IS_WINDOWS:  # An open file cannot be removed, which also protects the next holder's file.
+        stream.close()
+        with suppress(PermissionError):
+            remove(path)
+    else:
+        with stream:
+            remove(path)
+
+
+@contextmanager
+def limit_memory(extra_bytes: int) -> Iterator[None]:
+    """Make allocations raise `MemoryError` once the process has grown by `extra_bytes`.
+
+    Use it to analyze a file that someone else may have made: decoded data can be a hundred times
+    larger than its file. Each child process inherits the same limit. A lower limit that the user
+    has set stays in effect. macOS enforces no such limit.
+    """
+    if sys.platform == "linux":
+        soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+        data_pages = int(Path("/proc/self/statm").read_bytes().split()[5])
+        limit = data_pages * resource.getpagesize() + extra_bytes
+        if soft == resource.RLIM_INFINITY or limit < soft:
+            resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))
+        try:
+            yield
+        finally:
+            resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))
+    elif sys.platform == "win32":
+        import psutil
+
+        _limit_job_memory(psutil.Process().memory_info().vms + extra_bytes)
+        try:
+            yield
+        finally:
+            _limit_job_memory(0)
+    else:
+        yield
+
+
+if sys.platform == "win32":
+    _kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
+    _advapi32 = ctypes.WinDLL("advapi32", use_last_error=True)
+    _kernel32.CreateFileW.restype = _kernel32.CreateJobObjectW.restype = wintypes.HANDLE
+    _THIS_PROCESS, _INVALID_HANDLE = wintypes.HANDLE(-1), wintypes.HANDLE(-1).value
+    _GENERIC_WRITE, _SHARE_ALL, _BACKUP_SEMANTICS = 0x4000_0000, 7, 0x0200_0000
+    _CREATE_NEW, _OPEN_EXISTING = 1, 3
+    _OWNER_INFORMATION, _DACL_INFORMATION, _SDDL_REVISION = 1, 4, 1
+    _TOKEN_QUERY, _TOKEN_USER = 8, 1
+    _JOB_EXTENDED_LIMITS, _JOB_LIMIT_PROCESS_MEMORY = 9, 0x100
+    _SECURITY_BYTES_MAX = 1 << 17
+    _CANNOT_FLUSH_ERRORS = {1, 5, 32, 50, 87}
+    """Invalid function, access denied, sharing violation, not supported and invalid parameter."""
+    _TRUSTED_ACCOUNTS = ("SY", "BA", "LA", "OW", "CO", "S-1-3-4")
+    """The system, the administrators and the file's owner, in the notation of SDDL."""
+
+    class _SecurityAttributes(ctypes.Structure):
+        _fields_ = (
+            ("size", wintypes.DWORD),
+            ("descriptor", wintypes.LPVOID),
+            ("is_inherited", wintypes.BOOL),
+        )
+
+    class _JobLimits(ctypes.Structure):
+        """JOBOBJECT_EXTENDED_LIMIT_INFORMATION."""
+
+        _fields_ = (
+            ("times", ctypes.c_int64 * 2),
+            ("flags", wintypes.DWORD),
+            ("working_set_processes_affinity", ctypes.c_size_t * 4),
+            ("priorities", wintypes.DWORD * 2),
+            ("io_counters", ctypes.c_uint64 * 6),
+            ("process_bytes_max", ctypes.c_size_t),
+            ("job_bytes_and_peaks", ctypes.c_size_t * 3),
+        )
+
+    def _check(is_success: object, path: Path | None = None) -> None:
+        if not is_success:
+            code = ctypes.get_last_error()
+            raise OSError(0, ctypes.FormatError(code).rstrip(". "), path and str(path), code)
+
+    def _open_handle(path: Path, mode: int, flags: int, attributes: object) -> wintypes.HANDLE:
+        handle = _kernel32.CreateFileW(
+            str(path), _GENERIC_WRITE, _SHARE_ALL, attributes, mode, flags, None
+        )
+        _check(handle != _INVALID_HANDLE, path)
+        return wintypes.HANDLE(handle)
+
+    def _returned_text(function: Callable[..., Any], *before: object, after: int = 0) -> str:
+        """Call a function that allocates a string, with `after` null arguments behind it."""
+        text = wintypes.LPWSTR()
+        _check(function(*before, ctypes.byref(text), *[None] * after))
+        value = text.value or ""
+        _kernel32.LocalFree(text)
+        return value
+
+    @cache
+    def _user_sid() -> str:
+        token, size = wintypes.HANDLE(), wintypes.DWORD()
+        user = (wintypes.LPVOID * 32)()  # a pointer to the SID, followed by the SID
+        _check(_advapi32.OpenProcessToken(_THIS_PROCESS, _TOKEN_QUERY, ctypes.byref(token)))
+        try:
+            _check(
+                _advapi32.GetTokenInformation(
+                    token, _TOKEN_USER, user, ctypes.sizeof(user), ctypes.byref(size)
+                )
+            )
+        finally:
+            _kernel32.CloseHandle(token)
+        return _returned_text(_advapi32.ConvertSidToStringSidW, wintypes.LPVOID(user[0]))
+
+    @contextmanager
+    def _private_attributes(inheritance: str) -> Iterator[object]:
+        descriptor = wintypes.LPVOID()
+        text = f"D:P(A;{inheritance};FA;;;{_user_sid()})(A;{inheritance};FA;;;SY)"
+        _check(
+            _advapi32.ConvertStringSecurityDescriptorToSecurityDescriptorW(
+                text, _SDDL_REVISION, ctypes.byref(descriptor), None
+            )
+        )
+        try:
+            yield ctypes.byref(_SecurityAttributes(ctypes.sizeof(_SecurityAttributes), descriptor))
+        finally:
+            _kernel32.LocalFree(descriptor)
+
+    def _security_text(path: Path, part: int) -> str:
+        """Return a part of a file's security descriptor in the notation of SDDL."""
+        buffer, size = ctypes.create_string_buffer(_SECURITY_BYTES_MAX), wintypes.DWORD()
+        _check(
+            _advapi32.GetFileSecurityW(str(path), part, buffer, len(buffer), ctypes.byref(size)),
+            path,
+        )
+        convert = _advapi32.ConvertSecurityDescriptorToStringSecurityDescriptorW
+        return _returned_text(convert, buffer, _SDDL_REVISION, part, after=1)
+
+    @cache
+    def _memory_job() -> wintypes.HANDLE:
+        job = wintypes.HANDLE(_kernel32.CreateJobObjectW(None, None))
+        _check(job.value and _kernel32.AssignProcessToJobObject(job, _THIS_PROCESS))
+        return job
+
+    def _limit_job_memory(limit_bytes: int) -> None:
+        """Limit the committed memory of this process and of each child. 0 means no limit."""
+        flags = _JOB_LIMIT_PROCESS_MEMORY if limit_bytes else 0
+        limits = _JobLimits(flags=flags, process_bytes_max=limit_bytes)
+        _check(
+            _kernel32.SetInformationJobObject(
+                _memory_job(), _JOB_EXTENDED_LIMITS, ctypes.byref(limits), ctypes.sizeof(limits)
+            )
+        )
