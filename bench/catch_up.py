@@ -32,6 +32,7 @@ from node.runtime.startup import replica_setup
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
+from node.system import IS_LINUX
 
 NODES = 4
 BLOCKS = 10_000
@@ -188,6 +189,8 @@ def main() -> None:
     parser.add_argument("--processes", action="store_true", help="also measure real node processes")
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     arguments = parser.parse_args()
+    if arguments.processes and not IS_LINUX:
+        parser.error("--processes needs Linux, because it reads memory use from /proc")
     result = measure(arguments.blocks, processes=arguments.processes)
     print(json.dumps(result, indent=2) if arguments.json else format_results(result))
 

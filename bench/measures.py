@@ -12,6 +12,7 @@ from pathlib import Path
 
 from consensus.crypto.signing import SigningKey, verify
 from consensus.encoding import digest
+from node.system import open_private, sync_data
 
 FSYNC_PROBES = 200
 FSYNC_BYTES = 4096
@@ -38,12 +39,12 @@ def probe_fsync_ms(directory: Path, samples: int = FSYNC_PROBES) -> float:
     path = directory / "fsync-probe"
     page = os.urandom(FSYNC_BYTES)
     durations_ms = []
-    fd = os.open(path, os.O_WRONLY | os.O_CREAT, 0o600)
+    fd = open_private(path, os.O_WRONLY | os.O_CREAT)
     try:
         for _ in range(samples):
             os.write(fd, page)
             start = time.perf_counter()
-            os.fdatasync(fd)
+            sync_data(fd)
             durations_ms.append((time.perf_counter() - start) * 1000)
     finally:
         os.close(fd)
@@ -61,6 +62,13 @@ def probe_verify_per_s(seconds: float = VERIFY_SECONDS) -> float:
             verify(key.public_key, VERIFY_MESSAGE, signature)
         count += 100
     return count / (time.perf_counter() - start)
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time that a process has used so far. Needs Linux; see proc(5)."""
+    fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    ticks_per_second: int = os.sysconf("SC_CLK_TCK")  # type: ignore[attr-defined, unused-ignore]
+    return (int(fields[11]) + int(fields[12])) / ticks_per_second
 
 
 def medians(runs: Sequence[Mapping[str, object]]) -> dict[str, object]:

@@ -6,8 +6,10 @@ destination swapped. A packet sent to `REMOTE_HOST` thus arrives at `LOCAL_HOST`
 from `REMOTE_HOST`. This exposes the kernel's TCP to real packet loss.
 """
 
+# mypy: disable-error-code="attr-defined"
+# This module runs only on Linux, and uses functions that Windows lacks.
+
 import contextlib
-import fcntl
 import os
 import random
 import select
@@ -47,21 +49,27 @@ def enter_namespace(module: str) -> None:
     os.execv(unshare, argv)
 
 
+def _ioctl(file: int | socket.socket, request: int, argument: bytes) -> None:
+    import fcntl  # Windows lacks it, and must get as far as the message in `enter_namespace`.
+
+    fcntl.ioctl(file, request, argument)
+
+
 def _bring_up(device: bytes, address: str = "") -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as control:
         if address:
             for request, value in ((_SIOCSIFADDR, address), (_SIOCSIFNETMASK, "255.255.255.0")):
                 sockaddr = struct.pack("=HH4s8x", socket.AF_INET, 0, socket.inet_aton(value))
-                fcntl.ioctl(control, request, struct.pack("=16s16s", device, sockaddr))
-            fcntl.ioctl(control, _SIOCSIFMTU, struct.pack("=16si12x", device, MTU_BYTES))
-        fcntl.ioctl(control, _SIOCSIFFLAGS, struct.pack("=16sH14x", device, _IFF_UP))
+                _ioctl(control, request, struct.pack("=16s16s", device, sockaddr))
+            _ioctl(control, _SIOCSIFMTU, struct.pack("=16si12x", device, MTU_BYTES))
+        _ioctl(control, _SIOCSIFFLAGS, struct.pack("=16sH14x", device, _IFF_UP))
 
 
 @contextlib.contextmanager
 def emulated_path(one_way_seconds: float, loss: float) -> Iterator[None]:
     """Route `REMOTE_HOST` back to `LOCAL_HOST` with a fixed delay and random packet loss."""
     tun = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
-    fcntl.ioctl(tun, _TUNSETIFF, struct.pack("=16sH22x", b"netem", _IFF_TUN_NO_PI))
+    _ioctl(tun, _TUNSETIFF, struct.pack("=16sH22x", b"netem", _IFF_TUN_NO_PI))
     _bring_up(b"lo")
     _bring_up(b"netem", LOCAL_HOST)
     child = os.fork()

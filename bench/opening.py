@@ -9,7 +9,6 @@ process from its start until it answers a status request.
 
 import argparse
 import json
-import os
 import shutil
 import statistics
 import tempfile
@@ -19,6 +18,7 @@ from random import Random
 
 import trio
 
+from bench.measures import cpu_seconds
 from consensus.protocol.effects import BlockLogged, FinalLogged, LogRecord, RollLogged
 from netsim.stress.crash_recovery import create_played_data_dir
 from node.cli.demo_table import NodeProcess
@@ -27,6 +27,7 @@ from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
 from node.storage.journal import NodeJournal
 from node.storage.store import Store
+from node.system import IS_LINUX
 
 PLAYED_BLOCKS = 100
 BLOCK_BYTES = 1_000
@@ -86,14 +87,9 @@ async def measure_startup_ms(data_dir: Path) -> float:
                 break
             except OperatorError:
                 await trio.sleep(0.01)
-    cpu_ms = _process_cpu_ms(process.process.pid)
+    cpu_ms = cpu_seconds(process.process.pid) * 1_000
     await process.stop()
     return cpu_ms
-
-
-def _process_cpu_ms(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
-    return sum(map(int, fields[11:13])) * 1_000 / os.sysconf("SC_CLK_TCK")
 
 
 def main() -> None:
@@ -104,6 +100,8 @@ def main() -> None:
     parser.add_argument("--blocks", type=int, nargs="+", default=[200, 200_000])
     parser.add_argument("--runs", type=int, default=5)
     arguments = parser.parse_args()
+    if not IS_LINUX:
+        parser.error("this benchmark needs Linux, because it reads CPU times from /proc")
     with tempfile.TemporaryDirectory(prefix="bench-") as root:
         template_dir = trio.run(create_played_data_dir, Path(root) / "played", PLAYED_BLOCKS)
         data_dirs = {}

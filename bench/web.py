@@ -28,7 +28,7 @@ import trio
 from playwright.sync_api import Page, ViewportSize, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from bench.measures import rounded
+from bench.measures import cpu_seconds, rounded
 from consensus.encoding import digest
 from node.cli.demo_table import NAMES, DemoPlan, NodeProcess, open_table, prepare
 from node.game.craps.bets import CrapsBet
@@ -41,6 +41,7 @@ from node.runtime.control import NodeAccess
 from node.runtime.control_socket import open_control
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table, member_of, sign_join
+from node.system import IS_LINUX
 
 NODES = 4
 PAGES = 5
@@ -63,12 +64,6 @@ frame.
 """
 WIDE = ViewportSize(width=1280, height=800)
 """The most expensive viewport to draw, because all bets are visible."""
-
-
-def cpu_seconds(process: int) -> float:
-    """Return the CPU time that a process has used so far (proc(5))."""
-    fields = Path(f"/proc/{process}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 @contextmanager
@@ -286,7 +281,9 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=20, help="duration of each measurement")
     parser.add_argument("--json", action="store_true", help="print only the JSON object")
     options = parser.parse_args()
-    figures: dict[str, object] = {"load": os.getloadavg()[0]}
+    if not IS_LINUX:
+        parser.error("this benchmark needs Linux, because it reads CPU times from /proc")
+    figures: dict[str, object] = {"load": os.getloadavg()[0]}  # type: ignore[attr-defined, unused-ignore]
     with tempfile.TemporaryDirectory(prefix="bitcraps-") as temp_dir:
         for name in [options.only] if options.only else BENCHMARKS:
             root = Path(temp_dir) / name

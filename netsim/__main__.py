@@ -27,7 +27,7 @@ from netsim.model.distributions import parse_duration
 from netsim.model.trace import TraceEvent
 from netsim.runner.artifacts import save_run
 from netsim.runner.record import record_table
-from netsim.runner.simulate import simulate
+from netsim.runner.simulate import check_platform, simulate
 from netsim.runner.sweep import LocalEngine, Sweep, parse_seeds, save_sweep
 from netsim.scenario.replay_token import TokenError, parse_token
 from netsim.scenario.schema import (
@@ -44,6 +44,7 @@ from node.analysis.sources import find_sources
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError
 from node.storage.files import write_file
+from node.system import count_cores
 
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
 EXIT_USAGE = 64
@@ -64,10 +65,6 @@ _JOBS_HELP = "Worker processes for a scenario with several tables (default: one 
 
 class _UsageError(click.ClickException):
     exit_code = EXIT_USAGE
-
-
-def _count_cores() -> int:
-    return len(os.sched_getaffinity(0))
 
 
 def _load(name: str) -> Scenario:
@@ -268,6 +265,8 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
         raise _UsageError("the dask engine needs --scheduler tcp://HOST:PORT")
     if engine == "dask" and find_spec("distributed") is None:
         raise _UsageError("Dask is not installed; run: pip install 'bitcraps[dask]'")
+    if engine == "local":
+        check_platform(parsed)
     _prepare_directory(runs, "--runs")
     results = Sweep(parsed, len(seed_range))
     progress = _SweepProgress(results)
@@ -285,7 +284,7 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
             run_on_dask(str(scheduler), parsed, seed_range, on_result)
         else:
             deadline = None if seconds is None else perf_counter() + seconds
-            LocalEngine(parsed, jobs or _count_cores()).run(
+            LocalEngine(parsed, jobs or count_cores()).run(
                 seed_range, on_result, deadline, progress.update
             )
         if seconds is not None:
@@ -540,7 +539,7 @@ def _run_with_progress(
         until_ms=until_ms,
         progress=progress,
         directory=directory,
-        jobs=jobs or _count_cores(),
+        jobs=jobs or count_cores(),
     )
     if is_terminal:
         click.echo("\r" + " " * 60 + "\r", nl=False, err=True)
@@ -590,6 +589,9 @@ def main() -> None:
         code = cli.main(standalone_mode=False)
     except click.ClickException as error:
         error.show()
+        code = EXIT_USAGE
+    except OperatorError as error:
+        click.echo(f"Error: {error}", err=True)
         code = EXIT_USAGE
     except OSError as error:
         # Some OSErrors carry a file name and a system message; others carry only their own text.

@@ -25,10 +25,20 @@ else:
     import resource
 
 IS_WINDOWS = sys.platform == "win32"
+IS_LINUX = sys.platform == "linux"
+OWN_PROCESS_GROUP: dict[str, Any] = {"creationflags": 0x200} if IS_WINDOWS else {"process_group": 0}
+"""`Popen` arguments that keep Ctrl-C from a child. 0x200 is CREATE_NEW_PROCESS_GROUP."""
 BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
 """How long Windows may refuse to replace or remove a file because another program has it open.
 Two seconds are enough for a reader or a virus scanner to finish with one of our small files.
 """
+
+
+def count_cores() -> int:
+    """Return the number of CPU cores that this process may use."""
+    if sys.platform == "linux":
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
 
 
 def create_private(path: Path) -> BinaryIO:

@@ -25,7 +25,6 @@ import functools
 import hashlib
 import json
 import os
-import resource
 import shutil
 import subprocess
 import sys
@@ -38,6 +37,8 @@ from typing import Any, TypeVar
 
 import pytest
 from _pytest.runner import runtestprotocol
+
+from node.system import IS_WINDOWS
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("consensus", "docs", "netsim", "node", "tests", "transport")
@@ -451,10 +452,12 @@ def _kills(item: pytest.Item, check: int, seconds: int) -> bool:
 
     The test runs in a forked child, so the mutant cannot affect later tests.
     """
-    child = os.fork()
+    import resource  # Windows lacks it, and the other functions are tested there.
+
+    child = os.fork()  # type: ignore[attr-defined, unused-ignore]
     if child == 0:
         try:
-            resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))
+            resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))  # type: ignore[attr-defined, unused-ignore]
             _PROBE.disabled = check
             _clear_caches()
             item._initrequest()  # type: ignore[attr-defined]
@@ -514,6 +517,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--seconds", type=int, default=3_600, help="time budget in seconds")
     parser.add_argument("tests", nargs="*", default=TESTS, help="test files or directories")
     args = parser.parse_args(arguments)
+    if IS_WINDOWS:
+        parser.error("mutation testing needs a POSIX system, because it forks")
     RESULTS.parent.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="mutants-") as name:
         directory = Path(name)

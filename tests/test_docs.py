@@ -60,7 +60,7 @@ def read_text(name: str | Path) -> str:
 
 
 def relative_name(path: Path) -> str:
-    return str(path.relative_to(ROOT))
+    return path.relative_to(ROOT).as_posix()
 
 
 def read_prose(path: Path) -> str:

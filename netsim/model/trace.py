@@ -125,7 +125,7 @@ class Trace:
 def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> int:
     """Write events as JSON lines of the form `[table, *fields]`, and return the line count."""
     count = 0
-    with path.open("w", encoding="utf-8") as file:
+    with path.open("w", encoding="utf-8", newline="\n") as file:
         for table, events in tables.items():
             for event in events:
                 file.write(json.dumps([table, *event], separators=(",", ":")) + "\n")

@@ -36,9 +36,9 @@ def save_run(root: Path, outcome: Outcome, run: Run) -> Path:
     """Save a run in its own directory, or else in a new one under `root`; return the path."""
     directory = run.directory or root / f"{outcome.name}-{outcome.seed}-{outcome.digest[:8]}"
     clear_results(directory)
-    (directory / SCENARIO_FILE).write_text(format_scenario(run.resolved), encoding="utf-8")
+    (directory / SCENARIO_FILE).write_bytes(format_scenario(run.resolved).encode())
     result = json.dumps(outcome.to_dict(), indent=1)
-    (directory / RESULT_FILE).write_text(result + "\n", encoding="utf-8")
+    (directory / RESULT_FILE).write_bytes(f"{result}\n".encode())
     write_events(directory / EVENTS_FILE, run.traces)
     with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
         _write_database(db, outcome, run)

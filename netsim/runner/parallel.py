@@ -8,7 +8,6 @@ result does not depend on how tables are assigned to processes.
 
 import gc
 import os
-import selectors
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -17,7 +16,7 @@ from contextlib import contextmanager
 import msgspec
 
 from netsim.model.determinism import determinism_guard
-from netsim.runner.workers import Worker
+from netsim.runner.workers import Responses, Worker
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, parse_scenario
 from netsim.tiers.core import CoreTierRun
@@ -104,26 +103,26 @@ def run_worker() -> None:
 
     The first line of standard input is a `WorkerRequest`. Each further line is a table index.
     """
-    request = msgspec.json.decode(sys.stdin.readline(), type=WorkerRequest)
+    request = msgspec.json.decode(sys.stdin.buffer.readline(), type=WorkerRequest)
     resolved = resolve(parse_scenario(request.scenario), request.seed)
 
     def respond(now_ms: int, result: TableResult | None = None) -> None:
-        sys.stdout.buffer.write(msgspec.json.encode(WorkerResponse(now_ms, result)) + b"\n")
-        sys.stdout.buffer.flush()
+        try:
+            sys.stdout.buffer.write(msgspec.json.encode(WorkerResponse(now_ms, result)) + b"\n")
+            sys.stdout.buffer.flush()
+        # The parent has exited. `os._exit` skips the final flush, which would fail too.
+        except OSError:
+            os._exit(1)
 
-    try:
-        for line in sys.stdin:
-            result = run_table(resolved, int(line), request, lambda _table, now_ms: respond(now_ms))
-            respond(result.now_ms, result)
-    # The parent has exited. `os._exit` skips the final flush, which would fail too.
-    except BrokenPipeError:
-        os._exit(1)
+    for line in sys.stdin.buffer:
+        result = run_table(resolved, int(line), request, lambda _table, now_ms: respond(now_ms))
+        respond(result.now_ms, result)
 
 
 class _TableWorker(Worker):
-    """A worker process and the index of the table that it is currently running."""
+    """A worker process and the index of the table that it is running, if any."""
 
-    table = -1
+    table: int | None = None
 
 
 class ParallelRunner:
@@ -145,47 +144,45 @@ class ParallelRunner:
         """
         results: dict[int, TableResult] = {}
         workers: list[_TableWorker] = []
-        with selectors.DefaultSelector() as selector:
-            try:
-                for number in range(self._jobs):
-                    workers.append(_TableWorker(_WORKER_CODE, number, self._request))
-                    selector.register(workers[-1], selectors.EVENT_READ)
-                    self._assign_table(workers[-1])
-                while selector.get_map():
-                    for key, _ in selector.select():
-                        worker = key.fileobj
-                        assert isinstance(worker, _TableWorker), "nothing else is registered"
-                        if not self._collect(worker, results, on_progress):
-                            selector.unregister(worker)
-            finally:
-                for worker in workers:
-                    worker.stop()
+        responses: Responses[_TableWorker] = Responses()
+        try:
+            for number in range(self._jobs):
+                workers.append(_TableWorker(_WORKER_CODE, number, self._request, responses))
+                self._assign_table(workers[-1])
+            while any(worker.table is not None for worker in workers):
+                for worker, line in responses.receive():
+                    self._handle_line(worker, line, results, on_progress)
+        finally:
+            for worker in workers:
+                worker.stop()
         if self._waiting:
             first, last = self._waiting[0], self._waiting[-1]
             self.missing.append(f"results of tables {first} to {last}: no worker was left")
         return [result for _, result in sorted(results.items())]
 
-    def _assign_table(self, worker: _TableWorker) -> bool:
-        """Send the worker the next table to run. Return False if none is left."""
-        if not self._waiting:
-            return False
-        worker.table = self._waiting.popleft()
-        worker.send(b"%d" % worker.table)
-        return True
+    def _assign_table(self, worker: _TableWorker) -> None:
+        """Send the worker the next table to run, or mark it as idle if none is left."""
+        worker.table = self._waiting.popleft() if self._waiting else None
+        if worker.table is not None:
+            worker.send(b"%d" % worker.table)
 
-    def _collect(
-        self, worker: _TableWorker, results: dict[int, TableResult], on_progress: OnProgress
-    ) -> bool:
-        """Read a worker's responses. Return False if the worker has finished or died."""
-        lines = worker.read()
-        if lines is None:
+    def _handle_line(
+        self,
+        worker: _TableWorker,
+        line: bytes | None,
+        results: dict[int, TableResult],
+        on_progress: OnProgress,
+    ) -> None:
+        """Process one response of a worker, or its exit if `line` is None."""
+        if worker.table is None:
+            return
+        if line is None:
             code = worker.stop()
             self.missing.append(f"result of table {worker.table}: its worker died (exit {code})")
-            return False
-        for line in lines:
-            response = msgspec.json.decode(line, type=WorkerResponse)
-            on_progress(worker.table, response.now_ms)
-            if response.result is not None:
-                results[worker.table] = response.result
-                return self._assign_table(worker)
-        return True
+            worker.table = None
+            return
+        response = msgspec.json.decode(line, type=WorkerResponse)
+        on_progress(worker.table, response.now_ms)
+        if response.result is not None:
+            results[worker.table] = response.result
+            self._assign_table(worker)

@@ -25,6 +25,16 @@ from netsim.scenario.replay_token import encode_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, format_scenario
 from netsim.tiers.outcome import Outcome, Run, RunResult, TableResult, Violation
+from node.errors import OperatorError
+from node.system import IS_WINDOWS
+
+
+def check_platform(scenario: Scenario) -> None:
+    """Raise `OperatorError` if this operating system cannot run the scenario's tier."""
+    if scenario.tier == "process" and IS_WINDOWS:
+        raise OperatorError(
+            'the process tier needs POSIX signals; run it on Linux or macOS, or use tier = "node"'
+        )
 
 
 def simulate(
@@ -52,7 +62,11 @@ def simulate(
 
     Returns:
         The outcome, and the run with its resolved scenario and retained trace events.
+
+    Raises:
+        OperatorError: This operating system cannot run the scenario's tier.
     """
+    check_platform(scenario)
     started = time.perf_counter()
     resolved = resolve(scenario, seed)
     run = Run(scenario, resolved, seed, directory)

@@ -6,7 +6,6 @@ two digests differ, the sweep fails just as for a violation.
 """
 
 import json
-import selectors
 import sqlite3
 import sys
 import time
@@ -15,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from netsim.checkers.dice_fairness import chi_square, validate_dice
 from netsim.checkers.house_edge import (
@@ -28,7 +27,7 @@ from netsim.checkers.house_edge import (
 )
 from netsim.runner.artifacts import DATABASE_FILE, RESULT_FILE, SCENARIO_FILE, clear_results
 from netsim.runner.simulate import simulate
-from netsim.runner.workers import Worker
+from netsim.runner.workers import POLL_SECONDS, Responses, Worker
 from netsim.scenario.schema import Scenario, format_scenario, parse_scenario
 
 RERUN_EVERY = 20
@@ -202,15 +201,15 @@ def worker_failure_result(seed: int, rule: str, text: str, seconds: float = 0) -
 class _SeedWorker(Worker):
     """A worker process and the seed that it is currently running."""
 
-    def __init__(self, number: int, text: str) -> None:
-        super().__init__(_WORKER_CODE, number, json.dumps(text).encode())
+    def __init__(self, number: int, text: str, responses: Responses[Self]) -> None:
+        super().__init__(_WORKER_CODE, number, json.dumps(text).encode(), responses)
         self.seed: int | None = None
         self.is_rerun = False
-        self.started = 0.0
+        self.elapsed_seconds = 0.0
 
     def assign(self, seed: int, *, is_rerun: bool) -> None:
         """Send the worker a seed to run, and start timing it."""
-        self.seed, self.is_rerun, self.started = seed, is_rerun, time.perf_counter()
+        self.seed, self.is_rerun, self.elapsed_seconds = seed, is_rerun, 0.0
         self.send(b"%d" % seed)
 
 
@@ -223,7 +222,7 @@ class LocalEngine:
         self._jobs = jobs
         self._workers_started = 0
         self._workers: list[_SeedWorker] = []
-        self._selector = selectors.DefaultSelector()
+        self._responses: Responses[_SeedWorker] = Responses()
         # Pending reruns: the seed, and the number of the worker that ran it first.
         self._reruns: deque[tuple[int, int]] = deque()
 
@@ -258,13 +257,11 @@ class LocalEngine:
         finally:
             for worker in self._workers:
                 worker.stop()
-            self._selector.close()
 
     def _start_worker(self) -> None:
-        worker = _SeedWorker(self._workers_started, self._text)
+        worker = _SeedWorker(self._workers_started, self._text, self._responses)
         self._workers_started += 1
         self._workers.append(worker)
-        self._selector.register(worker, selectors.EVENT_READ, worker)
 
     def _assign_seeds(self, waiting: deque[int]) -> None:
         for worker in self._workers:
@@ -279,22 +276,25 @@ class LocalEngine:
                 worker.assign(waiting.popleft(), is_rerun=False)
 
     def _collect(self, on_result: Callable[[int, dict[str, Any], bool], None]) -> None:
-        # Read the clock before waiting. If the sweep is suspended during the wait, its workers keep
-        # running, and they must not be mistaken for hung.
-        now = time.perf_counter()
-        ready: list[_SeedWorker] = [key.data for key, _ in self._selector.select(timeout=1.0)]
-        for worker in ready:
-            lines = worker.read()
+        started = time.perf_counter()
+        lines = self._responses.receive()
+        # If the wait took longer than its limit, the sweep was suspended. That must not make its
+        # workers appear hung.
+        waited_seconds = min(time.perf_counter() - started, POLL_SECONDS)
+        for worker, line in lines:
             seed = worker.seed
-            if lines is None:
+            if worker not in self._workers:  # It has been replaced.
+                continue
+            if line is None:
                 self._replace_worker(worker, "a worker process died", on_result)
-            elif lines and seed is not None:
+            elif seed is not None:
                 worker.seed = None
-                on_result(seed, json.loads(lines[0]), worker.is_rerun)
+                on_result(seed, json.loads(line), worker.is_rerun)
                 if not worker.is_rerun and needs_rerun(seed):
                     self._reruns.append((seed, worker.number))
-        for worker in [other for other in self._workers if other not in ready]:
-            if worker.seed is not None and now - worker.started > SEED_TIMEOUT_SECONDS:
+        for worker in [other for other in self._workers if other.seed is not None]:
+            worker.elapsed_seconds += waited_seconds
+            if worker.elapsed_seconds > SEED_TIMEOUT_SECONDS:
                 self._replace_worker(
                     worker, f"the seed did not finish within {SEED_TIMEOUT_SECONDS} s", on_result
                 )
@@ -305,7 +305,6 @@ class LocalEngine:
         reason: str,
         on_result: Callable[[int, dict[str, Any], bool], None],
     ) -> None:
-        self._selector.unregister(worker)
         self._workers.remove(worker)
         code = worker.stop()
         if worker.seed is not None:
@@ -334,8 +333,8 @@ def save_sweep(root: Path, sweep: Sweep, seeds: Sequence[int]) -> Path:
     """Save a sweep's scenario and results in a directory under `root`, and return its path."""
     directory = root / f"sweep-{sweep.scenario.name}-{seeds[0]}-{seeds[-1]}"
     clear_results(directory)
-    (directory / SCENARIO_FILE).write_text(format_scenario(sweep.scenario), encoding="utf-8")
-    (directory / RESULT_FILE).write_text(json.dumps(sweep.to_dict(), indent=1), encoding="utf-8")
+    (directory / SCENARIO_FILE).write_bytes(format_scenario(sweep.scenario).encode())
+    (directory / RESULT_FILE).write_bytes(json.dumps(sweep.to_dict(), indent=1).encode())
     with closing(sqlite3.connect(directory / DATABASE_FILE)) as db, db:
         for statement in _SCHEMA:
             db.execute(statement)

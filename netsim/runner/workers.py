@@ -9,62 +9,82 @@ at its next read or write.
 import os
 import subprocess
 import sys
+import threading
 from contextlib import suppress
+from queue import Empty, SimpleQueue
+from typing import Generic, Self, TypeVar
 
-READ_BYTES = 1 << 18
-"""Maximum size of one read from a worker. Most responses are shorter."""
+from node.system import OWN_PROCESS_GROUP
+
+POLL_SECONDS = 1.0
+"""Longest wait for a response. On Windows, Ctrl-C takes effect only when the wait ends."""
+
+_W = TypeVar("_W")
+
+
+class Responses(Generic[_W]):
+    """The output lines of several workers, in order of arrival."""
+
+    def __init__(self) -> None:
+        self._queue: SimpleQueue[tuple[_W, bytes | None]] = SimpleQueue()
+
+    def put(self, worker: _W, line: bytes | None) -> None:
+        """Add a worker's line, or None for the end of its output. Any thread may call this."""
+        self._queue.put((worker, line))
+
+    def receive(self) -> list[tuple[_W, bytes | None]]:
+        """Wait up to `POLL_SECONDS` for a line, and return all lines that have arrived."""
+        try:
+            first = self._queue.get(timeout=POLL_SECONDS)
+        except Empty:
+            return []
+        return [first, *(self._queue.get() for _ in range(self._queue.qsize()))]
 
 
 class Worker:
     """A Python subprocess that exchanges lines with this process over pipes."""
 
-    def __init__(self, code: str, number: int, first_line: bytes) -> None:
+    def __init__(
+        self, code: str, number: int, first_line: bytes, responses: Responses[Self]
+    ) -> None:
         """Start a worker that runs the Python source `code`, and send it `first_line`.
 
-        The worker's PYTHONHASHSEED is `number + 1`.
+        The worker's PYTHONHASHSEED is `number + 1`. Its output goes to `responses`.
         """
         self.number = number
-        self._partial_line = b""
         self._process = subprocess.Popen(  # noqa: S603  (our own interpreter and code)
             [sys.executable, "-P", "-c", code],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONHASHSEED": str(number + 1)},
-            process_group=0,
+            **OWN_PROCESS_GROUP,
         )
+        # Each worker needs a thread, because `select` does not accept pipes on Windows.
+        self._reader = threading.Thread(target=self._read_lines, args=(responses,), daemon=True)
+        self._reader.start()
         self.send(first_line)
 
-    @property
-    def pid(self) -> int:
-        """The worker's process ID."""
-        return self._process.pid
-
-    def fileno(self) -> int:
-        """Return the file descriptor of the worker's output, for use with a selector."""
+    def _read_lines(self, responses: Responses[Self]) -> None:
         assert self._process.stdout is not None, "opened as a pipe"
-        return self._process.stdout.fileno()
+        with self._process.stdout as output:
+            for line in output:
+                if line.endswith(b"\n"):  # A worker that dies can leave a partial line.
+                    responses.put(self, line)
+        responses.put(self, None)
 
     def send(self, line: bytes) -> None:
-        """Send one line to the worker. If it has exited, this does nothing; `read` reports that."""
+        """Send one line to the worker. If it has exited, this does nothing."""
         assert self._process.stdin is not None, "opened as a pipe"
-        with suppress(BrokenPipeError):
+        with suppress(OSError):  # A closed pipe is EPIPE on POSIX and EINVAL on Windows.
             self._process.stdin.write(line + b"\n")
             self._process.stdin.flush()
-
-    def read(self) -> list[bytes] | None:
-        """Wait for output, and return any lines that are now complete; None at end of file."""
-        chunk = os.read(self.fileno(), READ_BYTES)
-        if not chunk:
-            return None
-        *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
-        return lines
 
     def stop(self) -> int:
         """Kill the worker if it is still running, close its pipes, and return its exit code."""
         self._process.kill()
         code = self._process.wait()
-        for pipe in (self._process.stdin, self._process.stdout):
-            if pipe is not None:
-                with suppress(BrokenPipeError):
-                    pipe.close()
+        assert self._process.stdin is not None, "opened as a pipe"
+        with suppress(OSError):
+            self._process.stdin.close()
+        self._reader.join()
         return code

@@ -586,7 +586,7 @@ def load_scenario(name: str) -> Scenario:
     if not path.suffix and not path.exists():
         raise ScenarioError(f"{name}: no such file or built-in scenario (see `netsim list`)")
     try:
-        with path.open(encoding="utf-8") as file:
+        with path.open(encoding="utf-8-sig") as file:  # Windows editors may add a BOM.
             text = file.read(SCENARIO_CHARS_MAX + 1)
     except (OSError, UnicodeDecodeError) as error:
         raise ScenarioError(f"{name}: cannot be read: {error}") from None

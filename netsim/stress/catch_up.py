@@ -8,7 +8,6 @@ Finally the corrupting peer crashes, so that the table needs the votes of the no
 All nodes must end with the same state.
 """
 
-import resource
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -100,7 +99,6 @@ class CatchUpResult:
     newcomer: SyncCost
     rolls: int
     faults: int
-    rss_mib: int
 
 
 class CatchUpRun:
@@ -161,7 +159,6 @@ class CatchUpRun:
             newcomer=newcomer,
             rolls=len(table.rolls),
             faults=sum(table.network.counts.faults.values()),
-            rss_mib=resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10,
         )
 
     def _play_to(self, height: int) -> None:

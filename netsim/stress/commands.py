@@ -20,6 +20,8 @@ from netsim.byzantine import twins
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.stopping_gains import estimate_gain, validate_gains
 from netsim.stress.catch_up import BLOCKS, CatchUpRun
+from node.errors import OperatorError
+from node.system import IS_LINUX
 
 PROGRESS_FILE = Path("runs/torture.json")
 """Stores the next crash-recovery round and the totals so far, so that a later run continues."""
@@ -40,6 +42,7 @@ def crash_recovery(seconds: float, seed: int | None) -> None:
     Each round is a table of four nodes. Rounds are numbered, and the next invocation continues with
     the next round. The first failing round ends the test, and its data directories are kept.
     """
+    _require_linux()
     from netsim.stress.crash_recovery import FLIPS, plan_faults, run_round
 
     progress: dict[str, Any] = {"next": 1, "counts": {}}
@@ -71,6 +74,7 @@ def crash_points() -> None:
     The node is killed at each write, gets a full disk at each write, and gets an I/O error at each
     sync. It must recover every time without losing or contradicting anything that it stored.
     """
+    _require_linux()
     import trio
 
     from netsim.stress.crash_points import run_all_sweeps
@@ -102,6 +106,7 @@ def flood(seconds: float, datagrams: int, followers: int) -> None:
 
     The nodes must finalize blocks at no less than half of their rate without the flood.
     """
+    _require_linux()
     from netsim.stress.flood import (
         FLOOD_MIB_MAX,
         measure_datagram_flood,
@@ -194,6 +199,11 @@ def run_twins(validators: int, views: int, sample: int | None, seed: int) -> Non
         if count % 1_000 == 0:
             click.echo(f"{count} scenarios passed")
     click.echo(f"{count} scenarios passed in {time.perf_counter() - started:.0f} s")
+
+
+def _require_linux() -> None:
+    if not IS_LINUX:
+        raise OperatorError("this stress test needs Linux; catch-up, stopping and twins do not")
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:

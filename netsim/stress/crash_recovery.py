@@ -75,6 +75,8 @@ SCENARIO, SOLO_SCENARIO = (
     )
     for nodes in (4, 1)
 )
+SIGKILL = 9
+"""`signal.SIGKILL`, which is not defined on Windows."""
 KILLS = 200
 """Number of SIGKILLs per round, at random times."""
 PAUSE_SECONDS_MAX = 0.4
@@ -269,7 +271,7 @@ class CrashRecoveryRun(ProcessTierRun):
                 await trio.sleep(self._rng.uniform(0, PAUSE_SECONDS_MAX))
                 while not (pid := _find_running_pid(node)):
                     await self._wait_for_recovery(node)
-                os.kill(pid, signal.SIGKILL)
+                os.kill(pid, SIGKILL)
                 return  # Do not wait for recovery, so that the next kill can overlap with it.
             case "kill-all":
                 for other in self._nodes:
@@ -341,7 +343,7 @@ class CrashRecoveryRun(ProcessTierRun):
             raise InvariantViolationError(
                 f"liveness: node {node.index} never made {calls.name} call {number}"
             )
-        if code != -signal.SIGKILL and not (code == 1 and DISK_ERROR.match(message)):
+        if code != -SIGKILL and not (code == 1 and DISK_ERROR.match(message)):
             raise InvariantViolationError(
                 f"{kind}: after {calls.name} call {number} on {file_name}, node {node.index} "
                 f"exited with code {code}: {message}"
@@ -454,9 +456,7 @@ async def _wait_after_startup(node: ManagedNode, seconds: float) -> None:
 async def _kill_later(node: ManagedNode, seconds: float) -> None:
     """Kill the process that runs a node, `seconds` after it first responds."""
     await _wait_after_startup(node, seconds)
-    os.kill(
-        int((node.process.data_dir.root / LOCK_FILE).read_text(encoding="ascii")), signal.SIGKILL
-    )
+    os.kill(int((node.process.data_dir.root / LOCK_FILE).read_text(encoding="ascii")), SIGKILL)
 
 
 def _find_running_pid(node: ManagedNode) -> int:
@@ -464,7 +464,7 @@ def _find_running_pid(node: ManagedNode) -> int:
     root, parent = node.process.data_dir.root, node.process.process
     with suppress(ProcessLookupError, ValueError, OSError):
         pid = int((root / LOCK_FILE).read_text(encoding="ascii"))
-        if parent is not None and is_locked(root) and os.getpgid(pid) == parent.pid:
+        if parent is not None and is_locked(root) and os.getpgid(pid) == parent.pid:  # type: ignore[attr-defined, unused-ignore]
             return pid
     return 0
 
@@ -473,7 +473,7 @@ def _kill_all(node: ManagedNode) -> None:
     """Kill a node's process and its standby."""
     if node.process.process is not None:
         with suppress(ProcessLookupError):
-            os.killpg(node.process.process.pid, signal.SIGKILL)
+            os.killpg(node.process.process.pid, SIGKILL)  # type: ignore[attr-defined, unused-ignore]
 
 
 async def _kill_and_wait(node: ManagedNode) -> None:

@@ -9,6 +9,9 @@ response is a line with the node's exit code. The node inherits standard input, 
 `--exit-on-eof` it exits when the test closes that pipe.
 """
 
+# mypy: disable-error-code="attr-defined"
+# This module runs only on Linux, and uses functions that Windows lacks.
+
 import json
 import os
 import signal

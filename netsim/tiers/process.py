@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Literal
 
 import trio
 
@@ -96,11 +97,11 @@ class ManagedNode:
         """The node's name in violation messages."""
         return f"node {self.index}"
 
-    def signal(self, number: signal.Signals) -> None:
+    def signal(self, name: Literal["SIGSTOP", "SIGCONT", "SIGKILL"]) -> None:
         """Send a signal to the node's process if it is running."""
         process = self.process.process
         if process is not None and process.poll() is None:
-            process.send_signal(number)
+            process.send_signal(signal.Signals[name])
 
 
 class ProcessTierRun:
@@ -204,9 +205,9 @@ class ProcessTierRun:
             with trio.CancelScope(shield=True):
                 async with trio.open_nursery() as nursery:
                     for node in self._nodes:
-                        node.signal(signal.SIGCONT)
+                        node.signal("SIGCONT")
                         if not gracefully:
-                            node.signal(signal.SIGKILL)
+                            node.signal("SIGKILL")
                         nursery.start_soon(node.process.stop)
 
     async def _run_nodes(self, until_ms: int | None, progress: Callable[[int], None]) -> None:
@@ -284,11 +285,11 @@ class ProcessTierRun:
         if isinstance(fault, s.Pause):
             self.trace.count("pauses")
             node.pauses += 1
-            node.signal(signal.SIGSTOP)
+            node.signal("SIGSTOP")
             await trio.sleep(seconds)
             node.pauses -= 1
             if not node.pauses:
-                node.signal(signal.SIGCONT)
+                node.signal("SIGCONT")
             return
         await self._kill(node)
         if isinstance(fault, s.Wipe):
@@ -306,7 +307,7 @@ class ProcessTierRun:
                 self.trace.note(self._proxies.now_ms, node.index, "crash", "SIGKILL")
                 node.should_run = False
                 assert node.process.process is not None, "a running node has a process"
-                node.signal(signal.SIGKILL)
+                node.signal("SIGKILL")
                 await node.process.process.wait()
 
     async def _restart(self, node: ManagedNode) -> None:
@@ -316,7 +317,7 @@ class ProcessTierRun:
                 self.trace.count("restarts")
                 await self._boot(node)
                 if node.pauses:
-                    node.signal(signal.SIGSTOP)
+                    node.signal("SIGSTOP")
 
     def _wipe(self, node: ManagedNode) -> None:
         data_dir = node.process.data_dir

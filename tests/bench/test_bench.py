@@ -142,6 +142,7 @@ def test_consensus_benchmark_reports_cpu_time_above_the_minimum_signature_time()
 
 @pytest.mark.process
 @pytest.mark.slow
+@pytest.mark.posix("the benchmark reads memory use from /proc")
 def test_catch_up_benchmark_syncs_an_empty_node_in_simulation_and_as_a_process() -> None:
     result: Any = run_benchmark("bench.catch_up", "--blocks", "40", "--processes")
     assert result["by_blocks"]["executed"] == result["by_blocks"]["blocks"] >= 40

@@ -30,7 +30,7 @@ def run_netsim(*args: str, hash_seed: str = "0", cwd: Path | None = None) -> tup
         [sys.executable, "-m", "netsim", *args],
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
         cwd=cwd,
     )

@@ -284,7 +284,7 @@ def search(examples: int, runs_max: int) -> None:
             raise
         path = TableMachine.output_dir / f"stateful-{shrunk.outcome.violations[0].rule}.toml"
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(format_scenario(shrunk.scenario), encoding="utf-8")
+        path.write_bytes(format_scenario(shrunk.scenario).encode())
         pytest.fail(f"{shrunk.outcome.violations[0].text}: netsim run {path}")
 
 

@@ -127,9 +127,9 @@ def test_wire_encodings_match_the_golden_files(group: str, rewrite: bool) -> Non
     described = {"vectors": [describe(golden) for golden in GROUPS[group]()]}
     text = json.dumps(described, indent=1, ensure_ascii=False) + "\n"
     if rewrite:
-        path.write_text(text, encoding="utf-8")
+        path.write_bytes(text.encode())
     assert json.loads(path.read_text(encoding="utf-8")) == described
-    assert path.read_text(encoding="utf-8") == text
+    assert path.read_bytes() == text.encode()
 
 
 @pytest.mark.parametrize("name", GOLDENS)

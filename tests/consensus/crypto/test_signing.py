@@ -29,10 +29,10 @@ KEY = SigningKey(b"1" * 32)
 L = 2**252 + 27742317777372353535851937790883648493
 
 DATA = Path(__file__).parents[2] / "data"
-RFC_8032 = json.loads((DATA / "ed25519/rfc8032.json").read_text())
-SPECCHECK = json.loads((DATA / "ed25519/speccheck.json").read_text())
-CCTV = json.loads((DATA / "ed25519/cctv.json").read_text())
-COSE = json.loads((DATA / "cose/sign1.json").read_text())
+RFC_8032 = json.loads((DATA / "ed25519/rfc8032.json").read_bytes())
+SPECCHECK = json.loads((DATA / "ed25519/speccheck.json").read_bytes())
+CCTV = json.loads((DATA / "ed25519/cctv.json").read_bytes())
+COSE = json.loads((DATA / "cose/sign1.json").read_bytes())
 LOW_ORDER = CCTV["low_order_encodings"]
 
 

@@ -41,9 +41,10 @@ RANDOM_CALLS = (
     "secrets.token_bytes()", "secrets.choice([1])",
 )  # fmt: skip
 PROCESS_CALLS = (
-    "threading.Thread(target=print).start()", "subprocess.Popen(['true'])", "os.fork()",
+    "threading.Thread(target=print).start()", "subprocess.Popen(['true'])",
     "os.environ['HOME']", "os.environ.get('HOME')", "os.getenv('HOME')", "list(os.environ)",
     "id(1)", "hash('a')",
+    pytest.param("os.fork()", marks=pytest.mark.posix("only POSIX has fork")),
 )  # fmt: skip
 CORE_TIER_ONLY_CALLS = (
     "time.time_ns()", "time.perf_counter()", "time.perf_counter_ns()", "os.urandom(1)",

@@ -2,7 +2,6 @@
 
 import json
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -72,7 +71,7 @@ def test_dask_sweep_completes_when_one_of_two_workers_is_killed(tmp_path: Path) 
             env={**os.environ, "PYTHONHASHSEED": "7"},
         ) as sweep:
             wait_until_workers_busy(address, 2)
-            os.kill(first.pid, signal.SIGKILL)
+            first.kill()
             out, _ = sweep.communicate(timeout=120)
     summary = json.loads(out)
     assert sweep.returncode == 0, summary

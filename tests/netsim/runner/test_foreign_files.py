@@ -39,7 +39,7 @@ def test_saving_results_follows_no_link(finished: tuple[Outcome, Run], tmp_path:
         directory.symlink_to(tmp_path)
         with pytest.raises(OSError, match="is a link"):
             save()
-    assert own.read_text() == "my own file"
+    assert own.read_text("utf-8") == "my own file"
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_report_of_a_forged_run_is_refused(
     name: str, old: str, new: str, finished: tuple[Outcome, Run], tmp_path: Path
 ) -> None:
     path = save_run(tmp_path, *finished) / name
-    path.write_text(path.read_text().replace(old, new, 1))
+    path.write_text(path.read_text("utf-8").replace(old, new, 1))
     with pytest.raises(ReportError, match="does not contain a saved run"):
         write_report(path.parent)
 
@@ -80,7 +80,7 @@ def test_report_reads_no_device_and_embeds_no_markup(
     finished: tuple[Outcome, Run], tmp_path: Path
 ) -> None:
     directory = save_run(tmp_path, *finished)
-    assert "<!--<script>" not in write_report(directory).read_text()
+    assert "<!--<script>" not in write_report(directory).read_text("utf-8")
     (directory / EVENTS_FILE).unlink()
     (directory / EVENTS_FILE).symlink_to(os.devnull)
     with pytest.raises(ReportError, match="not a regular file"):
@@ -115,8 +115,8 @@ def test_report_does_not_expand_a_placeholder_in_the_name(
     finished: tuple[Outcome, Run], tmp_path: Path
 ) -> None:
     path = save_run(tmp_path, *finished) / RESULT_FILE
-    path.write_text(path.read_text().replace('"short"', '"__DATA__"'))
-    assert "<title>__DATA__," in write_report(path.parent).read_text()
+    path.write_text(path.read_text("utf-8").replace('"short"', '"__DATA__"'))
+    assert "<title>__DATA__," in write_report(path.parent).read_text("utf-8")
 
 
 def test_token_with_a_control_character_is_refused(finished: tuple[Outcome, Run]) -> None:

@@ -18,6 +18,7 @@ from tests.netsim.test_cli import run_netsim
 
 THREE_TABLES = """
 name = "tables"
+description = "\u2680 is not in code page 1252"
 duration = "2s"
 [nodes]
 count = 12
@@ -101,13 +102,11 @@ def test_tracing_can_be_limited_to_one_table(jobs: int) -> None:
 def test_table_whose_worker_dies_is_reported_missing_and_other_tables_still_run(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    kill_code = (
-        "s.run_table = lambda r, t, *a: os.kill(os.getpid(), 9) if t == 1 else run(r, t, *a)"
-    )
+    kill_code = "s.run_table = lambda r, t, *a: os._exit(9) if t == 1 else run(r, t, *a)"
     monkeypatch.setattr(parallel, "_WORKER_CODE", WORKER_TEMPLATE.format(kill_code))
     outcome, run = simulate_parallel(THREE_TABLES, 2)
     assert outcome.verdict == "unknown"
-    assert outcome.missing == ("result of table 1: its worker died (exit -9)",)
+    assert outcome.missing == ("result of table 1: its worker died (exit 9)",)
     assert list(run.traces) == [0, 2]
     monkeypatch.setattr(parallel, "_WORKER_CODE", "import os; os._exit(3)")
     outcome, _ = simulate_parallel(THREE_TABLES, 2)
@@ -120,6 +119,7 @@ def test_table_whose_worker_dies_is_reported_missing_and_other_tables_still_run(
 
 
 @pytest.mark.process
+@pytest.mark.posix("signal 0 tests whether a process exists")
 def test_interrupted_run_leaves_no_worker_processes(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -159,7 +159,7 @@ def test_replay_token_of_multi_table_run_works_and_shows_trace_of_selected_node(
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "tables.toml"
-    file.write_text(THREE_TABLES)
+    file.write_text(THREE_TABLES, "utf-8")
     args = ("run", str(file), "--seed", "1", "--json", "--runs", str(tmp_path), "--jobs", "2")
     code, out, err = run_netsim(*args)
     assert (code, err) == (0, "")

@@ -49,7 +49,7 @@ def render(path: Path) -> str:
 
 
 def embedded_data(path: Path) -> dict[str, object]:
-    match = re.search(r'type="application/json">(.*?)</script>', path.read_text(), re.DOTALL)
+    match = re.search(r'type="application/json">(.*?)</script>', path.read_text("utf-8"), re.DOTALL)
     assert match is not None
     data: dict[str, object] = json.loads(match[1])
     return data
@@ -60,7 +60,7 @@ def test_report_is_self_contained_and_shows_first_violation(tmp_path: Path) -> N
     outcome, run = simulate(parse_scenario(LIVENESS_FAILURE_SCENARIO), 1, trace_limit=40_000)
     assert outcome.verdict == "violated"
     path = write_report(save_run(tmp_path, outcome, run))
-    text = path.read_text()
+    text = path.read_text("utf-8")
     assert not re.search(r"(?:src|href)\s*=|https?://", text)
     data = embedded_data(path)
     tables = data["tables"]
@@ -115,4 +115,4 @@ def test_report_replaces_a_link_instead_of_writing_through_it(tmp_path: Path) ->
     (own := tmp_path / "notes.txt").write_text("my own file")
     (directory / "report.html").symlink_to(own)
     write_report(directory)
-    assert own.read_text() == "my own file"
+    assert own.read_text("utf-8") == "my own file"

@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from io import BufferedReader
+from itertools import chain, repeat
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -88,8 +89,7 @@ def test_seed_whose_worker_dies_is_reported_and_other_seeds_still_run(
     worker_code = (
         "import os, netsim.runner.sweep as c\n"
         "run = c.run_seed\n"
-        f"c.run_seed = lambda t, s: os.kill(os.getpid(), {signal.SIGKILL}) "
-        "if s == 3 else run(t, s)\n"
+        "c.run_seed = lambda t, s: os._exit(9) if s == 3 else run(t, s)\n"
         "c.run_worker()"
     )
     monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
@@ -130,18 +130,10 @@ def test_suspending_and_resuming_sweep_does_not_mark_seeds_as_hung(
 ) -> None:
     sweep = Sweep(parse_scenario(SHORT_SCENARIO), 2)
     engine = LocalEngine(sweep.scenario, 1)
-    select, stopped_s = engine._selector.select, 0.0
-
-    def interrupted(timeout: float) -> object:
-        nonlocal stopped_s
-        if stopped_s:
-            return select(timeout)
-        select(None)  # the worker keeps running and responds
-        stopped_s = sweep_module.SEED_TIMEOUT_SECONDS + 1
-        return []  # select() returns no events after Ctrl-Z and `fg`
-
-    monkeypatch.setattr(engine._selector, "select", interrupted)
-    clock = SimpleNamespace(perf_counter=lambda: time.perf_counter() + stopped_s)
+    # The sweep is suspended for longer than the timeout between its first readings of the clock.
+    step_s = sweep_module.SEED_TIMEOUT_SECONDS + 1
+    offsets_s = chain(range(0, 9 * step_s, step_s), repeat(9 * step_s))
+    clock = SimpleNamespace(perf_counter=lambda: time.perf_counter() + next(offsets_s))
     monkeypatch.setattr(sweep_module, "time", clock)
     engine.run(
         [1, 2], lambda seed, result, is_rerun: sweep.add_result(seed, result, is_rerun=is_rerun)
@@ -157,7 +149,7 @@ def sweep_on_terminal(
     file = run_dir / "scenario.toml"
     file.write_text(scenario)
     command = [sys.executable, "-m", "netsim", "sweep", str(file), "--runs", str(run_dir), *args]
-    reader_fd, writer_fd = os.openpty()
+    reader_fd, writer_fd = os.openpty()  # type: ignore[attr-defined, unused-ignore]
     with (
         os.fdopen(reader_fd, "rb") as terminal,
         subprocess.Popen(command, stderr=writer_fd, stdout=subprocess.PIPE) as run,
@@ -167,6 +159,7 @@ def sweep_on_terminal(
 
 
 @pytest.mark.process
+@pytest.mark.posix("needs a pseudo-terminal")
 def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -> None:
     output = b""
     with sweep_on_terminal(
@@ -185,6 +178,7 @@ def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -
 
 
 @pytest.mark.process
+@pytest.mark.posix("needs a pseudo-terminal and SIGINT")
 def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path) -> None:
     output = b""
     with sweep_on_terminal(tmp_path, QUICK_SCENARIO, "--seeds", "1..9999", "--json") as (

@@ -37,6 +37,7 @@ TIMEOUT_SECONDS = 60
 
 
 @pytest.mark.process
+@pytest.mark.posix("the process tier needs POSIX signals")
 @pytest.mark.long
 def test_node_processes_agree_after_kills_pauses_wipe_and_partition(tmp_path: Path) -> None:
     code, out, err = run_netsim(
@@ -130,26 +131,24 @@ def run_with_suspended_node(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
 
 
 @pytest.mark.process
-@pytest.mark.parametrize(
-    ("number", "code"),
-    [(signal.SIGINT, 130), (signal.SIGTERM, 143), (signal.SIGKILL, -signal.SIGKILL)],
-    ids=["ctrl-c", "sigterm", "sigkill"],
-)
+@pytest.mark.posix("the process tier needs POSIX signals")
+@pytest.mark.parametrize(("name", "code"), [("SIGINT", 130), ("SIGTERM", 143), ("SIGKILL", -9)])
 def test_signal_to_run_terminates_all_nodes_including_suspended_one(
-    tmp_path: Path, number: signal.Signals, code: int
+    tmp_path: Path, name: str, code: int
 ) -> None:
     with run_with_suspended_node(tmp_path) as run:
         assert len(running_pids(tmp_path)) == 2
-        run.send_signal(number)
+        run.send_signal(signal.Signals[name])
         assert run.wait(TIMEOUT_SECONDS) == code
         wait_until(lambda: not running_pids(tmp_path), "a node process is still running")
 
 
 @pytest.mark.process
+@pytest.mark.posix("the process tier needs POSIX signals")
 def test_unexpected_node_exit_is_a_violation_and_stops_other_nodes(tmp_path: Path) -> None:
     with run_with_suspended_node(tmp_path) as run:
         pid = next(pid for pid in running_pids(tmp_path) if process_state(pid) != "T")
-        os.kill(pid, signal.SIGKILL)
+        os.kill(pid, signal.Signals["SIGKILL"])
         out, _ = run.communicate(timeout=TIMEOUT_SECONDS)
         assert run.returncode == 1
         result = json.loads(out)
