@@ -54,6 +54,7 @@ crash-points: $(VENV)/.dev
 bench: $(VENV)/.dev
 	$(BIN)/python -m bench.commit --nodes 4 --clients 256 --seconds 5 --json
 	$(BIN)/python -m bench.runtime --json
+	$(BIN)/python -m bench.startup
 	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
 	$(BIN)/python -m bench.game --json
 	$(BIN)/python -m bench.former_members

@@ -1,5 +1,6 @@
 """Entry point of the `bitcraps` command."""
 
+import gc
 import logging
 import os
 import sys
@@ -17,8 +18,15 @@ def main() -> None:
         sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115, PTH123  (open until exit)
     # Discard log records until a node opens its log file, so they do not reach the user's terminal.
     logging.getLogger().addHandler(logging.NullHandler())
-    from node.cli.main import run_command
+    # Imports create many objects and little garbage, so collections during them only cost time
+    # (`bench.startup`). Freezing keeps those objects out of all later collections too.
+    gc.disable()
+    from node.cli.main import commands, run_command
 
+    if sys.argv[1:]:
+        commands.commands.get(sys.argv[1])  # Imports the command's module.
+    gc.freeze()
+    gc.enable()
     sys.exit(run_command(sys.argv[1:]))
 
 

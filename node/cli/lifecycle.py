@@ -15,10 +15,6 @@ from node.runtime.clock import RunningClock
 T = TypeVar("T")
 
 _READ_BYTES = 4096
-EXIT_INTERRUPTED = 130
-"""Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
-EXIT_USAGE = 64
-"""Usage error (EX_USAGE in sysexits.h) of commands whose exit code 2 means "inconclusive"."""
 
 
 def run_until_ended(main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = False) -> T | None:

@@ -8,15 +8,18 @@ for usage errors.
 Every error is one line on standard error that names the offending value and the limit.
 """
 
+import ast
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
 from importlib import import_module
 from keyword import iskeyword
+from pathlib import Path
 from types import MappingProxyType
 
 import click
 
 from node.cli.broken_pipe import BrokenPipeGroup
-from node.cli.lifecycle import EXIT_INTERRUPTED, EXIT_USAGE
+from node.cli.exit_codes import EXIT_INTERRUPTED, EXIT_USAGE
 from node.errors import LeftTableError, OperatorError, printable_line
 
 _CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
@@ -64,6 +67,26 @@ _MODULES = MappingProxyType({
 """The module of `node.cli` that defines each command."""
 
 
+def _function_name(command: str) -> str:
+    return f"{command}_" if iskeyword(command) else command.replace("-", "_")
+
+
+@cache
+def _read_docstrings(module: str) -> dict[str, str | None]:
+    """Return the docstring of each function in a module of `node.cli`, without importing it.
+
+    Importing all commands would make `bitcraps --help` several times slower (`bench.startup`).
+    """
+    tree = ast.parse(Path(__file__).with_name(f"{module}.py").read_bytes())
+    return {f.name: ast.get_docstring(f) for f in tree.body if isinstance(f, ast.FunctionDef)}
+
+
+def _summary(command: str) -> str:
+    """Return the first sentence of a command's help text."""
+    text = _read_docstrings(_MODULES[command])[_function_name(command)]
+    return click.Command(command, help=text).get_short_help_str(_SUMMARY_CHARS_MAX)
+
+
 class _LazyCommands(Mapping[str, click.Command]):
     """Mapping of command names to commands that imports each module on first use.
 
@@ -73,7 +96,7 @@ class _LazyCommands(Mapping[str, click.Command]):
     # `typing.override` requires Python 3.12.
     def __getitem__(self, name: str) -> click.Command:  # type: ignore[explicit-override]
         module = import_module(f"node.cli.{_MODULES[name]}")
-        command = getattr(module, f"{name}_" if iskeyword(name) else name.replace("-", "_"))
+        command = getattr(module, _function_name(name))
         assert isinstance(command, click.Command)
         return command
 
@@ -95,15 +118,7 @@ class _SectionedGroup(BrokenPipeGroup):
         width = max(map(len, self.commands))
         for title, names in COMMAND_GROUPS:
             with formatter.section(title):
-                formatter.write_dl(
-                    [
-                        (
-                            name.ljust(width),
-                            self.commands[name].get_short_help_str(_SUMMARY_CHARS_MAX),
-                        )
-                        for name in names
-                    ]
-                )
+                formatter.write_dl([(name.ljust(width), _summary(name)) for name in names])
 
 
 @click.group(

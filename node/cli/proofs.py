@@ -16,7 +16,7 @@ import click
 import msgspec
 
 from consensus.crypto.signing import PublicKey
-from node.cli.lifecycle import EXIT_USAGE
+from node.cli.exit_codes import EXIT_USAGE
 from node.cli.options import data_option, select_table, table_option
 from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
 from node.game.operations import Fund, Rebuy, SetPaused, Withdraw

@@ -260,3 +260,21 @@ def test_node_keeps_running_when_started_with_stdin_closed(tmp_path: Path) -> No
         node.terminate()
         _, errors = node.communicate()
     assert "Traceback" not in errors
+
+
+@pytest.mark.process
+def test_help_imports_no_command_and_no_library_but_click() -> None:
+    report = run("--help", PYTHONVERBOSE=1).stderr
+    imported = set(re.findall(r"^import '([\w.]+)'", report, re.MULTILINE))
+    assert {name for name in imported if name.startswith("node.cli.")} == {
+        "node.cli.broken_pipe", "node.cli.exit_codes", "node.cli.main",
+    }  # fmt: skip
+    assert not imported & {"trio", "msgspec", "psutil", "consensus", "transport"}
+
+
+def test_summary_in_the_list_of_commands_is_the_first_line_of_the_commands_help() -> None:
+    from node.cli.main import commands
+
+    lines = commands.get_help(click.Context(commands, terminal_width=80)).splitlines()
+    for name, command in commands.commands.items():
+        assert [name, *str(command.help).splitlines()[0].split()] in map(str.split, lines)
