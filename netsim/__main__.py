@@ -42,7 +42,7 @@ from netsim.stress.commands import stress
 from netsim.tiers.outcome import Outcome, Run
 from node.analysis.sources import find_sources
 from node.cli.broken_pipe import BrokenPipeGroup
-from node.errors import OperatorError
+from node.errors import OperatorError, install_hint
 from node.storage.files import write_file
 from node.system import count_cores
 
@@ -264,7 +264,7 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     if engine == "dask" and not re.fullmatch(r"(\w+://)?\S+:\d+", scheduler or ""):
         raise _UsageError("the dask engine needs --scheduler tcp://HOST:PORT")
     if engine == "dask" and find_spec("distributed") is None:
-        raise _UsageError("Dask is not installed; run: pip install 'bitcraps[dask]'")
+        raise _UsageError(f"Dask is not installed: {install_hint('dask')}")
     if engine == "local":
         check_platform(parsed)
     _prepare_directory(runs, "--runs")

@@ -1,5 +1,8 @@
 """Errors whose message is shown to the person who runs the node."""
 
+import sys
+from pathlib import Path
+
 
 class OperatorError(Exception):
     """An error in the configuration, files or environment. Its message is shown to the user."""
@@ -37,6 +40,21 @@ class NodeEndedError(OperatorError):
     def __init__(self) -> None:
         """Use a fixed message that refers to the node's terminal and log."""
         super().__init__(NODE_ENDED)
+
+
+def install_hint(extra: str) -> str:
+    """Return the instruction that adds the optional dependencies `extra` to this installation.
+
+    The command names the source directory. BitCraps is on no package index, so a command that named
+    the project could install someone else's package.
+    """
+    if Path(sys.prefix, "uv-receipt.toml").exists():
+        command = "uv tool install"
+    elif Path(sys.prefix, "pipx_metadata.json").exists():
+        command = "pipx install --force"
+    else:
+        command = " ".join((sys.executable, "-P", "-m pip install -e"))
+    return f'in the BitCraps source directory, run `{command} ".[{extra}]"`'
 
 
 def printable(text: str) -> str:

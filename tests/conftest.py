@@ -12,6 +12,7 @@ from hypothesis import settings
 from playwright.sync_api import Browser, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
+from node.network import upnp
 
 KINDS = frozenset({"unit", "simulation", "process", "browser", "namespace"})
 """The marks of which every test has exactly one. They are described in `pyproject.toml`."""
@@ -21,6 +22,9 @@ SIMULATED_TESTS = Path(__file__).parent / "simulated"
 # Tests start hundreds of Python processes, and each takes twice as long without cached bytecode.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
+# No test, and no node that a test starts, may contact the developer's router. Only test_upnp.py
+# removes this variable, where the router is on loopback or in a network namespace.
+os.environ[upnp.DISABLE_VARIABLE] = "1"
 # A shell script starts background jobs with SIGINT ignored, and their children inherit that.
 # Restore the default handler so that tests can send Ctrl-C to the processes they start.
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -325,9 +325,15 @@ def check_name(module: Module) -> Iterator[str]:
             yield f"the name {part} is too vague; name it after its contents"
 
 
+INSTALL_BY_NAME = re.compile(
+    r"""bitcraps\[\w|\b(pip3?|pipx|tool) install( +-\S+)* +['"]?bitcraps\b(?![/-])""", re.IGNORECASE
+)
+"""BitCraps is on no package index, so such a command could install someone else's package."""
+
+
 def check_text(text: str) -> Iterator[str]:
-    """Report machine-specific paths and package index URLs in `text`."""
-    for match in MACHINE_SPECIFIC.finditer(text):
+    """Report machine-specific paths, package index URLs and installation by name in `text`."""
+    for match in (*MACHINE_SPECIFIC.finditer(text), *INSTALL_BY_NAME.finditer(text)):
         line = text.count("\n", 0, match.start()) + 1
         yield f"line {line}: {match.group()}"
 
@@ -610,3 +616,9 @@ def test_text_check_reports_local_paths_and_package_index_urls(text: str) -> Non
 @pytest.mark.parametrize("text", ["accounts/root", "at work/home", "make demo", "a/../b"])
 def test_text_check_accepts_ordinary_relative_paths_and_words(text: str) -> None:
     assert list(check_text(text)) == []
+
+
+def test_text_check_reports_an_installation_by_project_name() -> None:
+    for command in ("pip install '{}[ble]'", "uv tool install {}", "pipx install --force {}"):
+        assert len(list(check_text(command.format("bitcraps")))) == 1
+    assert list(check_text('uv tool install ".[ble]"')) == []

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from node.errors import OperatorError
+from node.errors import OperatorError, install_hint
 from node.network.mdns import DiscoveredTable
 from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
@@ -61,7 +61,7 @@ async def _open_adapter() -> AsyncIterator["Bluetooth"]:
         from transport.ble.asyncio_bridge import asyncio_thread
     except ImportError:
         raise OperatorError(
-            "--bluetooth needs a package that is not installed: pip install 'bitcraps[ble]'"
+            f"--bluetooth needs a package that is not installed: {install_hint('ble')}"
         ) from None
     async with asyncio_thread() as thread:
         bluetooth = Bluetooth(thread)

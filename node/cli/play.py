@@ -23,7 +23,7 @@ from node.client.play import AutoApprover, Bot, Terminal, agree_to_offers
 from node.client.status_text import QUIT_DETACHES, QUIT_STOPS_NODE, QuitTexts
 from node.client.strategies import STRATEGIES
 from node.client.strategies.moves import Strategy
-from node.errors import NodeEndedError, OperatorError
+from node.errors import NodeEndedError, OperatorError, install_hint
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
 from node.network.mdns import LAN_POLL_SECONDS, advertise_table
@@ -416,7 +416,7 @@ async def _serve_metrics(node: NodeAccess, port: int) -> None:
         from node.client.metrics import serve_metrics
     except ImportError:
         raise OperatorError(
-            "--metrics needs a package that is not installed: pip install 'bitcraps[metrics]'"
+            f"--metrics needs a package that is not installed: {install_hint('metrics')}"
         ) from None
     async with trio.open_nursery() as nursery:
         bound_port = await nursery.start(serve_metrics, node, port)

@@ -14,7 +14,7 @@ from node.cli.options import data_option, input_validation
 from node.cli.table_options import game_option, load_or_parse_params, rules_option
 from node.client.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
 from node.client.strategies import STRATEGIES
-from node.errors import OperatorError
+from node.errors import OperatorError, install_hint
 from node.game.registry import NUMBERS
 from node.game.rules import GameRules
 from node.storage.config import DataDir
@@ -168,7 +168,7 @@ def _load_pyplot() -> ModuleType:
         plt: ModuleType = importlib.import_module("matplotlib.pyplot")
     except ImportError:
         raise OperatorError(
-            "--plot needs matplotlib, which is not installed: pip install 'bitcraps[plots]'"
+            f"--plot needs matplotlib, which is not installed: {install_hint('plots')}"
         ) from None
     plt.switch_backend("Agg")
     return plt

@@ -6,7 +6,8 @@ from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequenc
 from dataclasses import dataclass
 from typing import Any
 
-from node.network import mdns, upnp
+from node.errors import install_hint
+from node.network import mdns
 from node.network.interfaces import LocalAddress, current_addresses, local_addresses
 from node.network.upnp import find_router
 from node.storage.config import Config
@@ -167,26 +168,18 @@ async def _check_internet(
     if (router := await find_router()) is not None:
         message = f"the router at {router} supports automatic port forwarding (UPnP)"
         return DiagnosticResult("internet", True, message)
-    upnp_hint = (
-        ""
-        if upnp.is_installed()
-        else ", or install automatic port forwarding: pip install 'bitcraps[router]'"
-    )
     return DiagnosticResult(
         "internet", False,
         "your router (NAT) blocks incoming connections from remote players",
         "this is fine if everyone can reach at least one other player. Otherwise, "
         f"forward {port} to {address.host} on your router and pass its public address with "
-        f"`--public`{upnp_hint}",
+        "`--public`",
     )  # fmt: skip
 
 
 async def _check_bluetooth() -> DiagnosticResult:
     if importlib.util.find_spec("bleak") is None:
-        message, advice = (
-            "Bluetooth support is not installed",
-            "pip install 'bitcraps[ble]'",
-        )
+        message, advice = "Bluetooth support is not installed", install_hint("ble")
         return DiagnosticResult("Bluetooth", False, message, advice, is_sufficient=True)
     from transport.ble.adapter import Bluetooth, NoBluetoothError
     from transport.ble.asyncio_bridge import asyncio_thread
@@ -201,11 +194,6 @@ async def _check_bluetooth() -> DiagnosticResult:
 
 
 def _check_mdns() -> DiagnosticResult:
-    if not mdns.is_installed():
-        return DiagnosticResult(
-            "discovery", False, "tables on this network cannot be found without an invite",
-            "pip install 'bitcraps[lan]'",
-        )  # fmt: skip
     if not mdns.multicast_works():
         return DiagnosticResult(
             "discovery", False, "a firewall on this computer blocks table discovery (mDNS)",

@@ -4,7 +4,6 @@ An advertisement contains an open invite. A player who uses it always needs appr
 Advertisements from other nodes are unauthenticated, so they are treated as untrusted input.
 """
 
-import importlib.util
 import ipaddress
 import logging
 import os
@@ -53,11 +52,6 @@ class DiscoveredTable:
     invite: Invite
 
 
-def is_installed() -> bool:
-    """Return True if mDNS support (the optional `lan` extra) is installed."""
-    return importlib.util.find_spec("zeroconf") is not None
-
-
 async def advertise_table(
     listen: Address, invite: Callable[[str], Invite | None], name: str, member: str
 ) -> None:
@@ -72,8 +66,6 @@ async def advertise_table(
         name: The table's name.
         member: The nickname of the local player.
     """
-    if not is_installed():
-        return
 
     def current() -> tuple[Address | None, Invite | None]:
         address = lan_address(listen)
@@ -150,11 +142,8 @@ async def browse_tables() -> tuple[DiscoveredTable, ...]:
     """Search the LAN by mDNS and return each advertised table once.
 
     Raises:
-        OperatorError: mDNS support is not installed, there is no network, or a firewall blocks
-            multicast.
+        OperatorError: There is no network, or a firewall blocks multicast.
     """
-    if not is_installed():
-        raise OperatorError("LAN discovery is not installed: pip install 'bitcraps[lan]'")
     return await trio.to_thread.run_sync(_browse, abandon_on_cancel=True)
 
 

@@ -1,30 +1,50 @@
-"""UPnP port mapping on the local NAT router.
+"""UPnP port mapping on the local NAT router (UPnP Device Architecture 1.1, sections 1 to 3).
 
-This requires the optional `router` extra. Without it, or if the router does not support UPnP,
-members can still connect through any one member that is reachable (PROTOCOL 14.2, 14.3).
+The node finds the router by multicast (SSDP), reads its description over HTTP, and calls two SOAP
+actions of its WANIPConnection or WANPPPConnection service. Any device on the LAN can respond, so
+responses are limited in size and time, and the node connects only to the device that responded.
+
+If the router does not support UPnP, members can still connect through any one member that is
+reachable (PROTOCOL 14.2, 14.3).
 """
 
-import importlib.util
 import ipaddress
 import logging
+import os
+import re
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from urllib.parse import urljoin, urlsplit
+from xml.etree import ElementTree as ET
 
 import trio
 
+from node.errors import printable_line
 from node.network.mdns import LAN_POLL_SECONDS, lan_address
 from transport.base import Address
 
 log = logging.getLogger(__name__)
 
-DISCOVERY_TIMEOUT_MS = 1_000
-"""How long to wait for routers to respond to UPnP discovery."""
+DISABLE_VARIABLE = "BITCRAPS_NO_UPNP"
+"""If this environment variable is not empty, the node sends nothing to the router."""
+SSDP_ADDRESS = Address("239.255.255.250", 1900)
+DISCOVERY_SECONDS = 1.2
+"""How long to wait for a router to respond to a search. It may delay its response by one second."""
+TIMEOUT_SECONDS = 10
+"""Time limit for the exchange with a router, which normally consists of four requests."""
+RESPONSE_BYTES_MAX = 128 * 1024
+"""Limit on one response. The largest is the router's description, which has a few kilobytes."""
 LEASE_SECONDS = 3_600
 """Lease time of a port mapping. Some routers also lose their mappings on a restart."""
+_SERVICE_TYPE = re.compile(r"urn:schemas-upnp-org:service:WAN(IP|PPP)Connection:\d")
 
 
-def is_installed() -> bool:
-    """Return True if UPnP support (the optional `router` extra) is installed."""
-    return importlib.util.find_spec("miniupnpc") is not None
+@dataclass(frozen=True, slots=True)
+class _Router:
+    """A router's IPv4 address, and this computer's address on the same network."""
+
+    host: str
+    local_host: str
 
 
 def are_private_addresses(addresses: Sequence[Address]) -> bool:
@@ -48,13 +68,11 @@ def unreachable_warning(addresses: Sequence[Address], alternative: str) -> str:
             f"Remote players can reach you only over IPv6, and only if your router allows port "
             f"{address.port} (TCP and UDP); otherwise have a reachable player {alternative}."
         )
-    advice = (
-        f"forward port {address.port} (TCP and UDP) to {address.host} on your router and pass "
-        "its public address with --public"
-        if is_installed()
-        else "install automatic port forwarding with pip install 'bitcraps[router]'"
+    return (
+        f"Remote players can't reach you: forward port {address.port} (TCP and UDP) to "
+        f"{address.host} on your router and pass its public address with --public, or have a "
+        f"reachable player {alternative}."
     )
-    return f"Remote players can't reach you: {advice}, or have a reachable player {alternative}."
 
 
 async def maintain_port_mapping(
@@ -68,7 +86,7 @@ async def maintain_port_mapping(
         listen: The address on which this node listens.
         on_change: Called after each attempt with the external address, or None if it failed.
     """
-    while is_installed():
+    while True:
         address = lan_address(listen)
         on_change(None if address is None else await add_port_mapping(address.port))
         renew_at = trio.current_time() + LEASE_SECONDS / 2
@@ -76,19 +94,16 @@ async def maintain_port_mapping(
             await trio.sleep(LAN_POLL_SECONDS)
 
 
-async def add_port_mapping(port: int, interface: str = "") -> Address | None:
+async def add_port_mapping(port: int) -> Address | None:
     """Map a TCP and UDP port on the router to this computer, and return the external address.
 
     Args:
         port: The port number, used both externally and internally.
-        interface: The local address that faces the router; "" lets the system choose.
 
     Returns:
         None if no router created the mapping, or if the router is itself behind another NAT.
     """
-    if not is_installed():
-        return None
-    host = await trio.to_thread.run_sync(_request_mapping, port, interface, abandon_on_cancel=True)
+    host = await _request_mapping(port)
     address = Address(host, port)
     if host and not address.is_routable:
         log.info("UPnP router is behind another NAT address=%s", host)
@@ -98,29 +113,121 @@ async def add_port_mapping(port: int, interface: str = "") -> Address | None:
 
 async def find_router() -> str | None:
     """Return the external IP address of a UPnP router, or None if there is none. Maps no port."""
-    if not is_installed():
-        return None
-    return await trio.to_thread.run_sync(_request_mapping, 0, "", abandon_on_cancel=True) or None
+    return await _request_mapping(0) or None
 
 
-def _request_mapping(port: int, interface: str) -> str:
-    """Map `port` on the router and return its external IP address, or "" on failure. Blocks.
+async def _request_mapping(port: int) -> str:
+    """Map `port` on the router and return its external IP address, or "" on failure.
 
     With port 0, only the address is queried.
     """
-    import miniupnpc
-
-    router = miniupnpc.UPnP(multicastif=interface or None, discoverdelay=DISCOVERY_TIMEOUT_MS)
-    try:
-        router.discover()
-        router.selectigd()
-        for protocol in ("TCP", "UDP") if port else ():
-            router.addportmapping(
-                port, protocol, router.lanaddr, port, "BitCraps", "", LEASE_SECONDS
-            )
-        return str(ipaddress.IPv4Address(router.externalipaddress()))
-    except Exception as error:  # noqa: BLE001  (miniupnpc raises bare Exception)
-        # miniupnpc reports a discovery without any response as "Success".
-        reason = "no router responded" if str(error) == "Success" else error
-        log.info("UPnP port mapping failed port=%d reason=%s", port, reason)
+    if os.environ.get(DISABLE_VARIABLE):
         return ""
+    reason = "the router did not respond in time"
+    with trio.move_on_after(TIMEOUT_SECONDS):
+        try:
+            router, location = await _discover()
+            description = await _fetch(router, location)
+            base = description.findtext("{*}URLBase", "").strip() or location
+            reason = "the router has no connection service"
+            # A DSL router lists both kinds of service, and only one of them is connected.
+            for service in description.iterfind(".//{*}service"):
+                kind = service.findtext("{*}serviceType", "").strip()
+                if _SERVICE_TYPE.fullmatch(kind):
+                    url = urljoin(base, service.findtext("{*}controlURL", "").strip())
+                    try:
+                        return await _use_service(router, url, kind, port)
+                    except ValueError as error:
+                        reason = str(error)
+        except (OSError, ValueError, trio.BrokenResourceError) as error:
+            reason = str(error)
+    log.info("UPnP port mapping failed port=%d reason=%s", port, printable_line(reason[:200]))
+    return ""
+
+
+async def _discover() -> tuple[_Router, str]:
+    """Return the first router that responds to a search, and the URL of its description."""
+    # Routers that implement version 2 also respond to a search for version 1.
+    device = "urn:schemas-upnp-org:device:InternetGatewayDevice:1"
+    search = (
+        f'M-SEARCH * HTTP/1.1\r\nHOST: {SSDP_ADDRESS}\r\nMAN: "ssdp:discover"\r\nMX: 1\r\n'
+        f"ST: {device}\r\n\r\n"
+    )
+    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as udp:
+        for _ in range(2):  # One datagram may be lost.
+            await udp.sendto(search.encode(), tuple(SSDP_ADDRESS))
+        with trio.move_on_after(DISCOVERY_SECONDS):
+            while True:
+                data, sender = await udp.recvfrom(RESPONSE_BYTES_MAX)
+                location = re.search(rb"(?im)^location: *([!-~]+)", data)
+                # Some televisions and lamps respond to every search.
+                if location and b":InternetGatewayDevice:" in data:
+                    await udp.connect(sender)  # This selects the local address that faces it.
+                    return _Router(sender[0], udp.getsockname()[0]), location[1].decode()
+    raise ValueError("no router responded")
+
+
+async def _use_service(router: _Router, url: str, kind: str, port: int) -> str:
+    """Like `_request_mapping`, for the service of type `kind` at `url`. Raises like `_fetch`."""
+
+    async def call(action: str, **arguments: object) -> ET.Element:
+        fields = "".join(f"<New{name}>{value}</New{name}>" for name, value in arguments.items())
+        body = (
+            '<?xml version="1.0"?><s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/" '
+            's:encodingStyle="http://schemas.xmlsoap.org/soap/encoding/">'
+            f'<s:Body><u:{action} xmlns:u="{kind}">{fields}</u:{action}></s:Body></s:Envelope>'
+        )
+        return await _fetch(router, url, f"{kind}#{action}", body.encode())
+
+    response = await call("GetExternalIPAddress")
+    host = ipaddress.IPv4Address(response.findtext(".//{*}NewExternalIPAddress", "").strip())
+    if host.is_unspecified:
+        raise ValueError("the router is not connected")
+    for protocol in ("TCP", "UDP") if port else ():
+        await call(
+            "AddPortMapping", RemoteHost="", ExternalPort=port, Protocol=protocol,
+            InternalPort=port, InternalClient=router.local_host, Enabled=1,
+            PortMappingDescription="BitCraps", LeaseDuration=LEASE_SECONDS,
+        )  # fmt: skip
+    return str(host)
+
+
+async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"") -> ET.Element:
+    """GET `url` from the router, or POST a SOAP `action` to it, and return the XML response.
+
+    The host in `url` is ignored, so that a device cannot direct requests to another computer.
+
+    Raises:
+        ValueError: The URL or the response is invalid or too long, or the status is not 200.
+        OSError, trio.BrokenResourceError: The connection failed.
+    """
+    import h11
+
+    parts = urlsplit(url)
+    address = Address(router.host, parts.port or 80)
+    target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
+    headers = {"Host": str(address), "Connection": "close"}
+    if action:
+        headers["Content-Type"] = 'text/xml; charset="utf-8"'
+        headers |= {"Content-Length": str(len(body)), "SOAPAction": f'"{action}"'}
+    http, content, received = h11.Connection(h11.CLIENT), b"", 0
+    try:
+        method = "POST" if action else "GET"
+        head = http.send(h11.Request(method=method, target=target, headers=[*headers.items()]))
+        async with await trio.open_tcp_stream(*address) as stream:
+            await stream.send_all(head + body)
+            while not isinstance(event := http.next_event(), h11.EndOfMessage):
+                if isinstance(event, h11.Response) and event.status_code != 200:
+                    raise ValueError(f"the router responded with status {event.status_code}")
+                if isinstance(event, h11.Data):
+                    content += event.data
+                elif event is h11.NEED_DATA:
+                    http.receive_data(data := bytes(await stream.receive_some()))
+                    if (received := received + len(data)) > RESPONSE_BYTES_MAX:
+                        raise ValueError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
+        text = content.decode(errors="replace").strip()
+        if "<!ENTITY" in text:
+            raise ValueError("the response declares XML entities")
+        return ET.fromstring(text)  # noqa: S314  (without entities, nothing can expand)
+    except (h11.ProtocolError, ET.ParseError) as error:
+        raise ValueError(f"the response is invalid: {error}") from None

@@ -220,8 +220,7 @@ class Rejoining:
     async def run(self) -> None:
         """Publish changes of the offer, and search the LAN for the group, until cancelled."""
         async with trio.open_nursery() as nursery:
-            if mdns.is_installed():
-                nursery.start_soon(self._search_lan, nursery)
+            nursery.start_soon(self._search_lan, nursery)
             published = ""
             while True:
                 now = trio.current_time()

@@ -14,6 +14,7 @@ import pytest
 from node.cli.simulate import percentile
 from node.client.simulation import SimulationPlan, simulate
 from node.client.strategies import STRATEGIES
+from node.errors import install_hint
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams
 from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
@@ -152,7 +153,7 @@ def test_plot_without_matplotlib_gives_a_one_line_error(tmp_path: Path) -> None:
     )  # fmt: skip
     assert (result.returncode, result.stdout) == (2, "")
     assert result.stderr == (
-        "bitcraps: --plot needs matplotlib, which is not installed: pip install 'bitcraps[plots]'\n"
+        f"bitcraps: --plot needs matplotlib, which is not installed: {install_hint('plots')}\n"
     )
 
 

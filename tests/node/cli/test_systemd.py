@@ -20,7 +20,7 @@ pytestmark = pytest.mark.process
 @pytest.fixture
 def home(tmp_path: Path) -> Path:
     """Return a home directory in which BitCraps is installed as the README describes."""
-    installed = tmp_path / "bitcraps/.venv/bin"
+    installed = tmp_path / ".local/bin"
     installed.mkdir(parents=True)
     (installed / "bitcraps").symlink_to(Path(sys.executable).with_name("bitcraps"))
     return tmp_path

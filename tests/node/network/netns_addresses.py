@@ -89,7 +89,6 @@ def assert_reported(hosts: list[str], **expected: tuple[bool, str]) -> None:
 
 def check_choice(friend: int, _root: Path) -> None:
     """Reconfigure the laptop step by step, and check its addresses and `doctor` each time."""
-    upnp.DISCOVERY_TIMEOUT_MS = 1  # There is no router to wait for.
     found = (True, "can be found")
     connect_wifi(friend)
     ip(

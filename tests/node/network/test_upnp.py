@@ -1,17 +1,18 @@
 """UPnP discovery and port mapping, tested against a fake router over real sockets."""
 
+import os
 import re
 import socket
-import struct
 import subprocess
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import pytest
 import trio
 
+from node.network import upnp
 from node.network.upnp import add_port_mapping
 from tests.namespaces import needs_network_namespaces
 from transport.base import Address
@@ -19,8 +20,6 @@ from transport.base import Address
 ROOT = Path(__file__).parents[3]
 
 LOOPBACK = "127.0.0.1"
-SSDP_GROUP = ("239.255.255.250", 1900)
-"""The SSDP multicast address, on which UPnP devices are discovered."""
 URN_TEMPLATE = "urn:schemas-upnp-org:{}:1"
 SERVICE_TYPE = URN_TEMPLATE.format("service:WANIPConnection")
 DEVICE_XML = "<device><deviceType>{}</deviceType>{}</device>"
@@ -44,9 +43,11 @@ class FakeUpnpRouter:
     """A fake UPnP router that records the port mappings requested from it.
 
     It reports `external_ip` as its address, and fails the SOAP action named `refused_action`.
+    If `description` is given, it replaces the valid one.
     """
 
-    def __init__(self, external_ip: str, refused_action: str = "") -> None:
+    def __init__(self, external_ip: str, refused_action: str = "", description: str = "") -> None:
+        self.description = description or device_description()
         self.external_ip, self.refused_action = external_ip, refused_action
         self.mappings: list[tuple[str, ...]] = []
 
@@ -59,11 +60,12 @@ class FakeUpnpRouter:
             if length := re.search(rb"content-length: *(\d+)", head, re.IGNORECASE):
                 while len(body) < int(length[1]):
                     body += await stream.receive_some()
-            text = self.handle_action(body.decode()) if body else device_description()
+            text = self.handle_action(body.decode()) if body else self.description
             status = "500 Error" if not text else "200 OK"
-            await stream.send_all(
-                f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
-            )
+            with suppress(trio.BrokenResourceError):  # The node stops reading a long response.
+                await stream.send_all(
+                    f"HTTP/1.1 {status}\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
+                )
 
     def handle_action(self, body: str) -> str:
         """Return the SOAP response to an action, or "" if the action is refused."""
@@ -77,10 +79,6 @@ class FakeUpnpRouter:
             self.mappings.append(tuple(arguments[name] for name in names))
         elif action == "GetExternalIPAddress":
             result_xml = f"<NewExternalIPAddress>{self.external_ip}</NewExternalIPAddress>"
-        elif action == "GetStatusInfo":
-            result_xml = (
-                "<NewConnectionStatus>Connected</NewConnectionStatus><NewUptime>9</NewUptime>"
-            )
         return f"""<?xml version="1.0"?><s:Envelope xmlns:s="http://schemas.xmlsoap.org/soap/envelope/">
 <s:Body><u:{action}Response xmlns:u="{SERVICE_TYPE}">{result_xml}</u:{action}Response>
 </s:Body></s:Envelope>"""
@@ -88,21 +86,34 @@ class FakeUpnpRouter:
 
 @asynccontextmanager
 async def running_router(router: FakeUpnpRouter, host: str = LOOPBACK) -> AsyncIterator[None]:
-    """Run a router's SSDP responder and HTTP server on the interface with address `host`."""
+    """Run a router's SSDP responder and HTTP server on the interface with address `host`.
+
+    On loopback, this process sends its searches to that responder only. Use any other address only
+    in a network namespace, because nodes then search by multicast.
+    """
     (listener,) = await trio.open_tcp_listeners(0, host=host)
     port = listener.socket.getsockname()[1]
-    with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as ssdp_socket:
-        ssdp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        membership = struct.pack("4s4s", socket.inet_aton(SSDP_GROUP[0]), socket.inet_aton(host))
-        ssdp_socket.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
-        await ssdp_socket.bind(SSDP_GROUP)
+    with (
+        trio.socket.socket(type=trio.socket.SOCK_DGRAM) as ssdp_socket,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        if host == LOOPBACK:
+            await ssdp_socket.bind((host, 0))
+            patch.setattr(upnp, "SSDP_ADDRESS", Address(*ssdp_socket.getsockname()))
+            patch.delenv(upnp.DISABLE_VARIABLE)
+        else:
+            membership = socket.inet_aton(upnp.SSDP_ADDRESS.host) + socket.inet_aton(host)
+            ssdp_socket.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)
+            await ssdp_socket.bind(tuple(upnp.SSDP_ADDRESS))
 
         async def answer_discovery() -> None:
             while True:
                 request, sender = await ssdp_socket.recvfrom(2000)
                 device_type = URN_TEMPLATE.format("device:InternetGatewayDevice")
                 if device_type.encode() in request:
-                    response = f"HTTP/1.1 200 OK\r\nST: {device_type}\r\nLOCATION: http://{host}:{port}/\r\n\r\n"
+                    # The node must ignore this host name and connect to the sender.
+                    url = f"http://elsewhere.invalid:{port}/"
+                    response = f"HTTP/1.1 200 OK\r\nST: {device_type}\r\nLOCATION: {url}\r\n\r\n"
                     await ssdp_socket.sendto(response.encode(), sender)
 
         async with trio.open_nursery() as nursery:
@@ -112,30 +123,44 @@ async def running_router(router: FakeUpnpRouter, host: str = LOOPBACK) -> AsyncI
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
     router = FakeUpnpRouter("8.8.4.4")
     async with running_router(router):
-        assert await add_port_mapping(23456, LOOPBACK) == Address("8.8.4.4", 23456)
+        assert await add_port_mapping(23456) == Address("8.8.4.4", 23456)
     assert router.mappings == [
         (protocol, "23456", LOOPBACK, "23456", "3600") for protocol in ("TCP", "UDP")
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "router",
     [
         FakeUpnpRouter("8.8.4.4", "AddPortMapping"),
         FakeUpnpRouter("100.64.3.7"),
         FakeUpnpRouter("\x1b[2Jhere"),
+        FakeUpnpRouter("8.8.4.4", description="not XML"),
+        FakeUpnpRouter("8.8.4.4", description=device_description() + " " * upnp.RESPONSE_BYTES_MAX),
+        FakeUpnpRouter(
+            "8.8.4.4",
+            description=device_description().replace("?>", '?><!DOCTYPE a [<!ENTITY b "c">]>'),
+        ),
     ],
 )
-async def test_mapping_fails_if_router_refuses_is_behind_nat_or_reports_an_invalid_address(
+async def test_mapping_fails_if_router_refuses_is_behind_nat_or_sends_an_invalid_response(
     router: FakeUpnpRouter,
 ) -> None:
     async with running_router(router):
-        assert await add_port_mapping(23456, LOOPBACK) is None
+        assert await add_port_mapping(23456) is None
+
+
+async def test_router_is_not_contacted_if_the_environment_disables_upnp() -> None:
+    assert os.environ[upnp.DISABLE_VARIABLE], "the test suite must disable UPnP"
+    router = FakeUpnpRouter("8.8.4.4")
+    async with running_router(router):
+        os.environ[upnp.DISABLE_VARIABLE] = "1"
+        assert await add_port_mapping(23456) is None
+        assert await upnp.find_router() is None
+    assert not router.mappings
 
 
 @pytest.mark.namespace
@@ -147,6 +172,8 @@ def test_host_invite_has_the_upnp_address_or_host_prints_port_forwarding_advice(
     command = [
         "unshare",
         "-rn",
+        "env",
+        f"{upnp.DISABLE_VARIABLE}=",
         sys.executable,
         "-m",
         "tests.node.network.netns_upnp",
