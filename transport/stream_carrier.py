@@ -10,8 +10,9 @@ from typing import Protocol
 import trio
 
 from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, PathInfo
+from transport.features import HAS_EPOLL, HAS_SOCKET_DESCRIPTORS, TCP_INFO
 from transport.framing import FrameReader, join_frames
-from transport.wakeup import HAS_EPOLL, Wakeup
+from transport.wakeup import Wakeup
 
 _TCP_INFO_BYTES = 160
 _TCP_ROUND_TRIP = struct.Struct("=68xI28xI52xI")
@@ -75,7 +76,7 @@ def _system_socket(stream: object) -> trio.socket.SocketType | None:
 
     Simulated sockets have no real file descriptor.
     """
-    if isinstance(stream, trio.SocketStream) and os.name == "posix":
+    if isinstance(stream, trio.SocketStream) and HAS_SOCKET_DESCRIPTORS:
         with contextlib.suppress(OSError):
             os.fstat(stream.socket.fileno())
             return stream.socket
@@ -114,12 +115,14 @@ class StreamCarrier:
 
     def _tcp_info(self) -> bytes:
         """Return the kernel's `struct tcp_info` for this socket, or empty bytes outside Linux."""
-        with contextlib.suppress(AttributeError, OSError):
+        if TCP_INFO is None:
+            return b""
+        with contextlib.suppress(OSError):
             assert isinstance(self._stream, trio.SocketStream), (
                 "the only trio streams in use are TCP sockets"
             )
             info: bytes = self._stream.socket.getsockopt(
-                socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES
+                socket.IPPROTO_TCP, TCP_INFO, _TCP_INFO_BYTES
             )
             if len(info) == _TCP_INFO_BYTES:
                 return info

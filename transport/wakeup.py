@@ -8,11 +8,10 @@ directly. All sleeps share one timer, which is rescheduled only when necessary.
 import math
 import select
 from collections.abc import Callable
+from typing import Any
 
 import trio
 
-HAS_EPOLL = hasattr(select, "epoll")
-"""True on Linux. Elsewhere, each link's own task reads its socket and then calls `wake`."""
 TIMER_POSTPONE_SECONDS = 0.02
 """An unneeded timer is postponed only if it would fire within this time.
 
@@ -27,7 +26,7 @@ class Wakeup:
         """Create a wakeup with no waiting task and no registered sockets."""
         self._woken: trio.Event | None = None
         self._waiting_fd: int | None = None
-        self._epoll: select.epoll | None = None
+        self._epoll: Any = None  # A `select.epoll`, which only Linux has.
         self._readers: dict[int, Callable[[], None]] = {}
         self._timer = trio.CancelScope()
         self._fires_at = math.inf
@@ -44,9 +43,13 @@ class Wakeup:
     def register(self, fd: int, read: Callable[[], None]) -> None:
         """Register socket `fd`, so that `poll` and `wait` call `read` when it is readable.
 
+        Call this only if `features.HAS_EPOLL` is true.
+
         Raises:
             OSError: The descriptor cannot be registered with epoll.
         """
+        if not (hasattr(select, "epoll") and hasattr(select, "EPOLLIN")):
+            raise NotImplementedError
         if self._epoll is None:
             self._epoll = select.epoll()
             self.wake()

@@ -28,6 +28,7 @@ import trio
 from netsim.model.distributions import US_PER_S
 from netsim.model.nat import NatKind, NatModel
 from netsim.model.network_model import Integrity, NetworkModel
+from transport import features
 from transport.udp import sockets as udp
 from transport.udp.sockets import BATCH_DATAGRAMS, SocketAddress
 
@@ -166,12 +167,14 @@ class VirtualNetwork(trio.abc.SocketFactory):
             return VirtualUdpSocket(self, HOST.get(), local, remote)
 
         originals = udp.UdpSocket, udp.local_address_for
+        has_reuseport, features.HAS_REUSEPORT = features.HAS_REUSEPORT, True  # as on Linux
         udp.UdpSocket = open_socket  # type: ignore[assignment, misc]
         udp.local_address_for = lambda _family, _to: address_of(HOST.get())  # type: ignore[assignment]
         try:
             yield
         finally:
             udp.UdpSocket, udp.local_address_for = originals  # type: ignore[misc]
+            features.HAS_REUSEPORT = has_reuseport
 
     def heal_links(self, pairs: Sequence[tuple[int, int]]) -> None:
         """Undo one cut of each link, and send the waiting segments of the links that reopen."""

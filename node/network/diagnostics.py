@@ -13,6 +13,7 @@ from node.network.upnp import find_router
 from node.storage.config import Config
 from node.views.diagnosis import stalling_text
 from transport.base import Address, parse_address
+from transport.features import ignore_closing_connections
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +119,7 @@ def _check_port(listen: Address) -> Iterator[DiagnosticResult]:
     for protocol, kind in (("TCP", socket.SOCK_STREAM), ("UDP", socket.SOCK_DGRAM)):
         with socket.socket(listen.family, kind) as probe:
             if kind == socket.SOCK_STREAM:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                ignore_closing_connections(probe)
             try:
                 probe.bind(tuple(listen))
                 yield DiagnosticResult(protocol, True, f"this computer can listen on {port_text}")

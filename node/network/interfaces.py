@@ -20,9 +20,12 @@ ADDRESS_POLL_SECONDS = 1
 """Interval between checks of the local addresses, which change when a laptop switches networks."""
 INTERFACE_ADDRESSES_MAX = ADDRESSES_MAX - 1
 """Most interface addresses in an invite or announcement. One place is left for the UPnP address."""
-_TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|vpn")
+_TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|zerotier|.*vpn", re.IGNORECASE)
 """VPN interfaces, for those that emulate Ethernet and so lack the point-to-point flag."""
-_HOST_ONLY_NAME = re.compile(r"docker|br-[0-9a-f]{12}|virbr|vboxnet|vmnet|lx[cd]br|podman|cni")
+_HOST_ONLY_NAME = re.compile(
+    r"docker|br-[0-9a-f]{12}|virbr|vboxnet|vmnet|lx[cd]br|podman|cni"
+    r"|vEthernet \((WSL|Default Switch)|VMware|VirtualBox"
+)
 """Bridges to local containers and virtual machines, which no other computer can reach."""
 _EXAMPLE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # RFC 3849, 5737
 _UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")  # RFC 4193
@@ -84,7 +87,9 @@ def _usable_addresses() -> Iterator[LocalAddress]:
         states = psutil.net_if_stats()
     for label, entries in psutil.net_if_addrs().items():
         name = label.partition(":")[0]  # Linux labels an alias of eth0 as eth0:1.
-        flags = states[name].flags.split(",") if name in states else ["running"]
+        flags = ["running"]
+        if (state := states.get(name)) is not None and (state.flags or not state.isup):
+            flags = state.flags.split(",")  # Windows reports no flags, only `isup`.
         is_tunnel = "pointopoint" in flags or bool(_TUNNEL_NAME.match(name))
         is_connected = "running" in flags and "loopback" not in flags
         for entry in entries:

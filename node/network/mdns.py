@@ -23,6 +23,7 @@ from node.network.interfaces import local_addresses
 from node.network.invite import Invite, format_invite, parse_invite
 from node.replica.names import validate_name
 from transport.base import Address
+from transport.features import share_port
 
 if TYPE_CHECKING:
     from zeroconf import ServiceInfo, Zeroconf
@@ -217,7 +218,7 @@ def multicast_works() -> bool:
     family = socket.AF_INET if lan.ip.version == 4 else socket.AF_INET6
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        share_port(probe)
         probe.settimeout(LOOPBACK_TIMEOUT_SECONDS)
         deadline = time.monotonic() + LOOPBACK_TIMEOUT_SECONDS
         with suppress(OSError):
@@ -234,6 +235,6 @@ def multicast_works() -> bool:
                 probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, membership)
                 probe.sendto(query, (IPV6_GROUP, PORT, 0, index))
             while time.monotonic() < deadline:
-                if probe.recv(64) == query:
+                if probe.recv(1 << 16) == query:  # On Windows, a short buffer is an error.
                     return True
     return False

@@ -21,20 +21,23 @@ def wall_clock_ms() -> int:
 
 
 class RunningClock(trio.abc.Clock):
-    """A clock for `trio.run` that advances only while this process is running."""
+    """A clock for `trio.run` that advances only while this process is running.
+
+    It reads `perf_counter`, because `monotonic` has steps of 15.6 ms on Windows before Python 3.13.
+    """
 
     def __init__(self) -> None:
         """Start the clock at 0."""
         self._seconds = 0.0
-        self._read_at = time.monotonic()
+        self._read_at = time.perf_counter()
 
     def start_clock(self) -> None:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Start counting time from this moment."""
-        self._read_at = time.monotonic()
+        self._read_at = time.perf_counter()
 
     def current_time(self) -> float:  # type: ignore[explicit-override]  # typing.override is 3.12
         """Return the seconds that the process has been running since the clock started."""
-        now = time.monotonic()
+        now = time.perf_counter()
         self._seconds += min(now - self._read_at, STEP_SECONDS_MAX)
         self._read_at = now
         return self._seconds

@@ -22,6 +22,7 @@ from node.replica.names import normalize_name, validate_name
 from node.storage.files import open_regular, read_status_file, require_regular, write_file
 from node.storage.toml import parse_toml
 from transport.base import Address, parse_address
+from transport.features import ignore_closing_connections
 
 CONFIG_BYTES_MAX = 64 << 10
 MARKER_BYTES_MAX = 4 << 20
@@ -404,7 +405,7 @@ def reserve_port(listen: Address, preferred: int = 0) -> Iterator[Address]:
         with socket.socket(listen.family) as reservation:
             try:
                 if is_preferred:  # Connections of the previous game may still be closing.
-                    reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    ignore_closing_connections(reservation)
                 reservation.bind((listen.host, preferred if is_preferred else rng.choice(PORTS)))
             except OSError as error:
                 reason = error.strerror or str(error)

@@ -9,8 +9,9 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from transport.base import LinkClosed, LinkFault
+from transport.features import HAS_EPOLL
 from transport.stream_carrier import StreamCarrier
-from transport.wakeup import HAS_EPOLL, Wakeup
+from transport.wakeup import Wakeup
 
 needs_direct_reads = pytest.mark.skipif(
     not HAS_EPOLL, reason="this platform does not support direct socket reads"

@@ -7,7 +7,6 @@ characteristic there, because a notification reaches all subscribers of a charac
 
 import asyncio
 import logging
-import sys
 from collections.abc import Callable, Collection
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
@@ -34,6 +33,7 @@ from transport.ble.gatt import (
     ConnectedCentrals,
     GattServer,
 )
+from transport.features import HAS_BLUEZ
 
 log = logging.getLogger(__name__)
 SERVICE_UUID_PREFIX = "b9ac6e05-8d1c-4f0e-"
@@ -83,7 +83,7 @@ class Backend:
 
 def system_backend() -> Backend:
     """Return the backend for this computer's Bluetooth stack."""
-    if sys.platform != "linux":
+    if not HAS_BLUEZ:
         return Backend(None, None, None)
     from transport.ble.bluez import BluezServer
 
@@ -119,7 +119,7 @@ class Bluetooth:
                 _UNAVAILABLE_MESSAGES.get(error.reason, _PERMISSION_MESSAGE)
             ) from error
         except Exception as error:  # bleak passes on platform-specific exceptions.
-            hint = "; on Linux install and start bluez" if sys.platform == "linux" else ""
+            hint = "; on Linux install and start bluez" if HAS_BLUEZ else ""
             raise NoBluetoothError(
                 f"the Bluetooth service does not respond ({error}){hint}"
             ) from error

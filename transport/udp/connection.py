@@ -2,7 +2,8 @@
 
 The listener keeps no state for a client until the client has proven, with a cookie, that it
 receives datagrams at its source address. Each accepted connection gets its own socket, so a flood
-on the listener's socket cannot crowd out its datagrams.
+on the listener's socket cannot crowd out its datagrams. Windows does not allow that, so there all
+accepted connections use the listener's socket.
 """
 
 import errno
@@ -16,11 +17,12 @@ from dataclasses import dataclass, field
 
 import trio
 
+from transport import features
 from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address
 from transport.udp import sockets
 from transport.udp.path_mtu import DATAGRAM_SIZES
 from transport.udp.reliability import ACK_DELAY_SECONDS, PREFIX_BYTES, ReliableStream
-from transport.udp.sockets import BATCH_DATAGRAMS, SocketAddress, UdpSocket
+from transport.udp.sockets import BATCH_DATAGRAMS, BorrowedSocket, SocketAddress, UdpSocket
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +67,7 @@ class DatagramStream(trio.abc.AsyncResource):
         prefix: bytes,
         family: int,
         remote: SocketAddress,
-        udp_socket: UdpSocket,
+        udp_socket: UdpSocket | BorrowedSocket,
         local: SocketAddress | None = None,
         on_closed: Callable[[], None] = lambda: None,
         on_stray: Callable[[bytes, SocketAddress, str], None] = lambda *_: None,
@@ -318,7 +320,7 @@ class DatagramStream(trio.abc.AsyncResource):
             self._called_host = ""
         self._remote, self._validated_remote = self._validated_remote or fallback, None
         self._local_host = local_host or self._local_host
-        if self._local is not None:
+        if self._local is not None and features.HAS_REUSEPORT:
             # A connected socket keeps its original addresses, so replace it.
             self._socket.close()
             local = self._called_host or self._local[0], self._local[1]
@@ -506,7 +508,7 @@ class UdpListener:
     def _create_stream(
         self, prefix: bytes, remote: SocketAddress, called_host: str = ""
     ) -> DatagramStream | None:
-        """Create a stream to `remote` with its own connected socket on the listening port.
+        """Create a stream to `remote` on the listening port, with its own socket if possible.
 
         Returns:
             The stream, or None if no socket can be opened or the connection ID is already in use.
@@ -518,7 +520,11 @@ class UdpListener:
             return None
         local = called_host or self._local[0], self._local[1]
         try:
-            udp_socket = sockets.UdpSocket(self.family, local, remote)
+            udp_socket = (
+                sockets.UdpSocket(self.family, local, remote)
+                if features.HAS_REUSEPORT
+                else BorrowedSocket(self._socket)
+            )
         except OSError as error:
             log.warning(
                 "cannot open a socket for a UDP stream remote=%s reason=%s",

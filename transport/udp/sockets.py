@@ -4,11 +4,11 @@ A datagram that cannot be sent immediately is dropped, just as the network might
 """
 
 import socket
-import sys
 from contextlib import suppress
 
 import trio
 
+from transport import features
 from transport.udp.congestion import DATAGRAM_BYTES_MAX
 
 SocketAddress = tuple[str, int] | tuple[str, int, int, int]
@@ -19,8 +19,8 @@ RECEIVE_BUFFER_BYTES = 4 << 20
 
 The kernel may grant less.
 """
-_IP_PKTINFO = 26 if sys.platform == "darwin" else 8
-"""Socket option of ip(7) for a datagram's local address. `socket` names it from Python 3.12 on."""
+_READ_BYTES = DATAGRAM_BYTES_MAX + 1 if features.TRUNCATES_DATAGRAMS else 1 << 16
+"""Buffer size for one datagram. Windows raises an error instead of truncating a longer one."""
 _PKTINFO_SPACE_BYTES = 64
 """Buffer size for one control message with an `in_pktinfo` or an `in6_pktinfo`."""
 
@@ -35,7 +35,7 @@ class UdpSocket:
 
         Args:
             family: The address family.
-            local: The address to bind with `SO_REUSEPORT`, or None for an ephemeral port.
+            local: The address to bind with `features.share_port`, or None for an ephemeral port.
             remote: The peer to connect to. The kernel then delivers that peer's datagrams to this
                 socket, and not to others on the same port.
 
@@ -52,14 +52,11 @@ class UdpSocket:
             self._socket.setblocking(False)
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
             if local is not None:
-                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+                features.share_port(self._socket)
                 if family == socket.AF_INET6:
                     self._socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-                    self._socket.setsockopt(
-                        socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, remote is None
-                    )
-                else:
-                    self._socket.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, remote is None)
+                if remote is None:
+                    features.request_called_host(self._socket)
                 self._socket.bind(local)
             if remote is not None:
                 self._socket.connect(remote)
@@ -82,13 +79,16 @@ class UdpSocket:
         Oversized datagrams are truncated to `DATAGRAM_BYTES_MAX + 1` bytes.
         """
         datagrams = []
-        try:
-            for _ in range(BATCH_DATAGRAMS):
-                datagrams.append(self._socket.recvfrom(DATAGRAM_BYTES_MAX + 1))  # noqa: PERF401
-        except ConnectionRefusedError:
-            self.refused = True
-        except OSError:
-            pass  # No datagram is left, or a transient network error occurred.
+        for _ in range(BATCH_DATAGRAMS):
+            try:
+                datagram, source = self._socket.recvfrom(_READ_BYTES)
+            except (ConnectionRefusedError, ConnectionResetError):
+                # Windows reports a closed port as a reset, even on a socket that is not connected.
+                self.refused = self._is_connected
+            except OSError:
+                break  # No datagram is left, or a transient network error occurred.
+            else:
+                datagrams.append((datagram[: DATAGRAM_BYTES_MAX + 1], source))
         return datagrams
 
     def send(self, datagram: bytes, destination: SocketAddress) -> None:
@@ -103,13 +103,15 @@ class UdpSocket:
         """Like `receive`, but add the local IP address to which each datagram was sent.
 
         The socket must be bound and not connected. The address is "" if it is a link-local IPv6
-        address, which is meaningless without its interface.
+        address, which is meaningless without its interface, or if the system does not report it.
         """
+        if not hasattr(self._socket, "recvmsg"):
+            return [(datagram, source, "") for datagram, source in self.receive()]
         calls = []
         with suppress(OSError):  # No datagram is left, or a transient network error occurred.
             for _ in range(BATCH_DATAGRAMS):
                 datagram, control, _, source = self._socket.recvmsg(
-                    DATAGRAM_BYTES_MAX + 1, _PKTINFO_SPACE_BYTES
+                    _READ_BYTES, _PKTINFO_SPACE_BYTES
                 )
                 called_host = ""
                 for level, _, info in control:
@@ -126,20 +128,49 @@ class UdpSocket:
         The kernel would choose the source address by its routes. A NAT or a firewall in front of
         the caller drops a reply from any address but the one that was called.
         """
-        control = []
+        if not (called_host and hasattr(self._socket, "sendmsg")):
+            self.send(datagram, destination)
+            return
         if ":" in called_host:
             info = socket.inet_pton(socket.AF_INET6, called_host) + bytes(4)
-            control.append((socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, info))
-        elif called_host:
+            control = socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, info
+        else:
             info = bytes(4) + socket.inet_pton(socket.AF_INET, called_host) + bytes(4)
-            control.append((socket.IPPROTO_IP, _IP_PKTINFO, info))
+            control = socket.IPPROTO_IP, features.IP_PKTINFO, info
         with suppress(OSError):
-            self._socket.sendmsg([datagram], control, 0, destination)
+            self._socket.sendmsg([datagram], [control], 0, destination)
 
     def close(self) -> None:
         """Close the socket and interrupt a pending `wait_readable` call."""
         self.wake()
         self._socket.close()
+
+
+class BorrowedSocket:
+    """A stream's use of its listener's socket, on systems where sockets cannot share a port.
+
+    It only sends. The listener receives the stream's datagrams and forwards them.
+    """
+
+    def __init__(self, owner: UdpSocket) -> None:
+        """Send through `owner`, which stays open when this object is closed."""
+        self.send = owner.send
+        self._woken = trio.Event()
+
+    async def wait_readable(self) -> None:
+        """Wait until `wake` or `close` is called."""
+        self._woken = trio.Event()
+        await self._woken.wait()
+
+    def wake(self) -> None:
+        """Interrupt a pending `wait_readable` call."""
+        self._woken.set()
+
+    def receive(self) -> list[tuple[bytes, SocketAddress]]:
+        """Return no datagrams."""
+        return []
+
+    close = wake
 
 
 def is_own_address(family: int, host: str) -> bool:

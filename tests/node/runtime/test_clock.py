@@ -30,7 +30,7 @@ def test_running_clock_caps_a_large_step_of_the_monotonic_clock(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     now = 100.0
-    monkeypatch.setattr(time, "monotonic", lambda: now)
+    monkeypatch.setattr(time, "perf_counter", lambda: now)
     clock = RunningClock()
     now += 0.5
     assert clock.current_time() == 0.5

@@ -117,7 +117,7 @@ def test_repeated_log_messages_are_collapsed_to_one_line_per_minute(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [0.0]
-    monkeypatch.setattr("time.monotonic", lambda: now[0])
+    monkeypatch.setattr("time.perf_counter", lambda: now[0])
     logger = logging.getLogger("node.x")
     with logging_to(tmp_path):
         for number in range(3_000):

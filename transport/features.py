@@ -1,0 +1,49 @@
+"""The socket features that differ between operating systems.
+
+This is the only module of the package that knows which system it runs on.
+"""
+
+import socket
+import sys
+
+HAS_BLUEZ = sys.platform == "linux"
+"""True if the Bluetooth stack is BlueZ, the only one on which a node can accept connections."""
+HAS_SOCKET_DESCRIPTORS = sys.platform != "win32"
+"""True if `os.read` and `os.write` work on sockets."""
+HAS_REUSEPORT = sys.platform != "win32"
+"""True if UDP sockets can share a port, and a connected one receives its peer's datagrams.
+
+On Windows, it is undefined which of the sockets on a port receives a datagram.
+"""
+TRUNCATES_DATAGRAMS = sys.platform != "win32"
+"""True if receiving a datagram into a buffer that is too short is not an error."""
+IP_PKTINFO = 26 if sys.platform == "darwin" else 8
+"""Socket option of ip(7) for a datagram's local address. `socket` names it from Python 3.12 on."""
+HAS_EPOLL = sys.platform == "linux"
+"""True if `select.epoll` exists. Without it, each link's own task reads its socket."""
+TCP_INFO: int | None = 11 if sys.platform == "linux" else None
+"""Socket option of tcp(7) for `struct tcp_info`. Other systems lack it or use another layout."""
+
+
+def share_port(udp_socket: socket.socket) -> None:
+    """Let other UDP sockets of this user bind the same port, if `HAS_REUSEPORT` is true."""
+    if sys.platform != "win32" and HAS_REUSEPORT:
+        udp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+
+
+def request_called_host(udp_socket: socket.socket) -> None:
+    """Make `recvmsg` report the local address of each datagram. Windows has no `recvmsg`."""
+    if sys.platform != "win32":
+        if udp_socket.family == socket.AF_INET6:
+            udp_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+        else:
+            udp_socket.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
+
+
+def ignore_closing_connections(tcp_socket: socket.socket) -> None:
+    """Let `bind` succeed while old connections on the port are closing, but not if one listens.
+
+    Windows does that by default. There, `SO_REUSEADDR` would bind a port that is in use.
+    """
+    if sys.platform != "win32":
+        tcp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
