@@ -5,6 +5,8 @@ import logging
 import os
 import sys
 
+from node.system import use_utf8_streams
+
 
 def main() -> None:
     """Run the command line and exit with its status code.
@@ -16,6 +18,7 @@ def main() -> None:
         sys.exit(2)
     if sys.stdin is None:  # The parent process closed stdin, so treat it as empty.
         sys.stdin = open(os.devnull, encoding="utf-8")  # noqa: SIM115, PTH123  (open until exit)
+    use_utf8_streams()
     # Discard log records until a node opens its log file, so they do not reach the user's terminal.
     logging.getLogger().addHandler(logging.NullHandler())
     # Imports create many objects and little garbage, so collections during them only cost time

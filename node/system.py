@@ -6,6 +6,7 @@ mode 0600 or 0700, or on Windows an access control list (DACL) that inherits no 
 """
 
 import errno
+import io
 import os
 import re
 import stat
@@ -28,6 +29,8 @@ IS_WINDOWS = sys.platform == "win32"
 IS_LINUX = sys.platform == "linux"
 OWN_PROCESS_GROUP: dict[str, Any] = {"creationflags": 0x200} if IS_WINDOWS else {"process_group": 0}
 """`Popen` arguments that keep Ctrl-C from a child. 0x200 is CREATE_NEW_PROCESS_GROUP."""
+STOP_SIGNAL_NAMES = ("SIGINT", "SIGTERM", "SIGBREAK") if IS_WINDOWS else ("SIGINT", "SIGTERM")
+"""The signals that ask a process to stop. Ctrl-Break sends SIGBREAK."""
 BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
 """How long Windows may refuse to replace or remove a file because another program has it open.
 Two seconds are enough for a reader or a virus scanner to finish with one of our small files.
@@ -229,6 +232,45 @@ def limit_memory(extra_bytes: int) -> Iterator[None]:
             _limit_job_memory(0)
     else:
         yield
+
+
+def use_utf8_streams() -> None:
+    """Make the standard streams carry the same bytes on every system: UTF-8, with LF as newline.
+
+    On Windows, pipes and files would otherwise get the local code page and CR LF.
+    """
+    if IS_WINDOWS:
+        for stream, newline in ((sys.stdin, None), (sys.stdout, "\n"), (sys.stderr, "\n")):
+            if isinstance(stream, io.TextIOWrapper) and not stream.isatty():
+                stream.reconfigure(encoding="utf-8", errors=stream.errors, newline=newline)
+
+
+def is_broken_pipe(error: OSError) -> bool:
+    """Return True if `error` is how a write fails after the reader has closed the pipe."""
+    is_invalid_write = error.errno == errno.EINVAL and error.filename is None
+    return isinstance(error, BrokenPipeError) or (IS_WINDOWS and is_invalid_write)
+
+
+def has_desktop() -> bool:
+    """Return True if this process can open a window."""
+    if sys.platform in {"win32", "darwin"}:
+        return True
+    return bool(os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY"))
+
+
+def fork_with_pipe() -> tuple[bool, int]:
+    """Fork, and return whether this is the child, and this process's end of a new pipe.
+
+    The child reads. The parent writes, without blocking. Windows cannot fork.
+    """
+    if sys.platform == "win32":
+        raise OSError(errno.ENOSYS, "Windows cannot fork a process")
+    else:  # noqa: RET506  (mypy skips only a branch)
+        read_end, write_end = os.pipe()
+        os.set_blocking(write_end, False)
+        is_child = not os.fork()
+        os.close(write_end if is_child else read_end)
+        return is_child, read_end if is_child else write_end
 
 
 if sys.platform == "win32":

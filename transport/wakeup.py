@@ -17,6 +17,7 @@ TIMER_POSTPONE_SECONDS = 0.02
 
 A timer further in the future is left alone, because a later `wait` call may still need it.
 """
+_EPOLLIN: int = getattr(select, "EPOLLIN", 0)
 
 
 class Wakeup:
@@ -48,12 +49,12 @@ class Wakeup:
         Raises:
             OSError: The descriptor cannot be registered with epoll.
         """
-        if not (hasattr(select, "epoll") and hasattr(select, "EPOLLIN")):
+        if not hasattr(select, "epoll"):
             raise NotImplementedError
         if self._epoll is None:
             self._epoll = select.epoll()
             self.wake()
-        self._epoll.register(fd, select.EPOLLIN)
+        self._epoll.register(fd, _EPOLLIN)
         self._readers[fd] = read
 
     def unregister(self, fd: int) -> None:

@@ -6,6 +6,8 @@ from typing import Any
 
 import click
 
+from node.system import is_broken_pipe
+
 EXIT_BROKEN_PIPE = 141
 """Exit code that shells report for a program killed by a closed pipe: 128 + SIGPIPE."""
 
@@ -21,7 +23,9 @@ class BrokenPipeGroup(click.Group):
         """Run the command and return its result, or `EXIT_BROKEN_PIPE` on a closed pipe."""
         try:
             return super().invoke(ctx)
-        except BrokenPipeError:
+        except OSError as error:
+            if not is_broken_pipe(error):
+                raise
             # Python flushes standard output at exit, which would raise the same error again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             return EXIT_BROKEN_PIPE

@@ -24,6 +24,7 @@ from node.runtime.control_socket import open_control
 from node.runtime.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
+from node.system import OWN_PROCESS_GROUP
 from node.views.table import TableView
 
 NAMES = (
@@ -78,7 +79,7 @@ class NodeProcess:
                 # A separate process group keeps Ctrl-C from reaching the node; the parent stops it.
                 # The node stays in the same session, so that if the parent dies, the kernel resumes
                 # a node that the parent had suspended.
-                process_group=0,
+                **OWN_PROCESS_GROUP,
             )
         if stdin_text:
             assert self.process.stdin is not None, "standard input is a pipe"
@@ -87,10 +88,14 @@ class NodeProcess:
                 await self.process.stdin.send_all(stdin_text.encode())
 
     async def stop(self) -> None:
-        """Stop the process with SIGTERM, and kill it if it has not exited after 10 seconds."""
+        """Close the process's standard input, and kill it if it has not exited after 10 seconds.
+
+        Windows has no signal with which to ask another process to stop.
+        """
         if self.process is None or self.process.poll() is not None:
             return
-        self.process.terminate()
+        assert self.process.stdin is not None, "standard input is a pipe"
+        await self.process.stdin.aclose()
         with trio.move_on_after(STOP_TIMEOUT_SECONDS):
             await self.process.wait()
             return

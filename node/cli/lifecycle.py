@@ -11,6 +11,7 @@ import trio
 
 from node.errors import OperatorError
 from node.runtime.clock import RunningClock
+from node.system import STOP_SIGNAL_NAMES
 
 T = TypeVar("T")
 
@@ -43,7 +44,9 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
 
     async def watch_signals(task_status: trio.TaskStatus[None]) -> None:
         nonlocal interrupted
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        with trio.open_signal_receiver(
+            *(signal.Signals[name] for name in STOP_SIGNAL_NAMES)
+        ) as signals:
             task_status.started()
             async for number in signals:
                 interrupted = number == signal.SIGINT

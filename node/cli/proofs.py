@@ -21,6 +21,7 @@ from node.cli.options import data_option, select_table, table_option
 from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
 from node.game.operations import Fund, Rebuy, SetPaused, Withdraw
 from node.proofs.audit import (
+    STANDARD_INPUT,
     AuditResult,
     audit_data_dir,
     audit_file,
@@ -54,7 +55,6 @@ from node.storage.store import FinalBlock
 from node.storage.table_file import load_table, rules_of
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
-STANDARD_INPUT = Path("/dev/stdin")
 LISTED_OPERATIONS = (Rebuy, Fund, Withdraw, SetPaused, Admit, Remove, SetLocked, EndGame, SetVote)
 """The operations that `--list-operations` shows. The others are routine, and would bury them."""
 PROGRESS_BLOCKS_MIN = 2_000
@@ -111,12 +111,12 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
 
     Exit code: 0 proved, 1 refuted, 2 inconclusive.
     """
-    target = data_dir.root if path is None else STANDARD_INPUT if str(path) == "-" else path
+    target = data_dir.root if path is None else path
 
     def check() -> dict[str, object]:
         if path is None and table_id is None:
             data_dir.require_current()
-        if target.is_dir():
+        if target != STANDARD_INPUT and target.is_dir():
             result = _audit_to_dict(audit_data_dir(target, table_id, _with_progress_bar))
         else:
             result = _proof_to_dict(audit_file(target, table_id))

@@ -21,6 +21,7 @@ import trio
 from node.errors import OperatorError
 from node.storage.config import DataDir
 from node.storage.files import lock_data_dir
+from node.system import fork_with_pipe
 
 log = logging.getLogger(__name__)
 
@@ -44,12 +45,11 @@ class Heartbeat:
         """Wrap the write end of the pipe.
 
         Args:
-            pipe: The file descriptor to write to.
+            pipe: The non-blocking file descriptor to write to.
             failure: How the previous primary failed ("died" or "hung"), or "" if there was none.
         """
         self._failure = failure
         self._pipe = pipe
-        os.set_blocking(pipe, False)
 
     async def beat(self) -> None:
         """Send heartbeats to the standby until cancelled."""
@@ -88,17 +88,23 @@ def fork_standby(data_dir: DataDir) -> Heartbeat:
     The call returns immediately in the parent. In the child it returns only if the parent fails,
     after the child has forked a standby of its own. Call this before starting any thread or event
     loop.
+
+    Raises:
+        OperatorError: The process cannot be forked, as on Windows.
     """
     reason = ""
     while True:
-        read_end, write_end = os.pipe()
         primary_pid = os.getpid()
-        if os.fork():
-            os.close(read_end)
-            return Heartbeat(write_end, reason)
-        os.close(write_end)
-        reason = _watch_primary(read_end, primary_pid)
-        os.close(read_end)
+        try:
+            is_standby, pipe = fork_with_pipe()
+        except OSError as error:
+            raise OperatorError(
+                f"cannot start a standby ({error.strerror}): run without --standby"
+            ) from None
+        if not is_standby:
+            return Heartbeat(pipe, reason)
+        reason = _watch_primary(pipe, primary_pid)
+        os.close(pipe)
         if not reason or not _wait_for_lock(data_dir):
             os._exit(0)
         click.echo(
@@ -124,7 +130,7 @@ def _watch_primary(pipe: int, primary_pid: int) -> str:
         elif last_message == _HEARTBEAT:  # Startup and shutdown may take any amount of time.
             missed += 1
     with suppress(ProcessLookupError):
-        os.kill(primary_pid, signal.SIGKILL)
+        os.kill(primary_pid, signal.Signals["SIGKILL"])
     while os.read(pipe, 4096):  # The pipe closes when the primary has exited.
         pass
     return "hung"

@@ -18,6 +18,7 @@ from node.runtime.guest_admission import GUEST_SEATS_MAX
 from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
 from node.storage.table_file import load_table, params_of, rules_of
+from node.system import has_desktop
 
 C = TypeVar("C", bound=Callable[..., object])
 R = TypeVar("R")
@@ -101,7 +102,7 @@ async def serve_web_ui(
         if guests is not None:
             guest_address = await server.start_guest_server(guests)
             click.echo(_guest_invitation(guest_address, server.feed.guest_invite, guests), err=True)
-        if _has_desktop():
+        if _can_show_browser():
             await trio.to_thread.run_sync(webbrowser.open, address, abandon_on_cancel=True)
         yield
         nursery.cancel_scope.cancel()
@@ -134,10 +135,6 @@ def _guest_invitation(address: str, invite: str, seats: int) -> str:
     return "\n".join((f"{subject} on your Wi-Fi can join from a phone: {link}", *lines))
 
 
-def _has_desktop() -> bool:
+def _can_show_browser() -> bool:
     """Return True if the user would see a browser that is opened on this computer."""
-    if "SSH_CONNECTION" in os.environ or not sys.stdout.isatty():
-        return False
-    return sys.platform == "darwin" or bool(
-        os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")
-    )
+    return "SSH_CONNECTION" not in os.environ and sys.stdout.isatty() and has_desktop()

@@ -6,6 +6,7 @@ store's internal checksums are checked last, because they only detect disk corru
 nothing to a third party.
 """
 
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
@@ -41,6 +42,7 @@ from node.storage.journal import open_for_reading
 from node.storage.store import Store
 from node.storage.table_file import Table, load_table
 
+STANDARD_INPUT = Path("-")
 T = TypeVar("T")
 
 
@@ -89,7 +91,7 @@ def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
     """Verify the proof bundle in a file and return the facts that it proves.
 
     Args:
-        path: The proof file.
+        path: The proof file, or `STANDARD_INPUT`.
         table_id: The chain id that the proof must belong to, or None to accept any table.
 
     Raises:
@@ -97,7 +99,7 @@ def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
         MissingError: The file is unreadable, truncated or not a proof.
     """
     try:
-        with path.open("rb") as stream:
+        with nullcontext(sys.stdin.buffer) if path == STANDARD_INPUT else path.open("rb") as stream:
             data = stream.read(BUNDLE_BYTES_MAX + 1)
     except OSError as error:
         raise MissingError(f"cannot read {path}: {error.strerror}") from None

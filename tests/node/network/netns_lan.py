@@ -6,7 +6,6 @@ exit code of each player's process.
 """
 
 import os
-import pty
 import socket
 import subprocess
 import sys
@@ -21,6 +20,7 @@ from zeroconf._protocol.incoming import DNSIncoming
 from zeroconf._protocol.outgoing import DNSOutgoing
 
 from node.network.mdns import GROUP, PORT, SERVICE, browse_tables
+from transport.features import share_port
 
 TIMEOUT_SECONDS = 60
 
@@ -39,7 +39,8 @@ class TerminalPlayer:
         command = [sys.executable, "-m", "node"]
         init = [*command, "init", "--data", data_dir, "--nickname", name]
         subprocess.run(init, check=True, capture_output=True)
-        self.keyboard, terminal = pty.openpty()
+        assert hasattr(os, "openpty"), "network namespaces exist only on Linux"
+        self.keyboard, terminal = os.openpty()
         unshare_prefix = ["unshare", "-rn"] if bluetooth else []
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
@@ -69,7 +70,7 @@ def run_hostile_responder(questions: list[DNSQuestion]) -> None:
     invalid_record = DNSPointer(SERVICE, const._TYPE_PTR, const._CLASS_IN, 4500, "nonsense.local.")
     with socket.socket(type=socket.SOCK_DGRAM) as mdns_socket:
         mdns_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        mdns_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        share_port(mdns_socket)
         mdns_socket.bind(("", PORT))
         membership = socket.inet_aton(GROUP) + socket.inet_aton("10.9.0.1")
         mdns_socket.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, membership)

@@ -40,6 +40,7 @@ def test_running_clock_caps_a_large_step_of_the_monotonic_clock(
     assert clock.current_time() == 0.5 + STEP_SECONDS_MAX
 
 
+@pytest.mark.posix("suspends a process with a signal")
 @pytest.mark.process
 @pytest.mark.slow
 def test_input_that_arrives_while_process_is_suspended_does_not_time_out() -> None:
@@ -53,10 +54,10 @@ def test_input_that_arrives_while_process_is_suspended_does_not_time_out() -> No
     assert process.stdout is not None
     with process:
         assert process.stdout.readline() == "ready\n"
-        os.kill(process.pid, signal.SIGSTOP)
+        os.kill(process.pid, signal.Signals["SIGSTOP"])
         with pytest.raises(subprocess.TimeoutExpired):
             process.wait(STOPPED_SECONDS)
         process.stdin.write("here\n")
         process.stdin.flush()
-        os.kill(process.pid, signal.SIGCONT)
+        os.kill(process.pid, signal.Signals["SIGCONT"])
         assert process.stdout.readline() == "False\n"

@@ -49,7 +49,16 @@ async def node_process(data_dir: Path, case: str) -> AsyncIterator[ServedNode]:
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("trigger", [signal.SIGTERM, signal.SIGINT, "stop"])
+@pytest.mark.parametrize(
+    "trigger",
+    [
+        *(
+            pytest.param(number, marks=pytest.mark.posix("sends a signal"))
+            for number in (signal.SIGTERM, signal.SIGINT)
+        ),
+        "stop",
+    ],
+)
 async def test_node_shuts_down_gracefully_on_a_signal_or_stop_request(
     tmp_path: Path, trigger: signal.Signals | str
 ) -> None:
@@ -117,7 +126,7 @@ def test_repeated_log_messages_are_collapsed_to_one_line_per_minute(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [0.0]
-    monkeypatch.setattr("time.perf_counter", lambda: now[0])
+    monkeypatch.setattr("time.monotonic", lambda: now[0])
     logger = logging.getLogger("node.x")
     with logging_to(tmp_path):
         for number in range(3_000):
@@ -168,6 +177,7 @@ def test_unwritable_log_file_raises_operator_error(tmp_path: Path) -> None:
         pass
 
 
+@pytest.mark.posix("needs /dev/full")
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs a device that is always full")
 def test_log_lines_are_dropped_silently_on_a_full_disk(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]

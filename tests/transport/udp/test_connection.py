@@ -2,12 +2,11 @@
 
 import os
 import random
-import resource
 import socket
 import subprocess
 import sys
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
@@ -17,6 +16,7 @@ import trio.lowlevel
 from tests.namespaces import needs_network_namespaces
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.lossy_proxy import LossyProxy
+from transport import features
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
 from transport.endpoint import LinkListener, dial
 from transport.link import Link
@@ -36,9 +36,16 @@ from transport.udp.connection import (
     DatagramStream,
     UdpListener,
 )
+from transport.udp.sockets import UdpSocket
 
 ROOT = Path(__file__).parents[3]
 SECONDS_MAX = 20
+
+
+@pytest.fixture(params=[True, False] if features.HAS_REUSEPORT else [False])
+def either_socket(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run a test with a socket for each stream, and with the listener's socket as on Windows."""
+    monkeypatch.setattr(features, "HAS_REUSEPORT", request.param)
 
 
 async def echo(link: Link) -> None:
@@ -78,6 +85,7 @@ async def read(link: Link, count: int) -> list[bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.3])
+@pytest.mark.usefixtures("either_socket")
 async def test_udp_link_delivers_frames_in_order_with_and_without_packet_loss(loss: float) -> None:
     async with udp_link(loss, max_delay=0.01) as (link, _, _):
         frames = [os.urandom(size) for size in (1, 200, 70_000, 3, 1200, 8)]
@@ -89,6 +97,7 @@ async def test_udp_link_delivers_frames_in_order_with_and_without_packet_loss(lo
         assert (link.path.loss > 0.1) == (loss > 0.1)
 
 
+@pytest.mark.usefixtures("either_socket")
 async def test_udp_link_survives_a_change_of_the_dialers_address() -> None:
     async with udp_link() as (link, proxy, counters):
         await link.send([b"before"])
@@ -116,6 +125,7 @@ def test_udp_link_resumes_within_a_second_after_a_host_changes_networks(role: st
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("either_socket")
 async def test_frames_sent_before_close_arrive_despite_packet_loss() -> None:
     received: list[bytes] = []
     ended = trio.Event()
@@ -180,6 +190,20 @@ async def test_dialer_detects_within_a_second_that_a_restarted_peer_has_lost_the
             assert error.value.fault is LinkFault.BROKEN
             assert trio.current_time() - started < 1
             nursery.cancel_scope.cancel()
+
+
+async def test_oversized_datagram_is_truncated_and_does_not_end_the_batch() -> None:
+    with (
+        socket.socket(type=socket.SOCK_DGRAM) as sender,
+        closing(UdpSocket(socket.AF_INET, ("127.0.0.1", 0))) as receiver,
+    ):
+        for size in (2 * DATAGRAM_BYTES_MAX, 1):
+            sender.sendto(bytes(size), receiver._socket.getsockname())
+        sizes: list[int] = []
+        while 1 not in sizes:
+            await receiver.wait_readable()
+            sizes += [len(datagram) for datagram, _, _ in receiver.receive_calls()]
+    assert sizes == [DATAGRAM_BYTES_MAX + 1, 1]
 
 
 async def test_udp_listener_does_not_amplify_or_keep_state_for_unvalidated_addresses() -> None:
@@ -279,7 +303,9 @@ async def test_dialing_an_unresponsive_address_sends_a_limited_number_of_datagra
         assert timeout.cancelled_caught
 
 
+@pytest.mark.posix("limits the number of open files")
 async def test_udp_listener_survives_running_out_of_file_descriptors() -> None:
+    resource = pytest.importorskip("resource")
     accepted: list[DatagramStream] = []
     udp_listener = UdpListener(Address("127.0.0.1", 0), lambda stream, _: accepted.append(stream))
     welcome = udp_listener._process_datagram(
@@ -300,6 +326,7 @@ async def test_udp_listener_survives_running_out_of_file_descriptors() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("either_socket")
 async def test_listener_discovers_its_observed_address_and_dials_from_its_listening_port() -> None:
     with trio.fail_after(SECONDS_MAX):
         async with trio.open_nursery() as nursery:
@@ -349,6 +376,7 @@ async def test_address_cookie_expires_after_at_most_two_minutes(
     udp_listener._socket.close()
 
 
+@pytest.mark.posix("needs a socket for each stream")
 async def test_junk_datagrams_sent_to_the_listening_port_cause_no_loss_on_an_open_link() -> None:
     """Each link has its own socket, and the listener reads junk only a quarter of the time."""
     with trio.fail_after(SECONDS_MAX):
