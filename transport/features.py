@@ -8,8 +8,6 @@ import sys
 
 HAS_BLUEZ = sys.platform == "linux"
 """True if the Bluetooth stack is BlueZ, the only one on which a node can accept connections."""
-HAS_SOCKET_DESCRIPTORS = sys.platform != "win32"
-"""True if `os.read` and `os.write` work on sockets."""
 HAS_REUSEPORT = sys.platform != "win32"
 """True if UDP sockets can share a port, and a connected one receives its peer's datagrams.
 

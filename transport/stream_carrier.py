@@ -10,7 +10,7 @@ from typing import Protocol
 import trio
 
 from transport.base import RECORD_BYTES_MAX, LinkClosed, LinkFault, PathInfo
-from transport.features import HAS_EPOLL, HAS_SOCKET_DESCRIPTORS, TCP_INFO
+from transport.features import HAS_EPOLL, TCP_INFO
 from transport.framing import FrameReader, join_frames
 from transport.wakeup import Wakeup
 
@@ -71,15 +71,13 @@ class UserspaceStream(Protocol):
         ...
 
 
-def _system_socket(stream: object) -> trio.socket.SocketType | None:
-    """Return the stream's socket if `os.read` and `os.write` work on it, otherwise None.
+def _system_socket(stream: object) -> socket.socket | None:
+    """Return the non-blocking socket that a TCP stream wraps, or None, as for a simulated one.
 
-    Simulated sockets have no real file descriptor.
+    trio has no public access to it, and `os.write` does not work on the sockets of Windows.
     """
-    if isinstance(stream, trio.SocketStream) and HAS_SOCKET_DESCRIPTORS:
-        with contextlib.suppress(OSError):
-            os.fstat(stream.socket.fileno())
-            return stream.socket
+    if isinstance(stream, trio.SocketStream):
+        return getattr(stream.socket, "_sock", None)
     return None
 
 
@@ -174,7 +172,7 @@ class StreamCarrier:
         self._unsent = data = self._unsent + join_frames(frames)
         if self._socket is not None:
             try:  # trio has no non-blocking send.
-                self._unsent = data[os.write(self._socket.fileno(), data) :]
+                self._unsent = data[self._socket.send(data) :]
             except OSError:
                 return False  # The following `send_frames` call reports the error.
         elif not isinstance(self._stream, trio.abc.Stream) and self._stream.send_nowait(data):

@@ -11,6 +11,7 @@ import pytest
 import trio
 import trio.testing
 
+from node.system import IS_WINDOWS
 from tests.transport.links import STRANGER, TABLE, A, B, accept_any, credentials
 from transport import endpoint
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
@@ -283,7 +284,7 @@ async def test_close_is_clean_only_at_a_frame_boundary_and_without_a_tcp_reset(
         if sent:
             await stream.send_all(sent)
         if reset:
-            linger = struct.pack("ii", 1, 0)
+            linger = struct.pack("HH" if IS_WINDOWS else "ii", 1, 0)
             stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
         await stream.aclose()
         await wait_until(lambda: bool(counters.faults))

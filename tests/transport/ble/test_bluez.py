@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
+pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
+
 from tests.transport.ble.bluez_daemon import BluezDaemon, needs_dbus_daemon, system_bus
 from tests.transport.ble.test_adapter import NAME, assert_echo
 from tests.transport.ble.virtual_radio import computers
