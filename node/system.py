@@ -9,6 +9,7 @@ import errno
 import io
 import os
 import re
+import shlex
 import stat
 import sys
 import time
@@ -82,6 +83,16 @@ def make_private_directory(path: Path) -> None:
         path.mkdir(mode=0o700, exist_ok=True)
 
 
+def restrict_directory(path: Path) -> None:
+    """On Windows, make an existing directory private, with the files that inherit its list.
+
+    A copied file loses its list there, whereas it keeps its mode on other systems.
+    """
+    if sys.platform == "win32" and privacy_problem(path):
+        with _private_attributes(inheritance="OICI") as attributes:
+            _set_dacl(path, attributes)
+
+
 def privacy_problem(path: Path) -> str:
     """Return "" if a file is private, or else a message that names the command to make it so."""
     if sys.platform == "win32":
@@ -97,7 +108,8 @@ def privacy_problem(path: Path) -> str:
     mode = stat.S_IMODE(path.stat().st_mode)
     if not mode & (stat.S_IRWXG | stat.S_IRWXO):
         return ""
-    return f"{path} has mode {mode:04o}, so other users can access it: run `chmod 600 {path}`"
+    command = f"chmod 600 {quote_path(path)}"
+    return f"{path} has mode {mode:04o}, so other users can access it: run `{command}`"
 
 
 def is_own(path: Path) -> bool:
@@ -120,6 +132,13 @@ def is_link(path: Path) -> bool:
 def is_writable(path: Path) -> bool:
     """Return True if this process may write to a file or directory. Never raises."""
     return os.access(path, os.W_OK, effective_ids=os.access in os.supports_effective_ids)
+
+
+def quote_path(path: Path) -> str:
+    """Quote a path for a command that the user types into this system's shell."""
+    if IS_WINDOWS:
+        return str(path) if re.fullmatch(r"[\w.:\\-]+", str(path)) else f'"{path}"'
+    return shlex.quote(str(path))
 
 
 def write_at(fd: int, data: bytes, offset: int) -> None:
@@ -281,6 +300,7 @@ if sys.platform == "win32":
     _GENERIC_WRITE, _SHARE_ALL, _BACKUP_SEMANTICS = 0x4000_0000, 7, 0x0200_0000
     _CREATE_NEW, _OPEN_EXISTING = 1, 3
     _OWNER_INFORMATION, _DACL_INFORMATION, _SDDL_REVISION = 1, 4, 1
+    _PROTECTED_DACL, _FILE_OBJECT = 0x8000_0000, 1
     _TOKEN_QUERY, _TOKEN_USER = 8, 1
     _JOB_EXTENDED_LIMITS, _JOB_LIMIT_PROCESS_MEMORY = 9, 0x100
     _SECURITY_BYTES_MAX = 1 << 17
@@ -345,7 +365,7 @@ if sys.platform == "win32":
         return _returned_text(_advapi32.ConvertSidToStringSidW, wintypes.LPVOID(user[0]))
 
     @contextmanager
-    def _private_attributes(inheritance: str) -> Iterator[object]:
+    def _private_attributes(inheritance: str) -> Iterator[Any]:
         descriptor = wintypes.LPVOID()
         text = f"D:P(A;{inheritance};FA;;;{_user_sid()})(A;{inheritance};FA;;;SY)"
         _check(
@@ -354,9 +374,21 @@ if sys.platform == "win32":
             )
         )
         try:
-            yield ctypes.byref(_SecurityAttributes(ctypes.sizeof(_SecurityAttributes), descriptor))
+            size = ctypes.sizeof(_SecurityAttributes)
+            yield ctypes.pointer(_SecurityAttributes(size, descriptor))
         finally:
             _kernel32.LocalFree(descriptor)
+
+    def _set_dacl(path: Path, attributes: Any) -> None:  # noqa: ANN401  (a ctypes pointer)
+        descriptor = wintypes.LPVOID(attributes.contents.descriptor)
+        dacl, unused = wintypes.LPVOID(), ctypes.byref(wintypes.BOOL())
+        _check(_advapi32.GetSecurityDescriptorDacl(descriptor, unused, ctypes.byref(dacl), unused))
+        parts = wintypes.DWORD(_DACL_INFORMATION | _PROTECTED_DACL)
+        code = _advapi32.SetNamedSecurityInfoW(
+            str(path), _FILE_OBJECT, parts, None, None, dacl, None
+        )
+        ctypes.set_last_error(code)
+        _check(not code, path)
 
     def _security_text(path: Path, part: int) -> str:
         """Return a part of a file's security descriptor in the notation of SDDL."""

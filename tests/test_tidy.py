@@ -78,6 +78,13 @@ LAYERS: dict[str, tuple[str, ...]] = {
 }
 SOLE_IMPORTERS = {"cbor2": "consensus/encoding.py", "nacl": "consensus/crypto/signing.py"}
 """Third-party packages that only one module may import. Tests are exempt."""
+SYSTEM_MODULES = ("node/system.py", "transport/features.py")
+"""The modules that know the operating system. `transport` has its own, as it cannot import ours."""
+SYSTEM_NAMES = {
+    "sys.platform", "os.name", "platform.system", "fcntl", "msvcrt", "winreg", "ctypes.WinDLL",
+    "os.fsync", "os.fdatasync", "os.pread", "os.pwrite", "os.replace", "os.rename",
+}  # fmt: skip
+"""Tests of the platform, and calls that are missing or weaker on some systems."""
 PURE = (
     "consensus",
     "node/game",
@@ -179,6 +186,16 @@ def check_subprocesses(module: Module) -> Iterator[str]:
         r'sys\.executable(?!,\s+"-P")', module.source
     ):
         yield "starts Python without -P"
+
+
+def check_platform(module: Module) -> Iterator[str]:
+    """Report product code outside `SYSTEM_MODULES` that depends on the operating system."""
+    if module.path.parts[0] in {"tests", "bench"} or str(module.path) in SYSTEM_MODULES:
+        return
+    attributes = (ast.unparse(node) for node in module.nodes if isinstance(node, ast.Attribute))
+    for name in (*imported_names(module), *attributes):
+        if name in SYSTEM_NAMES:
+            yield f"uses {name}, which belongs in {SYSTEM_MODULES[0]}"
 
 
 def is_pure(path: PurePosixPath) -> bool:
@@ -340,6 +357,7 @@ def check_text(text: str) -> Iterator[str]:
 
 CHECKS: tuple[Check, ...] = (
     check_subprocesses,
+    check_platform,
     check_layers,
     check_pure,
     check_deterministic,
@@ -495,6 +513,8 @@ NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
         (check_layers, "consensus/simplex/votes.py", "import cbor2"),
         (check_layers, "bench/commit.py", "import nacl.bindings"),
         (check_layers, "consensus/encoding.py", "from nacl import bindings"),
+        (check_platform, "node/cli/web.py", "is_mac = sys.platform == 'darwin'"),
+        (check_platform, "node/storage/wal.py", "from os import fsync"),
         (check_pure, "consensus/simplex/engine.py", "import time"),
         (check_pure, "consensus/simplex/engine.py", "from os import path"),
         (check_pure, "node/game/craps/dice.py", "import random"),

@@ -17,6 +17,7 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import msgspec
+import platformdirs
 
 from node.errors import OperatorError
 from node.recording.entries import RUN_REPORT, RUN_START, Entry, RunReportEntry
@@ -147,7 +148,7 @@ def _checksum(content: bytes) -> bytes:
 
 
 def _cache_dir() -> Path:
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "bitcraps"
+    return platformdirs.user_cache_path("bitcraps", appauthor=False)
 
 
 def _cache_key(run: RecordedRun) -> str:

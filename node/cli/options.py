@@ -1,7 +1,6 @@
 """Options and input handling shared by the commands: data directory, invites, passphrase."""
 
 import os
-import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -9,8 +8,10 @@ from pathlib import Path
 from typing import ParamSpec, TypeVar
 
 import click
+import platformdirs
 import trio
 
+from node import system
 from node.cli.bluetooth import scan_bluetooth_tables
 from node.errors import OperatorError
 from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse_invite
@@ -21,7 +22,7 @@ from node.storage.table_file import Table, load_table
 from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
-DEFAULT_DATA_DIR = "~/.bitcraps"
+DEFAULT_DATA_DIR = platformdirs.user_data_dir("bitcraps", appauthor=False)
 PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
 
 P = ParamSpec("P")
@@ -60,7 +61,7 @@ def command_text(data_dir: DataDir, arguments: str) -> str:
     """Return a `bitcraps` command in backticks for a hint, with `--data` if it is needed."""
     default = os.path.expanduser(os.environ.get(DATA_VARIABLE) or DEFAULT_DATA_DIR)  # noqa: PTH111  (never raises)
     is_default = data_dir.root == Path(default)
-    option = "" if is_default else f" --data {shlex.quote(str(data_dir.root))}"
+    option = "" if is_default else f" --data {system.quote_path(data_dir.root)}"
     return f"`bitcraps {arguments}{option}`"
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from consensus.encoding import DecodeError, decode_as, encode
+from node import system
 from node.errors import OperatorError
 from node.group.report import ID_CHARS, find_result
 from node.group.standings import Decision, HeldResult, Source, counted, merge
@@ -214,7 +215,7 @@ class ResultStore:
         for held in old:
             if held.id not in kept:
                 with suppress(OSError):  # The next load merges the file away again.
-                    self._path(held).unlink()
+                    system.remove(self._path(held))
 
     def _path(self, held: HeldResult) -> Path:
         return self._directory / f"{held.id.hex()}{SUFFIX}"

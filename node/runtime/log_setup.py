@@ -6,13 +6,16 @@ The log is for troubleshooting and monitoring. The authoritative record of play 
 import json
 import logging
 import math
+import os
 import re
+import shutil
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
@@ -132,6 +135,17 @@ class _LogFile(RotatingFileHandler):
                 summary.created, summary.msecs = last.created, last.msecs
                 super().emit(summary)
                 self._groups[key] = _MessageGroup(now, last)
+
+    def _open(self) -> TextIOWrapper:  # type: ignore[explicit-override]
+        return Path(self.baseFilename).open("a", encoding="utf-8", newline="\n")
+
+    def rotate(self, source: str, dest: str) -> None:  # type: ignore[explicit-override]
+        """Rename the full log, or copy and empty it if Windows refuses because it is open."""
+        try:
+            super().rotate(source, dest)
+        except PermissionError:
+            shutil.copyfile(source, dest)
+            os.truncate(source, 0)
 
     def handleError(self, record: logging.LogRecord) -> None:  # type: ignore[explicit-override]  # noqa: N802  (logging's name)
         if not isinstance(sys.exc_info()[1], OSError):

@@ -55,7 +55,8 @@ _SEAT_NAME = re.compile(
     "|".join((
         *map(re.escape, SEAT_FILES),
         *(f"tables/{CHAIN_ID_HEX.pattern}/{re.escape(name)}" for name in TABLE_FILES),
-        r"results(/\w[\w.-]*){1,2}",
+        # Windows treats names such as `nul` and `com1.x` as devices, and drops a final period.
+        r"results(/(?!(?i:con|prn|aux|nul|com\d|lpt\d)\b)\w[\w.-]*(?<!\.)){1,2}",
     )),
     re.ASCII,
 )  # fmt: skip
@@ -254,7 +255,7 @@ def _read_marker(data_dir: DataDir) -> tuple[Path, _SeatProgress] | None:
         with open_regular(data_dir.moved) as stream:
             file, _, progress = stream.read(MARKER_BYTES_MAX).rpartition(b"\n")
         return Path(os.fsdecode(file)), msgspec.json.decode(progress, type=_SeatProgress)
-    except (OSError, msgspec.DecodeError):
+    except (OSError, UnicodeDecodeError, msgspec.DecodeError):
         return None
 
 

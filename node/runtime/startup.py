@@ -37,7 +37,7 @@ from node.runtime.saved_statistics import load_statistics, save_statistics_perio
 from node.runtime.status_log import CLEAN_SHUTDOWN, is_blocked, log_start, run_status_log
 from node.storage.config import Config, DataDir
 from node.storage.encryption import EncryptedJournal, read_own_shares, without_secrets
-from node.storage.files import lock_data_dir, make_directory
+from node.storage.files import lock_data_dir, make_directory, restrict_directory
 from node.storage.journal import NodeJournal, open_for_reading
 from node.storage.keystore import Keys, credentials_of
 from node.storage.store import Store
@@ -214,6 +214,7 @@ async def serve_node(
     port = announced_port(table, book, keys)
     listen = Address(config.listen.host, config.listen.port or port)
     kid = key_id(keys.identity.public_key)
+    restrict_directory(table_dir.root)
     watermark = SigningWatermark(table_dir.root, table.chain_id)
     with (
         lock_data_dir(data_dir.root),

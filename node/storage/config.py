@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from node import system
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_name
@@ -78,7 +79,7 @@ class DataDir:
 
     @property
     def identity(self) -> Path:
-        """The path of the key file, which has mode 0600."""
+        """The path of the key file, which is private."""
         return self.root / "identity.key"
 
     @property
@@ -134,7 +135,7 @@ class DataDir:
 
     @property
     def guest_invite(self) -> Path:
-        """The path of the file with the secret in the guests' QR code, which has mode 0600."""
+        """The path of the file with the secret in the guests' QR code, which is private."""
         return self.root / "guests.invite"
 
     def table_dir(self, chain_id: bytes) -> TableDir:
@@ -259,13 +260,13 @@ def require_no_links(data_dir: DataDir) -> None:
             require_regular(data_dir.root / name)
     table_dirs = [data_dir.table_dir(chain_id) for chain_id in data_dir.table_ids()]
     for directory in (data_dir.tables_root, *(table_dir.root for table_dir in table_dirs)):
-        if directory.is_symlink():
+        if system.is_link(directory):
             raise OperatorError(f"{directory} is a link, but must be a directory")
     for table_dir in table_dirs:
         for name in {*TABLE_FILES, *LOCAL_TABLE_FILES} - {table_dir.table.name}:
             require_regular(table_dir.root / name)
     for path in (data_dir.results, *data_dir.results.rglob("*")):
-        if path.is_symlink() or not path.is_dir():
+        if system.is_link(path) or not path.is_dir():
             require_regular(path)
 
 
@@ -288,7 +289,7 @@ def read_config(data_dir: DataDir) -> Config:
     if len(data) > CONFIG_BYTES_MAX:
         raise OperatorError(f"{path} is longer than {CONFIG_BYTES_MAX} bytes")
     try:
-        settings = parse_toml(data.decode())
+        settings = parse_toml(data.decode("utf-8-sig"))  # Windows editors may add a BOM.
     except ValueError as error:
         raise OperatorError(f"{path} is not valid TOML: {error}") from None
     try:

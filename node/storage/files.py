@@ -27,6 +27,7 @@ LOCK_RETRIES, LOCK_RETRY_SECONDS = 100, 0.002
 """Retries for taking the lock. A process that checks whether a node is running holds the lock
 briefly, and that must not prevent a node from starting.
 """
+STATUS_BYTES_MAX = 1 << 16
 PROBE_RETRIES = 10
 """Retries when checking a lock, so that two processes that check it do not mistake each other for
 its holder.
@@ -105,8 +106,18 @@ def make_directory(path: Path) -> None:
             if not directory.is_dir():
                 system.make_private_directory(directory)
                 system.sync_directory(directory.parent)
+    except FileExistsError:
+        raise OperatorError(f"cannot write {path}: {os.strerror(errno.ENOTDIR)}") from None
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
+
+
+def restrict_directory(path: Path) -> None:
+    """Call `system.restrict_directory` for one of the node's own. Raises `OperatorError`."""
+    try:
+        system.restrict_directory(path)
+    except OSError as error:
+        raise OperatorError(f"cannot make {path} private: {error.strerror}") from None
 
 
 def write_file(path: Path, data: bytes, *, replace: bool) -> None:
@@ -209,7 +220,7 @@ def _write_locked(stream: IO[bytes], text: str) -> None:
 
 def _read_locked(stream: IO[bytes]) -> str:
     stream.seek(len(_LOCKED_BYTE))
-    return stream.read().decode(errors="replace")
+    return stream.read(STATUS_BYTES_MAX).decode(errors="replace")
 
 
 def _is_held(stream: IO[bytes]) -> bool:
@@ -217,6 +228,12 @@ def _is_held(stream: IO[bytes]) -> bool:
         return True
     unlock_descriptor(stream.fileno())
     return False
+
+
+def lock_holder(data_dir: Path) -> int:
+    """Return the id of the process that last locked a directory, or 0. Raises `OSError`."""
+    with open_regular(data_dir / LOCK_FILE) as lock:
+        return int(_read_locked(lock) or 0)
 
 
 def is_locked(data_dir: Path) -> bool:

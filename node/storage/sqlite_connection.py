@@ -39,6 +39,8 @@ def connect(uri: str) -> sqlite3.Connection:
         raise OperatorError(
             f"SQLite {sqlite3.sqlite_version} is too old: version {minimum} or later is required"
         )
+    if not uri.startswith("file:///"):  # SQLite wants a Windows server's name inside the path.
+        uri = uri.replace("file://", "file:////", 1)
     db = sqlite3.connect(
         uri, uri=True, isolation_level=None, check_same_thread=False, timeout=BUSY_TIMEOUT_MS / 1000
     )

@@ -108,7 +108,7 @@ class GuestServer(BaseServer):
             listeners = await _listen((saved_port,) if saved_port else PORTS)
             if listeners:
                 self._port = listeners[0].socket.getsockname()[1]
-                self._port_file.write_text(f"{self._port}\n")
+                self._port_file.write_bytes(b"%d\n" % self._port)
             elif saved_port:
                 self._port = saved_port
             else:
@@ -135,7 +135,7 @@ class GuestServer(BaseServer):
     def _saved_port(self) -> int:
         """Return the port saved by an earlier run, or 0 if there is none."""
         with suppress(OSError, ValueError):
-            port = int(self._port_file.read_text())
+            port = int(self._port_file.read_bytes())
             return port if 0 < port < 1 << 16 else 0
         return 0
 

@@ -1,9 +1,12 @@
 """Shared fixtures for the tests of `bitcraps log`."""
 
+import ctypes
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import platformdirs
 import pytest
 
 from tests.node.analysis.recordings import (
@@ -31,17 +34,22 @@ def cache_dir(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.Monk
     """Give each test its own cache for analysis results, and return its directory."""
     directory = tmp_path_factory.mktemp("kept")
     monkeypatch.setenv("XDG_CACHE_HOME", str(directory))
-    return directory / "bitcraps"
+    monkeypatch.setenv("WIN_PD_OVERRIDE_LOCAL_APPDATA", str(directory))
+    return platformdirs.user_cache_path("bitcraps", appauthor=False)
 
 
 @pytest.fixture(autouse=True)
 def _utc(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Use UTC, so that printed times do not depend on this machine's time zone."""
+    if sys.platform == "win32":
+        tzset = ctypes.cdll.ucrtbase._tzset
+    else:
+        tzset = time.tzset
     monkeypatch.setenv("TZ", "UTC")
-    time.tzset()
+    tzset()
     yield
     monkeypatch.undo()
-    time.tzset()
+    tzset()
 
 
 @pytest.fixture

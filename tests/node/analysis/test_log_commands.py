@@ -165,7 +165,7 @@ def test_perfetto_export_has_a_bar_per_block_and_an_arrow_per_message(
     assert log("export", healthy_table, "--perfetto", tmp_path / "trace.json") == (0, "")
     code, text = log("export", healthy_table, "--perfetto", tmp_path / "trace.json")
     assert (code, "will not be overwritten" in text) == (2, True)
-    events = json.loads((tmp_path / "trace.json").read_text())["traceEvents"]
+    events = json.loads((tmp_path / "trace.json").read_bytes())["traceEvents"]
     assert {event["args"]["name"] for event in events if event["ph"] == "M"} >= {
         "player 0",
         "block",

@@ -123,7 +123,7 @@ def test_compression_bomb_is_refused(method: int, log: LogCommand, tmp_path: Pat
 
 
 @pytest.mark.process
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the memory limit")
+@pytest.mark.skipif(sys.platform != "linux", reason="macOS and Wine do not enforce the limit")
 def test_bundle_that_decodes_to_millions_of_objects_stops_at_the_memory_limit(
     tmp_path: Path,
 ) -> None:

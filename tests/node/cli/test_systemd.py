@@ -52,12 +52,16 @@ def test_documented_unit_passes_systemd_analyze_verify(home: Path, unit: Path) -
 def test_unit_command_runs_the_users_node_and_exits_cleanly_on_sigterm(
     home: Path, unit: Path
 ) -> None:
-    data_dir = new_data_dir(home / ".bitcraps")
+    data_dir = new_data_dir(home / ".local/share/bitcraps")
     with start("host", "--data", data_dir, "--name", "alone", "--seats", 1) as host:
         wait_until(lambda: is_node_running(data_dir))
         host.terminate()
     (line,) = re.findall(r"^ExecStart=(.*)$", unit.read_text(), re.MULTILINE)
-    environment = {name: value for name, value in os.environ.items() if name != "BITCRAPS_HOME"}
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if name not in {"BITCRAPS_HOME", "XDG_DATA_HOME"}
+    }
     with subprocess.Popen(
         shlex.split(line.replace("%h", str(home))),
         env={**environment, "HOME": str(home)}, stdin=subprocess.DEVNULL, process_group=0,

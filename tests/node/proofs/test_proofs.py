@@ -328,9 +328,12 @@ def test_audit_of_an_intact_data_directory_counts_blocks_rolls_and_chips(
 
 
 @pytest.mark.process
+@pytest.mark.posix("opens a pseudo-terminal")
 def test_verify_shows_a_progress_bar_on_a_terminal_for_a_long_chain(
     write_data_dir: DataDirWriter,
 ) -> None:
+    if sys.platform == "win32":
+        raise NotImplementedError
     code = (
         "import sys, node.cli.proofs as proofs\n"
         "from node.cli.main import run_command\n"

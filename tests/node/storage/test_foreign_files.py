@@ -1,8 +1,8 @@
 """Commands leave the user's own files alone, and survive files that someone else has made."""
 
-import fcntl
 import os
 import sqlite3
+import sys
 import tracemalloc
 import zipfile
 from collections.abc import Callable
@@ -10,8 +10,10 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from filelock import lock_descriptor
 
 from netsim.cluster.genesis import build_signed_table
+from node import system
 from node.cli.main import run_command
 from node.cli.options import unlock
 from node.errors import OperatorError
@@ -35,6 +37,11 @@ from node.storage.table_file import load_table
 from tests.node.processes import new_data_dir, read_files, table_root
 
 OWN_FILES = ("taxes.db", "server.key", "package.json", "bitcraps.new", "seat.part")
+
+
+LONG_NAME_CODE = 2 if system.IS_WINDOWS else 1
+"""The exit code for an overlong name, which Windows reports like a missing file."""
+needs_symlinks = pytest.mark.posix("creating a symbolic link needs a privilege on Windows")
 
 
 def new_seat(path: Path) -> DataDir:
@@ -72,7 +79,7 @@ def test_export_and_import_neither_pack_nor_change_other_files(tmp_path: Path) -
     own, file = add_own_files(old.root) | add_own_files(new.root), old.root / "seat"
     write_config(old, "anna")
     export_seat(old, file)
-    assert file.stat().st_mode & 0o777 == 0o600
+    assert not system.privacy_problem(file)
     assert b"my own file" not in file.read_bytes()
     import_seat(new, file)
     assert read_files(tmp_path).items() >= own.items()
@@ -203,6 +210,7 @@ def test_huge_sqlite_log_is_checked_in_little_memory(tmp_path: Path) -> None:
         tracemalloc.stop()
 
 
+@needs_symlinks
 def test_table_file_must_be_a_regular_file(tmp_path: Path) -> None:
     (tmp_path / "table.bin").symlink_to(os.devnull)
     with pytest.raises(OperatorError, match="not a regular file"):
@@ -210,6 +218,7 @@ def test_table_file_must_be_a_regular_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["store.lock", "steps.bin"])
+@needs_symlinks
 def test_reading_a_data_directory_follows_no_link(name: str, tmp_path: Path) -> None:
     root = new_seat(tmp_path / "anna").require_current().root
     (root / name).replace(tmp_path / "target")
@@ -221,6 +230,7 @@ def test_reading_a_data_directory_follows_no_link(name: str, tmp_path: Path) -> 
 @pytest.mark.parametrize(
     "name", ["store.lock", "steps.bin", "limits.json", "peers.bin", "results/a"]
 )
+@needs_symlinks
 def test_export_neither_packs_nor_changes_the_target_of_a_link(name: str, tmp_path: Path) -> None:
     data_dir = new_seat(tmp_path / "anna")
     (own := tmp_path / "target").write_text("my own file")
@@ -241,7 +251,11 @@ def test_export_to_the_name_of_its_marker_keeps_the_directory_enabled(tmp_path: 
 
 
 @pytest.mark.parametrize(
-    ("link", "text"), [(Path.symlink_to, "short"), (Path.hardlink_to, "my own file" * 2)]
+    ("link", "text"),
+    [
+        pytest.param(Path.symlink_to, "short", marks=needs_symlinks),
+        (Path.hardlink_to, "my own file" * 2),
+    ],
 )
 def test_lock_does_not_truncate_another_file(
     link: Callable[[Path, Path], None], text: str, seat_file: Path, tmp_path: Path
@@ -251,6 +265,7 @@ def test_lock_does_not_truncate_another_file(
     assert_refused_without_change(tmp_path, tmp_path, seat_file, LOCK_FILE)
 
 
+@needs_symlinks
 def test_import_through_a_link_deletes_the_archive(seat_file: Path, tmp_path: Path) -> None:
     (link := tmp_path / "link").symlink_to(seat_file)
     import_seat(DataDir(tmp_path / "new"), link)
@@ -268,8 +283,8 @@ def test_init_keeps_another_file_with_the_name_of_its_settings(tmp_path: Path) -
     ("arguments", "code"),
     [
         (["status", "--data", "~no-such-user/anna"], 2),
-        (["status", "--data", "x" * 300], 1),
-        (["demo", "--keep", "x" * 300], 1),
+        (["status", "--data", "x" * 300], LONG_NAME_CODE),
+        (["demo", "--keep", "x" * 300], LONG_NAME_CODE),
         (["verify", "x" * 300], 2),
         (["log", "x" * 300], 2),
     ],
@@ -282,6 +297,7 @@ def test_unusable_path_is_reported_in_one_line(
 
 
 @pytest.mark.parametrize("name", ["lobby.txt", "guests.txt", "node.log", "tables", "moved.txt"])
+@needs_symlinks
 def test_keys_are_not_loaded_in_a_directory_with_a_link(name: str, tmp_path: Path) -> None:
     data_dir = DataDir(new_data_dir(tmp_path / "anna"))
     (data_dir.root / name).symlink_to(tmp_path / "target")
@@ -289,10 +305,13 @@ def test_keys_are_not_loaded_in_a_directory_with_a_link(name: str, tmp_path: Pat
         unlock(data_dir)
 
 
+@pytest.mark.posix("creates a named pipe")
 def test_status_file_that_is_a_pipe_is_not_opened(tmp_path: Path) -> None:
+    if sys.platform == "win32":
+        raise NotImplementedError
     os.mkfifo(path := tmp_path / "lobby.txt")
     with path.open("r+b", buffering=0) as pipe:
-        fcntl.flock(pipe, fcntl.LOCK_EX)
+        lock_descriptor(pipe.fileno())
         assert read_status_file(path) == ""
 
 

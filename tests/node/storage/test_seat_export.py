@@ -2,7 +2,6 @@
 
 import re
 import shutil
-import signal
 import subprocess
 import sys
 from contextlib import closing
@@ -11,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from consensus.protocol.effects import VoteLogged
+from node import system
 from node.errors import OperatorError
 from node.runtime.seat_export import export_seat, import_seat
 from node.storage.config import DataDir
@@ -42,7 +42,7 @@ def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_p
         host.terminate()
     run_checked("play", "--data", old, stdin_text="sit\npass 10\n")
     run_checked("export", file, "--data", old)
-    assert file.stat().st_mode & 0o777 == 0o600
+    assert not system.privacy_problem(file)
     for command in ("run", "play"):
         assert f"was exported to {file}" in run_checked(command, "--data", old, code=2)[1]
     assert "already exists" in run_checked("export", file, "--data", old, code=1)[1]
@@ -75,14 +75,15 @@ def test_import_rejects_and_keeps_a_file_that_is_not_a_seat_archive(
 
 
 KILL_AT_SYNC = """
-import os, signal, sys
+import os, sys
 from pathlib import Path
+from node import system
 from node.runtime import seat_export
 from node.storage.config import DataDir
 
 function, root, file, syncs = sys.argv[1:]
 remaining = iter(range(int(syncs)))
-os.fsync = lambda _: next(remaining, None) is None and os.kill(os.getpid(), signal.SIGKILL)
+system.sync = system.sync_directory = lambda _: next(remaining, None) is None and os._exit(9)
 getattr(seat_export, function)(DataDir(Path(root)), Path(file))
 """
 
@@ -90,7 +91,12 @@ getattr(seat_export, function)(DataDir(Path(root)), Path(file))
 def kill_at_sync(function: str, data_dir: DataDir, file: Path, syncs: int) -> None:
     """Run a function of `seat_export` in a process that is killed after `syncs` disk syncs."""
     command = [sys.executable, "-c", KILL_AT_SYNC, function, data_dir.root, file, str(syncs)]
-    assert subprocess.run(list(map(str, command)), check=False).returncode == -signal.SIGKILL
+    assert subprocess.run(list(map(str, command)), check=False).returncode == 9
+
+
+def copy_privately(source: str, target: str) -> None:
+    with system.create_private(Path(target)) as copy:
+        copy.write(Path(source).read_bytes())
 
 
 def files_with(content: bytes, root: Path) -> set[Path]:
@@ -152,7 +158,7 @@ def test_imported_seat_needs_the_recovery_check_only_if_a_copy_was_exported(
     source: str, tmp_path: Path
 ) -> None:
     store_vote(original := new_seat(tmp_path / "anna"), 1)
-    shutil.copytree(original.root, tmp_path / "backup")
+    shutil.copytree(original.root, tmp_path / "backup", copy_function=copy_privately)
     export_seat(DataDir(tmp_path / source), tmp_path / "seat")
     import_seat(DataDir(tmp_path / "new"), tmp_path / "seat")
     watermark = SigningWatermark(

@@ -1,6 +1,5 @@
 """The store keeps every acknowledged record and reports corrupted data (PROTOCOL 9)."""
 
-import fcntl
 import os
 import random
 import shutil
@@ -13,9 +12,10 @@ from contextlib import closing
 from dataclasses import fields
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import IO, get_args
+from typing import get_args
 
 import pytest
+from filelock import lock_descriptor, unlock_descriptor
 from hypothesis import given, settings, strategies as st
 
 from consensus.protocol.effects import (
@@ -39,6 +39,7 @@ from consensus.protocol.effects import (
     SnapshotLogged,
     VoteLogged,
 )
+from node import system
 from node.errors import OperatorError
 from node.storage import store
 from node.storage.files import LOCK_FILE, lock_data_dir
@@ -209,8 +210,10 @@ def test_new_store_is_empty_and_accessible_only_to_its_owner(journal: NodeStore)
     assert journal.snapshot() is None
     assert journal.newest_roll() is None
     journal.append([vote(1)])
-    for path in journal.path.parent.iterdir():
-        assert path.name == LOCK_FILE or path.stat().st_mode & 0o077 == 0, path
+    for path in (journal.path.parent, *journal.path.parent.iterdir()):
+        # On Windows, SQLite's files inherit the directory's list, which Wine does not implement.
+        if not (system.IS_WINDOWS and path.name.endswith(("-wal", "-shm"))):
+            assert not system.privacy_problem(path)
 
 
 def test_record_appended_twice_is_stored_once(journal: NodeStore) -> None:
@@ -347,26 +350,26 @@ def test_second_node_in_the_same_data_dir_is_refused(journal: NodeStore) -> None
 def test_checking_the_lock_does_not_prevent_a_node_from_starting(tmp_path: Path) -> None:
     lock_data_dir(tmp_path).close()
     with (tmp_path / LOCK_FILE).open() as observer:
-        fcntl.flock(observer, fcntl.LOCK_SH)  # as `is_locked` does
-        unlock_timer = threading.Timer(0.03, fcntl.flock, (observer, fcntl.LOCK_UN))
+        lock_descriptor(observer.fileno())  # as `is_locked` does
+        unlock_timer = threading.Timer(0.03, unlock_descriptor, (observer.fileno(),))
         unlock_timer.start()
         lock_data_dir(tmp_path).close()
         unlock_timer.join()
 
 
+@pytest.mark.posix("an open file cannot be deleted on Windows")
 def test_lock_stays_exclusive_if_its_file_is_deleted_while_it_is_acquired(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real_flock = fcntl.flock
-    calls: list[IO[str]] = []
+    calls: list[int] = []
 
-    def flock(lock: IO[str], operation: int) -> None:
+    def delete_and_lock(fd: int, *, blocking: bool) -> bool:
         if not calls:
             (tmp_path / LOCK_FILE).unlink()
-        calls.append(lock)
-        real_flock(lock, operation)
+        calls.append(fd)
+        return lock_descriptor(fd, blocking=blocking)
 
-    monkeypatch.setattr(fcntl, "flock", flock)
+    monkeypatch.setattr("node.storage.files.lock_descriptor", delete_and_lock)
     with lock_data_dir(tmp_path), pytest.raises(OperatorError, match="another node"):
         lock_data_dir(tmp_path)
 
@@ -419,8 +422,11 @@ def test_reader_reports_a_missing_store_file(tmp_path: Path) -> None:
         Store(tmp_path)
 
 
+@pytest.mark.posix("a directory has no mode on Windows")
 def test_store_in_read_only_directory_can_be_read() -> None:
     """A stopped node leaves no SQLite log, and SQLite normally creates one in order to read."""
+    if sys.platform == "win32":
+        raise NotImplementedError
     with TemporaryDirectory() as name:
         data_dir = Path(name)
         with closing(NodeStore(data_dir, CHAIN_ID, OWNER)) as journal:

@@ -1,9 +1,7 @@
 """The store under kills, corrupted SQLite logs, disk errors and live readers (PROTOCOL 9)."""
 
-import os
 import random
 import re
-import resource
 import shutil
 import signal
 import subprocess
@@ -24,6 +22,9 @@ from node.storage.sqlite_wal import has_lost_commits
 from node.storage.store import NodeStore, Store
 from tests.node.storage.store_child import CHAIN_ID, FINAL_EVERY, OWNER, make_batch
 from tests.tracing import needs_strace
+
+if sys.platform != "win32":
+    import resource
 
 FRAME_BYTES = 24 + 4096
 """Size of one frame, a header and a page, in SQLite's log. The log has a 32-byte header."""
@@ -84,11 +85,10 @@ def crashed_store(tmp_path_factory: pytest.TempPathFactory) -> tuple[bytes, byte
         assert child.stdout is not None
         for _ in range(30):
             child.stdout.readline()
-        child.send_signal(signal.SIGSTOP)
-        os.waitpid(child.pid, os.WUNTRACED)
+        child.kill()
+        child.wait()
         database = (data_dir / store.STORE_FILE).read_bytes()
         log = (data_dir / f"{store.STORE_FILE}-wal").read_bytes()
-        child.kill()
     return database, log, 30
 
 
@@ -222,25 +222,30 @@ def test_store_creation_on_a_full_disk_leaves_no_store_file(tmp_path: Path) -> N
 @contextmanager
 def file_size_limit(size: int) -> Iterator[None]:
     """Make every write fail that would extend a file beyond `size` bytes."""
-    old_limits, old_handler = (
-        resource.getrlimit(resource.RLIMIT_FSIZE),
-        signal.getsignal(signal.SIGXFSZ),
-    )
-    try:
-        signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
-        resource.setrlimit(resource.RLIMIT_FSIZE, (size, old_limits[1]))
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_FSIZE, old_limits)
-        signal.signal(signal.SIGXFSZ, old_handler)
+    if sys.platform != "win32":
+        old_limits, old_handler = (
+            resource.getrlimit(resource.RLIMIT_FSIZE),
+            signal.getsignal(signal.SIGXFSZ),
+        )
+        try:
+            signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+            resource.setrlimit(resource.RLIMIT_FSIZE, (size, old_limits[1]))
+            yield
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, old_limits)
+            signal.signal(signal.SIGXFSZ, old_handler)
+    else:
+        raise NotImplementedError
 
 
+@pytest.mark.posix("limits the size of files")
 def test_unwritable_lock_file_is_reported_by_name(tmp_path: Path) -> None:
     with file_size_limit(0), pytest.raises(OperatorError, match=r"^cannot write .*store\.lock: "):
         lock_data_dir(tmp_path)
     lock_data_dir(tmp_path).close()
 
 
+@pytest.mark.posix("limits the size of files")
 def test_store_rejects_all_appends_after_a_disk_error(tmp_path: Path) -> None:
     journal = NodeStore(tmp_path, CHAIN_ID, OWNER)
     journal.append(make_batch(1))

@@ -1,0 +1,97 @@
+"""Files are binary, private, locked and replaced in the same way on every operating system."""
+
+import ctypes
+import os
+import sys
+import threading
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from node import system
+from node.errors import OperatorError
+from node.runtime.seat_export import import_seat
+from node.storage import files
+from node.storage.config import DataDir, read_config
+from node.storage.keystore import create_keys, load_keys
+
+TEXT_MODE_BYTES = b"a\nb\r\nc\x1ad"
+"""Bytes that text mode on Windows changes, or takes for the end of the file."""
+
+
+def test_bytes_are_written_and_read_unchanged(tmp_path: Path) -> None:
+    fd = system.open_private(tmp_path / "file", os.O_RDWR | os.O_CREAT)
+    system.write_at(fd, TEXT_MODE_BYTES, 2)
+    os.lseek(fd, 2, os.SEEK_SET)
+    assert os.read(fd, 99) == TEXT_MODE_BYTES
+    os.close(fd)
+    assert (tmp_path / "file").read_bytes() == bytes(2) + TEXT_MODE_BYTES
+
+
+def test_key_is_private_in_a_shared_directory_and_is_refused_once_shared(tmp_path: Path) -> None:
+    share(tmp_path)
+    key = tmp_path / "identity.key"
+    create_keys(key)
+    load_keys(key)
+    files.make_directory(tmp_path / "tables")
+    assert not system.privacy_problem(tmp_path / "tables")
+    share(key)
+    with pytest.raises(OperatorError, match=r"other users can access .* `(chmod|icacls) "):
+        load_keys(key)
+
+
+@pytest.mark.skipif(not system.IS_WINDOWS, reason="only on Windows does a copy become shared")
+def test_shared_directory_can_be_made_private(tmp_path: Path) -> None:
+    share(tmp_path)
+    assert system.privacy_problem(tmp_path)
+    system.restrict_directory(tmp_path)
+    assert not system.privacy_problem(tmp_path)
+
+
+def share(path: Path) -> None:
+    """Let every user read a file or directory."""
+    if sys.platform == "win32":
+        descriptor, advapi32 = ctypes.c_void_p(), ctypes.WinDLL("advapi32")
+        assert advapi32.ConvertStringSecurityDescriptorToSecurityDescriptorW(
+            "D:(A;OICI;FA;;;WD)", 1, ctypes.byref(descriptor), None
+        )
+        assert advapi32.SetFileSecurityW(str(path), 4, descriptor)
+    else:
+        path.chmod(0o755)
+
+
+def test_replacing_a_file_waits_for_its_reader(tmp_path: Path) -> None:
+    files.write_file(path := tmp_path / "file", b"old", replace=False)
+    with path.open("rb") as reader:
+        closer = threading.Timer(0.2, reader.close)
+        closer.start()
+        files.write_file(path, b"new", replace=True)
+        closer.cancel()
+        closer.join()
+    assert [file.read_bytes() for file in tmp_path.iterdir()] == [b"new"]
+
+
+def test_locked_files_can_be_read_by_others(tmp_path: Path) -> None:
+    path = tmp_path / "status"
+    with files.lock_data_dir(tmp_path), files.status_file(path) as set_status:
+        set_status("a longer, earlier status")
+        set_status("waiting for Zo\u00eb\n")
+        assert files.read_status_file(path) == "waiting for Zo\u00eb\n"
+        assert files.is_locked(tmp_path)
+        assert files.lock_holder(tmp_path) == os.getpid()
+    assert not files.is_locked(tmp_path)
+    assert not path.exists()
+
+
+def test_configuration_saved_by_a_windows_editor_is_read(tmp_path: Path) -> None:
+    DataDir(tmp_path).config.write_bytes('nickname = "zo\u00eb"\r\n'.encode("utf-8-sig"))
+    assert read_config(DataDir(tmp_path)).nickname == "zo\u00eb"
+
+
+@pytest.mark.parametrize("name", ["results/NUL", "results/a/com1.result", "results/a."])
+def test_seat_with_a_name_that_windows_reserves_is_refused(name: str, tmp_path: Path) -> None:
+    with zipfile.ZipFile(tmp_path / "seat", "w") as archive:
+        archive.writestr(name, b"")
+    with pytest.raises(OperatorError, match="unexpected file"):
+        import_seat(DataDir(tmp_path / "new"), tmp_path / "seat")
