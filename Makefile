@@ -4,7 +4,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 
-.PHONY: demo test test-fast check coverage sweep soak torture crash-points bench twins catch-up mutants screenshots clean
+.PHONY: demo test test-fast test-windows check coverage sweep soak torture crash-points bench twins catch-up mutants screenshots clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -15,6 +15,10 @@ test: check $(VENV)/.browser $(VENV)/.router
 # Unit and simulation tests that are not marked slow. They are CPU-bound, so use one worker per core.
 test-fast: $(VENV)/.dev
 	$(BIN)/python -m pytest -q -n logical --dist worksteal -m "(unit or simulation) and not slow and not long"
+
+# The suite on Windows CPython under Wine, then a table of Windows and Linux nodes. `ARGS` selects tests.
+test-windows: $(VENV)/.dev $(VENV)/.browser $(VENV)/.wine
+	$(BIN)/python -m tests.windows $(ARGS)
 
 check: $(VENV)/.dev
 	$(BIN)/ruff check .
@@ -80,15 +84,17 @@ mutants: $(VENV)/.dev
 screenshots: $(VENV)/.dev $(VENV)/.browser
 	$(BIN)/python -m tests.node.client.web.screenshots $(or $(DIR),runs/screenshots)
 
-# Browser tests need Chromium and NAT tests need nftables. pip cannot install either, so try apt.
+# Some tests need Chromium, nftables or Wine. pip cannot install these, so try apt.
 $(VENV)/.browser: PROGRAM = chromium
 $(VENV)/.browser: PACKAGE = chromium
 $(VENV)/.router: PROGRAM = nft
 $(VENV)/.router: PACKAGE = nftables
-$(VENV)/.browser $(VENV)/.router:
+$(VENV)/.wine: PROGRAM = wine
+$(VENV)/.wine: PACKAGE = --no-install-recommends wine wine64 binutils
+$(VENV)/.browser $(VENV)/.router $(VENV)/.wine: | $(VENV)/bin/python
 	@command -v $(PROGRAM) >/dev/null || { [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && \
 	  apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y $(PACKAGE) >/dev/null; } || \
-	  echo "$(PROGRAM) is not installed, so the tests that need it are skipped. On Debian or Ubuntu: apt install $(PACKAGE)"
+	  echo "$(PROGRAM) is not installed, so the tests that need it cannot run. On Debian or Ubuntu: apt install $(PACKAGE)"
 	@touch $@
 
 $(VENV)/bin/python:

@@ -7,7 +7,7 @@ who the shooter is. `Tally` computes the expected chips without any code from `n
 import json
 import os
 import re
-import tty
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -137,6 +137,10 @@ class Computer:
         self._read_chars = 0
 
     def launch(self, *args: object) -> None:
+        if sys.platform == "win32":
+            pytest.skip("POSIX only: pseudo-terminals")
+        import tty
+
         self._read_chars = len(self.screen.read_text())
         self._keyboard, terminal = os.openpty()
         tty.setcbreak(terminal)  # Nobody would read the echo.

@@ -14,6 +14,7 @@ from node.errors import OperatorError
 from node.runtime.control_socket import open_control
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
+from node.system import IS_WINDOWS
 from node.views.table import TableView
 
 
@@ -26,6 +27,19 @@ class Process(subprocess.Popen[str]):
         if exc_type is not None:
             self.kill()
         super().__exit__(exc_type, *rest)
+
+    def terminate(self) -> None:  # type: ignore[explicit-override]
+        """Ask the process to stop.
+
+        Windows has no SIGTERM and would kill it, so a node is stopped through its control socket.
+        """
+        assert isinstance(self.args, list)
+        if IS_WINDOWS and "--data" in self.args and self.poll() is None:
+            data_dir = Path(self.args[self.args.index("--data") + 1])
+            if is_node_running(data_dir):
+                trio.run(stop_node, data_dir)
+                return
+        super().terminate()
 
 
 ROOT = Path(__file__).parent.parent.parent
@@ -40,7 +54,7 @@ def command(*args: object) -> list[str]:
 def start(*args: object, **options: Any) -> Process:
     """Start a command with piped streams. The open stdin keeps an `--exit-on-eof` node alive."""
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    return Process(command(*args), text=True, **{"cwd": ROOT, **pipes, **options})
+    return Process(command(*args), encoding="utf-8", **{"cwd": ROOT, **pipes, **options})
 
 
 def run(
@@ -52,7 +66,8 @@ def run(
     )
     return subprocess.run(
         command(*args), cwd=cwd, env={**os.environ, **{n: str(v) for n, v in env.items()}},
-        capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False, **stdin_options,
+        capture_output=True, encoding="utf-8", timeout=TIMEOUT_SECONDS, check=False,
+        **stdin_options,
     )  # fmt: skip
 
 
@@ -90,6 +105,11 @@ def is_node_running(data_dir: Path) -> bool:
     except OperatorError:
         return False
     return True
+
+
+async def stop_node(data_dir: Path) -> None:
+    async with await open_control(data_dir) as client:
+        await client.stop()
 
 
 async def fetch_view(data_dir: Path) -> TableView:

@@ -3,7 +3,6 @@
 import os
 import re
 import socket
-import stat
 import subprocess
 import sys
 from pathlib import Path
@@ -20,6 +19,7 @@ from node.storage.config import (
     reserve_port,
 )
 from node.storage.keystore import load_keys
+from node.system import privacy_problem
 from tests.node.processes import (
     ROOT,
     TIMEOUT_SECONDS,
@@ -64,7 +64,7 @@ def anna(tmp_path: Path) -> Path:
 @pytest.mark.process
 def test_init_creates_an_owner_only_key_file_and_a_default_config(anna: Path) -> None:
     data_dir = DataDir(anna)
-    assert stat.S_IMODE(data_dir.identity.stat().st_mode) == 0o600
+    assert privacy_problem(data_dir.identity) == ""
     config = read_config(data_dir)
     assert (config.nickname, config.listen, config.public) == ("anna", ("0.0.0.0", 0), ())
 

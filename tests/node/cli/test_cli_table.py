@@ -2,13 +2,12 @@
 
 import json
 import os
-import pty
 import re
-import resource
 import select
 import signal
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -20,7 +19,6 @@ import trio
 from node.cli.main import run_command
 from node.game.params import decode_params
 from node.network.invite import Invite, format_invite
-from node.runtime.control_socket import open_control
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.keystore import Keys
@@ -35,6 +33,7 @@ from tests.node.processes import (
     read_files,
     run_checked,
     start,
+    stop_node,
     wait_until,
 )
 
@@ -95,14 +94,9 @@ def start_two_player_table(
 
 
 def stop(process: Process) -> int:
-    process.send_signal(signal.SIGTERM)
+    process.terminate()
     process.communicate(timeout=TIMEOUT_SECONDS)
     return process.returncode
-
-
-async def stop_node(data_dir: Path) -> None:
-    async with await open_control(data_dir) as client:
-        await client.stop()
 
 
 @pytest.mark.process
@@ -198,11 +192,15 @@ def test_port_in_use_exits_with_1_and_changes_nothing(data_dirs: list[Path]) -> 
 
 
 @pytest.mark.process
+@pytest.mark.posix("resource limits")
 def test_disk_write_failure_stops_the_node_with_an_error_and_loses_nothing(
     data_dirs: list[Path], processes: list[Process]
 ) -> None:
     def limit_file_size() -> None:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (FILE_BYTES_MAX, FILE_BYTES_MAX))
+        if sys.platform != "win32":
+            import resource
+
+            resource.setrlimit(resource.RLIMIT_FSIZE, (FILE_BYTES_MAX, FILE_BYTES_MAX))
 
     args = ("--data", data_dirs[0], "--name", "solo", "--seats", 1, "--bot", "pass")
     host = start("host", *args, preexec_fn=limit_file_size)
@@ -452,7 +450,7 @@ class PseudoTerminal:
     def close(self) -> None:
         """Wait for the process to exit on its own, and close the terminal."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
-        while os.waitpid(self.pid, os.WNOHANG)[0] == 0:
+        while sys.platform != "win32" and os.waitpid(self.pid, os.WNOHANG)[0] == 0:
             assert time.monotonic() < deadline, "timed out waiting for the process to exit"
             if select.select([self.fd], [], [], 0.1)[0]:
                 try:
@@ -463,6 +461,10 @@ class PseudoTerminal:
 
 
 def _spawn(argv: list[str]) -> tuple[int, int]:
+    if sys.platform == "win32":
+        pytest.skip("POSIX only: pseudo-terminals")
+    import pty
+
     pid, fd = pty.fork()
     if pid == 0:
         os.chdir(ROOT)

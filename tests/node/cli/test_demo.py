@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from node.game.craps.dice import NAMES, WEIGHTS, outcome_of
@@ -29,6 +30,11 @@ from tests.node.processes import (
 pytestmark = pytest.mark.process
 
 ROLL = re.compile(r"^ +(\d+)  \d \d  = ", re.MULTILINE)
+# A signal that a process cannot handle, and the exit code that results.
+if sys.platform == "win32":
+    KILL = signal.SIGTERM, 1
+else:
+    KILL = signal.SIGKILL, -9
 
 
 def finish(process: Process) -> tuple[int, str, str]:
@@ -42,14 +48,10 @@ def finish(process: Process) -> tuple[int, str, str]:
 
 def find_node_process(data_dir: Path) -> tuple[int, list[str]] | None:
     """Return the pid and argv of the node that runs in a data directory, or None."""
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit():
-            try:
-                argv = (entry / "cmdline").read_bytes().decode().split("\0")[:-1]
-            except OSError:
-                continue
-            if str(data_dir) in argv and "--exit-on-eof" in argv:
-                return int(entry.name), argv
+    for process in psutil.process_iter(["cmdline"]):
+        argv = process.info["cmdline"] or []
+        if str(data_dir) in argv and "--exit-on-eof" in argv:
+            return process.pid, argv
     return None
 
 
@@ -142,7 +144,7 @@ def test_keep_option_preserves_data_dirs_and_refuses_a_non_empty_directory(tmp_p
         (["--nodes", "17"], "17 is not in the range 1<=x<=16"),
         (["--nodes", "0"], "0 is not in the range"),
         (["--nodes", "9", "--join", "8"], "make 17 nodes; the limit is 16"),
-        (["--keep", "/dev/null/x"], "cannot create '/dev/null/x': Not a directory"),
+        (["--keep", "README.md/x"], f"cannot create {str(Path('README.md/x'))!r}: "),
         (["--rolls", "0"], "0 is not in the range 1<=x<=10000"),
         (["--rolls", "many"], "'many' is not a valid integer"),
     ],
@@ -151,9 +153,16 @@ def test_invalid_demo_options_are_refused(arguments: list[str], message: str) ->
     assert message in usage_error("demo", *arguments)
 
 
-@pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.parametrize(
+    ("signal_number", "exit_code"),
+    [
+        pytest.param(signal.SIGINT, 130, marks=pytest.mark.posix("signals")),
+        pytest.param(signal.SIGTERM, 1, marks=pytest.mark.posix("signals")),
+        KILL,
+    ],
+)
 def test_no_node_outlives_the_demo_when_it_is_killed_by_a_signal(
-    tmp_path: Path, signal_number: signal.Signals
+    tmp_path: Path, signal_number: signal.Signals, exit_code: int
 ) -> None:
     keep_dir = tmp_path / "kept"
     demo = start(
@@ -166,7 +175,7 @@ def test_no_node_outlives_the_demo_when_it_is_killed_by_a_signal(
         assert not any("bitcraps3:" in argument for argument in require_node_process(data_dir)[1])
     demo.send_signal(signal_number)
     code, _, _ = finish(demo)
-    assert code == {signal.SIGINT: 130, signal.SIGTERM: 1, signal.SIGKILL: -9}[signal_number]
+    assert code == exit_code
     wait_until(lambda: not any(map(find_node_process, data_dirs)))
 
 
@@ -175,13 +184,15 @@ def test_demo_fails_and_names_a_node_that_was_killed(tmp_path: Path) -> None:
     demo = start("demo", "--rolls", 8, "--keep", keep_dir, stdin=subprocess.DEVNULL)
     assert first_word(demo) == "1"  # the remaining rolls leave enough time to kill a node
     pid, _ = require_node_process(keep_dir / "ben")
-    os.kill(pid, signal.SIGKILL)
+    psutil.Process(pid).kill()
     code, _, errors = finish(demo)
     assert code == 1
     assert "ben" in errors.splitlines()[-1]
 
 
 def test_demo_suspended_longer_than_the_stall_timeout_still_finishes() -> None:
+    if sys.platform == "win32":
+        pytest.skip("POSIX only: signals")
     code = (
         "import sys, node.cli.demo_table\n"
         "from node.cli.main import run_command\n"

@@ -4,6 +4,7 @@ import os
 import re
 import signal
 import sqlite3
+import sys
 import time
 from contextlib import closing
 from pathlib import Path
@@ -16,7 +17,7 @@ from node.storage.files import LOCK_FILE
 from node.storage.store import STORE_FILE
 from tests.node.processes import is_node_running, new_data_dir, start, table_root, wait_until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.posix("fork")]
 
 
 def lock_holder(data_dir: Path) -> int:
@@ -26,6 +27,8 @@ def lock_holder(data_dir: Path) -> int:
 
 @pytest.mark.slow
 def test_standby_takes_over_after_a_crash_or_hang_but_not_after_sigterm(tmp_path: Path) -> None:
+    if sys.platform == "win32":
+        raise NotImplementedError
     anna = new_data_dir(tmp_path / "anna")
     with start("host", "--data", anna, "--name", "alone", "--seats", 1) as host:
         wait_until(lambda: is_node_running(anna))

@@ -14,7 +14,7 @@ import pytest
 
 from tests.node.processes import ROOT, is_node_running, new_data_dir, start, wait_until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.posix("systemd")]
 
 
 @pytest.fixture
@@ -67,6 +67,7 @@ def test_unit_command_runs_the_users_node_and_exits_cleanly_on_sigterm(
         env={**environment, "HOME": str(home)}, stdin=subprocess.DEVNULL, process_group=0,
     ) as service:  # fmt: skip
         wait_until(lambda: is_node_running(data_dir))
-        os.killpg(service.pid, signal.SIGTERM)  # systemd signals every process of a service
+        if sys.platform != "win32":  # systemd signals every process of a service
+            os.killpg(service.pid, signal.SIGTERM)
     assert service.returncode == 0
     assert not is_node_running(data_dir)

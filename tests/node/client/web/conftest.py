@@ -5,11 +5,12 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 from urllib.request import Request, urlopen
 
+import psutil
 import pytest
 from playwright.sync_api import Browser, Page
 
@@ -51,7 +52,7 @@ def single_node_table(
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        text=True,
+        encoding="utf-8",
     )
     assert host.stdout is not None
     assert any("at the table" in line for line in host.stdout)
@@ -62,7 +63,7 @@ def single_node_table(
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
-        text=True,
+        encoding="utf-8",
     )
     assert node.stderr is not None
     matches = (re.search(r"http://\S+", line) for line in node.stderr)
@@ -146,16 +147,11 @@ def read_guest_url(node: subprocess.Popen[str]) -> str:
 
 
 def listening_ports(process: int) -> set[int]:
-    """Return the TCP ports on which a process listens on all interfaces (proc(5))."""
-    descriptors = set()
-    for file in Path(f"/proc/{process}/fd").iterdir():
-        with suppress(FileNotFoundError):  # The descriptor may have just been closed.
-            descriptors.add(str(file.readlink()))
-    sockets = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    """Return the TCP ports on which a process listens on all interfaces."""
     return {
-        int(row[1][-4:], 16)
-        for row in sockets
-        if row[1].startswith("00000000:") and row[3] == "0A" and f"socket:[{row[9]}]" in descriptors
+        connection.laddr.port
+        for connection in psutil.Process(process).net_connections("tcp4")
+        if connection.status == psutil.CONN_LISTEN and connection.laddr.ip == "0.0.0.0"
     }
 
 
@@ -194,7 +190,7 @@ def four_nodes(tmp_path: Path) -> Iterator[FourNodeTable]:
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
-            text=True,
+            encoding="utf-8",
         )
     for name in names[:2]:
         guest_urls[name] = read_guest_url(nodes[name])

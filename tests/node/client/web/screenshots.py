@@ -4,7 +4,6 @@ The script runs `bitcraps demo` in a pseudo-terminal and plays the user's seat i
 """
 
 import os
-import pty
 import re
 import sys
 import time
@@ -23,6 +22,10 @@ TIMEOUT_SECONDS = 120
 @contextmanager
 def demo() -> Iterator[str]:
     """Run `bitcraps demo` in a pseudo-terminal and yield the URL of its web UI."""
+    if sys.platform == "win32":
+        sys.exit("Taking screenshots needs a pseudo-terminal, which Windows lacks.")
+    import pty
+
     pid, terminal = pty.fork()
     if pid == 0:
         os.environ["SSH_CONNECTION"] = "no desktop"  # Keeps the demo from opening a browser window.

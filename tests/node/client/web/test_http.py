@@ -1,6 +1,5 @@
 """Tests of the HTTP server's limits: a bad client must not affect other clients."""
 
-import os
 import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -135,9 +134,10 @@ async def hold(
 
 def is_open(stream: trio.SocketStream) -> bool:
     """Discard what the server has sent, and return False if it has closed the connection."""
-    with socket.socket(fileno=os.dup(stream.socket.fileno())) as duplicate:
+    with socket.fromfd(stream.socket.fileno(), socket.AF_INET, socket.SOCK_STREAM) as duplicate:
+        duplicate.setblocking(False)
         try:
-            while duplicate.recv(1 << 16, socket.MSG_DONTWAIT):
+            while duplicate.recv(1 << 16):
                 pass
         except OSError as error:
             return isinstance(error, BlockingIOError)
