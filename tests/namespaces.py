@@ -37,3 +37,6 @@ needs_nat_routers = pytest.mark.skipif(
     not can_create_nat_routers(),
     reason="needs Linux with user namespaces, iproute2, nftables and /dev/net/tun",
 )
+needs_dbus_daemon = pytest.mark.skipif(
+    shutil.which("dbus-daemon") is None, reason="needs dbus-daemon"
+)

@@ -23,7 +23,7 @@ from node.network.mdns import DiscoveredTable
 from node.runtime.control import Control
 from node.storage.keystore import credentials_of
 from node.storage.table_file import Table, rules_of
-from tests.namespaces import needs_network_namespaces
+from tests.namespaces import needs_dbus_daemon, needs_network_namespaces
 from tests.node.network.lobbies import KEYS, LOOPBACK, PARAMS
 from tests.node.network.netns_lan import TerminalPlayer
 from tests.node.runtime.test_runtime_table import (
@@ -33,7 +33,6 @@ from tests.node.runtime.test_runtime_table import (
     wait_for_view,
 )
 from tests.node.tables import make_table
-from tests.transport.ble.bluez_daemon import BluezDaemon, needs_dbus_daemon, system_bus
 from tests.transport.ble.virtual_radio import computers
 
 ROLLS = 20
@@ -101,6 +100,8 @@ async def test_player_in_range_discovers_and_joins_a_lobby_without_a_network(
 async def test_two_cli_processes_without_a_network_start_a_table_over_bluetooth(
     tmp_path: Path,
 ) -> None:
+    from tests.transport.ble.bluez_daemon import BluezDaemon, system_bus  # only on Linux
+
     with ExitStack() as stack:
         async with computers(0) as (air, _, nursery):
             buses = list[str]()

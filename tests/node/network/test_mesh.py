@@ -191,6 +191,7 @@ async def test_closed_link_is_redialed_and_both_ends_report_the_changes() -> Non
             assert peer.changes == [(1 - peer.index, up) for up in (True, False, True)]
 
 
+@pytest.mark.posix("needs a closed port to refuse at once, but Windows retries the connection")
 async def test_addresses_are_tried_in_turn_and_the_working_one_is_dialed_first_next_time(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -538,7 +539,9 @@ async def test_link_is_closed_when_a_write_makes_no_progress(
 async def test_listening_on_an_address_in_use_raises_operator_error() -> None:
     table, keys, ports = make_table(2)
     with pytest.RaisesGroup(
-        pytest.RaisesExc(OperatorError, match=r"cannot listen on .*ddress already in use"),
+        pytest.RaisesExc(
+            OperatorError, match=r"cannot listen on .*(already in use|Only one usage|0x2740)"
+        ),
         flatten_subgroups=True,
     ):
         async with trio.open_nursery() as nursery:

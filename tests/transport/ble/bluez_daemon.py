@@ -8,7 +8,6 @@ signatures as the real daemon.
 
 import asyncio
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,7 +15,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import pytest
 from bumble.core import UUID, AdvertisingData
 from bumble.device import Advertisement, Connection, Device, Peer
 from bumble.gatt import Characteristic, CharacteristicValue, Service
@@ -33,10 +31,6 @@ UUIDS = AdvertisingData.COMPLETE_LIST_OF_128_BIT_SERVICE_CLASS_UUIDS
 BUS_CONFIG = """<busconfig><type>session</type><listen>unix:path={path}</listen>
 <policy context="default">
 <allow send_destination="*"/><allow receive_sender="*"/><allow own="*"/></policy></busconfig>"""
-
-needs_dbus_daemon = pytest.mark.skipif(
-    shutil.which("dbus-daemon") is None, reason="needs dbus-daemon"
-)
 
 
 def variants(properties: dict[str, object]) -> dict[str, Variant]:

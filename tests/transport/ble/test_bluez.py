@@ -10,7 +10,8 @@ import trio
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
-from tests.transport.ble.bluez_daemon import BluezDaemon, needs_dbus_daemon, system_bus
+from tests.namespaces import needs_dbus_daemon
+from tests.transport.ble.bluez_daemon import BluezDaemon, system_bus
 from tests.transport.ble.test_adapter import NAME, assert_echo
 from tests.transport.ble.virtual_radio import computers
 from transport.ble.adapter import Bluetooth
