@@ -23,7 +23,9 @@ test-windows: $(VENV)/.dev $(VENV)/.browser $(VENV)/.wine
 check: $(VENV)/.dev
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
-	$(BIN)/mypy
+	$(BIN)/mypy --platform linux
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 
 coverage: $(VENV)/.dev
 	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/node/game tests/netsim tests/simulated tests/wire
