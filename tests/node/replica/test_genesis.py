@@ -29,6 +29,7 @@ from node.storage.table_file import (
     sign_join,
     verify_join,
 )
+from node.system import privacy_problem
 
 KEYS = member_keys(bytes([i]) * 32 for i in range(3))
 MEMBERS = [member_of(keys, f"player {i}") for i, keys in enumerate(KEYS)]
@@ -52,12 +53,12 @@ def test_key_file_is_private_and_loads_the_keys_that_were_saved(
     tmp_path: Path, passphrase: str
 ) -> None:
     created = create_keys(tmp_path / "identity.key", passphrase)
-    assert (tmp_path / "identity.key").stat().st_mode & 0o777 == 0o600
+    assert privacy_problem(tmp_path / "identity.key") == ""
     assert load_keys(tmp_path / "identity.key", passphrase).master == created.master
 
 
 @pytest.mark.slow
-def test_key_file_overwrite_bad_passphrase_loose_permissions_and_damage_are_errors(
+def test_key_file_overwrite_bad_passphrase_and_damage_are_errors(
     tmp_path: Path,
 ) -> None:
     path = tmp_path / "identity.key"
@@ -68,13 +69,19 @@ def test_key_file_overwrite_bad_passphrase_loose_permissions_and_damage_are_erro
         load_keys(path, "wrong")
     with pytest.raises(OperatorError, match="needs a passphrase"):
         load_keys(path)
-    path.chmod(0o640)
-    with pytest.raises(OperatorError, match="0640"):
-        load_keys(path, "right")
-    path.chmod(0o600)
     path.write_bytes(path.read_bytes()[:-1] + b"?")
     with pytest.raises(OperatorError, match="damaged"):
         load_keys(path, "right")
+
+
+@pytest.mark.posix("file modes")
+def test_key_file_is_created_with_mode_0600_and_refused_with_a_looser_one(tmp_path: Path) -> None:
+    path = tmp_path / "identity.key"
+    create_keys(path)
+    assert path.stat().st_mode & 0o777 == 0o600
+    path.chmod(0o640)
+    with pytest.raises(OperatorError, match="0640"):
+        load_keys(path)
 
 
 def test_table_file_round_trips_and_a_damaged_one_is_rejected(tmp_path: Path) -> None:
