@@ -50,7 +50,7 @@ from node.replica.mempool import ActionBody
 from node.runtime.control_socket import open_control
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, reserve_port, write_config
-from node.storage.files import LOCK_FILE, is_locked
+from node.storage.files import is_locked, lock_holder
 from node.storage.journal import open_for_reading
 from node.storage.keystore import create_keys
 from node.storage.store import STORE_FILE
@@ -456,14 +456,14 @@ async def _wait_after_startup(node: ManagedNode, seconds: float) -> None:
 async def _kill_later(node: ManagedNode, seconds: float) -> None:
     """Kill the process that runs a node, `seconds` after it first responds."""
     await _wait_after_startup(node, seconds)
-    os.kill(int((node.process.data_dir.root / LOCK_FILE).read_text(encoding="ascii")), SIGKILL)
+    os.kill(lock_holder(node.process.data_dir.root), SIGKILL)
 
 
 def _find_running_pid(node: ManagedNode) -> int:
     """Return the PID of the process that holds a node's lock, or 0 if none of ours does."""
     root, parent = node.process.data_dir.root, node.process.process
     with suppress(ProcessLookupError, ValueError, OSError):
-        pid = int((root / LOCK_FILE).read_text(encoding="ascii"))
+        pid = lock_holder(root)
         if parent is not None and is_locked(root) and os.getpgid(pid) == parent.pid:  # type: ignore[attr-defined, unused-ignore]
             return pid
     return 0

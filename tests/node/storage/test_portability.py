@@ -1,6 +1,7 @@
 """Files are binary, private, locked and replaced in the same way on every operating system."""
 
 import ctypes
+import logging
 import os
 import sys
 import threading
@@ -11,6 +12,7 @@ import pytest
 
 from node import system
 from node.errors import OperatorError
+from node.runtime.log_setup import LOG_BYTES_MAX, LOG_FILE, logging_to
 from node.runtime.seat_export import import_seat
 from node.storage import files
 from node.storage.config import DataDir, read_config
@@ -95,3 +97,11 @@ def test_seat_with_a_name_that_windows_reserves_is_refused(name: str, tmp_path: 
         archive.writestr(name, b"")
     with pytest.raises(OperatorError, match="unexpected file"):
         import_seat(DataDir(tmp_path / "new"), tmp_path / "seat")
+
+
+def test_log_rotates_while_another_program_has_it_open(tmp_path: Path) -> None:
+    (path := tmp_path / LOG_FILE).write_bytes(bytes(LOG_BYTES_MAX))
+    with path.open("rb"), logging_to(tmp_path):
+        logging.getLogger(__name__).warning("first line")
+    assert path.read_bytes().endswith(b"first line\n")
+    assert path.stat().st_size < LOG_BYTES_MAX == (tmp_path / f"{LOG_FILE}.1").stat().st_size
