@@ -4,6 +4,7 @@ Exit codes: 0 if all checks passed, 1 for a violation, 2 if the result is inconc
 usage error, and 141 if the reader of the output closed the pipe.
 """
 
+import errno
 import json
 import os
 import re
@@ -15,7 +16,6 @@ from contextlib import suppress
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from tempfile import TemporaryFile
 from time import perf_counter, time_ns
 from typing import Any
 
@@ -44,7 +44,7 @@ from node.analysis.sources import find_sources
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.errors import OperatorError, install_hint
 from node.storage.files import write_file
-from node.system import count_cores
+from node.system import count_cores, create_private, remove, use_utf8_streams
 
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
 EXIT_USAGE = 64
@@ -139,10 +139,14 @@ def run(  # noqa: PLR0917  (one parameter per option)
 
 def _prepare_directory(path: Path, option: str) -> None:
     """Create the output directory and check that it is writable, before the run starts."""
+    # Not `TemporaryFile`, which on Windows retries for hours if it is denied access.
+    probe = path / f"probe-{os.getpid()}-{time_ns()}"
     try:
-        if not path.exists():
-            path.mkdir(parents=True)
-        TemporaryFile(dir=path).close()
+        if any(parent.is_file() for parent in probe.parents):  # Windows reports "not found".
+            raise NotADirectoryError(errno.ENOTDIR, "Not a directory")
+        path.mkdir(parents=True, exist_ok=True)
+        create_private(probe).close()
+        remove(probe)
     except OSError as error:
         message = f"{error.strerror}: {path}; choose another directory with {option}"
         raise _UsageError(message) from None
@@ -585,6 +589,7 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
 
 def main() -> None:
     """Run the command line and exit with one of the codes in the module docstring."""
+    use_utf8_streams()
     try:
         code = cli.main(standalone_mode=False)
     except click.ClickException as error:

@@ -30,6 +30,7 @@ from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
+from node.system import IS_WINDOWS
 from tests.node.processes import Process, is_node_running, run, start, wait_until
 
 ROOT = Path(__file__).parent.parent
@@ -140,12 +141,12 @@ class CommandRunner:
                 output += line
 
     def close(self) -> None:
-        """Stop all background nodes with SIGTERM, and assert that each exits with code 0."""
+        """Send SIGTERM to all background nodes. Each must exit with code 0, unless on Windows."""
         for process in self._nodes:
             process.send_signal(signal.SIGTERM)
         for process in self._nodes:
             process.communicate(timeout=TIMEOUT_SECONDS)
-            assert process.returncode == 0
+            assert process.returncode == int(IS_WINDOWS)  # There, SIGTERM kills with code 1.
 
 
 @pytest.fixture

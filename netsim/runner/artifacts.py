@@ -8,6 +8,7 @@ from pathlib import Path
 from netsim.model.trace import write_events
 from netsim.scenario.schema import format_scenario
 from netsim.tiers.outcome import Outcome, Run
+from node.system import is_link, remove
 
 SCENARIO_FILE, RESULT_FILE = "scenario.toml", "result.json"
 EVENTS_FILE, DATABASE_FILE = "events.jsonl", "results.sqlite"
@@ -25,11 +26,11 @@ def clear_results(directory: Path) -> None:
 
     Its name is predictable, so a link in it or in its place must not redirect the new files.
     """
-    if directory.is_symlink():
+    if is_link(directory):
         raise OSError(f"{directory} is a link, but must be a directory")
     directory.mkdir(parents=True, exist_ok=True)
     for name in (SCENARIO_FILE, RESULT_FILE, EVENTS_FILE, DATABASE_FILE):
-        (directory / name).unlink(missing_ok=True)
+        remove(directory / name)
 
 
 def save_run(root: Path, outcome: Outcome, run: Run) -> Path:

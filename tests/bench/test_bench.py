@@ -1,6 +1,7 @@
 """Test that the benchmarks run from the command line and print the expected JSON fields."""
 
 import json
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -55,7 +56,9 @@ def test_commit_benchmark_reports_all_fields_and_removes_its_temporary_files(
 
 @pytest.mark.process
 @pytest.mark.slow
-@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="not a git checkout")
+@pytest.mark.skipif(
+    not (shutil.which("git") and (ROOT / ".git").exists()), reason="not a git checkout"
+)
 def test_commit_benchmark_also_measures_the_git_commit_given_with_against() -> None:
     result = run_benchmark("bench.commit", "--nodes", "1", "--seconds", "0.5", "--against", "HEAD")
     assert isinstance(before := result["against"], dict)

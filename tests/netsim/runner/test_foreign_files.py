@@ -26,6 +26,7 @@ def finished() -> tuple[Outcome, Run]:
     return simulate(scenario, 1, trace_limit=10, until_ms=50)
 
 
+@pytest.mark.posix("creating a symbolic link needs a privilege on Windows")
 def test_saving_results_follows_no_link(finished: tuple[Outcome, Run], tmp_path: Path) -> None:
     sweep = Sweep(finished[1].scenario, 1)
     (own := tmp_path / RESULT_FILE).write_text("my own file")
@@ -76,6 +77,7 @@ def test_report_refuses_an_oversized_line_or_file(
         write_report(directory)
 
 
+@pytest.mark.posix("creating a symbolic link needs a privilege on Windows")
 def test_report_reads_no_device_and_embeds_no_markup(
     finished: tuple[Outcome, Run], tmp_path: Path
 ) -> None:

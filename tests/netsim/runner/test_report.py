@@ -109,6 +109,7 @@ def test_report_fails_for_directory_without_saved_run(tmp_path: Path) -> None:
 
 
 @pytest.mark.simulation
+@pytest.mark.posix("creating a symbolic link needs a privilege on Windows")
 def test_report_replaces_a_link_instead_of_writing_through_it(tmp_path: Path) -> None:
     scenario = parse_scenario('name = "short"\nduration = "100ms"\n[nodes]\ncount = 1\n')
     directory = save_run(tmp_path, *simulate(scenario, 1, trace_limit=100))
