@@ -56,9 +56,7 @@ def test_commit_benchmark_reports_all_fields_and_removes_its_temporary_files(
 
 @pytest.mark.process
 @pytest.mark.slow
-@pytest.mark.skipif(
-    not (shutil.which("git") and (ROOT / ".git").exists()), reason="not a git checkout"
-)
+@pytest.mark.skipif(not (shutil.which("git") and (ROOT / ".git").exists()), reason="needs git")
 def test_commit_benchmark_also_measures_the_git_commit_given_with_against() -> None:
     result = run_benchmark("bench.commit", "--nodes", "1", "--seconds", "0.5", "--against", "HEAD")
     assert isinstance(before := result["against"], dict)

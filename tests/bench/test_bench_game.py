@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -14,9 +15,10 @@ from bench.game import (
     ONE_PLAYER,
     BettingStyle,
     BitCrapsGame,
-    crapssim_table,
     run_crapssim,
 )
+
+pytestmark = pytest.mark.posix("crapssim imports numpy, which aborts under Wine 8")
 
 ROOT = Path(__file__).parent.parent.parent
 
@@ -43,7 +45,7 @@ def test_game_benchmark_prints_json_results_for_all_workloads() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(crapssim_table(ONE_PLAYER) is None, reason="crapssim is not installed")
+@pytest.mark.skipif(find_spec("crapssim") is None, reason="crapssim is not installed")
 @pytest.mark.parametrize("players", [ONE_PLAYER, EIGHT_SAME_STYLE, EIGHT_STYLES, EIGHT_BUSY])
 def test_same_strategies_and_dice_give_the_same_balances_as_crapssim(
     players: tuple[BettingStyle, ...],
