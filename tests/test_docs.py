@@ -8,7 +8,6 @@ import ast
 import os
 import re
 import shlex
-import signal
 import subprocess
 import sys
 import time
@@ -30,7 +29,6 @@ from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
-from node.system import IS_WINDOWS
 from tests.node.processes import Process, is_node_running, run, start, wait_until
 
 ROOT = Path(__file__).parent.parent
@@ -141,12 +139,12 @@ class CommandRunner:
                 output += line
 
     def close(self) -> None:
-        """Send SIGTERM to all background nodes. Each must exit with code 0, unless on Windows."""
+        """Stop all background nodes, and assert that each exits with code 0."""
         for process in self._nodes:
-            process.send_signal(signal.SIGTERM)
+            process.terminate()
         for process in self._nodes:
             process.communicate(timeout=TIMEOUT_SECONDS)
-            assert process.returncode == int(IS_WINDOWS)  # There, SIGTERM kills with code 1.
+            assert process.returncode == 0
 
 
 @pytest.fixture

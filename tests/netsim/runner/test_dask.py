@@ -11,13 +11,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from distributed import Client
 
 from netsim.__main__ import main
 from netsim.runner import dask_sweep as dask_engine
 from netsim.runner.sweep import LocalEngine, Sweep
 from netsim.scenario.schema import parse_scenario
 from tests.netsim.test_cli import QUICK_SCENARIO, run_netsim
+
+pytestmark = pytest.mark.posix("Dask imports numpy, which aborts under Wine 8")
 
 WORKER_ARGS = ["worker", "--nthreads", "1", "--no-nanny", "--no-dashboard", "--memory-limit", "0"]
 
@@ -44,6 +45,8 @@ def free_port() -> int:
 
 def wait_until_workers_busy(address: str, workers: int, timeout_s: int = 60) -> None:
     """Poll the scheduler until `workers` workers are each running a seed."""
+    from distributed import Client  # Not at collection; see `pytestmark`.
+
     deadline = time.monotonic() + timeout_s
     with Client(address, timeout=timeout_s) as client:
         while sum(map(bool, client.processing().values())) < workers:
