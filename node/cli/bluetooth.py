@@ -9,10 +9,10 @@ import click
 
 from node.errors import OperatorError, install_hint
 from node.network.mdns import DiscoveredTable
-from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
 
-if TYPE_CHECKING:
+if TYPE_CHECKING:  # Every command imports this module, and most need neither of these.
+    from node.network.mesh import LocalLinkFactory
     from transport.ble.adapter import Bluetooth
 
 C = TypeVar("C", bound=Callable[..., object])
@@ -27,7 +27,7 @@ def bluetooth_option(command: C) -> C:
 
 
 @asynccontextmanager
-async def open_bluetooth(keys: Keys, *, enabled: bool) -> AsyncIterator[LocalLinkFactory | None]:
+async def open_bluetooth(keys: Keys, *, enabled: bool) -> AsyncIterator["LocalLinkFactory | None"]:
     """Yield a factory for Bluetooth links, or None if `enabled` is false.
 
     Raises:

@@ -8,9 +8,7 @@ for usage errors.
 Every error is one line on standard error that names the offending value and the limit.
 """
 
-import ast
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache
 from importlib import import_module
 from keyword import iskeyword
 from pathlib import Path
@@ -24,8 +22,6 @@ from node.errors import LeftTableError, OperatorError, printable_line
 
 _CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
-_SUMMARY_CHARS_MAX = 66
-"""The longest summary that fits next to a command name on an 80-column terminal."""
 COMMAND_GROUPS = (
     ("Playing", ("demo", "host", "join", "start", "play", "status", "standings", "limits")),
     (
@@ -71,20 +67,15 @@ def _function_name(command: str) -> str:
     return f"{command}_" if iskeyword(command) else command.replace("-", "_")
 
 
-@cache
-def _read_docstrings(module: str) -> dict[str, str | None]:
-    """Return the docstring of each function in a module of `node.cli`, without importing it.
-
-    Importing all commands would make `bitcraps --help` several times slower (`bench.startup`).
-    """
-    tree = ast.parse(Path(__file__).with_name(f"{module}.py").read_bytes())
-    return {f.name: ast.get_docstring(f) for f in tree.body if isinstance(f, ast.FunctionDef)}
-
-
 def _summary(command: str) -> str:
-    """Return the first sentence of a command's help text."""
-    text = _read_docstrings(_MODULES[command])[_function_name(command)]
-    return click.Command(command, help=text).get_short_help_str(_SUMMARY_CHARS_MAX)
+    """Return the first line of a command's docstring, read from its source without importing it.
+
+    Importing all commands would make `bitcraps --help` several times slower, and even parsing them
+    costs too much (`bench.startup`).
+    """
+    source = Path(__file__).with_name(f"{_MODULES[command]}.py").read_text(encoding="utf-8")
+    docstring = source.partition(f"\ndef {_function_name(command)}(")[2].split('"""')[1]
+    return docstring.partition("\n")[0]
 
 
 class _LazyCommands(Mapping[str, click.Command]):
