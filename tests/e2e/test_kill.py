@@ -37,7 +37,7 @@ def test_nodes_killed_at_random_times_recover_and_agree_on_one_history(tmp_path:
     summaries = {node.name: read_node_summary(node.data_dir.require_current()) for node in nodes}
     assert find_inconsistency(summaries, rolls) is None
     for node in nodes:
-        log = node.log.read_text()
+        log = node.log.read_text(encoding="utf-8")
         assert "Traceback" not in log
         assert "halted" not in log
         assert "fault" not in log

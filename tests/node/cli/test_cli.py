@@ -247,6 +247,7 @@ def test_announced_addresses_replace_a_wildcard_with_reachable_hosts() -> None:
 
 
 @pytest.mark.process
+@pytest.mark.posix("a shell that closes standard input")
 def test_node_keeps_running_when_started_with_stdin_closed(tmp_path: Path) -> None:
     program = f'"{sys.executable}" -m node'
     init = f'{program} init --data "{tmp_path}" --nickname anna --listen 127.0.0.1:0'

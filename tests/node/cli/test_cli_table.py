@@ -183,11 +183,13 @@ def test_port_in_use_exits_with_1_and_changes_nothing(data_dirs: list[Path]) -> 
     before = read_files(data_dirs[0])
     with socket.create_server(("127.0.0.1", 0)) as other:
         listen = f"127.0.0.1:{other.getsockname()[1]}"
+        with socket.socket() as second, pytest.raises(OSError, match=r"use|10048") as in_use:
+            second.bind(other.getsockname())
         _, errors = run_checked(
             "host", "--data", data_dirs[0], "--name", "x", "--seats", 2, "--listen", listen, code=1
         )
     (line,) = errors.splitlines()
-    assert line == f"bitcraps: cannot listen on {listen}: Address already in use"
+    assert line == f"bitcraps: cannot listen on {listen}: {in_use.value.strerror}"
     assert read_files(data_dirs[0]) == before
 
 

@@ -33,6 +33,7 @@ from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, load_keys
 from node.storage.table_file import TABLE_TAG, Table, load_table, member_of
 from node.storage.watermark import SigningWatermark
+from node.system import IS_WINDOWS
 from tests.node.processes import (
     TIMEOUT_SECONDS,
     Process,
@@ -119,7 +120,8 @@ def test_hint_has_the_data_option_only_if_the_directory_is_not_the_default(
 ) -> None:
     monkeypatch.setenv("BITCRAPS_HOME", "/games/anna")
     assert command_text(DataDir(Path("/games/anna")), "play") == "`bitcraps play`"
-    assert command_text(DataDir(Path("my game")), "play") == "`bitcraps play --data 'my game'`"
+    quoted = '"my game"' if IS_WINDOWS else "'my game'"
+    assert command_text(DataDir(Path("my game")), "play") == f"`bitcraps play --data {quoted}`"
 
 
 def test_export_moves_all_tables_and_results_and_refuses_an_archive_without_one(

@@ -36,7 +36,7 @@ def test_example_bot_in_api_docs_plays_a_game(address: str) -> None:
     bot_run = subprocess.run(
         [sys.executable, "-c", match[1], address],
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         timeout=60,
         check=False,
     )
@@ -101,7 +101,7 @@ def test_page_port_that_is_in_use_is_reported_in_one_line(address: str, data_dir
         cwd=ROOT,
         stdin=subprocess.DEVNULL,
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         timeout=TIMEOUT_SECONDS,
         check=False,
     )

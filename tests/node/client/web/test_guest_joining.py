@@ -62,7 +62,7 @@ def node_with_guests(data_dir: DataDir) -> Iterator[str]:
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
-        text=True,
+        encoding="utf-8",
     ) as node:
         try:
             yield read_guest_url(node)
