@@ -38,6 +38,8 @@ MARKER_VALUES = {
     "python_full_version": f"{PYTHON_VERSION}.0",
 }
 """The environment against which the markers in the lock file are evaluated (PEP 508)."""
+OMITTED_PACKAGES = ("numpy", "contourpy", "matplotlib", "crapssim")
+"""Importing numpy aborts Wine 8, and the others need it. Tests that use them are skipped."""
 DISABLED_LIBRARIES = (
     "mscoree",  # Wine would offer to download .NET.
     "mshtml",  # Wine would offer to download a browser engine.
@@ -119,6 +121,8 @@ def _windows_requirements() -> Iterator[str]:
     for entry in dict.fromkeys(locks.replace("\\\n", "").splitlines()):
         text, separator, hashes = entry.partition("--hash")
         requirement = Requirement(text)
+        if requirement.name in OMITTED_PACKAGES:
+            continue
         if requirement.marker is None or requirement.marker.evaluate(MARKER_VALUES):
             yield f"{requirement.name}{requirement.specifier} {separator}{hashes}"
 

@@ -1,5 +1,6 @@
 """The command line: `init`, help, configuration errors and exit codes."""
 
+import errno
 import os
 import re
 import socket
@@ -223,7 +224,7 @@ def test_unusable_config_file_is_reported_with_its_path(
 def test_reserve_port_picks_a_free_port_for_zero_and_holds_it() -> None:
     with reserve_port(Address("127.0.0.1", 0)) as reserved:
         assert reserved.port
-        with pytest.raises(OSError, match="in use"):
+        with pytest.raises(OSError, match=str(errno.EADDRINUSE)):
             socket.create_server(reserved)
 
 

@@ -1,5 +1,6 @@
 """`host`, `join`, `run`, `play` and `status`, with several processes at one table."""
 
+import errno
 import json
 import os
 import re
@@ -183,7 +184,10 @@ def test_port_in_use_exits_with_1_and_changes_nothing(data_dirs: list[Path]) -> 
     before = read_files(data_dirs[0])
     with socket.create_server(("127.0.0.1", 0)) as other:
         listen = f"127.0.0.1:{other.getsockname()[1]}"
-        with socket.socket() as second, pytest.raises(OSError, match=r"use|10048") as in_use:
+        with (
+            socket.socket() as second,
+            pytest.raises(OSError, match=str(errno.EADDRINUSE)) as in_use,
+        ):
             second.bind(other.getsockname())
         _, errors = run_checked(
             "host", "--data", data_dirs[0], "--name", "x", "--seats", 2, "--listen", listen, code=1
