@@ -265,7 +265,9 @@ async def test_idle_non_member_link_is_evicted_to_make_room_for_a_new_one(
     ("sent", "reset", "fault"),
     [
         (b"", False, LinkFault.CLOSED),
-        (b"", True, LinkFault.BROKEN),
+        pytest.param(
+            b"", True, LinkFault.BROKEN, marks=pytest.mark.posix("Wine shows a reset as a close")
+        ),
         ((1000).to_bytes(4, "big") + b"a part of it", False, LinkFault.BROKEN),
         ((1000).to_bytes(4, "big") + b"a part of it", True, LinkFault.BROKEN),
     ],

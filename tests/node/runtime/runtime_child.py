@@ -46,7 +46,7 @@ async def serve(data_dir: Path, case: str) -> None:
     async with trio.open_nursery() as nursery:
         await nursery.start(runtime.run, Address(HOST, 0))
         await nursery.start(serve_control, runtime, data_dir)
-        print("ready", flush=True)
+        print("ready", end="", flush=True)
 
 
 def main() -> None:

@@ -185,13 +185,14 @@ async def test_subscriber_that_does_not_read_loses_events_and_receives_the_count
         await connection.stream.send_all(b'{"do":"watch","id":7}\n')
         while not len(runtime.events):
             await trio.testing.wait_all_tasks_blocked(0.01)
-        count = 20_000  # more than the socket buffers can hold
-        for _ in range(count // EVENTS_MAX):
+        count = 0
+        while not runtime.events.lost:  # until the socket buffers are full
+            count += EVENTS_MAX
             for i in range(EVENTS_MAX):
                 runtime.events.publish(LinkChanged(PeerId(i), up=True))
             await trio.testing.wait_all_tasks_blocked()
         received = lost = 0
-        while received + lost < count - count % EVENTS_MAX:
+        while received + lost < count:
             reply = await connection.reply()
             assert reply["id"] == 7
             if reply["event"] == "EventsDropped":

@@ -41,7 +41,7 @@ async def node_process(data_dir: Path, case: str) -> AsyncIterator[ServedNode]:
             assert output is not None
             assert errors is not None
             async with output, errors:
-                assert bytes(await output.receive_some(100)) in {b"ready", b"ready\n"}
+                assert bytes(await output.receive_some(100)) == b"ready"
                 yield ServedNode(process, errors)
         finally:
             process.kill()
