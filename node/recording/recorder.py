@@ -77,6 +77,9 @@ class RecordingTape:
         self.effects = ()
         if self._observer is not None and now.mono_ms >= self._observer.next_sample_ms:
             self._observe()
+        # A replay does not repeat the calls made between inputs, so they must not be counted.
+        self._call_count = 0
+        self._overrides.clear()
         return self
 
     def encode_reports(self) -> bytes:
