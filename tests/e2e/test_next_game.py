@@ -12,6 +12,7 @@ import trio
 from node.network.interfaces import local_addresses
 from node.runtime.next_game import GAME_IS_LIVE
 from node.storage.config import DataDir
+from node.system import IS_WINDOWS
 from node.views.table import TableView
 from tests.e2e.test_joining import NodeProcesses, nodes  # noqa: F401  (a fixture)
 from tests.node.processes import (
@@ -66,7 +67,8 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         nodes.processes[name].terminate()
         nodes.processes[name].communicate()
     guests = ("--guests", "1") if local_addresses() else ()
-    anna = nodes.start("anna", "run", "--standby", "--page", "--metrics", "0", *guests)
+    standby = () if IS_WINDOWS else ("--standby",)
+    anna = nodes.start("anna", "run", *standby, "--page", "--metrics", "0", *guests)
     nodes.start("ben", "run", "--bot", "pass", "--rolls", "0")
     links = [read_until(anna.stderr, r"http://127\S+")[0] for _ in range(2)]
     (page, token), (metrics,) = sorted((link.split("/#") for link in links), key=len, reverse=True)
@@ -107,7 +109,8 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         terminal.communicate("quit\n", timeout=TIMEOUT_SECONDS)
     assert terminal.returncode == 0
 
-    anna.kill()
-    read_until(anna.stderr, "is taking over")
+    if standby:
+        anna.kill()
+        read_until(anna.stderr, "is taking over")
     assert trio.run(fetch_view, data_dir.root).buy_in == 500
     assert len(data_dir.tables()) == 3

@@ -44,14 +44,14 @@ def test_installed_wheel_plays_and_has_the_page_and_the_scenarios(tmp_path: Path
         return result.stdout
 
     prefix = tmp_path / "environment"
-    venv.create(prefix)
+    venv.create(prefix, with_pip=True)
     paths = sysconfig.get_paths("venv", vars={"base": str(prefix), "platbase": str(prefix)})
     scripts, site_packages = Path(paths["scripts"]), Path(paths["purelib"])
     run(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path, cwd=ROOT)
     (wheel,) = tmp_path.glob("*.whl")
-    pip = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--python", prefix)
+    pip = (scripts / "python", "-m", "pip", "--disable-pip-version-check")
     run(*pip, "install", "--no-index", "--no-deps", "--no-compile", wheel)
-    (installed,) = metadata.distributions(path=[str(site_packages)])
+    (installed,) = metadata.distributions(name="bitcraps", path=[str(site_packages)])
     copy_dependencies(installed.requires or (), site_packages)
 
     assert json.loads(run(scripts / "bitcraps", "demo", "--nodes", 1, "--rolls", 1, "--json"))
