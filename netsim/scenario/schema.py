@@ -385,13 +385,13 @@ class Departure(Fault, tag="leave", frozen=True):
 
 
 class Removal(Fault, tag="remove", frozen=True):
-    """The validators approve the removal of a member, one after the other."""
+    """The validators approve the removal of a member, one at a time."""
 
     nodes: Nodes = "random"
 
 
 class GameEnd(Fault, tag="end-game", frozen=True):
-    """The validators approve the end of the game, one after the other."""
+    """The validators approve the end of the game, one at a time."""
 
 
 class FollowerFlood(Fault, tag="follower-flood", frozen=True):

@@ -2,7 +2,7 @@
 
 The attacker is a validator at a table of two or three, which cannot go on without it. In each
 trial it bets and applies its strategy. The nodes then build, verify and merge their results as if
-the table had stopped there for good. The attacker passes its own result on only if that helps it.
+the table never resumed from there. The attacker passes its own result on only if that helps it.
 Afterwards the same table resumes for the next trial, which saves dealing new secrets.
 
 At the end of a run the attacker really disappears. The others must found the next table with their

@@ -165,7 +165,7 @@ def next_nonce(
     """Return the nonce of a table that follows the table `chain_id`.
 
     It covers the founders' closing stacks even if they are not kept. An acceptance therefore
-    expires when the old game goes on.
+    expires when the old game resumes.
     """
     closing = tuple(stacks.get(founder.identity, 0) for founder in founders)
     return digest("next-game", encode((chain_id, closing)))[:NONCE_BYTES]

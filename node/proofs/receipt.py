@@ -182,7 +182,7 @@ def root_check_command(leaf: Leaf) -> str:
 
 
 def named_slots(operation: AnyOperation) -> tuple[int, ...]:
-    """Return the slot of the member whom an operation removes or replaces, if any."""
+    """Return the slot of the member that an operation removes or replaces, if any."""
     match operation:
         case Remove(slot):
             return (slot,)

@@ -552,7 +552,7 @@ class Membership:
     def validate_applicant(self, applicant: Member) -> Receipt | None:
         """Return a refusal if the table is full or the applicant's name or keys are taken.
 
-        The name of a removed member is free, and so is that of the guest whom `applicant` replaces.
+        The name of a removed member is free, and so is that of the guest that `applicant` replaces.
         """
         if len(self.members) >= PLAYERS_MAX:
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.members),))

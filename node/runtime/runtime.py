@@ -296,7 +296,7 @@ class ProtocolRuntime:
         self._scope.cancel()
 
     def move_to(self, table: Table) -> None:
-        """Stop this runtime, so that the process goes on at `table`.
+        """Stop this runtime, so that the process continues at `table`.
 
         `store_new_table` must have stored the table, so that a restart also leads there.
         """

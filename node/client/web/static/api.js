@@ -212,7 +212,7 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   );
   addEventListener("pageshow", () => wake());
   addEventListener("online", () => wake());
-  // Otherwise one lost connection would leave the guest with a fallback for good.
+  // Otherwise one lost connection would leave the guest with a fallback permanently.
   setInterval(async () => {
     if (!hasFailedOver() || isInactive() || !(await isHostBack(group, chain))) return;
     if (hasFailedOver()) controller.abort();
