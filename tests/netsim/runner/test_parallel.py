@@ -150,6 +150,7 @@ def test_worker_exits_silently_when_parent_closes_its_pipe() -> None:
     ) as worker:  # fmt: skip
         assert worker.stdout is not None
         worker.stdout.close()
+        worker.stdout = None  # On Windows, `communicate` would read from the closed pipe.
         _, stderr = worker.communicate(request + b"\n0\n1\n2\n")
     assert (worker.returncode, stderr) == (1, b"")
 
