@@ -223,6 +223,7 @@ async def test_proxy_delivers_stream_in_order_despite_packet_loss() -> None:
             assert await receive_exactly(b, len(data)) == data
 
 
+@pytest.mark.posix("Wine shows a reset as a close")
 async def test_proxy_reset_breaks_both_ends_and_allows_new_connection() -> None:
     async with proxied_pair() as pair, pair.connected() as (a, b):
         await a.send_all(b"hello")
@@ -248,6 +249,7 @@ async def test_proxy_flips_bits_and_reports_receiver_that_keeps_reading() -> Non
         assert undetected[0] == (0, 1)
 
 
+@pytest.mark.posix("Wine shows a reset as a close")
 async def test_proxy_breaks_connection_if_target_is_not_listening() -> None:
     async with proxied_pair() as pair:
         host, port = pair.proxies.address(1, 0).split(":")

@@ -44,6 +44,7 @@ rolls = 1
 """
 
 
+@pytest.mark.posix("the process tier needs POSIX signals")
 @pytest.mark.process
 @pytest.mark.slow
 def test_summary_finds_faults_from_data_dirs_from_their_bundle_and_from_a_subset(

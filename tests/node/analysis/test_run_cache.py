@@ -114,7 +114,7 @@ def test_cache_stays_within_its_size_limit(
     healthy_table: Path, cache_dir: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(run_cache, "CACHE_BYTES_MAX", 1_000)
-    cache_dir.mkdir()
+    cache_dir.mkdir(parents=True)
     (own := cache_dir / "notes.txt").write_bytes(bytes(2_000))
     log("--replay", healthy_table)
     own.unlink()  # This fails if the cache has deleted a file that is not its own.
