@@ -21,6 +21,7 @@ from typing import IO, Any, BinaryIO
 
 if sys.platform == "win32":
     import ctypes
+    import msvcrt
     from ctypes import wintypes
 else:
     import fcntl
@@ -253,6 +254,16 @@ def limit_memory(extra_bytes: int) -> Iterator[None]:
         yield
 
 
+def is_terminal(stream: IO[Any]) -> bool:
+    """Return True if a standard stream is a terminal. On Windows, `isatty` is also true for NUL."""
+    if sys.platform == "win32":
+        if stream.isatty():
+            handle = wintypes.HANDLE(msvcrt.get_osfhandle(stream.fileno()))
+            return bool(_kernel32.GetConsoleMode(handle, ctypes.byref(wintypes.DWORD())))
+        return False
+    return stream.isatty()
+
+
 def use_utf8_streams() -> None:
     """Make the standard streams carry the same bytes on every system: UTF-8, with LF as newline.
 
@@ -260,7 +271,7 @@ def use_utf8_streams() -> None:
     """
     if IS_WINDOWS:
         for stream, newline in ((sys.stdin, None), (sys.stdout, "\n"), (sys.stderr, "\n")):
-            if isinstance(stream, io.TextIOWrapper) and not stream.isatty():
+            if isinstance(stream, io.TextIOWrapper) and not is_terminal(stream):
                 stream.reconfigure(encoding="utf-8", errors=stream.errors, newline=newline)
 
 

@@ -21,6 +21,7 @@ from node.client.status_text import QuitTexts
 from node.errors import OperatorError
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import NodeSummary, common_height
+from node.system import is_terminal
 
 DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""
@@ -78,7 +79,9 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
     chips is unchanged. Latency is measured from bet to finalized block: p50_ms is the median of the
     nodes' medians, and p99_ms is their highest 99th percentile.
     """
-    bots_only = rolls is not None or as_json or not (sys.stdin.isatty() and sys.stdout.isatty())
+    bots_only = (
+        rolls is not None or as_json or not (is_terminal(sys.stdin) and is_terminal(sys.stdout))
+    )
     with input_validation():
         if keep is not None and keep.exists() and (not keep.is_dir() or any(keep.iterdir())):
             raise OperatorError(

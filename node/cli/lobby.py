@@ -69,6 +69,7 @@ from node.storage.config import (
 from node.storage.files import LOCK_FILE, lock_data_dir, status_file, write_file
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, rules_of
+from node.system import is_terminal
 from transport.base import Address
 
 TABLE_SUFFIX = "'s table"
@@ -200,7 +201,7 @@ async def _with_keyboard(play: Callable[[ReadLine], Awaitable[int]]) -> int:
 
 
 def _is_interactive(seat: SeatOptions) -> bool:
-    return sys.stdin.isatty() and not (seat.exit_on_eof or seat.bot)
+    return is_terminal(sys.stdin) and not (seat.exit_on_eof or seat.bot)
 
 
 def _rules_in(params: bytes) -> GameRules:

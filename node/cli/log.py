@@ -35,7 +35,7 @@ from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
 from node.storage.files import atomic_file, is_locked
-from node.system import limit_memory
+from node.system import is_terminal, limit_memory
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
 REAL_NAMES_WARNING = "the bundle contains the players' real names and addresses"
@@ -314,7 +314,7 @@ def step(paths: tuple[Path, ...], data_dir: DataDir, at: str | None, condition: 
 
 
 def _read_command() -> str:
-    if sys.stdin.isatty():
+    if is_terminal(sys.stdin):
         click.echo("> ", nl=False)
     return sys.stdin.readline().strip()
 

@@ -19,6 +19,7 @@ from node.network.mdns import DiscoveredTable, browse_tables, lan_address
 from node.storage.config import DataDir, TableDir, require_no_links, require_not_exported
 from node.storage.keystore import Keys, is_encrypted, load_keys
 from node.storage.table_file import Table, load_table
+from node.system import is_terminal
 from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
@@ -159,7 +160,7 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
     """
     if arguments and arguments != ("-",):
         return parse_invite(" ".join(arguments))
-    if not arguments and not sys.stdin.isatty():
+    if not arguments and not is_terminal(sys.stdin):
         if len(nearby) == 1:
             return nearby[0].invite
         raise OperatorError(
@@ -236,7 +237,7 @@ def unlock(data_dir: DataDir) -> Keys:
 
 
 def _require_terminal() -> None:
-    if not sys.stdin.isatty():
+    if not is_terminal(sys.stdin):
         raise OperatorError(
             f"a passphrase is needed and there is no terminal to type it: set {PASSPHRASE_VARIABLE}"
         )

@@ -35,6 +35,7 @@ from node.runtime.startup import serve_node
 from node.storage.config import Config, DataDir, read_config
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, rules_of
+from node.system import is_terminal
 
 R = TypeVar("R")
 ReadLine: TypeAlias = Callable[[], Awaitable[str]]
@@ -311,7 +312,7 @@ async def run_seat(
     """
     check_strategy(rules_of(table), seat.bot)
     if interactive is None:
-        interactive = sys.stdin.isatty() and not seat.exit_on_eof
+        interactive = is_terminal(sys.stdin) and not seat.exit_on_eof
     async with AsyncExitStack() as stack:
         bluetooth = await stack.enter_async_context(open_bluetooth(keys, enabled=seat.bluetooth))
         if interactive and read is None and not seat.bot:
@@ -513,12 +514,12 @@ async def run_terminal(
         columns=_columns,
         quit_texts=quit_texts,
     )
-    await terminal.run(read or read_line, first=first, sequential=not sys.stdin.isatty())
+    await terminal.run(read or read_line, first=first, sequential=not is_terminal(sys.stdin))
 
 
 def _columns() -> int:
     """Return the width at which to wrap output. Output to a file or pipe is not wrapped."""
-    if not sys.stdout.isatty():
+    if not is_terminal(sys.stdout):
         return UNWRAPPED_COLUMNS
     return max(COLUMNS_MIN, shutil.get_terminal_size().columns)
 

@@ -53,6 +53,7 @@ from node.runtime.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.store import FinalBlock
 from node.storage.table_file import load_table, rules_of
+from node.system import is_terminal
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
 LISTED_OPERATIONS = (Rebuy, Fund, Withdraw, SetPaused, Admit, Remove, SetLocked, EndGame, SetVote)
@@ -268,7 +269,7 @@ def receipt(operation: BetId, data_dir: DataDir, *, table_id: str | None, as_jso
 @contextmanager
 def _with_progress_bar(chain: StoredChain) -> Iterator[StoredChain]:
     """Yield `chain`, wrapped to show a progress bar if it is long and stderr is a terminal."""
-    is_shown = sys.stderr.isatty() and chain.newest >= PROGRESS_BLOCKS_MIN
+    is_shown = is_terminal(sys.stderr) and chain.newest >= PROGRESS_BLOCKS_MIN
     with click.progressbar(
         length=chain.newest, label="blocks", update_min_steps=100,
         file=sys.stderr, hidden=not is_shown,

@@ -18,7 +18,7 @@ from node.runtime.guest_admission import GUEST_SEATS_MAX
 from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
 from node.storage.table_file import load_table, params_of, rules_of
-from node.system import has_desktop
+from node.system import has_desktop, is_terminal
 
 C = TypeVar("C", bound=Callable[..., object])
 R = TypeVar("R")
@@ -137,4 +137,4 @@ def _guest_invitation(address: str, invite: str, seats: int) -> str:
 
 def _can_show_browser() -> bool:
     """Return True if the user would see a browser that is opened on this computer."""
-    return "SSH_CONNECTION" not in os.environ and sys.stdout.isatty() and has_desktop()
+    return "SSH_CONNECTION" not in os.environ and is_terminal(sys.stdout) and has_desktop()
