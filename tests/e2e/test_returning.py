@@ -1,6 +1,7 @@
 """A computer that was killed returns after the others have continued without it."""
 
 import json
+import re
 
 import pytest
 
@@ -36,7 +37,9 @@ def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings
     offer = (
         r"anna and ben went on without you\. Type `continue` to rejoin with your stack of (\S+)\."
     )
-    stack = read_until(carla.stdout, offer)[1]
+    # The terminal wraps the sentence if the offer arrives before it first draws the table.
+    read_until(carla.stdout, "anna and ben went on without you")
+    (stack,) = re.findall(offer, nodes.wait_for("carla", lambda view: view.offer_text).offer_text)
     type_line(carla, "continue")
     read_until(carla.stdout, rf"Welcome back\. Your stack is {stack}\.")
     for name in NAMES:

@@ -19,6 +19,13 @@ from tests.transport.udp.lossy_proxy import HOST, LossyProxy
 from transport.base import Address
 
 
+def has_direct_links(member: MemberNode) -> bool:
+    """Return True if the member is connected to the three others, and to none through a relay."""
+    peers = node_status(member.runtime)["peers"]
+    assert isinstance(peers, list)
+    return sum(peer["transport"] not in {"", "relay"} for peer in peers) == 3
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.1, 0.3])
 async def test_four_nodes_agree_on_a_roll_over_udp_only_with_packet_loss(
@@ -38,9 +45,8 @@ async def test_four_nodes_agree_on_a_roll_over_udp_only_with_packet_loss(
             views = await wait_for_agreement(members)
             assert views[0].rolls == 1
             for member in members:
-                # Three nodes form a quorum, so the fourth may not be connected yet.
-                peers = member.runtime.mesh.statistics
-                while not all(peer.up for peer in peers()):  # noqa: ASYNC110  (no event)
+                # Three nodes form a quorum, so the fourth may not be connected directly yet.
+                while not has_direct_links(member):  # noqa: ASYNC110  (no event)
                     await trio.sleep(0.05)
                 peer_statuses = node_status(member.runtime)["peers"]
                 assert isinstance(peer_statuses, list)
@@ -49,6 +55,6 @@ async def test_four_nodes_agree_on_a_roll_over_udp_only_with_packet_loss(
                     for peer in peer_statuses
                     if peer["name"] != f"player {member.index}"
                 ]
-                assert all(" via UDP at " in text for text in texts)
+                assert all(" via UDP at " in text for text in texts), texts
                 assert any("% packet loss" in text for text in texts) == (loss > 0)
             nursery.cancel_scope.cancel()

@@ -24,6 +24,7 @@ from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table
+from node.storage.wal import WAL_BYTES
 from tests.node.processes import (
     ROOT,
     TIMEOUT_SECONDS,
@@ -42,8 +43,8 @@ UsageErrorRunner: TypeAlias = Callable[..., str]
 
 HOST_ALONE = ["host", "--name", "x", "--seats", "1"]
 """Valid arguments for hosting a one-player table."""
-FILE_BYTES_MAX = 200_000
-"""File size limit that the store reaches after a few rolls."""
+FILE_BYTES_MAX = WAL_BYTES
+"""File size limit that the store reaches during play. Startup preallocates a file of this size."""
 KEY = Keys(b"k" * 32).identity.public_key
 """A valid public key, for invites to a host that does not exist."""
 
