@@ -2,6 +2,7 @@
 
 import json
 import re
+import threading
 import urllib.error
 import urllib.request
 from typing import Any
@@ -28,13 +29,22 @@ pytestmark = pytest.mark.process
 
 
 def read_until(stream: Any, pattern: str) -> re.Match[str]:
-    """Read lines until one matches. Fail if the process closes the stream first."""
-    lines = []
-    for line in stream:
-        lines.append(line)
-        if found := re.search(pattern, line):
-            return found
-    pytest.fail(f"{pattern!r} is not in {''.join(lines)}")
+    """Read lines until one matches. Fail if the stream ends or `TIMEOUT_SECONDS` pass first."""
+    lines: list[str] = []
+
+    def read() -> None:
+        for line in stream:
+            lines.append(line)
+            if re.search(pattern, line):
+                return
+
+    # After a timeout, the thread ends when the failing test kills the process.
+    reader = threading.Thread(target=read, daemon=True)
+    reader.start()
+    reader.join(TIMEOUT_SECONDS)
+    found = re.search(pattern, lines[-1]) if lines else None
+    assert found, f"{pattern!r} is not in {''.join(lines)}"
+    return found
 
 
 def type_line(terminal: Process, line: str) -> None:
