@@ -32,7 +32,9 @@ class LifecycleChecker:
     def on_block(self, epoch: int, validators: Sequence[int], *, closes_betting: bool) -> None:
         """Record the start of a block, with the member slots of its epoch's validators."""
         if self._must_end and (closes_betting or epoch != self._epoch):
-            raise InvariantViolationError("lifecycle: play goes on after a majority has ended it")
+            raise InvariantViolationError(
+                "lifecycle: the table is still open after a majority ended it"
+            )
         if len(validators) < self._validators_min:
             raise InvariantViolationError(
                 f"lifecycle: epoch {epoch} has only the validators {list(validators)}"

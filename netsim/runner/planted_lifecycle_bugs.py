@@ -101,7 +101,7 @@ LIFECYCLE_BUGS = (
     Bug("lone-motion", "one validator can remove a player", _lone_motion, "short-lifecycle", 3),
     Bug(
         "sole-validator",
-        "a table goes on with one validator",
+        "a table stays open with one validator",
         _sole_validator,
         "one-of-two-leaves",
         3,

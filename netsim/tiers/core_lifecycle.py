@@ -92,7 +92,7 @@ class LifecycleDriver:
         return True
 
     def _return(self, node: int, height: int) -> None:
-        """Restart a member's node, and check that the table went on after block `height`."""
+        """Restart a member's node, and check that the table has blocks after `height`."""
         has_ended = any(replica.final.membership.has_ended for replica in self._cluster.replicas)
         is_expected = self._is_healthy and self._players.is_playing and not has_ended
         if is_expected and self._cluster.invariants.height == height:

@@ -124,7 +124,7 @@ def guests(data_dir: DataDir, seats: int) -> int | None:
 @data_option
 @click.argument("name")
 def remove(data_dir: DataDir, name: str) -> int | None:
-    """Vote to remove player NAME from the table for good.
+    """Vote to remove player NAME from the table permanently.
 
     It takes a majority of the validators within five minutes, or a quorum if the player is a
     validator. The player's removable bets are taken down, and their result stays.

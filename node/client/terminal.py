@@ -47,7 +47,7 @@ COMMAND_HELP = (
     ("open, finish N", "open another game, or end an empty one"),
     ("sit N, game N", "take a seat in game N, or just watch it"),
     ("invite, admit NAME", "print an invite, or let in a player who asked to join"),
-    ("remove NAME", "vote to remove a player from the table for good"),
+    ("remove NAME", "vote to remove a player permanently"),
     ("guests N", "let up to N guests play"),
     ("lock, unlock", "stop letting new players in, or start again"),
     ("end game", "vote to end the game for everyone"),

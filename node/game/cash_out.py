@@ -1,7 +1,8 @@
 """Turn a game state into closing stacks, as if the game stopped there (PROTOCOL 16.1).
 
 A contract bet counts at its expected value, rounded down. A removable bet counts at the greater of
-that and its refund. Stopping a game is therefore never better than playing it on.
+that and its refund. Stopping a game therefore gains a player nothing over the better of leaving
+each bet up and taking it down.
 
 A closed roll is never voided. Until it is settled, each account counts its own worst outcome, and
 the chips that this leaves over are on hold. Withholding the dice therefore gains nothing.

@@ -20,7 +20,7 @@ OPENING_STACK_MAX = CHIPS_MAX // (2 * PLAYERS_MAX)
 stay below half of `CHIPS_MAX`, so they cannot use up the chips for other players' buy-ins.
 """
 REBUYS_MAX = 1_000
-"""Upper bound of `GameParams.rebuys_max`. It is more than anyone can lose in an evening."""
+"""Upper bound of `GameParams.rebuys_max`. It is far more than one game needs."""
 SESSIONS_MAX = 1_024
 """Upper bound of `GameParams.max_sessions`. A session number in an operation has ten bits."""
 RULES_BYTES_MAX = 2_048

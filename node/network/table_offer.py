@@ -58,9 +58,9 @@ def offer_text(offer: TableOffer) -> str:
     """Return the sentences that tell the recipient about an offer."""
     names = join_names(offer.names)
     if not offer.is_open:
-        return f"{names} went on without you, but that table admits nobody now."
+        return f"{names} continued without you, but that table admits nobody now."
     text = (
-        f"{names} went on without you. Type `continue` to rejoin with your stack of "
+        f"{names} continued without you. Type `continue` to rejoin with your stack of "
         f"{offer.stack:,}."
     )
     if offer.house:

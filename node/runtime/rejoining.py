@@ -1,4 +1,4 @@
-"""Rejoining a group that went on at another table, without an invite (PROTOCOL 14.5).
+"""Rejoining a group that now plays at another table, without an invite (PROTOCOL 14.5).
 
 Both ends of a group link exchange results, and an end whose table is live offers it. A node shows
 an offer only if it has never been at the offered table, and cannot play with other computers at its

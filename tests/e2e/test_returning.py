@@ -35,10 +35,10 @@ def test_killed_computer_rejoins_with_its_stack_votes_and_has_the_same_standings
 
     carla = nodes.processes["carla"] = start("play", "--data", nodes.data_dir("carla"))
     offer = (
-        r"anna and ben went on without you\. Type `continue` to rejoin with your stack of (\S+)\."
+        r"anna and ben continued without you\. Type `continue` to rejoin with your stack of (\S+)\."
     )
     # The terminal wraps the sentence if the offer arrives before it first draws the table.
-    read_until(carla.stdout, "anna and ben went on without you")
+    read_until(carla.stdout, "anna and ben continued without you")
     (stack,) = re.findall(offer, nodes.wait_for("carla", lambda view: view.offer_text).offer_text)
     type_line(carla, "continue")
     read_until(carla.stdout, rf"Welcome back\. Your stack is {stack}\.")

@@ -47,7 +47,7 @@ KEYS = dict(
 )
 OTHER_CHAIN = bytes([7]) * 32
 BUY_IN = GameParams().buy_in
-OFFER = "Anna and Ben went on without you. Type `continue` to rejoin with your stack of 8,400."
+OFFER = "Anna and Ben continued without you. Type `continue` to rejoin with your stack of 8,400."
 
 
 def identity(name: str) -> bytes:
@@ -306,7 +306,7 @@ async def test_locked_table_stops_inviting_and_tells_applicants_why(tmp_path: Pa
 
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         view = await wait_for(carla, lambda view: view.offer_text)
-        assert view.offer_text == "Anna went on without you, but that table admits nobody now."
+        assert view.offer_text == "Anna continued without you, but that table admits nobody now."
         assert not carla.offers
         await submit_ok(anna, SetLocked(0))
         await wait_for(carla, lambda view: "8,400" in view.offer_text)
