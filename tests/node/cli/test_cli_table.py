@@ -10,7 +10,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 from typing import TypeAlias
 
@@ -68,16 +68,6 @@ def usage_error_of(capsys: pytest.CaptureFixture[str]) -> UsageErrorRunner:
 def data_dirs(tmp_path: Path) -> list[Path]:
     """Return two initialized data directories whose nodes listen on loopback."""
     return [new_data_dir(tmp_path / name) for name in ("anna", "ben")]
-
-
-@pytest.fixture
-def processes() -> Iterator[list[Process]]:
-    """Yield a list of processes that are killed when the test ends."""
-    started: list[Process] = []
-    yield started
-    for process in started:
-        process.kill()
-        process.communicate()
 
 
 def start_two_player_table(

@@ -2,7 +2,6 @@
 
 import json
 import shutil
-from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -257,15 +256,6 @@ def test_joiner_compares_the_opening_stacks_with_its_own_results(
     assert notice in text
     fresh = msgspec.structs.replace(descriptor, keeps_stacks=0)
     assert "Stacks" not in "".join(stack_notices(fresh, host, entries))
-
-
-@pytest.fixture
-def processes() -> Iterator[list[Process]]:
-    started: list[Process] = []
-    yield started
-    for process in started:
-        process.kill()
-        process.communicate()
 
 
 def stop(process: Process) -> str:
