@@ -79,7 +79,7 @@ def summarize(reports: Sequence[NodeReport], live: Sequence[bool]) -> RecordingS
         incidents += _node_incidents(
             report, _name(names, report.me), last_ms, is_running=is_running
         )
-    incidents += _stall_incidents(reports)
+    incidents += _stall_incidents(reports, names)
     recorded_slots = {report.me for report in reports}
     incidents += _offline_incidents(reports, names, recorded_slots)
     notes = (
@@ -203,42 +203,75 @@ def _main_reason(stall: Stall) -> tuple[str, bool]:
     return reasons.most_common(1)[0][0]
 
 
-def _stall_incidents(reports: Sequence[NodeReport]) -> Iterator[Incident]:
-    """Yield each stall once, as reported by the node with the best explanation.
+@dataclass(frozen=True, slots=True)
+class _ObservedStall:
+    """A stall as one node recorded it. `end_ms` is the end of the recording if it never ended."""
 
-    Nodes that were not asleep during the stall are preferred, then those that name the members they
-    waited for.
+    report: NodeReport
+    stall: Stall
+    end_ms: int
+
+    def overlap_ms(self, since_ms: int, until_ms: int) -> int:
+        """Return how long this stall overlaps a period; negative for the gap between them."""
+        return min(self.end_ms, until_ms) - max(self.stall.since_ms, since_ms)
+
+    def includes_sleep_of(self, report: NodeReport) -> bool:
+        """Return True if the node of `report` was asleep or paused during this stall."""
+        return any(
+            self.overlap_ms(since_ms, since_ms + jump_ms + STALL_OVERLAP_MS) > 0
+            for since_ms, jump_ms in report.clock_jumps
+        )
+
+
+def _group_stalls(reports: Sequence[NodeReport]) -> list[list[_ObservedStall]]:
+    """Group the stalls that different nodes recorded at the same time.
+
+    Each stall joins the group that it overlaps most. Two stalls of one node never share a group,
+    because the node finalized a block between them.
     """
-    groups: list[list[tuple[Stall, int, bool]]] = []
+    groups: list[list[_ObservedStall]] = []
     for report in reports:
         for stall in report.stalls:
             end_ms = stall.until_ms or report.runs[-1].until_ms
-            was_awake = not any(
-                since_ms < end_ms and stall.since_ms < since_ms + jump_ms + STALL_OVERLAP_MS
-                for since_ms, jump_ms in report.clock_jumps
-            )
-            for group in groups:
-                if any(
-                    stall.since_ms < other_end_ms + STALL_OVERLAP_MS
-                    and other.since_ms < end_ms + STALL_OVERLAP_MS
-                    for other, other_end_ms, _ in group
-                ):
-                    group.append((stall, end_ms, was_awake))
-                    break
+            overlaps = [
+                (max(other.overlap_ms(stall.since_ms, end_ms) for other in group), index)
+                for index, group in enumerate(groups)
+                if all(other.report is not report for other in group)
+            ]
+            overlap_ms, index = max(overlaps, default=(-STALL_OVERLAP_MS, 0))
+            if overlap_ms > -STALL_OVERLAP_MS:
+                groups[index].append(_ObservedStall(report, stall, end_ms))
             else:
-                groups.append([(stall, end_ms, was_awake)])
-    for group in groups:
-        stall, end_ms, _ = max(
+                groups.append([_ObservedStall(report, stall, end_ms)])
+    return groups
+
+
+def _stall_incidents(reports: Sequence[NodeReport], names: Sequence[str]) -> Iterator[Incident]:
+    """Yield each stall once, with the best explanation.
+
+    If the recordings show that too many validators were asleep, that is the explanation. Otherwise
+    it comes from one node: preferably one that was awake, and that names the awaited members.
+    """
+    for group in _group_stalls(reports):
+        best = max(
             group,
-            key=lambda candidate: (
-                candidate[2],
-                _main_reason(candidate[0])[1],
-                candidate[1] - candidate[0].since_ms,
+            key=lambda seen: (
+                not seen.includes_sleep_of(seen.report),
+                _main_reason(seen.stall)[1],
+                seen.end_ms - seen.stall.since_ms,
             ),
         )
-        text, _ = _main_reason(stall)
-        until_ms = 0 if stall.until_ms is None else end_ms
-        yield Incident(stall.since_ms, f"stalled: {text}", until_ms)
+        text, names_members = _main_reason(best.stall)
+        validators, quorum = best.report.validators, best.report.quorum
+        sleepers = {report.me for report in reports if best.includes_sleep_of(report)}
+        asleep = [names[slot] for slot in validators if slot in sleepers]
+        if not names_members and len(validators) - len(asleep) < quorum:
+            text = (
+                f"waiting for {join_names(asleep)}: {quorum} of {len(validators)} nodes must be "
+                "online"
+            )
+        until_ms = 0 if best.stall.until_ms is None else best.end_ms
+        yield Incident(best.stall.since_ms, f"stalled: {text}", until_ms)
 
 
 def _offline_incidents(

@@ -71,6 +71,38 @@ def test_stall_is_attributed_to_members_if_most_samples_name_them_in_any_wording
     assert f"stalled: {expected}" in summarize([anna], [False]).text
 
 
+def stall_lines(*observations: tuple[list[Stall], list[tuple[int, int]]]) -> list[str]:
+    """Summarize the (stalls, clock jumps) of some of four validators, and return the stalls."""
+    reports = [
+        NodeReport(
+            me, ("anna", "ben", "carla", "dan"), (0, 1, 2, 3), 3, [NodeRun(0, 60_000, STOPPED)],
+            stalls, clock_jumps=clock_jumps,
+        )
+        for me, (stalls, clock_jumps) in enumerate(observations)
+    ]  # fmt: skip
+    incidents = summarize(reports, [False] * len(reports)).incidents
+    return [incident.text for incident in incidents if incident.text.startswith("stalled")]
+
+
+def test_stalls_that_follow_each_other_closely_are_reported_separately() -> None:
+    stalls = [
+        Stall(10_000, 20_000, Counter({("waiting for carla", True): 1})),
+        Stall(20_500, 40_000, Counter({("waiting for dan", True): 1})),
+    ]
+    assert stall_lines((stalls, []), (stalls, [])) == [
+        "stalled: waiting for carla",
+        "stalled: waiting for dan",
+    ]
+
+
+def test_stall_is_attributed_to_sleeping_validators_if_the_awake_node_cannot_name_them() -> None:
+    behind = [Stall(10_000, 20_000, Counter({("this node is behind", False): 1}))]
+    assert stall_lines((behind, []), ([], [(11_000, 6_000)]), ([], [(11_000, 6_000)])) == [
+        "stalled: waiting for ben and carla: 3 of 4 nodes must be online"
+    ]
+    assert stall_lines((behind, []), ([], [(11_000, 6_000)])) == ["stalled: this node is behind"]
+
+
 def test_roll_count_sums_recordings_of_a_moved_player_but_not_of_a_copied_directory() -> None:
     old = NodeReport(0, ("anna",), runs=[NodeRun(1_000, 5_000, STOPPED)], rolls=3, height=9)
     new = NodeReport(0, old.names, runs=[NodeRun(6_000, 9_000, STOPPED)], rolls=4, height=20)
