@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from urllib.parse import urljoin, urlsplit
 from xml.etree import ElementTree as ET
+from xml.parsers import expat
 
 import trio
 
@@ -128,13 +129,13 @@ async def _request_mapping(port: int) -> str:
         try:
             router, location = await _discover()
             description = await _fetch(router, location)
-            base = description.findtext("{*}URLBase", "").strip() or location
+            base = description.findtext("URLBase", "").strip() or location
             reason = "the router has no connection service"
             # A DSL router lists both kinds of service, and only one of them is connected.
-            for service in description.iterfind(".//{*}service"):
-                kind = service.findtext("{*}serviceType", "").strip()
+            for service in description.iterfind(".//service"):
+                kind = service.findtext("serviceType", "").strip()
                 if _SERVICE_TYPE.fullmatch(kind):
-                    url = urljoin(base, service.findtext("{*}controlURL", "").strip())
+                    url = urljoin(base, service.findtext("controlURL", "").strip())
                     try:
                         return await _use_service(router, url, kind, port)
                     except ValueError as error:
@@ -180,7 +181,7 @@ async def _use_service(router: _Router, url: str, kind: str, port: int) -> str:
         return await _fetch(router, url, f"{kind}#{action}", body.encode())
 
     response = await call("GetExternalIPAddress")
-    host = ipaddress.IPv4Address(response.findtext(".//{*}NewExternalIPAddress", "").strip())
+    host = ipaddress.IPv4Address(response.findtext(".//NewExternalIPAddress", "").strip())
     if host.is_unspecified:
         raise ValueError("the router is not connected")
     for protocol in ("TCP", "UDP") if port else ():
@@ -225,9 +226,28 @@ async def _fetch(router: _Router, url: str, action: str = "", body: bytes = b"")
                     http.receive_data(data := bytes(await stream.receive_some()))
                     if (received := received + len(data)) > RESPONSE_BYTES_MAX:
                         raise ValueError(f"the response exceeds {RESPONSE_BYTES_MAX} bytes")
-        text = content.decode(errors="replace").strip()
-        if "<!ENTITY" in text:
-            raise ValueError("the response declares XML entities")
-        return ET.fromstring(text)  # noqa: S314  (without entities, nothing can expand)
-    except (h11.ProtocolError, ET.ParseError) as error:
+        return _parse_xml(content.decode(errors="replace").strip())
+    except (h11.ProtocolError, expat.ExpatError) as error:
         raise ValueError(f"the response is invalid: {error}") from None
+
+
+def _parse_xml(text: str) -> ET.Element:
+    """Parse XML into elements without namespaces or attributes, in memory proportional to `text`.
+
+    `ET.fromstring` would copy an entity, a default attribute or a namespace for each of its uses.
+
+    Raises:
+        ValueError: The text has a document type declaration.
+        expat.ExpatError: The text is not well-formed.
+    """
+
+    def refuse_doctype(*_: object) -> None:
+        raise ValueError("the response has a document type declaration")
+
+    builder, parser = ET.TreeBuilder(), expat.ParserCreate()
+    parser.StartDoctypeDeclHandler = refuse_doctype
+    parser.StartElementHandler = lambda name, _: builder.start(name.rpartition(":")[2], {})
+    parser.EndElementHandler = lambda name: builder.end(name.rpartition(":")[2])
+    parser.CharacterDataHandler = builder.data
+    parser.Parse(text, True)
+    return builder.close()

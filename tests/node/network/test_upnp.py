@@ -5,6 +5,7 @@ import re
 import socket
 import subprocess
 import sys
+import tracemalloc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -144,6 +145,14 @@ async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
             "8.8.4.4",
             description=device_description().replace("?>", '?><!DOCTYPE a [<!ENTITY b "c">]>'),
         ),
+        # An XML parser detects UTF-16, in which a search for the declaration finds nothing.
+        FakeUpnpRouter(
+            "8.8.4.4",
+            description=device_description()
+            .replace("?>", '?><!DOCTYPE a [<!ENTITY b "c">]>')
+            .encode("utf-16-le")
+            .decode(),
+        ),
     ],
 )
 async def test_mapping_fails_if_router_refuses_is_behind_nat_or_sends_an_invalid_response(
@@ -151,6 +160,25 @@ async def test_mapping_fails_if_router_refuses_is_behind_nat_or_sends_an_invalid
 ) -> None:
     async with running_router(router):
         assert await add_port_mapping(23456) is None
+
+
+@pytest.mark.parametrize(
+    "description",
+    [
+        f'<!DOCTYPE r [<!ATTLIST a b CDATA "{"x" * 60_000}">]><r>{"<a/>" * 1_000}</r>',
+        f'<r xmlns="{"x" * 60_000}">{"".join(f"<a{n}/>" for n in range(1_000))}</r>',
+    ],
+    ids=["default attribute", "namespace"],
+)
+async def test_long_text_in_a_description_is_not_copied_for_each_element(description: str) -> None:
+    async with running_router(FakeUpnpRouter("8.8.4.4", description=description)):
+        tracemalloc.start()
+        try:
+            assert await add_port_mapping(23456) is None
+            _, peak_bytes = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+    assert peak_bytes < 100 * upnp.RESPONSE_BYTES_MAX
 
 
 async def test_router_is_not_contacted_if_the_environment_disables_upnp() -> None:
