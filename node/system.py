@@ -85,13 +85,17 @@ def make_private_directory(path: Path) -> None:
 
 
 def restrict_directory(path: Path) -> None:
-    """On Windows, make an existing directory private, with the files that inherit its list.
+    """Make an existing directory private, and on Windows also the files that inherit its list.
 
-    A copied file loses its list there, whereas it keeps its mode on other systems.
+    A copy loses its permissions if it is made on Windows, or comes from there.
     """
-    if sys.platform == "win32" and privacy_problem(path):
+    if not privacy_problem(path):
+        return
+    if sys.platform == "win32":
         with _private_attributes(inheritance="OICI") as attributes:
             _set_dacl(path, attributes)
+    else:
+        path.chmod(path.stat().st_mode & stat.S_IRWXU)
 
 
 def privacy_problem(path: Path) -> str:

@@ -20,7 +20,6 @@ def open_writer(path: Path) -> sqlite3.Connection:
     for pragma in (
         "journal_mode = WAL",
         "synchronous = FULL",
-        "fullfsync = ON",  # on macOS, fsync alone does not flush the drive's cache
         "checkpoint_fullfsync = ON",
         f"wal_autocheckpoint = {CHECKPOINT_PAGES}",
         f"cache_size = -{CACHE_KIB}",
@@ -44,6 +43,7 @@ def connect(uri: str) -> sqlite3.Connection:
     db = sqlite3.connect(
         uri, uri=True, isolation_level=None, check_same_thread=False, timeout=BUSY_TIMEOUT_MS / 1000
     )
+    db.execute("PRAGMA fullfsync = ON")  # on macOS, fsync alone does not flush the drive's cache
     db.execute("PRAGMA cell_size_check = ON")
     db.execute("PRAGMA trusted_schema = OFF")
     return db

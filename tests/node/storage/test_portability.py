@@ -6,6 +6,7 @@ import os
 import sys
 import threading
 import zipfile
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ from node.runtime.seat_export import import_seat
 from node.storage import files
 from node.storage.config import DataDir, read_config
 from node.storage.keystore import create_keys, load_keys
+from node.storage.sqlite_connection import connect
 
 TEXT_MODE_BYTES = b"a\nb\r\nc\x1ad"
 """Bytes that text mode on Windows changes, or takes for the end of the file."""
@@ -31,6 +33,11 @@ def test_bytes_are_written_and_read_unchanged(tmp_path: Path) -> None:
     assert (tmp_path / "file").read_bytes() == bytes(2) + TEXT_MODE_BYTES
 
 
+def test_every_sqlite_connection_flushes_the_drive_cache_on_macos(tmp_path: Path) -> None:
+    with closing(connect((tmp_path / "file").as_uri())) as db:
+        assert db.execute("PRAGMA fullfsync").fetchall() == [(1,)]
+
+
 def test_key_is_private_in_a_shared_directory_and_is_refused_once_shared(tmp_path: Path) -> None:
     share(tmp_path)
     key = tmp_path / "identity.key"
@@ -43,7 +50,6 @@ def test_key_is_private_in_a_shared_directory_and_is_refused_once_shared(tmp_pat
         load_keys(key)
 
 
-@pytest.mark.skipif(not system.IS_WINDOWS, reason="only on Windows does a copy become shared")
 def test_shared_directory_can_be_made_private(tmp_path: Path) -> None:
     share(tmp_path)
     assert system.privacy_problem(tmp_path)
