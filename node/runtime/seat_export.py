@@ -106,9 +106,13 @@ def export_seat(data_dir: DataDir, file: Path) -> None:
 
 
 def _is_node_path(data_dir: DataDir, file: Path) -> bool:
-    """Return True if a node in the data directory may write or delete `file`."""
-    names = (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, LOCK_FILE)
-    return any(file.resolve().is_relative_to((data_dir.root / name).resolve()) for name in names)
+    """Return True if a node in the data directory may write or delete `file`.
+
+    Case is ignored, as in the default file systems of macOS and Windows.
+    """
+    paths = (data_dir.root / name for name in (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, LOCK_FILE))
+    target = Path(str(file.resolve()).casefold())
+    return any(target.is_relative_to(str(path.resolve()).casefold()) for path in paths)
 
 
 def _seat_names(seat: DataDir) -> list[str]:

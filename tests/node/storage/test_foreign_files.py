@@ -86,6 +86,14 @@ def test_export_and_import_neither_pack_nor_change_other_files(tmp_path: Path) -
     assert new.identity.read_bytes() == old.identity.read_bytes()
 
 
+@pytest.mark.parametrize("name", ["moved.txt", "Moved.TXT"])
+def test_export_refuses_a_name_that_the_node_would_overwrite(name: str, tmp_path: Path) -> None:
+    seat = new_seat(tmp_path / "anna")
+    write_config(seat, "anna")
+    with pytest.raises(OperatorError, match="choose another file name"):
+        export_seat(seat, seat.root / name)
+
+
 @pytest.mark.parametrize("name", ["tables", "results", "guests.txt", "moved.txt"])
 def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwrite(
     name: str, seat_file: Path, tmp_path: Path
