@@ -114,15 +114,10 @@ class Party(NamedTuple):
 
 @pytest.fixture(scope="session")
 def party(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Party]:
-    """A table with a guest server. Checks that its port opens only on request."""
+    """A table with a guest server."""
     data_dir = tmp_path_factory.mktemp("party") / "anna"
-    with single_node_table(data_dir, restart_command="join") as (address, process):
-        before = listening_ports(process)
-        guest_url = start_guest_server(address)
-        port = int(guest_url.strip("/").rpartition(":")[2])
-        assert port not in before
-        assert listening_ports(process) == before | {port}
-        yield Party(address, guest_url)
+    with single_node_table(data_dir, restart_command="join") as (address, _):
+        yield Party(address, start_guest_server(address))
 
 
 def start_guest_server(address: str) -> str:

@@ -25,6 +25,7 @@ from tests.node.client.web.conftest import (
     GUEST_INVITES,
     Party,
     Visit,
+    listening_ports,
     play_one_roll,
     single_node_table,
     start_guest_server,
@@ -68,6 +69,16 @@ class Guest:
 
     def post_action(self, envelope: bytes) -> tuple[int, Any]:
         return fetch(f"{self.guest_url}api/v1/actions", envelope)
+
+
+@pytest.mark.process
+@pytest.mark.posix("Wine does not list the listening sockets of another process")
+def test_guest_port_opens_only_on_request(tmp_path: Path) -> None:
+    with single_node_table(tmp_path / "anna") as (address, process):
+        before = listening_ports(process)
+        port = int(start_guest_server(address).strip("/").rpartition(":")[2])
+        assert port not in before
+        assert listening_ports(process) == before | {port}
 
 
 @pytest.mark.process
