@@ -3,6 +3,8 @@
 import sys
 from pathlib import Path
 
+from node.system import quote_path
+
 
 class OperatorError(Exception):
     """An error in the configuration, files or environment. Its message is shown to the user."""
@@ -53,7 +55,7 @@ def install_hint(extra: str) -> str:
     elif Path(sys.prefix, "pipx_metadata.json").exists():
         command = "pipx install --force"
     else:
-        command = " ".join((sys.executable, "-P", "-m pip install -e"))
+        command = " ".join(map(quote_path, (sys.executable, "-P", "-m", "pip", "install", "-e")))
     return f'in the BitCraps source directory, run `{command} ".[{extra}]"`'
 
 

@@ -33,6 +33,8 @@ OWN_PROCESS_GROUP: dict[str, Any] = {"creationflags": 0x200} if IS_WINDOWS else 
 """`Popen` arguments that keep Ctrl-C from a child. 0x200 is CREATE_NEW_PROCESS_GROUP."""
 STOP_SIGNAL_NAMES = ("SIGINT", "SIGTERM", "SIGBREAK") if IS_WINDOWS else ("SIGINT", "SIGTERM")
 """The signals that ask a process to stop. Ctrl-Break sends SIGBREAK."""
+PYTHON_COMMAND = "py" if IS_WINDOWS else "python3"
+"""What a user types to start Python. On Windows, `python3` may only offer the Microsoft Store."""
 BUSY_RETRIES, BUSY_RETRY_SECONDS = 200, 0.01
 """How long Windows may refuse to replace or remove a file because another program has it open.
 Two seconds are enough for a reader or a virus scanner to finish with one of our small files.
@@ -139,7 +141,7 @@ def is_writable(path: Path) -> bool:
     return os.access(path, os.W_OK, effective_ids=os.access in os.supports_effective_ids)
 
 
-def quote_path(path: Path) -> str:
+def quote_path(path: Path | str) -> str:
     """Quote a path for a command that the user types into this system's shell."""
     if IS_WINDOWS:
         return str(path) if re.fullmatch(r"[\w.:\\-]+", str(path)) else f'"{path}"'

@@ -35,6 +35,7 @@ from node.replica.genesis import Descriptor
 from node.replica.membership import Admit, EndGame, Member, Remove, SetLocked, SetVote
 from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.state import ActionReceipts
+from node.system import PYTHON_COMMAND
 
 SECONDS_MAX = int(datetime.max.replace(tzinfo=UTC).timestamp()) - 1
 """The latest Unix time that `datetime` can represent."""
@@ -173,7 +174,7 @@ def root_check_command(leaf: Leaf) -> str:
             sides += f"{'<' if index & 1 else '>'}{next(siblings).hex()} "
         index, width = index >> 1, (width + 1) // 2
     return (
-        'python3 -I -c "from functools import reduce; from hashlib import sha256 as s; '
+        f'{PYTHON_COMMAND} -I -c "from functools import reduce; from hashlib import sha256 as s; '
         "h = lambda tag, data: s(bytes([len(tag)]) + tag + data).digest(); x = bytes.fromhex; "
         "n = reduce(lambda n, p: h(b'merkle/node', n + x(p[1:]) if p[0] == '>' else x(p[1:]) + n), "
         f"'{sides}'.split(), h(b'merkle/leaf', x('{leaf.content.hex()}'))); "

@@ -24,6 +24,7 @@ from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import load_table, rules_of
+from node.system import PYTHON_COMMAND
 from node.views.diagnosis import Diagnosis, explain_offline
 from node.views.players import replicated_player
 
@@ -191,7 +192,7 @@ def verification_command(roll: SettledRoll) -> str:
     """
     roll_id = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
     return (
-        'python3 -I -c "from hashlib import sha256 as h; '
+        f'{PYTHON_COMMAND} -I -c "from hashlib import sha256 as h; '
         f"p = bytes.fromhex('{roll.proof.hex()}'); "
         r"s = h(b'\x04roll' + p).digest(); "
         rf"d = h(b'\x04dice' + s + bytes.fromhex('{roll_id.hex()}')).digest(); "

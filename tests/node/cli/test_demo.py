@@ -14,6 +14,7 @@ import psutil
 import pytest
 
 from node.game.craps.dice import NAMES, WEIGHTS, outcome_of
+from node.system import PYTHON_COMMAND
 from node.views.fairness import FairnessMeter
 from tests.node.processes import (
     ROOT,
@@ -93,7 +94,7 @@ def test_every_roll_can_be_recomputed_with_sha_256_alone(report: dict[str, Any])
         assert all(1 <= die <= 6 for die in roll["dice"])
         assert len(roll["dice"]) == 2
     for roll in report["rolls"][::7]:
-        command = roll["check_command"].replace("python3", sys.executable, 1)
+        command = roll["check_command"].replace(PYTHON_COMMAND, sys.executable, 1)
         result = subprocess.run(command, shell=True, capture_output=True, text=True, check=True)
         assert json.loads(result.stdout) == roll["dice"]
 

@@ -19,7 +19,7 @@ def test_two_nodes_play_sicbo_and_every_roll_can_be_recomputed(tmp_path: Path) -
     assert sum(report["chips"].values()) - report["chips"]["minted"] == report["chips"]["minted"]
     for roll in report["rolls"]:
         assert len(roll["dice"]) == 3
-        script = roll["check_command"].removeprefix('python3 -I -c "').removesuffix('"')
+        script = roll["check_command"].partition(' -I -c "')[2].removesuffix('"')
         result = subprocess.run(
             [sys.executable, "-c", script], capture_output=True, text=True, check=True
         )

@@ -88,7 +88,9 @@ def test_printed_check_command_recomputes_the_receipts_root(
     last_receipt: tuple[TrustedEpoch, OperationPart],
 ) -> None:
     _, part = last_receipt
-    command = root_check_command(part.receipt).replace("python3", sys.executable, 1)
+    program, arguments = root_check_command(part.receipt).split(" ", 1)
+    assert program == ("py" if sys.platform == "win32" else "python3")
+    command = f'"{sys.executable}" {arguments}'
     process = subprocess.run(command, shell=True, capture_output=True, text=True, check=True)
     root = decode_as(part.block.header, Header).receipts_root
     assert process.stdout.strip() == root.hex()
