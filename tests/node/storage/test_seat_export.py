@@ -33,7 +33,8 @@ from tests.node.storage.test_foreign_files import assert_refused_without_change,
 @pytest.mark.slow
 def test_imported_seat_plays_at_once_and_the_exported_data_dir_is_disabled(tmp_path: Path) -> None:
     old, new, file = new_data_dir(tmp_path / "anna"), tmp_path / "new", tmp_path / "seat"
-    with start("host", "--data", old, "--name", "alone", "--seats", 1) as host:
+    no_automatic_roll = ("--rule", "betting_max_ms=600000")
+    with start("host", "--data", old, "--name", "alone", "--seats", 1, *no_automatic_roll) as host:
         wait_until(lambda: is_node_running(old))
         assert (
             "another node is already running"
