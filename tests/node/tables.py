@@ -1,13 +1,13 @@
 """Builders for signed test tables whose members listen on free loopback ports."""
 
-import socket
 from collections.abc import Callable
+from contextlib import ExitStack
 from typing import TypeAlias
 
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.network.address_book import AddressBook, genesis_entries
 from node.network.mesh import Contact, Mesh
-from node.storage.config import Config
+from node.storage.config import Config, reserve_port
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from transport.base import Address
@@ -21,12 +21,12 @@ TableSetup: TypeAlias = tuple[Table, list[Keys], list[int]]
 
 
 def free_ports(count: int) -> list[int]:
-    """Return `count` free ports. All are bound at the same time, so they are distinct."""
-    sockets = [socket.create_server((HOST, 0)) for _ in range(count)]
-    ports = [server.getsockname()[1] for server in sockets]
-    for server in sockets:
-        server.close()
-    return ports
+    """Return `count` distinct free ports.
+
+    They are below the ephemeral range, so a socket that is bound to port 0 later cannot take one.
+    """
+    with ExitStack() as stack:
+        return [stack.enter_context(reserve_port(Address(HOST, 0))).port for _ in range(count)]
 
 
 def make_table(
