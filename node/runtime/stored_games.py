@@ -14,7 +14,7 @@ from node.group.summary import Status, Summary
 from node.recording.ring_buffer import RING_DIR
 from node.replica.names import name_key
 from node.storage.config import LOCAL_TABLE_FILES, TABLE_FILES, DataDir, require_no_links
-from node.storage.files import lock_data_dir
+from node.storage.files import LOCK_FILE, lock_data_dir
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
 from node.storage.table_file import OtherVersionError, Table, load_table, params_of
@@ -140,10 +140,11 @@ def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
         shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
         # The table stays listed until its file is deleted, so that is done last.
         last = table_dir.table.name
-        names = {*TABLE_FILES, *LOCAL_TABLE_FILES} - {WATERMARK_FILE, STORE_FILE, last}
+        names = {*TABLE_FILES, *LOCAL_TABLE_FILES} - {WATERMARK_FILE, STORE_FILE, LOCK_FILE, last}
         for name in (STORE_FILE, *sorted(names), last):
             system.remove(table_dir.root / name)
         system.sync_directory(table_dir.root)
+    system.remove(table_dir.root / LOCK_FILE)  # Windows cannot delete it while it is open.
 
 
 def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
