@@ -124,7 +124,12 @@ class CommandRunner:
 
     def _start_node(self, argv: Sequence[str]) -> None:
         environment = {**os.environ, **self._environment}
-        process = start(*argv, stdin=subprocess.DEVNULL, cwd=self._directory, env=environment)
+        # On Windows, `Process.terminate` must find the data directory from this process.
+        arguments = [
+            self._directory / argument if previous == "--data" else argument
+            for previous, argument in zip(("", *argv), argv, strict=False)
+        ]
+        process = start(*arguments, stdin=subprocess.DEVNULL, cwd=self._directory, env=environment)
         self._nodes.append(process)
         assert process.stdout is not None
         assert process.stderr is not None

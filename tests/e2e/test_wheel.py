@@ -53,6 +53,8 @@ def test_installed_wheel_plays_and_has_the_page_and_the_scenarios(tmp_path: Path
     run(*pip, "install", "--no-index", "--no-deps", "--no-compile", wheel)
     (installed,) = metadata.distributions(name="bitcraps", path=[str(site_packages)])
     copy_dependencies(installed.requires or (), site_packages)
+    for workarounds in Path(sysconfig.get_path("purelib")).glob("sitecustomize.py"):  # For Wine.
+        shutil.copy(workarounds, site_packages)
 
     assert json.loads(run(scripts / "bitcraps", "demo", "--nodes", 1, "--rolls", 1, "--json"))
     assets = run(scripts / "python", "-c", "import zeroconf; " + LIST_ASSETS)
