@@ -13,7 +13,7 @@ import trio.testing
 from node.errors import NODE_ENDED, NodeEndedError, OperatorError
 from node.game.operations import CreateSession, PlaceBet, Ready, Sit
 from node.game.receipts import Receipt
-from node.replica.effects import BlockExecuted, PeerId, SubmissionResult
+from node.replica.effects import BlockExecuted, SubmissionResult
 from node.runtime import control_socket as control_module
 from node.runtime.control import OPERATIONS_MAX, Control, NodeAccess
 from node.runtime.control_socket import (
@@ -25,7 +25,7 @@ from node.runtime.control_socket import (
     open_control,
     serve_control,
 )
-from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted, LinkChanged
+from node.runtime.events import EVENTS_MAX, BlockFinalized, EventsDropped, Halted
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
 from node.runtime.local_socket import connect_local
 from node.runtime.reporting import collect_statistics
@@ -186,10 +186,11 @@ async def test_subscriber_that_does_not_read_loses_events_and_receives_the_count
         while not len(runtime.events):
             await trio.testing.wait_all_tasks_blocked(0.01)
         count = 0
-        while not runtime.events.lost:  # until the socket buffers are full
+        # Large events fill the socket buffers quickly, even the megabytes of loopback TCP.
+        while not runtime.events.lost:
             count += EVENTS_MAX
-            for i in range(EVENTS_MAX):
-                runtime.events.publish(LinkChanged(PeerId(i), up=True))
+            for _ in range(EVENTS_MAX):
+                runtime.events.publish(Halted("x" * 4_000))
             await trio.testing.wait_all_tasks_blocked()
         received = lost = 0
         while received + lost < count:
