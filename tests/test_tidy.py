@@ -69,6 +69,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "node.runtime",
         "node.views",
         "node.errors",
+        "node.group.new_table",
         *RESULTS,
     ),
     "node": ("node", "consensus", "transport"),

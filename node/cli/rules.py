@@ -50,10 +50,12 @@ def rule_rows(kind: type[Record], formats: Mapping[str, OptionFormat]) -> list[R
         formats: The text formats of the rules that are not plain numbers, by rule name.
     """
     defaults = kind()
-    return [
-        RuleRow(name, format_rule_value(name, getattr(defaults, name), formats), unit, meaning)
-        for name, (unit, meaning) in rule_help(kind).items()
-    ]
+    rows = []
+    for name, (_, unit, meaning, choices) in rule_help(kind).items():
+        default = format_rule_value(name, getattr(defaults, name), formats)
+        values = (f"{value}: {label.lower()}." for value, label in choices.items())
+        rows.append(RuleRow(name, default, unit, " ".join((meaning, *values))))
+    return rows
 
 
 def _format_rows(rows: list[RuleRow]) -> str:

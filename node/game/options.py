@@ -22,13 +22,25 @@ P = TypeVar("P", bound=Record)
 
 
 class RuleHelp(NamedTuple):
-    """Unit and meaning of a table rule, attached to the rule's field with `Annotated`.
+    """The description of a table rule, attached to the rule's field with `Annotated`.
 
-    `bitcraps rules` and the table of house rules in `docs/craps.md` are generated from these.
+    The app's New table form, `bitcraps rules` and the table of house rules in `docs/craps.md` are
+    generated from these.
+
+    Attributes:
+        label: The rule's name for players.
+        unit: The unit of the value.
+        meaning: One or two sentences. A reference such as `(R10)` points into `docs/craps.md`.
+        choices: The label of each value, if the rule has only a few.
     """
 
+    label: str
     unit: str
     meaning: str
+    choices: Mapping[int, str] = {}
+
+
+NO_YES = {0: "No", 1: "Yes"}
 
 
 def rule_help(kind: type[Record]) -> dict[str, RuleHelp]:

@@ -70,49 +70,83 @@ class GameParams(Record, frozen=True):
     reserve_bp: Annotated[
         int,
         msgspec.Meta(ge=BASIS, le=RESERVE_BP_MAX),
-        RuleHelp("basis points", "Share of its worst possible loss that the bank must hold (R29)."),
+        RuleHelp(
+            "Bank reserve",
+            "basis points",
+            "Share of its worst possible loss that the bank must hold (R29).",
+        ),
     ] = BASIS
     rake_bp: Annotated[
         int,
         msgspec.Meta(ge=0, le=RAKE_BP_MAX),
-        RuleHelp("basis points", "Share of every win that the bank keeps, rounded down."),
+        RuleHelp(
+            "Rake",
+            "basis points",
+            "Share of every win that the bank keeps, rounded down; 100 is 1%.",
+        ),
     ] = 0
     max_sessions: Annotated[
         int,
         msgspec.Meta(ge=1, le=SESSIONS_MAX),
-        RuleHelp("games", "Maximum number of games open at the same time."),
+        RuleHelp("Open games", "games", "Maximum number of games open at the same time."),
     ] = 100
     sessions_per_player: Annotated[
         int,
         msgspec.Meta(ge=1, le=SESSIONS_MAX),
-        RuleHelp("games", "Maximum number of open games that one player has created."),
+        RuleHelp(
+            "Open games per player",
+            "games",
+            "Maximum number of open games that one player has created.",
+        ),
     ] = 32
     operations_per_block: Annotated[
         int,
         msgspec.Meta(ge=1, le=65_536),
-        RuleHelp("operations", "Maximum per player in one block; further ones are rejected."),
+        RuleHelp(
+            "Operations per block",
+            "operations",
+            "Maximum per player in one block; further ones are rejected.",
+        ),
     ] = 4_096
     bets_per_seat: Annotated[
         int,
         msgspec.Meta(ge=1, le=256),
-        RuleHelp("bets", "Maximum number of bets that one seat has on the layout."),
+        RuleHelp(
+            "Bets per player", "bets", "Maximum number of bets that one seat has on the layout."
+        ),
     ] = 64
     betting_min_ms: Annotated[
-        Timer, RuleHelp("ms", "Time to bet before the shooter may roll, unless everyone is ready.")
+        Timer,
+        RuleHelp(
+            "Time to bet",
+            "ms",
+            "Time to bet before the shooter may roll, unless everyone is ready.",
+        ),
     ] = 15_000
     betting_max_ms: Annotated[
-        Timer, RuleHelp("ms", "Time after which the dice are rolled for a slow shooter (R5).")
+        Timer,
+        RuleHelp(
+            "Automatic roll after",
+            "ms",
+            "Time after which the dice are rolled for a slow shooter (R5).",
+        ),
     ] = 30_000
     absent_ms: Annotated[
         Timer,
-        RuleHelp("ms", "Idle time, while bets are up, after which a player loses the seat (R30)."),
+        RuleHelp(
+            "Idle limit",
+            "ms",
+            "Idle time, while bets are up, after which a player loses the seat (R30).",
+        ),
     ] = 180_000
     join_rule: Annotated[
         int,
         msgspec.Meta(ge=0, le=2),
         RuleHelp(
+            "Late arrivals",
             "choice",
-            "Approval needed to join later: 0 table closed, 1 any validator, 2 a majority.",
+            "Who must approve a player who joins after the start.",
+            {0: "No late arrivals", 1: "Any computer", 2: "Most computers"},
         ),
     ] = JoinRule.MAJORITY
     rules: Annotated[bytes, msgspec.Meta(max_length=RULES_BYTES_MAX)] = b""
@@ -120,7 +154,7 @@ class GameParams(Record, frozen=True):
     rebuys_max: Annotated[
         int,
         msgspec.Meta(ge=0, le=REBUYS_MAX),
-        RuleHelp("rebuys", "How often each player may top up to the buy-in in one game."),
+        RuleHelp("Rebuys", "rebuys", "How often each player may top up to the buy-in in one game."),
     ] = 3
 
 

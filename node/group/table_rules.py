@@ -42,15 +42,23 @@ def describe_params(params: GameParams, rules: GameRules) -> str:
 
 
 def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
-    """Return the game, the buy-in and every rule as `NAME=VALUE`, including default values.
+    """Return the game, the buy-in and every rule for players, such as `Max odds: 3-4-5x`.
 
     The bank is left out, because `continue` can change it without any player choosing that.
     """
     formats = OPTION_FORMATS[NUMBERS[rules.name]]
-    values = {"game": rules.name, "buy_in": params.buy_in}
-    values |= {name: getattr(params, name) for name in _TABLE_RULES}
-    values |= msgspec.structs.asdict(rules.options)
-    return tuple(f"{name}={format_rule_value(name, v, formats)}" for name, v in values.items())
+    settings = [f"Game: {rules.name}", f"Buy-in: {params.buy_in:,}"]
+    for record in (params, rules.options):
+        for name, rule in rule_help(type(record)).items():
+            value = getattr(record, name)
+            if rule.choices:
+                text = rule.choices[value]
+            elif rule.unit == "ms":
+                text = f"{value / 1_000:g} s"
+            else:
+                text = format_rule_value(name, value, formats) or "none"
+            settings.append(f"{rule.label}: {text}{' to 1' if rule.unit == 'to 1' else ''}")
+    return tuple(settings)
 
 
 def _changed_rules(params: GameParams, rules: GameRules) -> dict[str, str]:

@@ -55,7 +55,7 @@ class PageState:
         host: The name of the player who runs the node.
         chain: The table id in hexadecimal. Every signature covers it.
         group: The group id in hexadecimal. A guest has one key for each group.
-        terms: The table's rules as `NAME=VALUE`, which a page compares with those of the last game.
+        terms: The table's rules as `Label: value`. A page compares them with the last game's.
         view: The table from the viewer's seat.
         game: The name of the game played at the table.
         point: The point, or 0 if the puck is off or the game has no puck.

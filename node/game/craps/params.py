@@ -9,7 +9,7 @@ import msgspec
 
 from consensus.encoding import Record
 from node.game.craps.bets import CRAPLESS_POINTS, FLAT_OF, KIND_NAMES, POINTS, CrapsBet, LimitClass
-from node.game.options import Bit, Chips, Pay, RuleHelp, StakeLimits
+from node.game.options import NO_YES, Bit, Chips, Pay, RuleHelp, StakeLimits
 from node.game.rules import BetKey
 
 MULTIPLE_SCALE = 10
@@ -22,6 +22,7 @@ VIG_PERCENT = 5
 VIG_EXACT, VIG_DOWN, VIG_NEAREST, VIG_UP = range(4)
 """Rounding modes for a fractional vig. `VIG_EXACT` refuses any stake that would need rounding."""
 VIG_MINIMUM_MAX = 100
+WORKING_OFF = {0: "Working", 1: "Off"}
 _ODDS_ROW = {3: 0, 2: 1, 1: 2, 4: 3, 5: 4}
 """The index in `CrapsParams.odds` for each distance of the point from 7."""
 
@@ -32,17 +33,27 @@ class CrapsParams(Record, frozen=True):
     crapless: Annotated[
         Bit,
         RuleHelp(
-            "0 or 1", "1: crapless craps. Only 7 wins on the come-out; 2, 3, 11 and 12 are points."
+            "Crapless",
+            "0 or 1",
+            "Only 7 wins on the come-out, and 2, 3, 11 and 12 are points.",
+            NO_YES,
         ),
     ] = 0
     bar: Annotated[
-        DiceTotal, RuleHelp("2 or 12", "Come-out roll on which don't pass and don't come push.")
+        DiceTotal,
+        RuleHelp(
+            "Don't Pass bars",
+            "2 or 12",
+            "The come-out roll on which Don't Pass and Don't Come push.",
+            {2: "Aces", 12: "Boxcars"},
+        ),
     ] = 12
-    field_2: Annotated[Pay, RuleHelp("to 1", "Field payout on a 2.")] = 2
-    field_12: Annotated[Pay, RuleHelp("to 1", "Field payout on a 12.")] = 2
+    field_2: Annotated[Pay, RuleHelp("Field 2 pays", "to 1", "Field payout on a 2.")] = 2
+    field_12: Annotated[Pay, RuleHelp("Field 12 pays", "to 1", "Field payout on a 12.")] = 2
     odds: Annotated[
         tuple[Multiple, Multiple, Multiple, Multiple, Multiple],
         RuleHelp(
+            "Max odds",
             "times flat",
             "Maximum odds (R18): 2.5x on every point, or 3-4-5x on 4/10, 5/9 and 6/8; a fourth "
             "and fifth multiple are for 3/11 and 2/12.",
@@ -51,92 +62,152 @@ class CrapsParams(Record, frozen=True):
     odds_round_up: Annotated[
         Bit,
         RuleHelp(
-            "0 or 1", "1: odds may exceed the maximum to reach a bet that pays in full (R10)."
+            "Round odds up",
+            "0 or 1",
+            "Odds may exceed the maximum to reach a bet that pays in full (R10).",
+            NO_YES,
         ),
     ] = 0
     vig_on_win: Annotated[
-        Bit, RuleHelp("0 or 1", "1: buy and lay bets pay the vig only when they win, not up front.")
+        Bit,
+        RuleHelp(
+            "Buy and lay vig",
+            "0 or 1",
+            "When buy and lay bets pay the 5% commission.",
+            {0: "Up front", 1: "On wins only"},
+        ),
     ] = 0
     vig_rounding: Annotated[
         int,
         msgspec.Meta(ge=VIG_EXACT, le=VIG_UP),
         RuleHelp(
-            "choice", "Fractional vig: 0 reject the bet, 1 round down, 2 to nearest, 3 up (R22)."
+            "Vig rounding",
+            "choice",
+            "What happens if the vig is not a whole chip (R22).",
+            {VIG_EXACT: "Refuse the bet", VIG_DOWN: "Down", VIG_NEAREST: "Nearest", VIG_UP: "Up"},
         ),
     ] = VIG_DOWN
     vig_minimum: Annotated[
         int,
         msgspec.Meta(ge=0, le=VIG_MINIMUM_MAX),
-        RuleHelp("chips", "Minimum vig on a buy or lay bet."),
+        RuleHelp("Minimum vig", "chips", "Minimum vig on a buy or lay bet."),
     ] = 1
     buy_numbers: Annotated[
-        tuple[DiceTotal, ...], RuleHelp("numbers", "Numbers that take buy bets.")
+        tuple[DiceTotal, ...], RuleHelp("Buy numbers", "numbers", "Numbers that take buy bets.")
     ] = POINTS
     lay_numbers: Annotated[
-        tuple[DiceTotal, ...], RuleHelp("numbers", "Numbers that take lay bets.")
+        tuple[DiceTotal, ...], RuleHelp("Lay numbers", "numbers", "Numbers that take lay bets.")
     ] = POINTS
     # The default omits 4 and 10, where a put bet has a house edge of one third.
     put_numbers: Annotated[
         tuple[DiceTotal, ...],
         RuleHelp(
+            "Put numbers",
             "numbers",
             "Numbers that take put bets, which also raise a pass bet on its point (R11, R24).",
         ),
     ] = (5, 6, 8, 9)
-    place_lose: Annotated[Bit, RuleHelp("0 or 1", "1: place-to-lose bets are allowed (R24).")] = 1
+    place_lose: Annotated[
+        Bit,
+        RuleHelp(
+            "Place to lose",
+            "0 or 1",
+            "Players may bet that a 7 rolls before a number, without a vig (R24).",
+            NO_YES,
+        ),
+    ] = 1
     hard_off_come_out: Annotated[
-        Bit, RuleHelp("0 or 1", "1: hardways are off on the come-out unless called on (R25).")
+        Bit,
+        RuleHelp(
+            "Come-out hardways",
+            "0 or 1",
+            "Hardways on the come-out, unless the player calls them (R25).",
+            WORKING_OFF,
+        ),
     ] = 0
     lay_off_come_out: Annotated[
         Bit,
         RuleHelp(
+            "Come-out lay bets",
             "0 or 1",
-            "1: lay and place-to-lose bets are off on the come-out unless called on (R22).",
+            "Lay and place-to-lose bets on the come-out, unless the player calls them (R22).",
+            WORKING_OFF,
         ),
     ] = 0
     big_as_place: Annotated[
         Bit,
         RuleHelp(
+            "Big 6 and 8 stay up",
             "0 or 1",
-            "1: big 6 and 8 are off on the come-out, can be called, and stay up after a win.",
+            "Big 6 and 8 are off on the come-out, can be called, and stay up after a win.",
+            NO_YES,
         ),
     ] = 0
-    small_tall_pay: Annotated[Pay, RuleHelp("to 1", "Payout of the Small and Tall bets.")] = 34
-    all_pay: Annotated[Pay, RuleHelp("to 1", "Payout of the All bet.")] = 175
+    small_tall_pay: Annotated[
+        Pay, RuleHelp("Small and Tall pay", "to 1", "Payout of the Small and Tall bets.")
+    ] = 34
+    all_pay: Annotated[Pay, RuleHelp("All pays", "to 1", "Payout of the All bet.")] = 175
     new_shooter_only: Annotated[
         Bit,
         RuleHelp(
-            "0 or 1", "1: bets on what rolls before a 7 must be made before a shooter's first roll."
+            "Bonus bets need a new shooter",
+            "0 or 1",
+            "Bets on what rolls before a 7 must be made before a shooter's first roll.",
+            NO_YES,
         ),
     ] = 0
     closed: Annotated[
         tuple[Annotated[int, msgspec.Meta(ge=0, le=255)], ...],
-        RuleHelp("bet names", "Bets that the table does not offer, such as closed=fire,hop."),
+        RuleHelp(
+            "Bets not offered", "bet names", "Bets that the table does not offer, such as fire,hop."
+        ),
     ] = ()
     line: Annotated[
         StakeLimits,
-        RuleHelp("chips", "Min-max bet on pass, don't pass, come, don't come and put (R10)."),
+        RuleHelp(
+            "Line bet limits",
+            "chips",
+            "Min-max bet on pass, don't pass, come, don't come and put (R10).",
+        ),
     ] = StakeLimits(1, 2_000)
     number: Annotated[
         StakeLimits,
-        RuleHelp("chips", "Min-max bet on place, place to lose, buy, lay, big 6/8, Yes and No."),
+        RuleHelp(
+            "Number bet limits",
+            "chips",
+            "Min-max bet on place, place to lose, buy, lay, big 6/8, Yes and No.",
+        ),
     ] = StakeLimits(1, 2_000)
-    field: Annotated[StakeLimits, RuleHelp("chips", "Min-max bet on the field.")] = StakeLimits(
-        1, 2_000
-    )
+    field: Annotated[
+        StakeLimits, RuleHelp("Field limits", "chips", "Min-max bet on the field.")
+    ] = StakeLimits(1, 2_000)
     center: Annotated[
         StakeLimits,
         RuleHelp(
-            "chips", "Min-max bet on hardways, any seven, any craps, horn numbers, hops and Next."
+            "Center bet limits",
+            "chips",
+            "Min-max bet on hardways, any seven, any craps, horn numbers, hops and Next.",
         ),
     ] = StakeLimits(1, 1_000)
     feature: Annotated[
         StakeLimits,
-        RuleHelp("chips", "Min-max bet on feature bets, such as Fire, Small, Tall and All (R28)."),
+        RuleHelp(
+            "Bonus bet limits",
+            "chips",
+            "Min-max bet on feature bets, such as Fire, Small, Tall and All (R28).",
+        ),
     ] = StakeLimits(1, 100)
-    prize_max: Annotated[Chips, RuleHelp("chips", "Maximum win of one feature bet.")] = 100_000
+    prize_max: Annotated[
+        Chips, RuleHelp("Top bonus prize", "chips", "Maximum win of one feature bet.")
+    ] = 100_000
     allow_unsound: Annotated[
-        Bit, RuleHelp("0 or 1", "1: allow bets with a player advantage or a house edge over 25%.")
+        Bit,
+        RuleHelp(
+            "Unusual house edges",
+            "0 or 1",
+            "Allow bets that favor the player, or have a house edge over 25%.",
+            NO_YES,
+        ),
     ] = 0
 
     @property

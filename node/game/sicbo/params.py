@@ -6,7 +6,7 @@ Fields are in wire order. Payouts are to 1, amounts are in chips, and flags are 
 from typing import Annotated
 
 from consensus.encoding import Record
-from node.game.options import Bit, Pay, RuleHelp, StakeLimits
+from node.game.options import NO_YES, Bit, Pay, RuleHelp, StakeLimits
 
 
 class SicboParams(Record, frozen=True):
@@ -19,28 +19,56 @@ class SicboParams(Record, frozen=True):
 
     totals: Annotated[
         tuple[Pay, Pay, Pay, Pay, Pay, Pay, Pay],
-        RuleHelp("to 1", "Payouts of the totals 4/17, 5/16, 6/15, 7/14, 8/13, 9/12 and 10/11."),
+        RuleHelp(
+            "Totals pay",
+            "to 1",
+            "Payouts of the totals 4/17, 5/16, 6/15, 7/14, 8/13, 9/12 and 10/11.",
+        ),
     ] = (60, 30, 18, 12, 8, 7, 6)
     number_pays: Annotated[
         tuple[Pay, Pay, Pay],
-        RuleHelp("to 1", "Payouts of a single number that shows on one, two or three dice."),
+        RuleHelp(
+            "Single numbers pay",
+            "to 1",
+            "Payouts of a single number that shows on one, two or three dice.",
+        ),
     ] = (1, 2, 3)
-    double_pay: Annotated[Pay, RuleHelp("to 1", "Payout of a specific double.")] = 10
-    pair_pay: Annotated[Pay, RuleHelp("to 1", "Payout of a pair of two different numbers.")] = 5
-    triple_pay: Annotated[Pay, RuleHelp("to 1", "Payout of a specific triple.")] = 180
-    any_triple_pay: Annotated[Pay, RuleHelp("to 1", "Payout of any triple.")] = 30
-    odd_even: Annotated[Bit, RuleHelp("0 or 1", "1: the odd and even bets are offered.")] = 1
+    double_pay: Annotated[Pay, RuleHelp("Doubles pay", "to 1", "Payout of a specific double.")] = 10
+    pair_pay: Annotated[
+        Pay, RuleHelp("Pairs pay", "to 1", "Payout of a pair of two different numbers.")
+    ] = 5
+    triple_pay: Annotated[Pay, RuleHelp("Triples pay", "to 1", "Payout of a specific triple.")] = (
+        180
+    )
+    any_triple_pay: Annotated[Pay, RuleHelp("Any triple pays", "to 1", "Payout of any triple.")] = (
+        30
+    )
+    odd_even: Annotated[
+        Bit, RuleHelp("Odd and Even", "0 or 1", "The table offers the Odd and Even bets.", NO_YES)
+    ] = 1
     even_money: Annotated[
-        StakeLimits, RuleHelp("chips", "Min-max bet on small, big, odd and even.")
+        StakeLimits,
+        RuleHelp("Even-money limits", "chips", "Min-max bet on small, big, odd and even."),
     ] = StakeLimits(1, 2_000)
     number: Annotated[
-        StakeLimits, RuleHelp("chips", "Min-max bet on totals, single numbers, pairs and doubles.")
+        StakeLimits,
+        RuleHelp(
+            "Number bet limits",
+            "chips",
+            "Min-max bet on totals, single numbers, pairs and doubles.",
+        ),
     ] = StakeLimits(1, 2_000)
-    triple: Annotated[StakeLimits, RuleHelp("chips", "Min-max bet on triples.")] = StakeLimits(
-        1, 200
-    )
+    triple: Annotated[
+        StakeLimits, RuleHelp("Triple limits", "chips", "Min-max bet on triples.")
+    ] = StakeLimits(1, 200)
     allow_unsound: Annotated[
-        Bit, RuleHelp("0 or 1", "1: allow bets with a player advantage or a house edge over 25%.")
+        Bit,
+        RuleHelp(
+            "Unusual house edges",
+            "0 or 1",
+            "Allow bets that favor the player, or have a house edge over 25%.",
+            NO_YES,
+        ),
     ] = 0
 
     def validate(self) -> str | None:

@@ -22,7 +22,9 @@ def output_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
 def test_every_house_rule_has_a_unit_and_a_meaning(game: str) -> None:
     kind = OPTIONS[NUMBERS[game]]
     assert tuple(rule_help(kind)) == kind.__struct_fields__
-    assert all(unit and meaning.endswith(".") for unit, meaning in rule_help(kind).values())
+    assert all(
+        rule.label and rule.unit and rule.meaning.endswith(".") for rule in rule_help(kind).values()
+    )
 
 
 def test_every_table_parameter_that_the_rule_option_can_set_has_help_text() -> None:
