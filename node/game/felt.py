@@ -4,7 +4,7 @@ The web UI contains no game rules. This module derives everything it shows from 
 block execution applies.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
@@ -20,7 +20,9 @@ class BettingArea:
     `name` is the command that makes the bet, without the amount. Related bets share a `group`.
     `pays` is the current payout, to 1. `closed_reason` explains why the bet cannot be made now, and
     is empty if it can. The player may add `min_bet` chips, or more in multiples of `step`. The
-    total on the bet cannot exceed `max_bet`, which is 0 if the bet is closed for any amount.
+    total on the bet cannot exceed `max_bet`, which is 0 if the bet is closed for any amount. All
+    these amounts pay in whole chips. `win` is the profit on `step` chips before any vig, or 0 if it
+    depends on the roll. For odds, `flat` is the name of the bet that they go behind.
     """
 
     name: str
@@ -33,36 +35,87 @@ class BettingArea:
     min_bet: int
     max_bet: int
     step: int
+    win: int
+    flat: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CombinationPart:
+    """One bet of a `Combination`, with its `chips` for each unit."""
+
+    name: str
+    kind: int
+    number: int
+    chips: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Combination:
+    """Several bets that a player makes together, such as the horn, for one seat right now.
+
+    `name` is the command, and `title` is what a dealer calls it. The player may add `min_units` to
+    `max_units` times each part's chips, unless `closed_reason` is set.
+    """
+
+    name: str
+    title: str
+    rule: str
+    closed_reason: str
+    min_units: int
+    max_units: int
+    parts: tuple[CombinationPart, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BetControl:
+    """The actions that a player can take on one of their bets.
+
+    `can_call` is true if the bet can be called on or off. `is_working` is false if it is off for
+    the next roll, by a call or by default.
+    """
+
+    name: str
+    kind: int
+    number: int
+    can_take_down: bool
+    can_call: bool
+    is_working: bool
 
 
 class BoxLabel(NamedTuple):
-    """The label of a betting area. `step` is the smallest stake that pays in whole chips."""
+    """The fields of a `BettingArea` that do not depend on the seat's stakes."""
 
     key: BetKey
     name: str
     pays: str
     rule: str
     step: int
+    win: int
+    flat: str = ""
 
 
 @lru_cache(maxsize=8)
 def static_box_labels(rules: GameRules) -> tuple[BoxLabel, ...]:
     """Return the betting area labels of a game whose layout does not depend on the board."""
-    return tuple(
-        BoxLabel(key, entry.name, entry.pays, entry.rule, rules.exposure(entry.board, key, 0).unit)
-        for entry in rules.bet_catalog()
-        for key, _ in entry.bets
-    )
+    labels = []
+    for entry in rules.bet_catalog():
+        for key, _ in entry.bets:
+            exposure = rules.exposure(entry.board, key, 0)
+            wins = {chips for chips in exposure.per_unit if chips > 0}
+            win = max(wins) if len(wins) == 1 else 0
+            labels.append(BoxLabel(key, entry.name, entry.pays, entry.rule, exposure.unit, win))
+    return tuple(labels)
 
 
 def boxes(
     rules: GameRules, board: Board, bets: Bets, labels: Iterable[BoxLabel]
 ) -> Iterator[BettingArea]:
     """Yield a `BettingArea` with the current limits for each label, for a seat that has `bets`."""
-    for key, name, pays, rule, step in labels:
+    for key, name, pays, rule, step, win, flat in labels:
         current_stake = bets[key].stake if key in bets else 0
         min_bet, refusal = step, rules.check_bet(board, bets, key, step)
-        if (limit := _limit_of(refusal)) > current_stake + step:
+        # A stake at the table minimum can still be below the minimum for its vig.
+        while (limit := _limit_of(refusal)) > current_stake + min_bet:
             min_bet = -(-limit // step) * step - current_stake
             refusal = rules.check_bet(board, bets, key, min_bet)
         yield BettingArea(
@@ -76,6 +129,23 @@ def boxes(
             min_bet=min_bet,
             max_bet=_limit_of(rules.check_bet(board, bets, key, CHIPS_MAX // step * step)),
             step=step,
+            win=win,
+            flat=flat,
+        )
+
+
+def bet_controls(
+    rules: GameRules, board: Board, bets: Bets, off: Container[BetKey]
+) -> Iterator[BetControl]:
+    """Yield a `BetControl` for each of a seat's `bets`, of which those in `off` are not working."""
+    for key, bet in bets.items():
+        yield BetControl(
+            name=rules.bet_name(key),
+            kind=key.kind,
+            number=key.number,
+            can_take_down=rules.check_reduce(board, bets, key, bet.stake) is None,
+            can_call=rules.check_working(board, bets, key, 0) is None,
+            is_working=key not in off,
         )
 
 

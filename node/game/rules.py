@@ -84,8 +84,14 @@ class Odds(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The ratio formatted for players, such as `7:6`."""
-        return f"{self.win}:{self.per}"
+        """The exact ratio formatted for players, such as `7:6`.
+
+        A ratio in tenths or hundredths is given to 1: `16.66:1`, not `833:50`.
+        """
+        if self.per < 10 or 100 % self.per:
+            return f"{self.win}:{self.per}"
+        whole, hundredths = divmod(self.win * 100 // self.per, 100)
+        return f"{whole}.{hundredths:02}".rstrip("0").rstrip(".") + ":1"
 
     def profit(self, stake: int) -> int:
         """Return the profit on `stake`, which must be a multiple of `per`."""

@@ -15,9 +15,16 @@ import trio
 
 from node.errors import OperatorError
 from node.game.craps.board import POINT
-from node.game.craps.felt import box_labels
+from node.game.craps.felt import bets_off, box_labels, combinations
 from node.game.craps.rules import CrapsRules
-from node.game.felt import BettingArea, boxes, static_box_labels
+from node.game.felt import (
+    BetControl,
+    BettingArea,
+    Combination,
+    bet_controls,
+    boxes,
+    static_box_labels,
+)
 from node.game.receipts import BlockResult
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.replica.effects import BlockExecuted
@@ -60,6 +67,10 @@ class PageState:
         game: The name of the game played at the table.
         point: The point, or 0 if the puck is off or the game has no puck.
         betting_areas: Each bet on the layout, with its limits or the reason why it is closed.
+        combinations: The bets of several parts that the table offers, such as the horn.
+        bet_controls: For each of the viewer's bets, whether it can be taken down or called off.
+        may_pass_dice: True if the viewer is the shooter and may pass the dice now.
+        has_shooter_bet: True if the viewer's bets would allow them to roll.
         guest_address: The address of this node's guest server, or "" if it is not running.
         guest_invite: The secret in the guests' QR code. It is "" for every viewer but the owner.
         full: True if the table has as many guests as this node offers seats.
@@ -76,6 +87,10 @@ class PageState:
     game: str
     point: int
     betting_areas: tuple[BettingArea, ...]
+    combinations: tuple[Combination, ...] = ()
+    bet_controls: tuple[BetControl, ...] = ()
+    may_pass_dice: bool = False
+    has_shooter_bet: bool = False
     guest_address: str = ""
     guest_invite: str = ""
     full: bool = False
@@ -84,20 +99,44 @@ class PageState:
 
 
 @lru_cache(maxsize=64)
-def betting_areas_for(
+def _seat_layout(
     rules: GameRules, board: Board, own_bets: tuple[tuple[BetKey, Bet], ...]
-) -> tuple[BettingArea, ...]:
-    """Return the betting areas for a seat with these bets.
+) -> tuple[tuple[BettingArea, ...], tuple[Combination, ...], tuple[BetControl, ...]]:
+    """Return the betting areas, combinations and bet controls for a seat with these bets.
 
     The result is cached because many viewers have the same board and bets.
     """
     bets = dict(own_bets)
-    labels = (
-        box_labels(rules, board, bets)
-        if isinstance(rules, CrapsRules)
-        else static_box_labels(rules)
+    if not isinstance(rules, CrapsRules):
+        areas = tuple(boxes(rules, board, bets, static_box_labels(rules)))
+        return areas, (), tuple(bet_controls(rules, board, bets, ()))
+    areas = tuple(boxes(rules, board, bets, box_labels(rules, board, bets)))
+    controls = bet_controls(rules, board, bets, bets_off(rules, board, bets))
+    return areas, tuple(combinations(board, bets, areas)), tuple(controls)
+
+
+def game_page_state(rules: GameRules, view: TableView) -> PageState:
+    """Return the page state that follows from the rules and the view, without the node's fields."""
+    board, bets = view.board or rules.opening_board(), view.own_bets
+    areas, combination_bets, controls = _seat_layout(rules, board, tuple(bets.items()))
+    has_next_shooter = any(
+        player.seated and not player.sits_out
+        for index, player in enumerate(view.players)
+        if index != view.me
     )
-    return tuple(boxes(rules, board, bets, labels))
+    has_dice = 0 <= view.me == view.shooter and view.betting and not view.ended
+    return PageState(
+        host="",
+        chain=view.chain,
+        view=view,
+        game=rules.name,
+        point=board[POINT] if isinstance(rules, CrapsRules) else 0,
+        betting_areas=areas,
+        combinations=combination_bets,
+        bet_controls=controls,
+        may_pass_dice=has_dice and has_next_shooter and rules.may_pass_dice(board),
+        has_shooter_bet=rules.may_shoot(board, bets),
+    )
 
 
 def encode_update(state: PageState, previous: PageState | None) -> bytes:
@@ -395,16 +434,12 @@ class TableFeed:
             seq = view.players[previous.me].seq
             view = replace(view, me=previous.me, seq=seq, join_requests=(), pending=())
         guests = sum(player.guest and not player.left for player in view.players)
-        board = view.board or self.rules.opening_board()
-        return PageState(
+        return replace(
+            game_page_state(self.rules, view),
             host=self.host,
             chain=self.chain_id.hex(),
             group=self._table.group.hex(),
             terms=self._table.terms,
-            view=view,
-            game=self.rules.name,
-            point=board[POINT] if isinstance(self.rules, CrapsRules) else 0,
-            betting_areas=betting_areas_for(self.rules, board, tuple(view.own_bets.items())),
             guest_address=self.guest_address,
             guest_invite="" if member else self.guest_invite,
             full=0 < view.guest_seats <= guests,

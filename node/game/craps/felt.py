@@ -1,6 +1,6 @@
 """Labels for the craps layout, where the odds bets depend on the point and the flat bets."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from math import lcm
 
@@ -8,12 +8,26 @@ from node.game.craps import bet_names
 from node.game.craps.bet_catalog import TRAVELING_KINDS
 from node.game.craps.bets import ALL_KEYS, FLAT_OF, CrapsBet, bet_key
 from node.game.craps.board import POINT
-from node.game.craps.resolution import prizes
+from node.game.craps.params import VIG_EXACT
+from node.game.craps.payouts import PLACE
+from node.game.craps.resolution import is_working, prizes
 from node.game.craps.rules import CrapsRules
-from node.game.felt import BoxLabel
+from node.game.craps.vig import VIG_KINDS, exact_vig_unit
+from node.game.felt import BettingArea, BoxLabel, Combination, CombinationPart
 from node.game.rules import BetKey, Bets, Board
 
 _LINE_ODDS = (CrapsBet.PASS_ODDS, CrapsBet.DONT_PASS_ODDS)
+_COMBINATION_TITLES = {
+    "horn": "Horn",
+    "ce": "C & E",
+    "hilo": "Hi-Lo",
+    "world": "World",
+    "hardways": "All hardways",
+    "inside": "Inside",
+    "outside": "Outside",
+    "across": "Across",
+}
+"""The keywords of `bet_names.GROUPS` and `bet_names.SPREADS` that the layout offers."""
 
 
 def box_labels(rules: CrapsRules, board: Board, bets: Bets) -> Iterator[BoxLabel]:
@@ -36,17 +50,73 @@ def _labels_for_point(rules: CrapsRules, point: int) -> tuple[tuple[BoxLabel, Be
         if not rules.params.allows(key) or (key.number and kind in TRAVELING_KINDS):
             continue
         is_line_odds = kind in _LINE_ODDS
-        required_flat = (
-            None if is_line_odds or kind not in FLAT_OF else bet_key(FLAT_OF[kind], key.number)
-        )
-        pays, step = "", 1
+        flat = bet_key(FLAT_OF[kind], key.number) if kind in FLAT_OF else None
+        pays, step, win = "", 1, 0
         if point or not is_line_odds:  # Line odds have no known payout until there is a point.
             pays = bet_names.pays_text(rules.params, key, point)
-            step = lcm(*(odds.per for _, odds in prizes(rules.params, key, point)))
-        labels.append(
-            (
-                BoxLabel(key, bet_names.bet_name(key), pays, bet_names.rule_text(key), step),
-                required_flat,
-            )
-        )
+            payouts = [odds for _, odds in prizes(rules.params, key, point)]
+            step = lcm(*(odds.per for odds in payouts))
+            if kind in VIG_KINDS and rules.params.vig_rounding == VIG_EXACT:
+                step = exact_vig_unit(key, step)
+            win = payouts[0].profit(step) if len(payouts) == 1 else 0
+        name, flat_name = bet_names.bet_name(key), bet_names.bet_name(flat) if flat else ""
+        label = BoxLabel(key, name, pays, bet_names.rule_text(key), step, win, flat_name)
+        labels.append((label, None if is_line_odds else flat))
     return tuple(labels)
+
+
+def bets_off(rules: CrapsRules, board: Board, bets: Bets) -> list[BetKey]:
+    """Return the keys in `bets` that are not working on the next roll."""
+    return [
+        key
+        for key, bet in bets.items()
+        if not is_working(rules.params, board, key.kind, bet.working)
+    ]
+
+
+def combinations(board: Board, bets: Bets, areas: Iterable[BettingArea]) -> Iterator[Combination]:
+    """Yield each combination bet (R27) whose parts are all among a seat's betting `areas`.
+
+    As a dealer would, inside, outside and across leave out a point that the seat's pass bet covers.
+    """
+    area_of = {BetKey(area.kind, area.number): area for area in areas}
+    covered = board[POINT] if bet_key(CrapsBet.PASS) in bets else 0
+    for word in _COMBINATION_TITLES:
+        if word in bet_names.SPREADS:
+            numbers = [number for number in bet_names.SPREADS[word] if number != covered]
+            unit = {bet_key(CrapsBet.PLACE, number): PLACE[number].per for number in numbers}
+            rule = "place " + ", ".join(map(str, numbers))
+        else:
+            unit = dict.fromkeys(bet_names.GROUPS[word], 1)
+            rule = bet_names.split_text(bet_names.GROUPS[word])
+        if unit.keys() <= area_of.keys():
+            yield _combination(word, rule, unit, area_of, bets)
+
+
+def _combination(
+    word: str,
+    rule: str,
+    unit: Mapping[BetKey, int],
+    area_of: Mapping[BetKey, BettingArea],
+    bets: Bets,
+) -> Combination:
+    min_units = max(-(-area_of[key].min_bet // chips) for key, chips in unit.items())
+    max_units = min(
+        (area_of[key].max_bet - (bets[key].stake if key in bets else 0)) // chips
+        for key, chips in unit.items()
+    )
+    reasons = [area_of[key].closed_reason for key in unit]
+    if max_units < min_units:
+        reasons.append("one of these bets would go over its maximum: bet the others one at a time")
+    return Combination(
+        name=word,
+        title=_COMBINATION_TITLES[word],
+        rule=rule,
+        closed_reason=next(filter(None, reasons), ""),
+        min_units=min_units,
+        max_units=max_units,
+        parts=tuple(
+            CombinationPart(name=area_of[key].name, kind=key.kind, number=key.number, chips=chips)
+            for key, chips in unit.items()
+        ),
+    )

@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Page, Route
 
 from consensus.encoding import encode
-from node.client.web.feed import PageState, betting_areas_for, encode_update
+from node.client.web.feed import encode_update, game_page_state
 from node.views.table import PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
@@ -65,10 +65,7 @@ def static_page(browser: Browser) -> Iterator[Page]:
 
 def page_state(view: TableView) -> Any:
     """Return the JSON state that the server would send for `view`."""
-    boxes = betting_areas_for(RULES, view.board, tuple(view.own_bets.items()))
-    state = PageState(
-        host="anna", chain="", view=view, game="craps", point=view.board[0], betting_areas=boxes
-    )
+    state = replace(game_page_state(RULES, view), host="anna")
     return json.loads(encode_update(state, None))
 
 
