@@ -154,6 +154,8 @@ class GuestServer(BaseServer):
         server = HttpServer(
             self.handle_request,
             now_ms=lambda: round(trio.current_time() * 1000),
+            # A page loads dozens of files from memory, and eight people may share an address.
+            is_rate_limited=lambda request: request.path not in self._files,
             allows_address=self._allows_address,
         )
         await trio.serve_listeners(server.handle, listeners)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from fractions import Fraction
 from functools import lru_cache, partial
 from importlib import resources
+from importlib.resources.abc import Traversable
 from io import BytesIO
 from pathlib import PurePosixPath
 from urllib.parse import parse_qs
@@ -30,6 +31,7 @@ from node.replica.effects import SubmissionResult
 API = "/api/v1"
 PROOFS_KEPT = 32
 """Number of proof responses that are cached."""
+_STATIC_FILES = resources.files("node.client.web") / "static"
 _CONTENT_TYPES = {
     ".html": "text/html; charset=utf-8",
     ".css": "text/css; charset=utf-8",
@@ -229,9 +231,13 @@ def error_response(status: int, text: str) -> Response:
     return json_response({"error": text}, status)
 
 
-def _read_files() -> Iterator[tuple[str, Response]]:
-    """Yield the URL path and the response for each static file."""
-    for file in (resources.files("node.client.web") / "static").iterdir():
-        content_type = _CONTENT_TYPES[PurePosixPath(file.name).suffix]
-        path = "/" if file.name == "index.html" else f"/{file.name}"
-        yield path, Response(200, file.read_bytes(), content_type)
+def _read_files(
+    directory: Traversable = _STATIC_FILES, prefix: str = "/"
+) -> Iterator[tuple[str, Response]]:
+    """Yield the URL path and the response for each static file in `directory` and below."""
+    for file in directory.iterdir():
+        if file.is_dir():
+            yield from _read_files(file, f"{prefix}{file.name}/")
+        elif content_type := _CONTENT_TYPES.get(PurePosixPath(file.name).suffix):
+            path = prefix + file.name.removesuffix("index.html")
+            yield path, Response(200, file.read_bytes(), content_type)

@@ -60,8 +60,8 @@ def test_javascript_ed25519_signs_and_verifies_like_the_node(page: Page) -> None
     triples = list(signature_cases(rng))
     signed, accepted = page.evaluate(
         """async ([seeds, triples]) => {
-          const { publicKey, sign, verify } = await import("/ed25519.js");
-          const { fromHex, toHex } = await import("/proof.js");
+          const { publicKey, sign, verify } = await import("/verify/ed25519.js");
+          const { fromHex, toHex } = await import("/verify/proof.js");
           return [
             seeds.map((pair) => pair.map(fromHex))
               .map(([seed, message]) => [publicKey(seed), sign(seed, message)].map(toHex)),
@@ -83,8 +83,8 @@ def test_javascript_sha256_and_sha512_match_hashlib(page: Page) -> None:
     data = [random.Random(size).randbytes(size) for size in SIZES]
     hashes = page.evaluate(
         """async (data) => {
-          const { sha256, sha512 } = await import("/sha2.js");
-          const { fromHex, toHex } = await import("/proof.js");
+          const { sha256, sha512 } = await import("/verify/sha2.js");
+          const { fromHex, toHex } = await import("/verify/proof.js");
           return data.map(fromHex).map((bytes) => [sha256(bytes), sha512(bytes)].map(toHex));
         }""",
         [message.hex() for message in data],
@@ -144,8 +144,8 @@ def test_javascript_cbor_decoder_accepts_only_canonical_encodings(page: Page) ->
     cases += [bytes.fromhex(case) for case in malformed]
     decoded = page.evaluate(
         """async (cases) => {
-          const { decode, encode } = await import("/cbor.js");
-          const { fromHex, toHex } = await import("/proof.js");
+          const { decode, encode } = await import("/verify/cbor.js");
+          const { fromHex, toHex } = await import("/verify/proof.js");
           const toJson = (item) =>
             Array.isArray(item) ? item.map(toJson)
             : item instanceof Uint8Array ? { bytes: toHex(item) }
@@ -172,7 +172,7 @@ def test_javascript_cbor_encoder_rejects_unsupported_values(page: Page) -> None:
     unsupported = "[-1, 0.5, 2 ** 53, 2n ** 63n, null, undefined, {}, [undefined]]"
     encoded = page.evaluate(
         f"""async () => {{
-          const {{ encode }} = await import("/cbor.js");
+          const {{ encode }} = await import("/verify/cbor.js");
           return {unsupported}.filter((value) => {{
             try {{
               return encode(value);

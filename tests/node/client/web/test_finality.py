@@ -22,9 +22,9 @@ from node.replica.state import receipt_leaves
 MUTATIONS = 60
 """Number of single-bit mutations tried on each proof."""
 VERIFY_JS = """async ([descriptor, steps, blocks, forgedSteps]) => {
-  const { decode } = await import("/cbor.js");
-  const { genesisValidators, nextValidators, readBlock } = await import("/finality.js");
-  const { fromHex } = await import("/proof.js");
+  const { decode } = await import("/verify/cbor.js");
+  const { genesisValidators, nextValidators, readBlock } = await import("/verify/finality.js");
+  const { fromHex } = await import("/verify/proof.js");
   const epochs = [genesisValidators(fromHex(descriptor))];
   for (const step of steps) epochs.push(nextValidators(epochs.at(-1), fromHex(step)));
   const orNull = (work) => {

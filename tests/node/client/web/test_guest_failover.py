@@ -218,7 +218,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
 def leave(guest_url: str, phone: Page) -> None:
     """Leave the game with an action signed by the guest key stored in `phone`."""
     key = SigningKey(
-        bytes.fromhex(phone.evaluate("import('/guest.js').then((guest) => guest.rejoinCode())"))
+        bytes.fromhex(phone.evaluate("import('/lib/guest.js').then((guest) => guest.rejoinCode())"))
     )
     table = fetch(f"{guest_url}api/v1/table?as={key.public_key.hex()}")[1]
     view, chain = table["view"], bytes.fromhex(table["chain"])

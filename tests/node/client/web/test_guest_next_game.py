@@ -43,7 +43,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         phone.evaluate("sessionStorage.clear()")  # Following must not need the guest invite.
         phone.reload()
         bet_on_field(phone, 5)
-        code = phone.evaluate("import('/guest.js').then((guest) => guest.rejoinCode())")
+        code = phone.evaluate("import('/lib/guest.js').then((guest) => guest.rejoinCode())")
         run_cli("end", *data)
         shows(phone, "#headline", "Game over.")
         run_cli("continue", *data)

@@ -114,7 +114,7 @@ def lose_host(phone: Page, hostile: HostileServer) -> None:
     frame = "document.querySelector('iframe')?.contentDocument"
     phone.wait_for_function(f"() => {frame}?.URL.endsWith('failover-frame')")
     phone.route(f"{hostile.guest_url}api/**", lambda route: route.abort())
-    phone.evaluate("import('/api.js').then((api) => api.reconnect())")
+    phone.evaluate("import('/lib/api.js').then((api) => api.reconnect())")
     while hostile.streams.empty():
         phone.wait_for_timeout(50)
     if hostile.forged_view is not None:

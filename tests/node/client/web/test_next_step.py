@@ -18,10 +18,12 @@ from node.views.table import PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, CARLA, DMITRI, RULES, TABLE
 
 PAGE_TEXTS_JS = """async ([state, overrides]) => {
-  const { msUntil } = await import("/api.js");
-  const { buildGame, withPendingBets } = await import("/game.js");
-  const { nextStep, statusTexts } = await import("/next_step.js");
-  const { TEXT, fill } = await import("/texts.js");
+  const { msUntil } = await import("/lib/api.js");
+  const { buildGame, withPendingBets } = await import("/screens/table/model.js");
+  const { nextStep } = await import("/screens/table/next_step.js");
+  const { statusTexts } = await import("/screens/table/stickman.js");
+  const { TEXT } = await import("/screens/table/texts.js");
+  const { fill } = await import("/lib/format.js");
   for (const field of ["roll_allowed_ms", "due_ms"])
     if (state.view[field]) state.view[field] -= msUntil(0);
   const game = { ...buildGame(state), ...overrides };
@@ -148,8 +150,8 @@ def test_come_bet_is_suggested_when_point_is_on_and_layout_is_empty(texts: GetTe
 
 
 PLAYER_STATUSES_JS = """async (state) => {
-  const { drawStage } = await import("/draw.js");
-  const { buildGame } = await import("/game.js");
+  const { drawStage } = await import("/screens/table/stage.js");
+  const { buildGame } = await import("/screens/table/model.js");
   drawStage({ ...buildGame(state), displayedBets: {}, rollValidity: new Map() }, null);
   return [...document.querySelectorAll("#players small")].map((label) => {
     const { x, y, width, height } = label.getBoundingClientRect();
@@ -179,7 +181,7 @@ def test_phone_shows_status_of_all_eight_players(static_page: Page) -> None:
 
 
 TAP_GUARD_JS = """async (changes) => {
-  const { updateTapGuard } = await import("/next_step.js");
+  const { updateTapGuard } = await import("/screens/table/next_step.js");
   return changes.map(([before, after, causedByTap]) => {
     const first = { ...updateTapGuard({}, before, false), enabledAt: 0 };
     return updateTapGuard(first, after, causedByTap).enabledAt > performance.now();
@@ -206,9 +208,9 @@ def test_page_shows_the_notice_about_different_versions_only_while_there_is_one(
     static_page: Page,
 ) -> None:
     script = """async (state) => {
-      const { buildGame } = await import("/game.js");
+      const { buildGame } = await import("/screens/table/model.js");
       const pageState = { displayedBets: {}, rollValidity: new Map() };
-      (await import("/draw.js")).drawStage({ ...buildGame(state), ...pageState }, () => {});
+      (await import("/screens/table/stage.js")).drawStage({ ...buildGame(state), ...pageState }, () => {});
     }"""
     for text, shown in (("versions differ", "Versions differ."), ("", "")):
         static_page.evaluate(script, page_state(replace(TABLE, version_text=text)))
@@ -216,8 +218,8 @@ def test_page_shows_the_notice_about_different_versions_only_while_there_is_one(
 
 
 FAIRNESS_SECTION_JS = """async ([state, number]) => {
-  const { buildGame } = await import("/game.js");
-  const { fairnessSection } = await import("/roll_details.js");
+  const { buildGame } = await import("/screens/table/model.js");
+  const { fairnessSection } = await import("/screens/table/history.js");
   const game = buildGame(state);
   await new Promise((loaded) => fairnessSection(game, number, loaded));
   return JSON.stringify(fairnessSection(game, number, () => {}));

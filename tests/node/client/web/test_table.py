@@ -57,9 +57,9 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
 def test_countdown_appears_only_in_last_seconds_before_automatic_roll(page: Page) -> None:
     sit(page)
     script = """async () => {
-      const { msUntil } = await import("/api.js");
-      const { drawStage } = await import("/draw.js");
-      const { buildGame } = await import("/game.js");
+      const { msUntil } = await import("/lib/api.js");
+      const { drawStage } = await import("/screens/table/stage.js");
+      const { buildGame } = await import("/screens/table/model.js");
       const headers = { Authorization: `Bearer ${sessionStorage.getItem("secret")}` };
       const game = buildGame(await (await fetch("/api/v1/table", { headers })).json());
       return [61_500, 7_500, -500].map((ms) => {
@@ -111,7 +111,7 @@ def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
         page.locator("#bet-field").click()
     height = result.value.json()[0]["height"]
     earlier_proof = page.evaluate(
-        "async (path) => (await import('/api.js')).request('GET', path)", f"blocks/{height}"
+        "async (path) => (await import('/lib/api.js')).request('GET', path)", f"blocks/{height}"
     )
     claimed = height + blocks_later
     page.route(f"**/api/v1/blocks/{claimed}", lambda route: route.fulfill(json=earlier_proof))
@@ -127,8 +127,8 @@ def test_receipt_supported_by_the_block_of_an_earlier_bet_fails_verification(
 def test_roll_reported_without_its_payouts_fails_verification(page: Page, address: str) -> None:
     sit(page)
     script = """async () => {
-      const { request } = await import("/api.js");
-      const { verifyRoll } = await import("/verify.js");
+      const { request } = await import("/lib/api.js");
+      const { verifyRoll } = await import("/verify/verify.js");
       const { chain, view, game } = await request("GET", "table");
       const roll = view.recent_rolls.findLast(
         ({ payouts }) => payouts.reduce((net, { chips }) => net + chips, 0),

@@ -1,9 +1,9 @@
 /** @file Verifies rolls and receipts from the node against quorum signatures (see finality.js). */
 
-import { request } from "./api.js";
+import { request } from "../lib/api.js";
 import { diceFromProof, digest, fromHex, toHex } from "./proof.js";
 
-const worker = new Worker("/verify_worker.js", { type: "module" });
+const worker = new Worker("/verify/verify_worker.js", { type: "module" });
 const resolvers = new Map(); // By request id.
 let lastRequestId = 0;
 const PROVABLE_BLOCKS = 64; // The server can prove only this many of the latest blocks.

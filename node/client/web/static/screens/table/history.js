@@ -1,12 +1,22 @@
 /** @file Describes one roll: its payouts, and the secrets from which its dice can be recomputed. */
 
-import { request } from "./api.js";
-import { die, formatSigned, h } from "./draw.js";
-import { total } from "./game.js";
-import { describeBet, formatList } from "./next_step.js";
-import { diceFromProof, epochFromProof, fromHex, secretsFromProof, toHex } from "./proof.js";
-import { TEXT, fill } from "./texts.js";
-import { verifyRoll } from "./verify.js";
+import { request } from "../../lib/api.js";
+import { openSheet, refreshSheet } from "../../lib/dialog.js";
+import { h } from "../../lib/dom.js";
+import { fill, formatList, signed } from "../../lib/format.js";
+import { die } from "../../lib/icons.js";
+import { game } from "../../lib/store.js";
+import {
+  diceFromProof,
+  epochFromProof,
+  fromHex,
+  secretsFromProof,
+  toHex,
+} from "../../verify/proof.js";
+import { verifyRoll } from "../../verify/verify.js";
+import { total } from "./model.js";
+import { describeBet } from "./next_step.js";
+import { TEXT } from "./texts.js";
 
 const proofCache = new Map(); // Keyed by table id and request path.
 
@@ -106,7 +116,7 @@ export function payoutSection(game, number) {
   const payoutText = ({ name, chips, moved_to: movedTo }) => {
     const [bet] = describeBet(game, name);
     if (movedTo) return fill(TEXT.rollSheet.moved, { bet, n: movedTo.split(" ").pop() });
-    return chips ? `${bet} ${formatSigned(chips)}` : fill(TEXT.rollSheet.returned, { bet });
+    return chips ? `${bet} ${signed(chips)}` : fill(TEXT.rollSheet.returned, { bet });
   };
   const playerItem = ([player, payouts]) =>
     h(
@@ -123,5 +133,34 @@ export function payoutSection(game, number) {
     game.rollValidity.get(number) && h("p", `✓ ${TEXT.verified}.`),
     game.rollValidity.get(number) === null &&
       h("p.warning", fill(TEXT.notVerified, { name: game.host })),
+  ];
+}
+
+let selectedRoll = 0; // The number of the roll that the roll sheet shows.
+
+export function openRollSheet(number) {
+  selectedRoll = number;
+  openSheet(rollSheet);
+}
+
+function rollSheet() {
+  const navButton = (id, delta) => {
+    const target = selectedRoll + delta;
+    const select = () => {
+      selectedRoll = target;
+      refreshSheet();
+    };
+    return h(
+      "button.secondary",
+      { id, onclick: select, disabled: target < 1 || target > game.rolls },
+      TEXT.rollSheet[id],
+    );
+  };
+  const [title, ...payouts] = payoutSection(game, selectedRoll);
+  return [
+    title,
+    payouts,
+    fairnessSection(game, selectedRoll, refreshSheet),
+    h("div.row", navButton("earlier", -1), navButton("later", 1)),
   ];
 }

@@ -7,13 +7,14 @@
  * replaces the entry.
  */
 
+import { TEXT } from "../screens/table/texts.js";
+import { encode } from "../verify/cbor.js";
+import { publicKey, sign } from "../verify/ed25519.js";
+import { digest, fromHex, toHex } from "../verify/proof.js";
+import { sha256 } from "../verify/sha2.js";
 import { hasFailedOver, postSigned, request, retryDelay } from "./api.js";
-import { encode } from "./cbor.js";
-import { publicKey, sign } from "./ed25519.js";
-import { digest, fromHex, toHex } from "./proof.js";
-import { sha256 } from "./sha2.js";
+import { fill } from "./format.js";
 import { localStorage } from "./storage.js";
-import { TEXT, fill } from "./texts.js";
 
 const PROTOCOL = new TextEncoder().encode("bitcraps/1");
 const [ACTION, JOIN] = [2, 6]; // Signature domains.

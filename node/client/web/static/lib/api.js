@@ -12,8 +12,8 @@ const HOST_CHECK_MS = 3_000; // After a failover, the interval between requests 
 export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
 
 // Secrets arrive in the URL's fragment. They are saved so that a reload of the tab works.
-const [, linkedInvite] = /^#invite=(.*)$/.exec(location.hash) ?? [];
-if (linkedInvite !== undefined) {
+const linkedInvite = new URLSearchParams(location.hash.slice(1)).get("invite");
+if (linkedInvite !== null) {
   sessionStorage.setItem("invite", linkedInvite);
   history.replaceState(null, "", location.pathname);
 } else if (location.hash) sessionStorage.setItem("secret", location.hash.slice(1));
@@ -262,6 +262,47 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
       wake = resolve;
       setTimeout(resolve, RETRY_MS);
     });
+  }
+}
+
+/**
+ * Follow `GET /api/v1/app` on the server that served this page, while the tab is visible.
+ *
+ * Resolves once the stage is "table" on a server without a home screen. That stage rarely ends, and
+ * the stream would use up one of the browser's connections.
+ *
+ * @param {(app: any) => void} onApp Called with each state.
+ */
+export async function watchApp(onApp) {
+  for (;;) {
+    const stream = new AbortController();
+    let isDone = false;
+    let idleTimer;
+    const onData = () => {
+      clearTimeout(idleTimer);
+      idleTimer = setTimeout(() => stream.abort(), IDLE_TIMEOUT_MS);
+    };
+    const onState = (app) => {
+      isDone = app.stage === "table" && !app.has_home;
+      if (isDone || document.hidden) stream.abort();
+      onApp(app);
+    };
+    const { signal } = stream;
+    document.addEventListener("visibilitychange", () => stream.abort(), { signal });
+    try {
+      onData();
+      const headers = { ...authHeaders(), Accept: "text/event-stream" };
+      const response = await fetch(`${API}app`, { headers, signal });
+      // The table screen explains why a request is refused.
+      if (response.status === 401 || response.status === 404) onState({ stage: "table" });
+      else if (response.ok) await readEvents(response.body, onData, onState);
+    } catch (error) {
+      if (!(error.name === "AbortError" || error.name === "TypeError")) reportError(error);
+    }
+    stream.abort();
+    if (isDone) return;
+    do await retryDelay();
+    while (document.hidden);
   }
 }
 

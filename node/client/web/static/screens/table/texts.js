@@ -1,4 +1,4 @@
-/** @file All text that the web UI shows to players. `fill` replaces the {placeholders}. */
+/** @file The texts of the table screen. `fill` replaces the {placeholders}. */
 
 export const TEXT = {
   // [headline, hint] for each table status. A key that ends in "Me" applies if the viewer is the
@@ -124,7 +124,6 @@ export const TEXT = {
   myStatus: { "sitting-out": "sit out" },
   felt: "Betting layout",
   you: "You",
-  and: " and ",
   chips: "chips",
   point: "Point",
   off: "OFF",
@@ -135,7 +134,6 @@ export const TEXT = {
   verified: "Verified on this device: the table signed these dice and payouts",
   invite: "Invite",
   locked: "Table locked",
-  close: "Close",
   moreBets: ["More bets", "hardways, hops…"],
   chipValue: "Chip value",
   name: "Your name",
@@ -335,13 +333,3 @@ export const TEXT = {
   },
   movedBets: "Bets that moved to this number",
 };
-
-/**
- * Replace the {placeholders} in a text. Numbers get thousands separators, and "a" becomes "an"
- * before 8 and 11.
- */
-export function fill(text, values = {}) {
-  return text
-    .replace(/\{(\w+)\}/g, (_, name) => (values[name] ?? "").toLocaleString("en"))
-    .replace(/\ba (?=8\b|11\b)/g, "an ");
-}

@@ -5,7 +5,7 @@
 
 import { decode, encode } from "./cbor.js";
 import { verify } from "./ed25519.js";
-import { digest, uint64Bytes, toHex } from "./proof.js";
+import { digest, toHex, uint64Bytes } from "./proof.js";
 import { sha256 } from "./sha2.js";
 
 const VOTE = 1;

@@ -5,7 +5,7 @@
  * `betting_areas`.
  */
 
-import { guestInvite as linkedInvite, isOwner } from "./api.js";
+import { isOwner, guestInvite as linkedInvite } from "../../lib/api.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
 const sum = (values) => values.reduce((a, b) => a + b, 0);

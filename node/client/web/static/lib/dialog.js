@@ -1,0 +1,90 @@
+/** @file Modal sheets, confirmations and brief messages. */
+
+import { $, h, patch } from "./dom.js";
+import { capitalize } from "./format.js";
+
+const TOAST_MS = 3500;
+
+let renderSheet = null;
+let toastTimer;
+
+/**
+ * Open the sheet, or replace its content. It is drawn again with each `redraw`.
+ *
+ * @param {() => any[]} render Returns [title, ...body].
+ * @param {string} [className] The dialog's class.
+ */
+export function openSheet(render, className = "") {
+  renderSheet = render;
+  $("sheet").className = className;
+  $("sheet").onclick = (event) => void (event.target === $("sheet") && closeSheet());
+  patch($("sheet")); // Emptying the dialog resets its scroll position.
+  drawSheet();
+  if (!$("sheet").open) $("sheet").showModal();
+}
+
+export const closeSheet = () => $("sheet").close();
+
+/** Draw the sheet again if it is open. */
+export function refreshSheet() {
+  if ($("sheet").open) drawSheet();
+}
+
+function drawSheet() {
+  const [title, ...body] = renderSheet();
+  const close = h("button.close", { "aria-label": "Close", onclick: closeSheet }, "×");
+  patch(
+    $("sheet"),
+    h("header", h("h2", { id: "sheet-title" }, title), close),
+    h("div.body", body),
+    h("p.toast", { role: "status" }),
+  );
+}
+
+/**
+ * Ask a question, above the sheet if that is open. Resolves to true if the player agrees.
+ *
+ * @param {{title: string, text?: string, action: string, cancel?: string}} question `action` and
+ *   `cancel` are the labels of the buttons.
+ * @returns {Promise<boolean>}
+ */
+export function confirm({ title, text, action, cancel = "Cancel" }) {
+  const dialog = $("confirm");
+  if (dialog.open) return Promise.resolve(false);
+  return new Promise((resolve) => {
+    const answer = (agrees) => () => {
+      resolve(agrees);
+      dialog.close();
+    };
+    dialog.onclose = () => dialog.open || resolve(false);
+    patch(
+      dialog,
+      h("header", h("h2", { id: "confirm-title" }, title)),
+      h(
+        "div.body",
+        text && h("p", text),
+        h(
+          "div.pair",
+          h("button.secondary", { onclick: answer(false) }, cancel),
+          h("button.primary", { onclick: answer(true) }, h("strong", action)),
+        ),
+      ),
+    );
+    dialog.showModal();
+  });
+}
+
+/** Show a brief message. Use `screenReaderOnly` if the change is already visible on the felt. */
+export function toast(text, screenReaderOnly = false) {
+  const element = document.querySelector($("sheet").open ? "#sheet .toast" : "body > .toast");
+  element.textContent = capitalize(text);
+  element.classList.toggle("show", !screenReaderOnly);
+  clearTimeout(toastTimer);
+  toastTimer = setTimeout(() => element.classList.remove("show"), TOAST_MS);
+}
+
+/** Copy an element's text. Uses `execCommand` because the Clipboard API requires HTTPS. */
+export function copyText(id) {
+  getSelection().selectAllChildren($(id));
+  if (document.execCommand("copy")) toast("Copied.");
+}

@@ -1,0 +1,229 @@
+/** @file Turns taps and keys on bets into operations, and tracks changes that are not final yet. */
+
+import { openSheet, toast } from "../../lib/dialog.js";
+import { $, redraw } from "../../lib/dom.js";
+import { fill } from "../../lib/format.js";
+import { op, submit } from "../../lib/operations.js";
+import { game } from "../../lib/store.js";
+import { betSheet } from "./bet_sheets.js";
+import { areaOf } from "./model.js";
+import { closedReason, describeBet, repeatableBets, stakePerTap } from "./next_step.js";
+import { TEXT } from "./texts.js";
+
+export const CHIPS = [1, 5, 25, 100, 500];
+const LONG_PRESS_MS = 480;
+
+export let chip = 5;
+export let tool = null; // The tool that the next tap on a bet applies: "press", "down" or "explain".
+// Unconfirmed changes by bet name: {chips: new stake, inFlight: request count, height}.
+export let pending = {};
+export let receipt = null; // For the viewer's last bet.
+let undoStack = []; // [bet name, change in stake] for each change since the last roll.
+export let hasBetSinceRoll = false; // A new bet clears the last roll's winnings from the felt.
+
+export function selectChip(n) {
+  chip = n;
+  redraw();
+}
+
+/** Start a new round of betting after a roll. */
+export function startBettingRound() {
+  hasBetSinceRoll = false;
+  undoStack = [];
+}
+
+/** Drop all changes, because they belong to the previous table. */
+export function forgetBets() {
+  startBettingRound();
+  pending = {};
+  receipt = null;
+}
+
+/**
+ * Submit an operation that changes a stake by `chips`, which may be negative. The change is drawn
+ * immediately as pending, and is reverted if the table refuses it.
+ */
+async function changeStake(name, chips, operation) {
+  const change = (pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 });
+  change.chips += chips;
+  change.inFlight += 1;
+  const undoEntry = [name, chips];
+  const roll = game.rolls + 1;
+  undoStack.push(undoEntry);
+  redraw();
+  const height = await submit([operation]);
+  change.inFlight -= 1;
+  change.height = Math.max(change.height, height);
+  if (height && chips > 0) receipt = { n: chips, name, roll, height };
+  if (!height) {
+    change.chips -= chips;
+    undoStack = undoStack.filter((entry) => entry !== undoEntry);
+  }
+  dropConfirmedChanges();
+  redraw();
+}
+
+/** Remove the pending changes that the current game model already includes. */
+export function dropConfirmedChanges() {
+  for (const [name, change] of Object.entries(pending))
+    if (!change.inFlight && change.height <= game.height) delete pending[name];
+}
+
+/** Add `amount` chips to a bet, up to its maximum. The default is one tap of the selected chip. */
+export function placeBet(name, amount) {
+  const reason = closedReason(game, name);
+  if (reason) return toast(reason);
+  const area = game.areas.get(name);
+  const stake = game.displayedBets[name] ?? 0;
+  const n = Math.min(amount ?? stakePerTap(game, name, chip), area.max_bet - stake);
+  if (n <= 0) return toast(fill(TEXT.maxBet, { n: area.max_bet }));
+  if (n > availableChips()) return toast(TEXT.notEnoughChips);
+  hasBetSinceRoll = true;
+  const requested = amount ?? chip;
+  const values = { n, chip: requested, max: area.max_bet };
+  if (n === requested)
+    toast(fill(TEXT.placed, { n: stake + n, bet: describeBet(game, name)[0] }), true);
+  else toast(fill(stake + n === area.max_bet ? TEXT.capped : TEXT.rounded, values));
+  return changeStake(name, n, op.bet([area.kind, area.number], n));
+}
+
+/** Return the viewer's stack after the pending changes. */
+export function availableChips() {
+  const deltas = Object.entries(pending).map(
+    ([name, change]) => change.chips - (game.myBets[name] ?? 0),
+  );
+  return game.stack - deltas.reduce((a, b) => a + b, 0);
+}
+
+/** Take `amount` chips off a bet. The default is the whole bet. */
+export function takeDown(name, amount = Infinity) {
+  const stake = game.displayedBets[name];
+  if (!stake) return toast(TEXT.noBetHere);
+  const key = game.betKeys.get(name);
+  toast(TEXT.takenDown, true);
+  return amount < stake
+    ? changeStake(name, -amount, op.reduce(key, amount))
+    : changeStake(name, -stake, op.takeDown(key));
+}
+
+export function repeatBets() {
+  const bets = repeatableBets(game);
+  if (!bets.length) toast(TEXT.nothingToRepeat);
+  for (const [name, n] of bets) placeBet(name, n);
+}
+
+function onBetTap(name) {
+  const selected = tool;
+  if (selected) selectTool(null);
+  if (selected) return applyTool(selected, name);
+  return placeBet(name);
+}
+
+/** Apply a tool to a betting area. If it holds only bets that moved there, list them instead. */
+function applyTool(toolName, name) {
+  const stakes = game.displayedBets;
+  if (toolName === "explain") return openSheet(() => betSheet(name));
+  if (stakes[name]) return toolName === "press" ? placeBet(name, stakes[name]) : takeDown(name);
+  return Object.keys(stakes).some((bet) => areaOf(bet) === name)
+    ? openSheet(() => betSheet(name))
+    : toast(TEXT.noBetHere);
+}
+
+export function selectTool(name) {
+  tool = name;
+  document.body.dataset.tool = name ?? "";
+  redraw();
+}
+
+export function onToolButton(name) {
+  if (name in TEXT.toolPrompt) {
+    selectTool(tool === name ? null : name);
+    return tool && toast(TEXT.toolPrompt[name], true);
+  }
+  if (name === "repeat") return repeatBets();
+  const last = undoStack.pop();
+  if (!last) return toast(TEXT.nothingToUndo);
+  const depth = undoStack.length;
+  const [bet, chips] = last;
+  if (chips > 0) takeDown(bet, chips);
+  else placeBet(bet, -chips);
+  undoStack.length = depth; // Drop the entry that the undo itself has just pushed.
+  return undefined;
+}
+
+/* ---- Pointer and keyboard input ---- */
+
+const targetBet = (event) => event.target.closest?.("[data-bet]")?.dataset.bet;
+let isLongPress = false;
+let longPressTimer;
+
+addEventListener("pointerdown", (event) => {
+  const name = targetBet(event);
+  isLongPress = false;
+  clearTimeout(longPressTimer);
+  if (name) {
+    longPressTimer = setTimeout(() => {
+      isLongPress = true;
+      openSheet(() => betSheet(name));
+    }, LONG_PRESS_MS);
+  }
+});
+for (const type of ["pointerup", "pointercancel", "scroll"]) {
+  addEventListener(
+    type,
+    () => {
+      clearTimeout(longPressTimer);
+      setTimeout(() => (isLongPress = false), 400);
+    },
+    true,
+  );
+}
+addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
+// Ignore the click that ends a long press. It would hit the sheet that has just opened.
+addEventListener("click", (event) => isLongPress && event.stopPropagation(), true);
+document.addEventListener("click", (event) => {
+  const name = targetBet(event);
+  if (name) onBetTap(name);
+});
+
+const TOOL_KEYS = { i: "explain", p: "press", Delete: "down" };
+const ARROW_KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
+
+document.addEventListener("keydown", (event) => {
+  if (event.key === "Escape" && tool) selectTool(null);
+  const name = targetBet(event);
+  if (!name || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.key in ARROW_KEYS) {
+    nearestBet(event.target, ARROW_KEYS[event.key])?.focus();
+    event.preventDefault();
+  } else if (event.key >= "1" && event.key <= "5") {
+    chip = CHIPS[event.key - 1];
+    redraw();
+  } else if (event.key === "u") onToolButton("undo");
+  else if (event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
+});
+
+/** Return the bet button nearest to `current` in the direction [x, y], or null if there is none. */
+function nearestBet(current, [x, y]) {
+  const from = current.getBoundingClientRect();
+  const scope = $("sheet").open ? $("sheet") : document;
+  const distance = (button) => {
+    const to = button.getBoundingClientRect();
+    const forward = x
+      ? x > 0
+        ? to.left - from.right
+        : from.left - to.right
+      : y > 0
+        ? to.top - from.bottom
+        : from.top - to.bottom;
+    const sideways = x
+      ? Math.max(0, to.top - from.bottom, from.top - to.bottom)
+      : Math.max(0, to.left - from.right, from.left - to.right);
+    return forward < -3 ? Infinity : forward + 3 * sideways + Math.abs(to.left - from.left) / 1000;
+  };
+  const nearest = [...scope.querySelectorAll(".bet")]
+    .filter((button) => button !== current && button.offsetParent)
+    .map((button) => [distance(button), button])
+    .sort(([a], [b]) => a - b)[0];
+  return nearest && nearest[0] < Infinity ? nearest[1] : null;
+}

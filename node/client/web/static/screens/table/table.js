@@ -1,0 +1,163 @@
+/** @file The table screen: follows the table's state and draws its parts. */
+
+import { hasFailedOver, isOwner, msUntil, subscribe } from "../../lib/api.js";
+import { closeSheet, openSheet, toast } from "../../lib/dialog.js";
+import { $, redraw } from "../../lib/dom.js";
+import { fill } from "../../lib/format.js";
+import * as guest from "../../lib/guest.js";
+import { dropOutbox, forgetResults } from "../../lib/operations.js";
+import { game, setGame } from "../../lib/store.js";
+import {
+  finishJoining,
+  follow,
+  forgetNamesake,
+  isJoining,
+  isReturning,
+  namesake,
+  requestSeat,
+} from "../lobby/joining.js";
+import { houseEdges, moreBetsSheet } from "./bet_sheets.js";
+import {
+  dropConfirmedChanges,
+  forgetBets,
+  hasBetSinceRoll,
+  pending,
+  startBettingRound,
+} from "./betting.js";
+import {
+  cancelVerifiedRedraw,
+  resetRollValidity,
+  rollValidity,
+  verifyRecentRolls,
+} from "./checks.js";
+import { drawFelt, wideScreen } from "./felt.js";
+import { openRollSheet } from "./history.js";
+import { buildGame, detectShooterChange, withPendingBets } from "./model.js";
+import { drawRail, performStep } from "./rail.js";
+import { drawStage } from "./stage.js";
+import { TEXT } from "./texts.js";
+
+const SECOND_MS = 1000;
+
+let countdownTimer; // Redraws once a second while one of the table's timers is running.
+// A guest who returns to the tab or reconnects is seated again, in case the seat has timed out.
+let shouldSit = !isOwner;
+document.addEventListener("visibilitychange", () => (shouldSit ||= !isOwner && !document.hidden));
+
+/** Add the state that only the page has to the game model. Precedes the drawing of any screen. */
+export function updateModel() {
+  cancelVerifiedRedraw();
+  clearTimeout(countdownTimer);
+  const remaining = [game.rollAllowedMs, game.dueMs].map(msUntil).filter((ms) => ms > 0);
+  if (remaining.length)
+    countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
+  game.displayedBets = withPendingBets(game, pending);
+  game.isJoining = isJoining;
+  game.isReturning = isReturning();
+}
+
+export function drawTable() {
+  drawStage(game, openRollSheet);
+  drawFelt(
+    game,
+    pending,
+    () => openSheet(moreBetsSheet),
+    () => requestSeat(namesake.name, true),
+  );
+  drawRail();
+}
+
+export let pageHost = ""; // The player whose computer served this page.
+export let failoverNotice = ""; // Shown while the page uses another member's guest server.
+// After a failover the original server is down, so a reload would fail. Ask for confirmation.
+addEventListener("beforeunload", (event) => hasFailedOver() && event.preventDefault());
+
+export let isInOtherTab = false;
+
+/** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
+function forgetTable() {
+  dropOutbox();
+  forgetResults();
+  forgetBets();
+  forgetNamesake();
+  resetRollValidity();
+  houseEdges.clear();
+  shouldSit = true;
+  closeSheet();
+}
+
+/** Follow the table's state until the page closes. `onDisconnect` is called after each failure. */
+export async function connect(onDisconnect) {
+  wideScreen.addEventListener("change", () => game && redraw());
+  [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
+  $("felt").setAttribute("aria-label", TEXT.felt);
+  if (!isOwner) await guest.loadSeat((message) => message && ($("hint").textContent = message));
+
+  subscribe(
+    () => guest.identity,
+    (state) => {
+      const hasMoved = game && state.chain !== game.chain;
+      // Another group at this address needs another key.
+      if (isOwner ? hasMoved : state.group !== guest.group) return location.reload();
+      if (hasMoved) forgetTable();
+      const before = game;
+      setGame({
+        ...buildGame(state),
+        isInOtherTab,
+        verificationFailed: before?.verificationFailed,
+        namesake,
+      });
+      if (!isOwner) guest.useTable(game);
+      if (game.returningName) game.changedTerms = guest.changedTerms(game);
+      pageHost ||= game.host;
+      game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
+      if (before?.server.url && before.server !== game.server) {
+        // The heights that a fallback reported may be forged.
+        forgetResults();
+        for (const change of Object.values(pending)) change.height = 0;
+      }
+      dropConfirmedChanges();
+      if (before && before.host !== game.host) {
+        failoverNotice = hasFailedOver()
+          ? fill(TEXT.seat.failedOver, { previous: before.host, name: game.host })
+          : "";
+        if (failoverNotice) toast(failoverNotice);
+      }
+      if (before?.session !== game.session || before.rolls > game.rolls) resetRollValidity();
+      game.rollValidity = rollValidity;
+      if (before && before.rolls !== game.rolls) startBettingRound();
+      if (hasBetSinceRoll) game.winnings = {};
+      if (shouldSit && game.isMember && !game.connectionError) {
+        shouldSit = false;
+        finishJoining();
+        // A fallback must not be able to open the approval dialog without a tap.
+        const maySit = !(game.isSeated || game.hasEnded || game.isRemoved);
+        if (maySit && guest.isApproved(game)) performStep("sit");
+      }
+      // A guest who reloaded the page while waiting must keep repeating the join request.
+      if (!before && game.scene === "join" && game.joinRequests.length)
+        requestSeat(game.joinRequests[0].name, game.joinRequests[0].replaces.length > 0);
+      if (isReturning() && game.changedTerms?.length === 0 && !isInOtherTab) follow();
+      redraw();
+      verifyRecentRolls();
+    },
+    (message) => {
+      shouldSit = !isOwner;
+      onDisconnect();
+      // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
+      resetRollValidity((isValid) => isValid !== null);
+      if (game) {
+        game.connectionError = message || TEXT.blocked.disconnected;
+        game.disconnectedAt ??= performance.now();
+        redraw();
+      } else if (message) $("hint").textContent = message;
+    },
+    () => {
+      isInOtherTab = true;
+      if (game) {
+        game.isInOtherTab = true;
+        redraw();
+      }
+    },
+  );
+}
