@@ -170,6 +170,8 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             return Play((PassDice(view.session),))
         case ["down", *name]:
             return _take_down(name, view, rules)
+        case ["take", amount, "off", *name]:
+            return _take_off(amount, name, view, rules)
         case ["on" | "off" | "default" as word, *name]:
             return _call_bets(word, name, view, rules)
         case ["same", "bet"]:
@@ -226,6 +228,13 @@ def _verb_first(words: list[str]) -> list[str]:
             "down",
         ]:
             return ["down", *name]
+        case ["take" | "pull", amount, "chip" | "chips", "off" | "from", *name] | [
+            "take" | "pull",
+            amount,
+            "off" | "from",
+            *name,
+        ] if name and _count_numbers([amount]):
+            return ["take", amount, "off", *(word for word in name if word != "of")]
         case ["turn" | "call" | "take", ("off" | "on") as call, *name]:
             return [call, *name]
         case ["turn" | "call" | "take", *name, ("off" | "on") as call]:
@@ -431,6 +440,16 @@ def _take_down(words: Sequence[str], view: TableView, rules: GameRules) -> Comma
     dependents = [other for key in removable for other in rules.dependents(bets, key)]
     operations = tuple(TakeDown(view.session, *key) for key in removable if key not in dependents)
     return Play(operations, note=note) if operations else Message(note)
+
+
+def _take_off(amount: str, name: Sequence[str], view: TableView, rules: GameRules) -> Command:
+    """Parse `take 6 off the 8`, which reduces exactly one bet."""
+    keys = _match_bets(name, view, rules)
+    if not keys:
+        return _no_such_bet(name, view)
+    if len(keys) > 1:
+        return Message(f"name one bet, as in `take {amount} off {rules.bet_name(keys[0])}`")
+    return _reduce(keys[0], amount, view, rules)
 
 
 def _count_numbers(words: Sequence[str]) -> int:

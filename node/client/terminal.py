@@ -28,14 +28,14 @@ TEXT_WIDTH_MIN = 22
 """Minimum width of a text next to its label. With less room, the text goes below the label."""
 _NBSP = "\xa0"
 """Non-breaking space, which keeps words together during wrapping and is replaced afterwards."""
-PLAYER_ROW_WIDTH = 28
-"""Width of a player's row without the name and bets: markers, stack and state."""
+PLAYER_ROW_WIDTH = 18
+"""Width of a player's row without the name, chips and bets: markers, state and spacing."""
 BOARD_WIDTH = 12
 """Width of the first label of the board; the other labels follow it."""
 COMMAND_HELP = (
     ("roll", "roll the dice when you're the shooter"),
     ("ready", "tell the shooter that you're done betting"),
-    ("down [BET [CHIPS]]", "take down removable bets, or part of one"),
+    ("down [BET [CHIPS]]", "take down bets, or part of one: `take 6 off the 8`"),
     ("off BET, on BET", "turn a bet (or `all`) off or on; `default BET` resets"),
     ("same bet", "repeat your last bets"),
     ("rebuy", "top your chips up to the buy-in, if the table allows"),
@@ -267,17 +267,29 @@ def _justify(left: str, right: str, width: int) -> list[str]:
 
 def _players(view: TableView, columns: int) -> list[str]:
     longest = max(len(player.name) for player in view.players)
-    width = max(len("player"), min(longest, columns - PLAYER_ROW_WIDTH))
-    titles = f"    {'player':<{width}} {'stack':>11}            bets"
+    chips_title, *chips = _chip_columns(view.players)
+    width = max(len("player"), min(longest, columns - PLAYER_ROW_WIDTH - len(chips_title)))
+    titles = f"    {'player':<{width}}  {chips_title}            bets"
     lines = [titles if len(titles) <= columns else titles.removesuffix("bets")]
     for index, player in enumerate(view.players):
         dice = "*" if index == view.shooter and not view.shooter_tentative else " "
         you = ">" if index == view.me else " "
         state = "" if player.seated else "removed" if player.left else "watching"
         state = "sits out" if player.sits_out else "ready" if player.ready else state
-        label = f" {dice}{you} {player.name:<{width}} {player.rack:>11,}  {state:<8}  "
+        label = f" {dice}{you} {player.name:<{width}}  {chips[index]}  {state:<8}  "
         lines += _wrap_labeled(label, _bets_text(player.bets), columns)
     return [*lines, ""]
+
+
+def _chip_columns(players: Sequence[PlayerView]) -> list[str]:
+    """Return the titles and then each player's stack and net result, in two aligned columns."""
+    rows = [("stack", "net"), *((f"{player.rack:,}", _signed(player.net)) for player in players)]
+    stack_width, net_width = (max(map(len, column)) for column in zip(*rows, strict=True))
+    return [f"{stack:>{stack_width}}  {net:>{net_width}}" for stack, net in rows]
+
+
+def _signed(chips: int) -> str:
+    return f"{chips:+,}" if chips else "0"
 
 
 def _bets_text(bets: Sequence[BetView]) -> str:
@@ -304,13 +316,12 @@ def render_roll(roll: RollView, names: Sequence[str], width: int = WIDTH) -> lis
         return _wrap_labeled(label, text, width)
     texts = []
     for index, name in enumerate(names):
-        results = [
-            f"{paid.name} {_payout_text(paid)}".replace(" ", _NBSP)
-            for paid in roll.payouts
-            if paid.player == index
-        ]
+        payouts = [paid for paid in roll.payouts if paid.player == index]
+        results = [f"{paid.name} {_payout_text(paid)}".replace(" ", _NBSP) for paid in payouts]
+        amounts = [paid.chips for paid in payouts if paid.chips]
+        net = f" (net{_NBSP}{_signed(sum(amounts))})" if len(amounts) > 1 else ""
         if results:
-            texts.append(f"{name}: {', '.join(results)}")
+            texts.append(f"{name}: {', '.join(results)}{net}")
     return _wrap_labeled(label, " · ".join(texts) or "no bet decided", width)
 
 

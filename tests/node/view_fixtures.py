@@ -20,6 +20,7 @@ ANNA = PlayerView(
 BEN = PlayerView(
     name="ben",
     rack=1_005,
+    net=27,
     seated=True,
     bets=(
         BetView(kind=1, number=0, name="pass", stake=10),
@@ -29,6 +30,7 @@ BEN = PlayerView(
 CARLA = PlayerView(
     name="carla",
     rack=980,
+    net=-10,
     seated=True,
     bets=(BetView(kind=2, number=0, name="dont", stake=10),),
 )

@@ -482,7 +482,7 @@ def test_demo_is_playable_at_a_terminal() -> None:
     terminal.type("help")
     terminal.read_until(r"quit +end the demo and stop its bots")
     terminal.type("")
-    while "pending" in (output := terminal.read_until(r"(?s)stack +bets.*?goes offline")):
+    while "pending" in (output := terminal.read_until(r"(?s)stack +net +bets.*?goes offline")):
         terminal.type("")  # the block is final, but its receipt has not arrived yet
     assert re.search(r"> you +9,990 +pass 10", output)
     terminal.type("ready")

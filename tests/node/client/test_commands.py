@@ -96,6 +96,10 @@ take me down               | 5: pass 10, place 6 12       | down place 6
 take down my hard ways     | 5: hard 6 5, hard 8 5, yo 1  | down hard 6, down hard 8
 take the field and the 6 down | 5: field 5, place 6 12    | down field, down place 6
 down 6 8                   | 5: place 6 12, place 8 12    | down place 6, down place 8
+take 6 off the 8           | 5: place 6 12, place 8 12    | down place 8 6
+take $6 off of my 6        | 5: place 6 12, place 8 12    | down place 6 6
+take 5 chips from the field | 5: field 10, place 5 10     | down field 5
+take 6 off                 | 5: place 6 12, place 8 12    | off place 6
 down place 8 6             | 5: place 6 12, place 8 12    | down place 8 6
 shoot the dice             | 0: pass 10                   | roll
 pass the dice              | 0: pass 10                   | decline
@@ -198,6 +202,9 @@ def test_documented_phrase_parses_like_its_equivalent_commands(
         ("down place 6", "5: place 8 12", "you have no bet 'place 6'; your bets: place 8"),
         ("down pass", "5: pass 10", "pass is a contract bet: it stays up until it is decided"),
         ("all off", "5: field 5", "field cannot be called on or off"),
+        ("take 6 off the 6", "5: place 8 12", "you have no bet 'the 6'; your bets: place 8"),
+        ("take 18 off the 8", "5: place 8 12", "'18' is not an amount from 1 to 12"),
+        ("take 6 off 6 and 8", "5: place 6 12, place 8 12", "as in `take 6 off place 6`"),
         ("down", "5:", "you have no bets up"),
     ],
 )

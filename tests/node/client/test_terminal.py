@@ -87,16 +87,18 @@ def parse(line: str, view: TableView = TABLE) -> Command:
     ],
 )
 def test_rendered_table_matches_the_golden_file(
-    name: str, view: TableView, pending: tuple[str, ...]
+    name: str, view: TableView, pending: tuple[str, ...], *, rewrite: bool
 ) -> None:
     rendered = render_table(view, pending)
+    if rewrite:
+        (GOLDEN / f"{name}.txt").write_text(rendered, encoding="utf-8")
     assert rendered == (GOLDEN / f"{name}.txt").read_text(encoding="utf-8")
     assert max(map(len, rendered.splitlines())) <= WIDTH
 
 
 def test_rendered_roll_lists_the_payout_of_each_bet() -> None:
     rendered = render_table(TABLE)
-    assert "anna: pass -10, odds -20 · ben: pass -10 · carla: dont +10, lay +12" in " ".join(
+    assert "anna: pass -10, odds -20 (net -30) · ben: pass -10 · carla: dont +10" in " ".join(
         rendered.split()
     )
 
@@ -261,7 +263,7 @@ def test_player_who_sits_out_is_shown_as_such_and_is_not_waited_for() -> None:
     before = replace(TABLE, me=0)
     sitting_out = replace(TABLE, players=(ANNA, replace(BEN, sits_out=True), CARLA, DMITRI))
     assert turn_text(sitting_out) == "You're sitting out. Bet or type `ready` to rejoin."
-    assert re.search("ben +1,005  sits out  ", render_table(sitting_out, (), WIDTH))
+    assert re.search(r"ben +1,005  \+27  sits out  ", render_table(sitting_out, (), WIDTH))
     assert (
         turn_text(replace(sitting_out, me=0))
         == "You're the shooter. Type `roll` when betting is done. Not ready: carla."
@@ -553,7 +555,7 @@ def test_player_who_moves_to_the_next_game_first_is_not_reported_as_offline() ->
 def test_removed_player_is_not_shown_as_watching() -> None:
     removed = replace(DMITRI, seated=False, ready=False, bets=(), left=True)
     view = replace(TABLE, players=(ANNA, BEN, CARLA, removed))
-    assert re.search(rf"{DMITRI.name} +[\d,]+  removed", render_table(view, ()))
+    assert re.search(rf"{DMITRI.name} +[\d,]+ +0  removed", render_table(view, ()))
 
 
 def test_removed_player_is_neither_counted_nor_told_to_sit() -> None:
