@@ -26,6 +26,12 @@ check: $(VENV)/.dev
 	$(BIN)/mypy --platform linux
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+ifneq ($(shell command -v npm),)
+	$(MAKE) node_modules/.package-lock.json
+	npm run --silent check
+else
+	@echo "Node.js is not installed, so the JavaScript was not checked."
+endif
 
 coverage: $(VENV)/.dev
 	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/node/game tests/netsim tests/simulated tests/wire
@@ -115,5 +121,8 @@ $(VENV)/.dev: requirements-dev.lock $(VENV)/.runtime
 	$(PIP) install --require-hashes -r requirements-dev.lock
 	@touch $@
 
+node_modules/.package-lock.json: package-lock.json
+	npm ci --silent --ignore-scripts
+
 clean:
-	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	rm -rf $(VENV) node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis

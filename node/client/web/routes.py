@@ -158,6 +158,8 @@ class BaseServer(ABC):
                 await self.feed.wait_for_block(block)  # Waiting must not take up a turn.
                 async with self.slow_request_turn(request.address):
                     return await self._cached_proof(height, partial(self.feed.prove, block))
+            case "GET", ["app"]:
+                return Response(200, b'data: {"stage": "table"}\n\n', "text/event-stream")
             case _:
                 target = f"{request.method} {request.path[:80]}"
                 return error_response(404, f"no such route: {target!r}")

@@ -188,14 +188,14 @@ function claimSeat(onReplaced) {
  * connections to a server, so six event streams would block every other request. Two tabs that sign
  * with one key would also reuse sequence numbers.
  *
- * @param {function(): string} identity Returns the guest's public key in hexadecimal, or "".
- * @param {function(object)} onState Called with the complete state after each update. Its
+ * @param {() => string} identity Returns the guest's public key in hexadecimal, or "".
+ * @param {(state: any) => void} onState Called with the complete state after each update. Its
  *   `server` is an object that is replaced whenever the page switches servers.
- * @param {function(string)} onDisconnect Called with the node's error message, which may be "".
- * @param {function()} onReplaced Called when a newer tab takes over.
+ * @param {(message: string) => void} onDisconnect Called with the node's error message, which may be "".
+ * @param {() => void} onReplaced Called when a newer tab takes over.
  */
 export async function subscribe(identity, onState, onDisconnect, onReplaced) {
-  let wake = () => {};
+  let wake = (_value) => {};
   let chain = "";
   let group = ""; // A fallback address may belong to a different group by now.
   let isReplaced = false;

@@ -1,5 +1,6 @@
 /** @file A small virtual DOM. Text is never parsed as markup. */
 
+/** @type {(id: string) => any} */
 export const $ = (id) => document.getElementById(id);
 
 /** Virtual DOM element. A string or number among its children is a text node. */

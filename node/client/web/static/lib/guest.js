@@ -34,7 +34,7 @@ const saveSeed = (seed) => localStorage.setItem(`seat ${group}`, seed);
 /**
  * Ask the server for the group's id, and load or create the key for that group.
  *
- * @param {function(string)} onError Called with the node's message, or "", before each retry.
+ * @param {(message: string) => void} onError Called with the node's message, or "", before each retry.
  */
 export async function loadSeat(onError) {
   for (;;) {

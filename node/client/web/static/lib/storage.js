@@ -5,7 +5,12 @@
  * until the page is closed or reloaded.
  */
 
-/** Return the browser's storage of this name if it is writable, otherwise one in memory. */
+/**
+ * Return the browser's storage of this name if it is writable, otherwise one in memory.
+ *
+ * @param {"localStorage" | "sessionStorage"} name
+ * @returns {Pick<Storage, "getItem" | "setItem" | "removeItem"> & {isTemporary?: boolean}}
+ */
 function openStorage(name) {
   try {
     window[name].setItem("probe", "x".repeat(1024)); // More than the page stores for one table.

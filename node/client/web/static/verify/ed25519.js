@@ -12,6 +12,7 @@ const L = 2n ** 252n + 27742317777372353535851937790883648493n;
 const WINDOW = 4; // Scalar bits processed per step.
 const mod = (x) => ((x % P) + P) % P;
 
+/** @type {(base: bigint, exponent: bigint) => bigint} */
 function power(base, exponent) {
   let result = 1n;
   for (; exponent; exponent >>= 1n, base = (base * base) % P)
@@ -27,7 +28,11 @@ const SQRT_MINUS_ONE = power(2n, (P - 1n) / 4n);
 /* Extended coordinates: [X, Y, Z, T] with x = X/Z, y = Y/Z, xy = T/Z. Values may be negative. */
 const IDENTITY = [0n, 1n, 1n, 0n];
 
-/** Add two points, which may be equal (RFC 8032, 5.1.4). */
+/**
+ * Add two points, which may be equal (RFC 8032, 5.1.4).
+ *
+ * @type {(p: bigint[], q: bigint[]) => bigint[]}
+ */
 function add([x1, y1, z1, t1], [x2, y2, z2, t2]) {
   const a = ((y1 - x1) * (y2 - x2)) % P;
   const b = ((y1 + x1) * (y2 + x2)) % P;
@@ -71,6 +76,7 @@ function fromLittleEndian(bytes) {
 const toLittleEndian = (number) =>
   Uint8Array.from({ length: 32 }, (_, i) => Number((number >> BigInt(8 * i)) & 255n));
 
+/** @type {(point: bigint[]) => Uint8Array} */
 function encodePoint([x, y, z]) {
   const zInverse = inverse(z);
   return toLittleEndian(mod(y * zInverse) | ((mod(x * zInverse) & 1n) << 255n));
@@ -91,7 +97,11 @@ function decodePoint(bytes) {
 const BASE = decodePoint(toLittleEndian(mod(4n * inverse(5n))));
 const hashToScalar = (...parts) => fromLittleEndian(sha512(parts.flatMap((part) => [...part]))) % L;
 
-/** Expand a seed into [secret scalar, nonce prefix, public key]. */
+/**
+ * Expand a seed into [secret scalar, nonce prefix, public key].
+ *
+ * @returns {[bigint, Uint8Array, Uint8Array]}
+ */
 function expand(seed) {
   const hash = sha512(seed);
   hash[0] &= 248;

@@ -56,6 +56,7 @@ export function nextValidators(validators, step) {
   const leaderOrder = validators.keys
     .map((key, index) => [toHex(digest("leader", [...validators.seed, ...keyId(key)])), index])
     .sort(([a], [b]) => (a < b ? -1 : 1));
+  /** @type {(height: number, parent: any[], block: any[], ...rest: any[]) => Uint8Array} */
   const blockHash = (blockHeight, parentRef, [blockView, blockTime, blockBody], flag, receipts) =>
     digest(
       "block",
@@ -85,7 +86,8 @@ export function nextValidators(validators, step) {
 }
 
 /** Verify that a certificate holds a quorum of finalize votes for the given view and block hash. */
-function verifyCertificate(validators, [signers, signatures, ...statement], view, hash) {
+function verifyCertificate(validators, certificate, view, hash) {
+  const [signers, signatures, ...statement] = certificate;
   const n = validators.keys.length;
   const quorum = n - Math.floor((n - 1) / 3);
   const vote = encode([FINALIZE, validators.epoch, view, hash]);

@@ -19,7 +19,7 @@ function verifyBlock(chain, height, { descriptor, epoch_steps: steps, block }) {
   return readBlock(epochs[decode(proof[0][0])[2]], proof, height);
 }
 
-onmessage = ({ data: [id, chain, height, reply] }) => {
+self.onmessage = ({ data: [id, chain, height, reply] }) => {
   try {
     postMessage([id, verifyBlock(chain, height, reply)]);
   } catch (error) {

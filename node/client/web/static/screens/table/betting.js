@@ -196,17 +196,15 @@ document.addEventListener("keydown", (event) => {
   if (event.key in ARROW_KEYS) {
     nearestBet(event.target, ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
-  } else if (event.key >= "1" && event.key <= "5") {
-    chip = CHIPS[event.key - 1];
-    redraw();
-  } else if (event.key === "u") onToolButton("undo");
+  } else if (/^[1-5]$/.test(event.key)) selectChip(CHIPS[Number(event.key) - 1]);
+  else if (event.key === "u") onToolButton("undo");
   else if (event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
 });
 
 /** Return the bet button nearest to `current` in the direction [x, y], or null if there is none. */
 function nearestBet(current, [x, y]) {
   const from = current.getBoundingClientRect();
-  const scope = $("sheet").open ? $("sheet") : document;
+  const scope = $("sheet").open ? $("sheet") : $("table");
   const distance = (button) => {
     const to = button.getBoundingClientRect();
     const forward = x
@@ -223,7 +221,7 @@ function nearestBet(current, [x, y]) {
   };
   const nearest = [...scope.querySelectorAll(".bet")]
     .filter((button) => button !== current && button.offsetParent)
-    .map((button) => [distance(button), button])
-    .sort(([a], [b]) => a - b)[0];
-  return nearest && nearest[0] < Infinity ? nearest[1] : null;
+    .map((button) => ({ button, distance: distance(button) }))
+    .sort((a, b) => a.distance - b.distance)[0];
+  return nearest?.distance < Infinity ? nearest.button : null;
 }

@@ -33,9 +33,9 @@ export function drawStage(game, onOpenRoll) {
   $("countdown").textContent = countdown;
   $("status").className = countdown && "counting-down";
   document.body.className = game.scene ? `scene ${game.scene}` : game.hasPuck ? "" : "no-puck";
-  document.body.dataset.net = game.rolling
-    ? 0
-    : Math.sign(Object.values(game.winnings).reduce((a, b) => a + b, 0));
+  document.body.dataset.net = String(
+    game.rolling ? 0 : Math.sign(Object.values(game.winnings).reduce((a, b) => a + b, 0)),
+  );
   const placeholder = game.scene === "join" ? [5, 2] : game.hasPuck ? [0, 0] : [0, 0, 0];
   const dice = game.recentDice.at(-1) ?? placeholder;
   // The ids change with each roll, so the elements are recreated and their animation restarts.
