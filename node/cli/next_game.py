@@ -73,7 +73,7 @@ def _request(data_dir: DataDir, request: NextGame, start_after: int | None) -> i
                     async with await open_control(data_dir.root) as node:
                         view = await node.view()
                         if view.chain != old_chain and view.me >= 0:
-                            lines = (*view.next_game.cashed_out, "The next game has started.")
+                            lines = (*view.next_game.move_notices, "The next game has started.")
                             click.echo("\n".join(lines))
                             return 0
                         if view.chain == old_chain and not view.next_game.is_possible:

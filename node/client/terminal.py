@@ -80,7 +80,11 @@ def render_table(view: TableView, pending: Sequence[str] = (), width: int = WIDT
         *(_wrap_labeled("  pending  ", " · ".join(pending), width) if pending else ()),
         *(() if view.ended else _wrap_labeled("  ", tolerance, width)),
         *(line for text in member_notices(view) for line in _wrap_labeled("  ", text, width)),
-        *(line for text in view.next_game.cashed_out for line in _wrap_labeled("  ", text, width)),
+        *(
+            line
+            for text in view.next_game.move_notices
+            for line in _wrap_labeled("  ", text, width)
+        ),
         *_wrap_labeled("  ", turn_text(view), width),
         *(_wrap_labeled("  ", view.next_game.text, width) if view.next_game.text else ()),
     ]

@@ -211,7 +211,7 @@ _MESSAGES: Mapping[int, str] = {
     ReceiptCode.TOO_MANY_OPERATIONS: (
         "the limit is {} operations per player in one block: send the rest again"
     ),
-    ReceiptCode.NO_GAME: "this table has no game type {}: type `help` to see what it offers",
+    ReceiptCode.NO_GAME: "this table has no game type {}: choose one that it offers",
     ReceiptCode.TOO_MANY_SESSIONS: (
         "the table is at its limit of {} open games: join one, or wait for one to end"
     ),

@@ -23,6 +23,7 @@ from node.errors import OperatorError
 from node.game.params import GameParams, JoinRule, decode_params
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.network.address_book import AddressBook
+from node.network.declines import PAYLOAD_BYTES, Declines
 from node.network.invite import EXPIRES_S_MAX, TABLE_INVITE, Invite, format_invite
 from node.network.lobby_messages import (
     CONTACTS_PER_FRAME,
@@ -136,8 +137,22 @@ class AdmissionServer:
         self._membership: Membership | None = None
         self._genesis_members = {member.identity: None for member in table.descriptor.members}
         self._changed = trio.Event()
+        self.declines = Declines(identity, self._broadcast)
+
+    def _broadcast(self, payload: bytes) -> None:
+        for member in self._membership.members if self._membership else ():
+            if not (member.guest or member.removed or member.identity == self._identity):
+                self._send_now(member.identity, bytes((DELEGATED_INVITE_FRAME,)) + payload)
 
     # Called by the runtime.
+
+    def decline(self, join: bytes, membership: Membership) -> None:
+        """Decline a request, given as the `join` of its `JoinRequestView`."""
+        self._membership = membership
+        applicant = verify_join_request(join, self._table.chain_id, verify)
+        self.declines.decline(join if applicant is None else applicant.identity)
+        self._on_requests_changed()
+        self._notify()
 
     def invite(self, membership: Membership, me: int | None, wall_ms: int) -> str:
         """Return a single-use invite that is valid for one day.
@@ -233,6 +248,8 @@ class AdmissionServer:
             needed = self._approvals_needed(membership, member.opening_stack)
             if member.replaces:
                 needed = majority(len(membership.validator_slots))
+            if self.declines.refusal(member.identity, membership, needed):
+                continue
             proposed.append(
                 JoinRequestView(
                     name=member.nickname,
@@ -244,6 +261,7 @@ class AdmissionServer:
                     stack=member.opening_stack,
                     returning_stack=self.returning_stack(member),
                     replaces=member.replaces,
+                    guest=bool(member.guest),
                 )
             )
         unproposed = [
@@ -252,6 +270,7 @@ class AdmissionServer:
                 self._requests.items(), key=lambda item: self._is_nearby(item[1].join)
             )
             if self.is_waiting(identity)
+            and self._identity not in self.declines.decliners(identity)
             and membership.find_applicant(identity) is None
             and membership.slot_of(key_id(identity)) is None
         ]
@@ -308,12 +327,18 @@ class AdmissionServer:
         - the secret of an invite that the member delegates to this node;
         - the join request of a newcomer that connected to the member, and that has this node's
           invite or is a returning player;
-        - the identity key of such a newcomer, after it has disconnected.
+        - the identity key of such a newcomer, after it has disconnected;
+        - a payload of `Declines`.
         """
         payload = frame[1:]
         if len(payload) == SECRET_BYTES and self._params.join_rule != JoinRule.CLOSED:
             self._add_invite(payload, member, DELEGATED_INVITES_MAX)
             return True
+        if len(payload) == PAYLOAD_BYTES:
+            is_valid = self.declines.receive(member, payload)
+            self._on_requests_changed()
+            self._notify()
+            return is_valid
         if len(payload) == _KEY_BYTES:
             request = self._requests.get(payload)
             if request is not None and request.delegate == member:
@@ -419,6 +444,7 @@ class AdmissionServer:
         request = _JoinRequest(frame[1:], join, link)
         self._store_request(request)
         if not is_member:
+            self.declines.reopen(link.peer)
             if self._is_returning(join):
                 request.forwarded_to = self._other_approvers()
             self._forward(request, request.envelope)
@@ -526,10 +552,6 @@ class AdmissionServer:
                 with contextlib.suppress(LinkClosed):
                     await link.send(list(self._handover_frames()))
                 return
-            if refusal := admission_refusal(self._table, self._membership):
-                with contextlib.suppress(LinkClosed):
-                    await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(refusal))])
-                return
             proposed = self._membership.find_applicant(link.peer)
             approvers = [
                 len(newcomer.approvers)
@@ -540,6 +562,14 @@ class AdmissionServer:
             progress = AwaitingApproval(
                 sum(approvers), self._approvals_needed(self._membership, stack)
             )
+            request = self._requests.get(link.peer)
+            invite = None if request is None else self._invites.get(request.join.secret)
+            if refusal := admission_refusal(self._table, self._membership) or self.declines.refusal(
+                link.peer, self._membership, progress.needed, invite.inviter if invite else b""
+            ):
+                with contextlib.suppress(LinkClosed):
+                    await link.send([lobby_frame(LobbyFrameType.REFUSED, LobbyRefusal(refusal))])
+                return
             if progress != last_sent:
                 last_sent = progress
                 with contextlib.suppress(LinkClosed):

@@ -127,6 +127,12 @@ class JoinAsGuest(_Request, frozen=True, tag="guest_join"):
     restores: bool = False
 
 
+class Decline(_Request, frozen=True, tag="decline"):
+    """Decline a join request, given as the `join` of an entry in the view's `join_requests`."""
+
+    join: Annotated[bytes, msgspec.Meta(max_length=JOIN_BYTES_MAX)]
+
+
 class SetGuestSeats(_Request, frozen=True, tag="guest_seats"):
     """Set the number of guests at the table up to which this node's guest server admits more."""
 
@@ -223,6 +229,12 @@ class GuestJoinReply(msgspec.Struct, frozen=True):
     refusal: str
 
 
+class DeclineReply(msgspec.Struct, frozen=True):
+    """Reply to `Decline`: the name in the declined request."""
+
+    declined: str
+
+
 class GuestSeatsReply(msgspec.Struct, frozen=True):
     """Reply to `SetGuestSeats`: the number of guest seats, and the number of guests."""
 
@@ -278,6 +290,7 @@ Request: TypeAlias = (
     | Submit
     | Relay
     | JoinAsGuest
+    | Decline
     | SetGuestSeats
     | GetInvite
     | SetGuestAddress
@@ -292,6 +305,7 @@ Reply: TypeAlias = (
     | StandingsReply
     | SubmitReply
     | GuestJoinReply
+    | DeclineReply
     | GuestSeatsReply
     | InviteReply
     | GuestAddressReply
@@ -308,6 +322,7 @@ REPLIES: dict[type[Request], type[Reply]] = {
     Submit: SubmitReply,
     Relay: SubmitReply,
     JoinAsGuest: GuestJoinReply,
+    Decline: DeclineReply,
     SetGuestSeats: GuestSeatsReply,
     GetInvite: InviteReply,
     SetGuestAddress: GuestAddressReply,
@@ -473,7 +488,7 @@ class Control(NodeAccess):
                 parse_request(msgspec.json.encode(request))
                 self._check_rate(len(operations))
                 if runtime.departure.is_leaving:
-                    raise OperatorError("you are leaving the table: start the node again to play")
+                    raise OperatorError("you are leaving the table: join it again to play")
                 answers = await runtime.submit(operations)
                 return SubmitReply(tuple((answer.height, answer.receipt) for answer in answers))
             case Relay(envelope=envelope):
@@ -486,6 +501,8 @@ class Control(NodeAccess):
                         envelope, address=address, is_invited=invited, restores=request.restores
                     )
                 )
+            case Decline(join=join):
+                return self._decline(join)
             case SetGuestSeats(seats=seats):
                 return self._set_guest_seats(seats)
             case GetInvite():
@@ -503,6 +520,14 @@ class Control(NodeAccess):
                 log.info("stop requested by a client")
                 runtime.stop()
                 return StopReply(stopping=True)
+
+    def _decline(self, join: bytes) -> DeclineReply:
+        runtime = self._runtime
+        for request in table_view(runtime).join_requests:
+            if request.join == join:
+                runtime.admission.decline(join, runtime.replica.final.membership)
+                return DeclineReply(request.name)
+        raise OperatorError("that player is no longer waiting to join: check the list of players")
 
     def _set_guest_seats(self, seats: int) -> GuestSeatsReply:
         runtime = self._runtime

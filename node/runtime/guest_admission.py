@@ -144,7 +144,13 @@ class GuestAdmission:
             request.is_invited |= (
                 is_invited or self._is_approved(guest) or self._is_returning(guest)
             )
-        if refusal := self._refusal(request) or self._make_room_for(request):
+        if guest.identity not in self._requests:
+            self._newcomers.declines.reopen(guest.identity)
+        if (
+            refusal := self._declined(guest)
+            or self._refusal(request)
+            or self._make_room_for(request)
+        ):
             self._requests.pop(guest.identity, None)
             return 0, refusal
         is_new = guest.identity not in self._requests
@@ -186,11 +192,17 @@ class GuestAdmission:
                 stack=self._stack(request.guest),
                 uninvited=not request.is_invited,
                 replaces=request.guest.replaces,
+                guest=True,
             )
             for identity, request in self._requests.items()
             if (identity == viewer if viewer else not request.is_invited)
             and self._membership.find_applicant(identity) is None
+            and not self._declined(request.guest)
         )
+
+    def _declined(self, guest: Member) -> str:
+        needed = self._approvals_needed(guest)
+        return self._newcomers.declines.refusal(guest.identity, self._membership, needed)
 
     @property
     def _membership(self) -> Membership:

@@ -55,7 +55,7 @@ It is also how long a table with a connected quorum must be stuck before `contin
 HANDOVER_SECONDS = 0.3
 """How long the old links stay open after the new table has been sent over them."""
 _STALLS = frozenset({Cause.VOTES, Cause.SHARES, Cause.DEALINGS, Cause.NO_SIGNING_FLOOR})
-GAME_IS_LIVE = "this game is still running: type `end game` first, to end it for everyone"
+GAME_IS_LIVE = "this game is still running: end the game for everyone first"
 
 
 class NextGameService:
@@ -85,7 +85,11 @@ class NextGameService:
             return self._view
         own = cashed_out.get(member or self._identity, ())
         is_seating = self._runtime.is_seating and not member
-        return replace(self._view, has_moved=True, cashed_out=own, is_seating=is_seating)
+        is_locked = self._runtime.replica.final.membership.is_locked
+        was_locked = self._runtime.was_locked and not is_locked
+        return replace(
+            self._view, has_moved=True, cashed_out=own, is_seating=is_seating, was_locked=was_locked
+        )
 
     async def continue_game(self, offer_id: str) -> None:
         """Agree to the offer with this id or, if it is "", propose to go on with the same rules.
@@ -119,7 +123,7 @@ class NextGameService:
         """Go on without the computers that hold up the next game. Raises `OperatorError`."""
         self._check_stopped()
         if self._agreement.terms is None:
-            raise OperatorError("type `continue` or `new game` first")
+            raise OperatorError("agree to continue or to a new game first")
         self._agreement.start(self._runtime.now().mono_ms)
         self._step()
 
@@ -312,6 +316,7 @@ def hand_over(old: ProtocolRuntime, new: ProtocolRuntime, nursery: trio.Nursery)
     final, slot = old.replica.final, old.replica.player
     identities = [member.identity for member in final.membership.members]
     new.cashed_out = {identities[player]: texts for player, texts in _cash_outs(final.game).items()}
+    new.was_locked = final.membership.is_locked
     new.guest_admission.seats = old.guest_admission.seats
     if slot is not None and final.game.seated_in(slot) is not None:
         new.is_seating = True

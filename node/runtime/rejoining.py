@@ -170,7 +170,7 @@ class Rejoining:
             raise OperatorError("this node is already asking to rejoin; wait a moment")
         best = next((pair for pair in self._shown() if pair[1].offer.is_open), None)
         if best is None:
-            raise OperatorError("the other game is no longer available; type `continue` again")
+            raise OperatorError("the other game is no longer available; try again")
         saved: list[Admitted] = []
         self._is_joining = True
         try:

@@ -20,7 +20,7 @@ from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
 from node.views.fairness import fairness_to_dict
-from node.views.next_game import NextGameView
+from node.views.next_game import NextGameView, OfferView
 from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import TableView, build_view, games_of
 from node.views.versions import versions_text
@@ -74,7 +74,13 @@ def table_view(
         player_views=runtime.player_views,
     )
     returning_name = _returning_name(runtime, member) if member and me is None else ""
-    return replace(view, guest_seats=runtime.guest_admission.seats, returning_name=returning_name)
+    offers = (OfferView(offer.names, offer.stack, offer.house) for offer in runtime.offers)
+    return replace(
+        view,
+        offer=None if member else next(offers, None),
+        guest_seats=runtime.guest_admission.seats,
+        returning_name=returning_name,
+    )
 
 
 def _next_game(runtime: ProtocolRuntime, member: bytes = b"") -> NextGameView:

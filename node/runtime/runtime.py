@@ -162,6 +162,8 @@ class ProtocolRuntime:
     """If the process has moved here: sentences on each identity's bets at the old table."""
     is_seating: bool = False
     """True while the node takes a seat for its player after a move."""
+    was_locked: bool = False
+    """True if the node has moved here from a locked table."""
     next_table: Table | None = None
     """The table that replaces this one, once `move_to` has been called."""
     result_keeper: ResultKeeper | None = None

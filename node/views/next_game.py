@@ -4,6 +4,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 
+@dataclass(frozen=True, slots=True)
+class OfferView:
+    """Another table of the group: its computers, the viewer's stack there, and its house or ""."""
+
+    names: tuple[str, ...]
+    stack: int
+    house: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NextGameView:
     """The way from a table that has stopped to the next one. Players are given by name.
@@ -21,6 +30,8 @@ class NextGameView:
         has_moved: The node has moved to this table, and no roll has been settled since.
         cashed_out: While `has_moved`, a sentence for each bet that the viewer had at the old table.
         is_seating: While `has_moved`, the node is taking a seat for the viewer, who had one before.
+        was_locked: While `has_moved`, the old table was locked and this one is not. A new table
+            starts unlocked, because guests and absent players have to join it.
     """
 
     is_possible: bool = False
@@ -35,6 +46,13 @@ class NextGameView:
     has_moved: bool = False
     cashed_out: tuple[str, ...] = ()
     is_seating: bool = False
+    was_locked: bool = False
+
+    @property
+    def move_notices(self) -> tuple[str, ...]:
+        """The sentences that tell a terminal's user what the move has changed."""
+        unlocked = "The new table is unlocked, so that players can return. Type `lock` to lock it."
+        return (*self.cashed_out, unlocked) if self.was_locked else self.cashed_out
 
 
 def next_game_text(view: NextGameView) -> str:

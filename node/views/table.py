@@ -22,7 +22,7 @@ from node.game.session import NOBODY, GameSession, Phase
 from node.game.state import GameState
 from node.replica.membership import Membership, Remove, offence_text
 from node.replica.mempool import AnyOperation
-from node.views.next_game import NextGameView
+from node.views.next_game import NextGameView, OfferView
 
 ROLLS_SHOWN = 6
 ROLLS_MISSED_MAX = 64
@@ -50,7 +50,8 @@ class PlayerView:
         sits_out: This player is passed over as shooter (PROTOCOL 12.4).
         missed: The number of consecutive turns that the player's node has missed.
         offence: A description of the proven offence, if `cheated` is set.
-        left: The validators have removed the player.
+        left: The validators have removed the player, or restored the seat on another device.
+        replaces: The index of the guest whose seat this player has taken over, if any.
         seq: The sequence number of the player's last signed action (PROTOCOL 11.8).
         guest: The player uses a browser and has no node.
         bought_in: The player's opening stack plus all rebuys.
@@ -70,6 +71,7 @@ class PlayerView:
     cheated: bool = False
     offence: str = ""
     left: bool = False
+    replaces: tuple[int, ...] = ()
     seq: int = 0
     guest: bool = False
     bought_in: int = 0
@@ -94,6 +96,7 @@ class JoinRequestView:
     join: bytes
     stack: int
     uninvited: bool = False
+    guest: bool = False
     returning_stack: int | None = None
     replaces: tuple[int, ...] = ()
 
@@ -191,6 +194,7 @@ class TableView:
         clock_text: A warning that this computer's clock is wrong, or "".
         version_text: A notice that players use different versions of BitCraps, or "".
         offer_text: A notice that the group plays at another table, which `continue` joins, or "".
+        offer: The table in `offer_text`, if the local player can join it.
         welcome_text: A greeting with their stack for a player who has just returned, or "".
         next_game: The state of `continue` and `new game`.
         pending: The local player's bets that are not finalized yet, as terminal commands.
@@ -241,6 +245,7 @@ class TableView:
     clock_text: str = ""
     version_text: str = ""
     offer_text: str = ""
+    offer: OfferView | None = None
     welcome_text: str = ""
     next_game: NextGameView = field(default_factory=NextGameView)
     pending: tuple[str, ...] = ()
@@ -524,6 +529,7 @@ def _with_vote(player: PlayerView, slot: int, membership: Membership) -> PlayerV
         cheated=bool(member.offence),
         offence=offence_text(member),
         left=bool(member.removed),
+        replaces=member.replaces,
         guest=bool(member.guest),
     )
 

@@ -10,7 +10,14 @@ from node.client.web.feed import BlockReply, PageState, RollReply
 from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
 from node.group.report import StandingsReport
-from node.runtime.control import InviteReply, LeaveReply, NextGame, NextGameReply
+from node.runtime.control import (
+    Decline,
+    DeclineReply,
+    InviteReply,
+    LeaveReply,
+    NextGame,
+    NextGameReply,
+)
 
 _TYPES = (
     PageState,
@@ -34,8 +41,9 @@ class ErrorReply(msgspec.Struct, frozen=True):
 
 def openapi() -> dict[str, Any]:
     """Return the OpenAPI document, with schemas derived from the request and reply types."""
-    (consent, next_game, *schemas), components = msgspec.json.schema_components(
-        (NextGame, NextGameReply, *_TYPES, ErrorReply), ref_template="#/components/schemas/{name}"
+    (consent, next_game, decline, declined, *schemas), components = msgspec.json.schema_components(
+        (NextGame, NextGameReply, Decline, DeclineReply, *_TYPES, ErrorReply),
+        ref_template="#/components/schemas/{name}",
     )
     table, operations, results, invite, leave, guests, odds, roll, block, standings, error = schemas
     bet = {"name": "bet", "in": "query", "required": True, "schema": {"type": "string"}}
@@ -80,6 +88,9 @@ def openapi() -> dict[str, Any]:
             },
             "/next-game": {
                 "post": endpoint("Consent to the next game.", next_game, requestBody=_body(consent))
+            },
+            "/decline": {
+                "post": endpoint("Decline a join request.", declined, requestBody=_body(decline))
             },
             "/invite": {"post": endpoint("Create a single-use invite.", invite)},
             "/leave": {

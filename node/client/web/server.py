@@ -22,7 +22,7 @@ from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.routes import BaseServer, error_response, json_response, query_parameter
 from node.errors import OperatorError
 from node.replica.mempool import AnyOperation
-from node.runtime.control import InviteReply, NextGame
+from node.runtime.control import Decline, InviteReply, NextGame
 from node.runtime.guest_admission import check_guest_seats
 
 OPERATIONS_MAX = 64
@@ -134,12 +134,13 @@ class OwnerServer(BaseServer):
             case "POST", ["results", result, "confirm" | "reject" as decision]:
                 counts = decision == "confirm"
                 return json_response(await self.feed.node.decide_result(result, counts=counts))
-            case "POST", ["next-game"]:
+            case "POST", ["next-game" | "decline" as name]:
+                kind: type[Decline | NextGame] = Decline if name == "decline" else NextGame
                 try:
-                    consent = msgspec.json.decode(request.body, type=NextGame)
+                    decision = msgspec.json.decode(request.body, type=kind)
                 except msgspec.DecodeError as error:
                     return error_response(400, f"invalid request: {error}")
-                return json_response(await self.feed.node.call(consent))
+                return json_response(await self.feed.node.call(decision))
             case "POST", ["invite"]:
                 return json_response(InviteReply(await self.feed.node.invite()))
             case "POST", ["leave"]:

@@ -205,6 +205,18 @@ async def test_invite_of_unreachable_member_is_served_by_a_member_with_a_public_
         )
 
 
+async def test_declined_newcomer_is_told_and_can_ask_again() -> None:
+    async with serving(AdmissionHarness()) as harness:
+        elena = NEWCOMERS[0]
+        request = make_join_request(harness, elena, harness.invite(), "elena")
+        link = await harness.expect_waiting(elena, request)
+        harness.server.decline(request, harness.membership)
+        assert not pending_summary(harness)
+        assert "declined your request" in refusal_reason(await link.receive())
+        await harness.expect_waiting(elena, request)
+        assert pending_summary(harness) == [("elena", 0, False)]
+
+
 async def test_stored_join_requests_from_delegated_invites_are_bounded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -18,7 +18,7 @@ from node.game.receipts import ReceiptCode
 from node.replica.genesis import NO_INVITE, Join
 from node.replica.membership import REQUESTS_PER_VALIDATOR, Admit, Remove, SetLocked
 from node.replica.mempool import sign_action
-from node.runtime.control import Control
+from node.runtime.control import Control, Decline
 from node.runtime.guest_admission import REQUEST_SECONDS, UNINVITED_MAX
 from node.runtime.reporting import table_view
 from node.storage.keystore import Keys
@@ -102,6 +102,34 @@ async def test_more_guests_than_the_chain_holds_requests_for_all_join(tmp_path: 
             await wait_for_agreement(members)
             await all_ask()
         assert sorted(guests(anna)) == [f"guest {number}" for number in numbers]
+
+
+@pytest.mark.slow
+async def test_guest_is_told_once_too_many_have_declined_and_can_ask_again(tmp_path: Path) -> None:
+    members = anna, ben, carla = make_members(tmp_path, 3)
+
+    async def decline(member: MemberNode) -> None:
+        join = table_view(member.runtime).join_requests[0].join
+        await Control(member.runtime).call(Decline(join=join))
+        assert not waiting(member)
+
+    async with running(members):
+        await Control(anna.runtime).wait_for_view(lambda view: not view.offline)
+        await ask(anna, 1, invited=False)
+        await decline(anna)
+        assert "declined your request" in await ask(anna, 1, invited=False)
+        await ask(anna, 1)
+        await Control(ben.runtime).wait_for_view(lambda view: bool(view.join_requests))
+        await decline(ben)
+        await Control(carla.runtime).wait_for_view(lambda view: bool(view.join_requests))
+        assert not await ask(anna, 1), "two validators can still approve"
+        await decline(carla)
+        await Control(anna.runtime).wait_for_view(lambda view: not view.join_requests)
+        assert "declined your request" in await ask(anna, 1)
+        await ask(anna, 1)
+        await Control(ben.runtime).wait_for_view(lambda view: bool(view.join_requests))
+        with pytest.raises(OperatorError, match="no longer waiting"):
+            await Control(ben.runtime).call(Decline(join=bytes(32)))
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from node.errors import OperatorError
 from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
 from node.group.next_game import Founder, next_descriptor, same_terms
-from node.replica.membership import EndGame
+from node.replica.membership import EndGame, SetLocked
 from node.runtime.control import Control, NextGame
 from node.runtime.next_game import STALL_SECONDS, hand_over
 from node.runtime.reporting import table_view
@@ -69,13 +69,13 @@ async def test_new_game_needs_an_ended_table_sound_rules_and_consent_to_the_same
     ):
         anna, ben = Control(first), Control(second)
         await anna.wait_for_view(lambda view: not view.quorum_shortfall)
-        with pytest.raises(OperatorError, match="`end game`"):
+        with pytest.raises(OperatorError, match="end the game"):
             await anna.next_game(NextGame(action="new"))
         for node in (anna, ben):
             await node.submit((EndGame(),))
         for node in (anna, ben):
             await node.wait_for_view(lambda view: view.ended)
-        with pytest.raises(OperatorError, match="`continue` or `new game` first"):
+        with pytest.raises(OperatorError, match="continue or to a new game first"):
             await anna.next_game(NextGame(action="start"))
         with pytest.raises(OperatorError, match="cannot play with these rules"):
             await anna.next_game(NextGame(action="new", rules=("buy_in=0",)))
@@ -140,10 +140,10 @@ async def test_continue_joins_the_newer_table_at_which_the_others_already_play(
     assert late.next_table.chain_id == new.chain_id
 
 
-async def test_view_shows_that_a_moved_player_is_being_seated(tmp_path: Path) -> None:
+async def test_view_shows_the_seating_and_the_lost_lock_after_a_move(tmp_path: Path) -> None:
     table, keys, _ = make_table(1, params=encode_params(PARAMS))
     async with running(tmp_path / "old", table, keys[0]) as old:
-        await Control(old).submit((Sit(0),))
+        await Control(old).submit((Sit(0), SetLocked(1)))
     async with running(tmp_path / "new", table, keys[0]) as new:
         async with trio.open_nursery() as nursery:
             hand_over(old, new, nursery)
@@ -151,3 +151,6 @@ async def test_view_shows_that_a_moved_player_is_being_seated(tmp_path: Path) ->
         view = table_view(new)
         assert view.own.seated
         assert not view.next_game.is_seating
+        assert "unlocked" in view.next_game.move_notices[0]
+        await Control(new).submit((SetLocked(1),))
+        assert not table_view(new).next_game.was_locked

@@ -225,6 +225,8 @@ async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_d
         view = await wait_for(carla, lambda view: view.offer_text)
         text = f"{OFFER} Only Anna's computer votes there, so Anna is the house."
         assert text in member_notices(view)
+        assert view.offer is not None
+        assert (view.offer.stack, view.offer.house) == (8_400, "Anna")
         assert f"{diagnose(carla).player}." == text
         await carla.accept_offer()
         assert carla.next_table == table
