@@ -351,12 +351,13 @@ class _LobbyClient:
                 self.on_change(LobbyView("", 0, (), (self.request.member.nickname,)))
             case LobbyFrameType.ROOM:
                 room = decode_as(body, RoomMessage)
-                for name in room.nicknames:
-                    if problem := validate_name("nickname", name):
-                        raise OperatorError(f"the host sent an invalid player list: {problem}")
+                _check_room(room, self.invite)
                 versions = {"the host": link.peer_version, self.request.member.nickname: VERSION}
-                notice = versions_text(versions)
-                self.on_change(LobbyView("", room.seats, room.nicknames, version_text=notice))
+                view = LobbyView(
+                    "", room.seats, room.nicknames, version_text=versions_text(versions),
+                    guests=room.guests, preview=next(iter(room.preview), None),
+                )  # fmt: skip
+                self.on_change(view)
             case LobbyFrameType.DESCRIPTOR:
                 descriptor = decode_as(body, Descriptor)
                 _check_descriptor(descriptor, self.request, self.invite)
@@ -371,6 +372,18 @@ class _LobbyClient:
             case _:
                 raise DecodeError(f"unexpected frame type {frame_type} from the host")
         return None
+
+
+def _check_room(room: RoomMessage, invite: Invite) -> None:
+    """Raise `OperatorError` unless all names are valid and the preview matches the invite."""
+    for name in (*room.nicknames, *room.guests):
+        if problem := validate_name("nickname", name):
+            raise OperatorError(f"the host sent an invalid player list: {problem}")
+    for preview in room.preview:
+        if problem := validate_name("table name", preview.name):
+            raise OperatorError(f"the host sent invalid table parameters: {problem}")
+        if lobby_id_of(invite.host, preview) != invite.lobby_id:
+            raise OperatorError("the host sent table parameters that do not match the invite")
 
 
 async def _check_params(

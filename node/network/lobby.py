@@ -9,6 +9,7 @@ import contextlib
 import hmac
 import logging
 import os
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -72,6 +73,10 @@ The remaining joiners later receive a new descriptor.
 
 AWAITING_APPROVAL_MAX = 8
 """Maximum number of nearby players that may wait for the host's approval at once."""
+DECLINES_PER_ADDRESS = 3
+"""After this many declined requests, an IP address needs the invite. Keys and names cost nothing,
+so a stranger could otherwise refill the list as fast as the host clears it.
+"""
 
 
 @dataclass(slots=True)
@@ -102,6 +107,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
     votes: bool = True,
     next_start: Callable[[], Awaitable[object]] | None = None,
     next_approval: Callable[[], Awaitable[str]] | None = None,
+    on_open: "Callable[[OpenLobby], None] | None" = None,
     bluetooth: LocalLinkFactory | None = None,
 ) -> Table:
     """Host a lobby until it is full or started, and return the table that everyone signed.
@@ -123,6 +129,8 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
             request is canceled if a player leaves before everyone has signed.
         next_approval: Waits for the next nickname that the host approves. If set, the lobby is
             advertised, and nearby players may request a seat without an invite.
+        on_open: Receives the lobby before the first `on_change`, for a caller that starts it and
+            decides its requests directly. If set, the lobby is advertised too.
         bluetooth: Lets players connect over Bluetooth, without a network address.
 
     Raises:
@@ -133,7 +141,10 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
         raise OperatorError(problem)
     if not 1 <= seats <= MEMBERS_MAX:
         raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {seats}")
-    lobby = _Host(keys, own_keys, name, params, seats, on_change, group, stacks, votes)
+    lobby = OpenLobby(keys, own_keys, name, params, seats, on_change, group, stacks, votes)
+    if on_open is not None:
+        on_open(lobby)
+    is_advertised = next_approval is not None or on_open is not None
     listener = LinkListener(
         credentials_of(keys), lobby.lobby_id, lambda _: True, Counters(), lobby.serve_joiner
     )
@@ -143,11 +154,12 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
             bound = await nursery.start(listener.serve, listen)
             if bluetooth is not None:
                 local_links = bluetooth(lobby.lobby_id, NO_CHAIN)
-                if next_approval is not None:
+                if is_advertised:
                     local_links.advertise(bound[0], lobby.nearby_invite, name, nickname)
                 nursery.start_soon(local_links.receive, listener)
-            if next_approval is not None:
+            if is_advertised:
                 nursery.start_soon(advertise_table, bound[0], lobby.nearby_invite, name, nickname)
+            if next_approval is not None:
                 nursery.start_soon(lobby.process_approvals, next_approval)
             if next_start is not None:
                 nursery.start_soon(lobby.process_starts, next_start)
@@ -169,7 +181,7 @@ async def host(  # noqa: PLR0917  (the keys and five table settings)
 
 
 @dataclass
-class _Host:
+class OpenLobby:
     """The host's state of one lobby.
 
     Each joiner receives updates from a separate task, so a slow joiner does not delay the others.
@@ -192,6 +204,11 @@ class _Host:
     awaiting_approval: dict[Link, str] = field(default_factory=dict)
     """The link and validated nickname of each nearby player that is waiting for approval."""
     approved: set[bytes] = field(default_factory=set)
+    declined: set[Link] = field(default_factory=set)
+    """The links in `awaiting_approval` whose refusal is about to be sent."""
+    declines: Counter[str] = field(default_factory=Counter)
+    """The number of declined requests by IP address. Only the host's decisions add to it."""
+    guests: tuple[str, ...] = ()
     joiners: dict[bytes, _Joiner] = field(default_factory=dict)
     other_versions: dict[str, Version] = field(default_factory=dict)
     """The versions of invited players that differ from the host's, for at most one per seat."""
@@ -202,7 +219,8 @@ class _Host:
 
     def __post_init__(self) -> None:
         """Derive the lobby ID, which commits to the settings that the host may not change."""
-        self.lobby_id = lobby_id_of(self.own_keys.identity, self._describe([self.own_keys], 1))
+        self.preview = self._describe([self.own_keys], 1)
+        self.lobby_id = lobby_id_of(self.own_keys.identity, self.preview)
 
     def _describe(self, members: Sequence[MemberKeys], validator_count: int) -> Descriptor:
         return build_descriptor(
@@ -214,7 +232,18 @@ class _Host:
         """Start with the seated players whenever the host asks, until cancelled."""
         while True:
             await next_start()
-            self.is_starting = True
+            self.start()
+
+    def start(self) -> None:
+        """Start with the seated players, unless one of them leaves before all have signed."""
+        self.is_starting = True
+        self._notify()
+
+    def set_guests(self, names: tuple[str, ...]) -> None:
+        """Show the joiners up to `LOBBY_GUESTS_MAX` waiting guests, and reserve their names."""
+        if names != self.guests:
+            self.guests = names
+            self._publish_view()
             self._notify()
 
     async def run(self, host_addresses: Sequence[Address]) -> Table:
@@ -336,6 +365,28 @@ class _Host:
             )
             self._notify()
 
+    def requests(self) -> dict[bytes, str]:
+        """Return the nickname of each nearby player that the host has to decide, by identity."""
+        return {
+            link.peer: name
+            for link, name in self.awaiting_approval.items()
+            if link not in self.declined and link.peer not in self.approved
+        }
+
+    def decide(self, identity: bytes, *, approve: bool) -> None:
+        """Approve or decline the request of the nearby player with this identity key."""
+        links = [link for link in self.awaiting_approval if link.peer == identity]
+        if approve:
+            self.approved.update(link.peer for link in links)
+        else:
+            self.declines.update({_ip_address(link) for link in links})
+            self.declined.update(links, filter(self._is_blocked, self.awaiting_approval))
+        self._publish_view()
+        self._notify()
+
+    def _is_blocked(self, link: Link) -> bool:
+        return self.declines[_ip_address(link)] >= DECLINES_PER_ADDRESS
+
     def _nickname_needing_approval(self, link: Link, frame: bytes) -> str:
         """Return the nickname in a join request that needs the host's approval, otherwise ""."""
         if link.peer in self.approved or self.table is not None:
@@ -365,7 +416,9 @@ class _Host:
 
     async def _wait_for_approval(self, link: Link, name: str) -> bool:
         """Wait until the host approves a nearby player or the player leaves. True if approved."""
-        if problem := self._validate_approval_request(link.peer, name):
+        declined = f"{self.own_keys.nickname} declined your request; ask for the table's link"
+        problem = self._validate_approval_request(link.peer, name)
+        if problem := declined if self._is_blocked(link) else problem:
             await self._refuse(link, problem)
             return False
         self.awaiting_approval[link] = name
@@ -375,12 +428,16 @@ class _Host:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(link.keep_alive)
                 nursery.start_soon(_cancel_on_link_activity, link, nursery.cancel_scope)
-                while link.peer not in self.approved:
+                while link.peer not in self.approved and link not in self.declined:
                     await self.changed.wait()
                 nursery.cancel_scope.cancel()
+            if link in self.declined:
+                await self._refuse(link, declined)
+                return False
             if link.peer not in self.approved:
                 await trio.sleep(REQUEST_LINGER_SECONDS)
         finally:
+            self.declined.discard(link)
             del self.awaiting_approval[link]
             self._publish_view()
         return link.peer in self.approved
@@ -417,7 +474,8 @@ class _Host:
 
     def _room_frame(self) -> bytes:
         names = tuple(joiner.member.nickname for joiner in self.joiners.values())
-        return lobby_frame(LobbyFrameType.ROOM, RoomMessage(self.seats, names))
+        room = RoomMessage(self.seats, names, self.guests, (self.preview,))
+        return lobby_frame(LobbyFrameType.ROOM, room)
 
     def _seat(self, link: Link, frame: bytes) -> str:
         """Validate a join request and seat its sender. Return the reason for refusing it, or ""."""
@@ -447,6 +505,8 @@ class _Host:
             return f"the table is full: {self.seats} of {self.seats} seats are taken"
         if problem := validate_members([*others, join.member]):
             return problem
+        if name_key(join.member.nickname) in map(name_key, self.guests):
+            return f"another player is named {join.member.nickname}; choose a different name"
         if problem := validate_addresses(join.addresses):
             return problem
         if existing and (existing.member, existing.votes) == (join.member, join.votes):
@@ -502,11 +562,17 @@ class _Host:
         names = tuple(joiner.member.nickname for joiner in self.joiners.values())
         waiting = tuple(self.awaiting_approval.values())
         notice = versions_text(self.other_versions | {self.own_keys.nickname: VERSION})
-        self.on_change(LobbyView(self.invite, self.seats, names, waiting, notice))
+        self.on_change(
+            LobbyView(self.invite, self.seats, names, waiting, notice, self.guests, self.preview)
+        )
 
     def _notify(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
+
+
+def _ip_address(link: Link) -> str:
+    return link.remote.rpartition(":")[0]
 
 
 async def _cancel_on_link_activity(link: Link, scope: trio.CancelScope) -> None:

@@ -9,7 +9,7 @@ import msgspec
 from consensus.encoding import Bytes32, Record, Uint, encode
 from node.game.params import PLAYERS_MAX
 from node.network.address_book import AddressEntry
-from node.replica.genesis import ACCEPT_BYTES_MAX, MEMBERS_MAX, Addresses, Text
+from node.replica.genesis import ACCEPT_BYTES_MAX, MEMBERS_MAX, Addresses, Descriptor, Text
 
 JOIN_TIMEOUT_SECONDS = 10
 """Timeout for the join request on a new link, and for the first response to that request."""
@@ -24,6 +24,8 @@ REQUEST_LINGER_SECONDS = 5
 Otherwise a flood of short connections would change the list faster than anyone can read it.
 """
 REASON_CHARS_MAX = 200
+LOBBY_GUESTS_MAX = 16
+"""Most guests that can wait in a lobby. More can join once the table runs."""
 LOBBY_FRAME_BYTES_MAX = 64 << 10
 CONTACTS_PER_FRAME = 32
 """Members per `Contacts` message. With eight signed addresses each, they fit in one lobby frame."""
@@ -48,10 +50,16 @@ class LobbyFrameType(enum.IntEnum):
 
 
 class RoomMessage(Record, frozen=True):
-    """Host to joiner: the number of seats and the seated players, in order of arrival."""
+    """Host to joiner: the number of seats and the seated players, in order of arrival.
+
+    `guests` wait at the host's guest server, and join after the start. `preview` holds the
+    descriptor that the host would sign alone, which shows the table's name and rules.
+    """
 
     seats: Annotated[int, msgspec.Meta(ge=1, le=MEMBERS_MAX)]
     nicknames: Annotated[tuple[Text, ...], msgspec.Meta(max_length=MEMBERS_MAX)]
+    guests: Annotated[tuple[Text, ...], msgspec.Meta(max_length=LOBBY_GUESTS_MAX)] = ()
+    preview: Annotated[tuple[Descriptor, ...], msgspec.Meta(max_length=1)] = ()
 
 
 class LobbyRefusal(Record, frozen=True):
@@ -108,6 +116,8 @@ class LobbyView:
         awaiting_approval: Nearby players waiting for the host's approval. On a joiner's side it
             holds only the joiner itself, while it waits.
         version_text: A notice that players use different versions of BitCraps, or "".
+        guests: The guests who wait at the host's guest server.
+        preview: A descriptor with the table's name and parameters, or None if they are unknown.
     """
 
     invite: str
@@ -115,6 +125,8 @@ class LobbyView:
     nicknames: tuple[str, ...]
     awaiting_approval: tuple[str, ...] = ()
     version_text: str = ""
+    guests: tuple[str, ...] = ()
+    preview: Descriptor | None = None
 
 
 def lobby_frame(frame_type: LobbyFrameType, body: Record | bytes) -> bytes:

@@ -140,7 +140,9 @@ async def _register_service(address: Address, table: DiscoveredTable) -> None:
 
 
 async def browse_tables() -> tuple[DiscoveredTable, ...]:
-    """Search the LAN by mDNS and return each advertised table once.
+    """Search the LAN by mDNS and return each advertisement once.
+
+    Every member of a running table advertises it, so several can have the same table id.
 
     Raises:
         OperatorError: There is no network, or a firewall blocks multicast.
@@ -182,9 +184,8 @@ def _browse() -> tuple[DiscoveredTable, ...]:
                 )
     finally:
         client.close()
-    tables = {
-        table.invite.lobby_id: table for info in infos if info for table in _parse_service(info)
-    }
+    # Anyone can copy a table's id, so an advertisement must not replace one that leads elsewhere.
+    tables = {table.invite: table for info in infos if info for table in _parse_service(info)}
     if not tables and not multicast_works():
         raise OperatorError(
             f"a firewall on this computer blocks table discovery (multicast, UDP port {PORT})"

@@ -21,11 +21,13 @@ from pathlib import Path
 from urllib.parse import parse_qs
 from weakref import WeakValueDictionary
 
+import msgspec
 import trio
 
 from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, HttpServer, Request, Response
+from node.client.web.lobby import GuestLobby, LobbyVisit
 from node.client.web.routes import (
     BaseServer,
     OperationResult,
@@ -78,6 +80,8 @@ class GuestServer(BaseServer):
             allows_address: Returns True if an IP address is on the local network.
         """
         super().__init__(feed)
+        self.lobby: GuestLobby | None = None
+        """The lobby in which guests wait, or None unless this computer hosts one."""
         self._allows_address = allows_address
         self._find_host = find_host
         self._port_file = port_file
@@ -198,6 +202,8 @@ class GuestServer(BaseServer):
     ) -> Response | EventStream:
         """Handle the guest routes: signed join requests, signed actions and the failover frame."""
         match request.method, path:
+            case "POST", ["lobby"]:
+                return self._visit_lobby(request)
             case "POST", ["join"]:
                 return await self._join(request)
             case "POST", ["actions"]:
@@ -230,6 +236,16 @@ class GuestServer(BaseServer):
             finally:
                 with trio.CancelScope(shield=True):  # Being evicted must not skip the pause.
                     await trio.sleep(trio.current_time() - started)
+
+    def _visit_lobby(self, request: Request) -> Response:
+        try:
+            visit = msgspec.json.decode(request.body, type=LobbyVisit)
+        except msgspec.DecodeError as error:
+            return error_response(400, f"invalid request: {error}")
+        if self.lobby is None:
+            raise OperatorError("no lobby is open on this computer")
+        is_invited = self.has_guest_invite(request)
+        return json_response(self.lobby.visit(visit, request.address, is_invited=is_invited))
 
     async def _relay(self, envelope: bytes) -> Response:
         """Forward a signed action. An invalid one gets status 400, because clients retry a 503."""

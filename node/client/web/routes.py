@@ -207,9 +207,16 @@ def query_parameter(request: Request, name: str) -> str:
     return parse_qs(request.query).get(name, [""])[0]
 
 
-def guest_link(address: str, invite: str) -> str:
-    """Return the URL of the guest server at `address`, with the guest invite if there is one."""
-    return f"http://{address}/#invite={invite}" if invite else f"http://{address}/"
+def guest_link(address: str, invite: str, table_invite: str = "") -> str:
+    """Return the URL of the guest server at `address`, with the invites that are not empty.
+
+    A phone opens the link and uses the guest invite. A computer's player pastes it, and the node
+    uses `table_invite`. Both are URL parameters in the fragment, which a browser never sends.
+    Readers ignore the parameters that they do not know.
+    """
+    parameters = {"invite": invite, "table": table_invite}
+    fragment = "&".join(f"{name}={value}" for name, value in parameters.items() if value)
+    return f"http://{address}/#{fragment}".removesuffix("#")
 
 
 @lru_cache(maxsize=2)  # One link with the invite and one without.

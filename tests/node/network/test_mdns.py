@@ -15,7 +15,7 @@ from consensus.encoding import decode_as
 from node.game.params import JoinRule
 from node.network.admission import NEARBY_REQUESTS_MAX
 from node.network.invite import Invite
-from node.network.lobby import AWAITING_APPROVAL_MAX, _Host
+from node.network.lobby import AWAITING_APPROVAL_MAX, OpenLobby
 from node.network.lobby_messages import (
     REQUEST_LINGER_SECONDS,
     LobbyFrameType,
@@ -55,7 +55,7 @@ async def wait_until(condition: Callable[[], bool]) -> None:
 class NearbyLobby:
     """A three-seat lobby whose host approves nearby players by nickname."""
 
-    host: _Host
+    host: OpenLobby
     views: list[LobbyView]
     address: Address
     approvals: trio.MemorySendChannel[str]
@@ -79,7 +79,7 @@ class NearbyLobby:
 @asynccontextmanager
 async def nearby_lobby() -> AsyncIterator[NearbyLobby]:
     views: list[LobbyView] = []
-    host = _Host(KEYS[0], member_of(KEYS[0], "anna"), "friday", b"p", 3, views.append)
+    host = OpenLobby(KEYS[0], member_of(KEYS[0], "anna"), "friday", b"p", 3, views.append)
     approval_sender, approval_receiver = trio.open_memory_channel[str](0)
     async with (
         listening(KEYS[0], host.lobby_id, host.serve_joiner) as address,
