@@ -26,8 +26,7 @@ def main() -> None:
     gc.disable()
     from node.cli.main import commands, run_command
 
-    if sys.argv[1:]:
-        commands.commands.get(sys.argv[1])  # Imports the command's module.
+    commands.commands.get(sys.argv[1] if sys.argv[1:] else "app")  # Imports the command's module.
     gc.freeze()
     gc.enable()
     sys.exit(run_command(sys.argv[1:]))

@@ -1,38 +1,40 @@
 """`bitcraps demo`: run a table of local node processes, to play at or to watch."""
 
 import json
-import shutil
 import sys
-import tempfile
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import click
 
-from node.cli.demo_table import NAMES, DemoPlan, DemoReport, open_table, play_rolls, prepare
+from node.cli.demo_table import (
+    DEFAULT_NODES,
+    NAMES,
+    DemoPlan,
+    DemoReport,
+    demo_directory,
+    play_rolls,
+    practice_plan,
+    prepare,
+)
 from node.cli.lifecycle import run_until_ended
-from node.cli.options import input_validation
+from node.cli.options import data_option, input_validation
 from node.cli.play import attach_terminal
 from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
-from node.cli.web import guests_option, serve_web_ui
+from node.cli.web import guests_option, has_local_browser, invite_guests
 from node.client.status_text import QuitTexts
 from node.errors import OperatorError
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import NodeSummary, common_height
+from node.storage.config import DataDir
 from node.system import is_terminal
 
 DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""
 ROLLS_MAX = 10_000
-YOU = "you"
 HOST = "host"
 """The user's nickname when guests are allowed, so that they do not read "waiting for you"."""
-SLOW_RULES = ("betting_min_ms=3000", "betting_max_ms=600000", "absent_ms=3600000")
-"""Long timeouts for a table with a human player."""
-PACE_SECONDS = 2.0
-"""Delay between a bot's bets and its roll, so that a human player can follow the game."""
 QUIT_ENDS_DEMO = QuitTexts(
     "end the demo and stop its bots", "Game over. The demo table is closed.", ends_table=True
 )
@@ -41,9 +43,10 @@ QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000")
 
 
 @click.command()
+@data_option
 @game_option
 @click.option(
-    "--nodes", type=click.IntRange(1, len(NAMES)), default=4, show_default=True,
+    "--nodes", type=click.IntRange(1, len(NAMES)), default=DEFAULT_NODES, show_default=True,
     help="Number of node processes at the table.",
 )  # fmt: skip
 @click.option(
@@ -62,6 +65,7 @@ QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000")
 @guests_option
 @click.option("--json", "as_json", is_flag=True, help="Print the result as one JSON object.")
 def demo(  # noqa: PLR0917  # click passes every option by keyword
+    data_dir: DataDir,
     game: str,
     nodes: int,
     rolls: int | None,
@@ -72,7 +76,8 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
 ) -> int | None:
     """Try the game against bots, or watch bots play.
 
-    Every player is a separate node process on this computer. In a terminal, you take the last seat.
+    Every player is a separate node process on this computer. In a terminal, you take the last seat,
+    and the table also opens in the app.
 
     With --rolls or without a terminal, only bots play, and the nodes' databases are compared at the
     end. The exit code is 0 only if all nodes have the same rolls and state root and the total of
@@ -96,36 +101,22 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
                 f"--nodes {nodes} and --join {joining} make {nodes + joining} nodes; the "
                 f"limit is {len(NAMES)}"
             )
-    with _demo_directory(keep) as root:
+    if keep is not None:
+        try:
+            keep.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise click.UsageError(f"cannot create {str(keep)!r}: {error.strerror}") from None
+    with demo_directory(keep) as root:
         if bots_only:
             plan = DemoPlan(
                 root=root, names=NAMES[:nodes], you=None, rolls=rolls or DEFAULT_BOT_ROLLS,
                 rules=QUICK_RULES, game=game, joining=NAMES[nodes : nodes + joining],
             )  # fmt: skip
             return _run_bots_only(plan, as_json)
-        you = HOST if guests else YOU
-        plan = DemoPlan(
-            root=root, names=(*NAMES[: nodes - 1], you), you=you, rolls=None,
-            rules=SLOW_RULES, game=game, pace_seconds=PACE_SECONDS,
-        )  # fmt: skip
-        return _run_interactive(plan, guests)
-
-
-@contextmanager
-def _demo_directory(keep: Path | None) -> Iterator[Path]:
-    """Yield the parent of the nodes' data directories: `keep`, or a temporary directory."""
-    if keep is not None:
-        try:
-            keep.mkdir(parents=True, exist_ok=True)
-        except OSError as error:
-            raise click.UsageError(f"cannot create {str(keep)!r}: {error.strerror}") from None
-        yield keep.absolute()
-        return
-    root = Path(tempfile.mkdtemp(prefix="bitcraps-"))
-    try:
-        yield root
-    finally:
-        shutil.rmtree(root, ignore_errors=True)
+        _run_interactive(
+            practice_plan(root, HOST if guests else None, nodes, game), data_dir, guests
+        )
+    return 0
 
 
 def _run_bots_only(plan: DemoPlan, as_json: bool) -> int:
@@ -151,20 +142,23 @@ def _discard(_text: str) -> None:
     """Discard the text instead of printing it."""
 
 
-def _run_interactive(plan: DemoPlan, guests: int | None) -> int | None:
-    nodes = prepare(plan)
-    (user_node,) = (node for node in nodes if node.name == plan.you)
+def _run_interactive(plan: DemoPlan, data_dir: DataDir, guests: int | None) -> None:
+    """Open the app at a practice table. The terminal plays the same seat, and can stop the app."""
+    # Imported here so that a bots-only demo starts faster.
+    from node.cli.app import run_app
+    from node.cli.launcher import Launcher
 
-    async def play() -> int:
-        async with open_table(plan, nodes):
-            data_dir = user_node.data_dir
-            async with serve_web_ui(data_dir, guests):
-                client = await open_control(data_dir.root)
-                await attach_terminal(data_dir, client, QUIT_ENDS_DEMO, first="sit")
-        return 0
+    async def play(launcher: Launcher, stop_app: Callable[[], None]) -> str:
+        async def run_terminal(seat: DataDir) -> None:
+            if guests:
+                await invite_guests(launcher.server, guests)
+            await attach_terminal(seat, await open_control(seat.root), QUIT_ENDS_DEMO, first="sit")
+            stop_app()
 
-    click.echo("Seating the bots. `help` lists the commands, `quit` ends the demo.", err=True)
-    return run_until_ended(play)
+        click.echo("Seating the bots. `help` lists the commands, `quit` ends the demo.", err=True)
+        return await launcher.run_practice(plan, run_terminal)
+
+    run_app(data_dir, opens_browser=has_local_browser(), first=play)
 
 
 def _report_to_dict(report: DemoReport) -> dict[str, object]:

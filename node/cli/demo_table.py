@@ -5,10 +5,12 @@ nodes run with `--exit-on-eof` and a pipe as standard input, so they exit with t
 even if it is killed.
 """
 
+import shutil
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+import tempfile
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
@@ -20,6 +22,7 @@ from node.client.strategies import STRATEGIES
 from node.client.terminal import render_roll
 from node.errors import OperatorError
 from node.game.registry import NUMBERS
+from node.replica.names import name_key
 from node.runtime.control_socket import open_control
 from node.runtime.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.storage.config import DataDir, write_config
@@ -43,6 +46,12 @@ STALL_TIMEOUT_SECONDS = 120
 SYNC_TIMEOUT_SECONDS = 10
 POLL_SECONDS = 0.1
 LOG_TAIL_BYTES = 2048
+DEFAULT_NODES = 4
+YOU = "you"
+SLOW_RULES = ("betting_min_ms=3000", "betting_max_ms=600000", "absent_ms=3600000")
+"""Long timeouts for a table with a human player."""
+PACE_SECONDS = 2.0
+"""Delay between a bot's bets and its roll, so that a human player can follow the game."""
 
 
 @dataclass(slots=True)
@@ -113,7 +122,7 @@ class DemoPlan:
     """Configuration of a demo table.
 
     Attributes:
-        root: The parent directory. Each node has the data directory `root/NAME`.
+        root: The parent of the nodes' data directories.
         names: The nicknames of the genesis members. The first one hosts the table.
         you: The nickname of the human player, whose node runs no bot, or None.
         rolls: The number of rolls after which the bots stop, or None for no limit.
@@ -131,6 +140,35 @@ class DemoPlan:
     table: str = "demo"
     joining: tuple[str, ...] = ()
 
+    def directory_of(self, name: str) -> Path:
+        """Return a node's data directory. A person's nickname may not be a safe file name."""
+        return self.root / (YOU if name == self.you else name)
+
+
+def practice_plan(
+    root: Path, nickname: str | None, nodes: int = DEFAULT_NODES, game: str = GAME
+) -> DemoPlan:
+    """Return the plan of a table at which a person takes the last seat, and bots the others."""
+    you = nickname or YOU
+    bots = [name for name in NAMES if name_key(name) != name_key(you)][: nodes - 1]
+    return DemoPlan(
+        root=root, names=(*bots, you), you=you, rolls=None,
+        rules=SLOW_RULES, game=game, pace_seconds=PACE_SECONDS,
+    )  # fmt: skip
+
+
+@contextmanager
+def demo_directory(keep: Path | None) -> Iterator[Path]:
+    """Yield the parent of the nodes' data directories: `keep`, or a temporary directory."""
+    if keep is not None:
+        yield keep.absolute()
+        return
+    root = Path(tempfile.mkdtemp(prefix="bitcraps-"))
+    try:
+        yield root
+    finally:
+        shutil.rmtree(root, ignore_errors=True)
+
 
 def prepare(plan: DemoPlan) -> list[NodeProcess]:
     """Create a data directory with keys for each node, and return the unstarted nodes.
@@ -140,7 +178,7 @@ def prepare(plan: DemoPlan) -> list[NodeProcess]:
     """
     nodes = []
     for index, name in enumerate((*plan.names, *plan.joining)):
-        data_dir = DataDir(plan.root / name)
+        data_dir = DataDir(plan.directory_of(name))
         write_config(data_dir, name, LISTEN)
         create_keys(data_dir.identity)
         nodes.append(NodeProcess(name, data_dir, _seat_arguments(plan, index)))
@@ -149,7 +187,7 @@ def prepare(plan: DemoPlan) -> list[NodeProcess]:
 
 def _seat_arguments(plan: DemoPlan, index: int) -> tuple[str, ...]:
     name = (*plan.names, *plan.joining)[index]
-    data = ("--data", str(plan.root / name))
+    data = ("--data", str(plan.directory_of(name)))
     if name == plan.you:
         return data
     strategies = tuple(STRATEGIES[NUMBERS[plan.game]])[:DEMO_STRATEGIES]

@@ -91,7 +91,7 @@ def player_config(
     else:
         saved = read_config(data_dir)
     return Config(
-        nickname=saved.nickname if nickname is None else _parse_nickname(nickname),
+        nickname=saved.nickname if nickname is None else parse_nickname(nickname),
         listen=parse_listen(listen) if listen else saved.listen,
         public=parse_public(public) if public else saved.public,
     )
@@ -108,18 +108,19 @@ def player_keys(data_dir: DataDir, config: Config) -> Keys:
     return keys
 
 
-def _parse_nickname(text: str) -> str:
+def parse_nickname(text: str) -> str:
+    """Return the normalized nickname. Raises `OperatorError` if it is invalid."""
     return parse_config({"nickname": text}).nickname
 
 
 def _new_nickname(ask: bool) -> str:
     user_name = None
     with suppress(KeyError, OSError, OperatorError):  # A user id in a container may have no name.
-        user_name = _parse_nickname(getpass.getuser())
+        user_name = parse_nickname(getpass.getuser())
 
     def parse(text: str) -> str:
         with input_validation():
-            return _parse_nickname(text.strip())
+            return parse_nickname(text.strip())
 
     if ask:
         return str(click.prompt("Your name at the table", user_name, value_proc=parse, err=True))

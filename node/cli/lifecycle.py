@@ -65,7 +65,7 @@ async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
             result = await main()
             nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
-        raise _unwrap_operator_error(group) from None
+        raise unwrap_operator_error(group) from None
     if interrupted:
         raise KeyboardInterrupt
     return result
@@ -75,7 +75,7 @@ def _read_stdin() -> bytes:
     return os.read(sys.stdin.fileno(), _READ_BYTES)
 
 
-def _unwrap_operator_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
+def unwrap_operator_error(group: BaseExceptionGroup[BaseException]) -> BaseException:
     """Return the first operator or usage error in `group`, or `group` if it has other errors."""
     expected, unexpected = group.split((OperatorError, click.UsageError))
     if unexpected is not None or expected is None:

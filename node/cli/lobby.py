@@ -1,23 +1,17 @@
 """`bitcraps host`, `join` and `start`: create or join a table, then run its node.
 
 `host` and `join` wait in the lobby until the game starts. If the data directory already has the
-table, they skip the lobby, so a player rejoins by repeating the original command. The previous
-table stays current until the new one is stored.
+table, they skip the lobby, so a player rejoins by repeating the original command.
 """
 
 import math
 import sys
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import click
 import trio
 
-from consensus.protocol.validators import faults_tolerated
-from node import system
-from node.cli.bluetooth import open_bluetooth
 from node.cli.init import player_config, player_keys
 from node.cli.lifecycle import run_until_ended
 from node.cli.options import (
@@ -32,50 +26,42 @@ from node.cli.options import (
     unlock,
 )
 from node.cli.play import ReadLine, SeatOptions, check_strategy, keyboard, run_seat, seat_options
+from node.cli.seating import (
+    LocalPlayer,
+    NewTable,
+    host_table,
+    invited_table,
+    join_table,
+    last_entries,
+    make_current,
+    read_games,
+)
 from node.cli.table_options import (
     TableArguments,
     table_options,
 )
 from node.client.status_text import as_sentence
-from node.client.terminal import fault_tolerance_text
-from node.errors import OperatorError, printable_line
+from node.errors import OperatorError
 from node.game.params import decode_params
-from node.game.registry import rules_of_table, validate_offered_params
+from node.game.registry import rules_of_table
 from node.game.rules import GameRules
+from node.group.new_table import default_table_name
 from node.group.result_store import ResultStore
-from node.group.summary import PlayerResult
 from node.group.table_rules import describe_params
-from node.network.address_book import load_address_book
-from node.network.interfaces import announced_addresses
-from node.network.invite import TABLE_INVITE, Invite, OtherRulesError, format_invite
-from node.network.join import join as join_lobby, join_running_table, report_version
+from node.network.invite import Invite, OtherRulesError
+from node.network.join import report_version
 from node.network.lobby import host as host_lobby
-from node.network.lobby_messages import AwaitingApproval, LobbyView
-from node.network.mesh import LocalLinkFactory
-from node.network.upnp import add_port_mapping, unreachable_warning
-from node.replica.genesis import MEMBERS_MAX, Descriptor, lobby_id_of
-from node.replica.names import NAME_CHARS_MAX, normalize_name, validate_name
-from node.runtime.clock import wall_clock_ms
-from node.runtime.lobby_control import LobbyRequest, ask_lobby, serve_lobby_control
-from node.runtime.startup import load_results, store_admitted, store_new_table
-from node.runtime.stored_games import StoredGame, latest_game, list_games, previous_params
+from node.network.lobby_messages import LobbyView
+from node.replica.genesis import MEMBERS_MAX
+from node.replica.names import normalize_name, validate_name
+from node.runtime.lobby_control import LobbyRequest, ask_lobby
+from node.runtime.stored_games import StoredGame, latest_game, previous_params
 from node.storage.config import (
-    OLD_LAYOUT,
     Config,
     DataDir,
-    reserve_port,
-    saved_port,
 )
-from node.storage.files import LOCK_FILE, lock_data_dir, status_file, write_file
-from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, rules_of
 from node.system import is_terminal
-from transport.base import Address
-
-TABLE_SUFFIX = "'s table"
-"""Follows the host's nickname in the default name of a table."""
-UPNP_TIMEOUT_SECONDS = 2.5
-"""How long `host` waits for a UPnP port mapping before it opens the lobby."""
 
 
 def player_options(command: Callable[..., object]) -> Callable[..., object]:
@@ -96,17 +82,6 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
     ):  # fmt: skip
         command = option(command)
     return command
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _NewTable:
-    """The settings of a lobby. `stacks` is None if everyone starts with the buy-in."""
-
-    name: str
-    params: bytes
-    group: bytes | None = None
-    stacks: Mapping[bytes, int] | None = None
-    notes: tuple[str, ...] = ()
 
 
 @click.command()
@@ -156,13 +131,12 @@ def host(
         if name is not None and (problem := validate_name("table name", normalize_name(name))):
             raise OperatorError(problem)
         config = player_config(data_dir, nickname, listen, public, ask=is_interactive)
-        default_name = f"{config.nickname[: NAME_CHARS_MAX - len(TABLE_SUFFIX)]}{TABLE_SUFFIX}"
-        title = normalize_name(name or default_name)
+        title = normalize_name(name or default_table_name(config.nickname))
         keys = unlock(data_dir) if data_dir.table_ids() else None
-    results, games = _read_games(data_dir, keys)
+    results, games = read_games(data_dir, keys)
     with input_validation():
         last = latest_game(games, None if new_game and name is None else title)
-        plan: Table | _NewTable
+        plan: Table | NewTable
         if last is not None and last.unfinished_table is not None and not new_game:
             plan = last.unfinished_table
             if table_args.changes(params_of(plan)):
@@ -176,7 +150,7 @@ def host(
             check_strategy(_rules_in(plan.params), seat.bot)
         keys = keys or player_keys(data_dir, config)
     if isinstance(plan, Table):
-        _make_current(data_dir, plan)
+        make_current(data_dir, plan)
         if not keep_stacks:
             click.echo(
                 "Rejoining your unfinished game. For fresh stacks, add --new-game.", err=True
@@ -184,8 +158,9 @@ def host(
 
     async def play(read: ReadLine | None = None) -> int:
         table = plan
-        if isinstance(table, _NewTable):
-            table = await _host_lobby(data_dir, keys, config, table, seat, seats, read, qr=qr)
+        if isinstance(table, NewTable):
+            player = LocalPlayer(data_dir, keys, config)
+            table = await _host_in_terminal(player, table, seat, seats, read, qr=qr)
         return await run_seat(data_dir, table, keys, config, seat, read=read)
 
     return run_until_ended(
@@ -210,28 +185,6 @@ def _rules_in(params: bytes) -> GameRules:
     return rules
 
 
-def _read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:
-    """Return the results and the games, and print why the previous table cannot be used.
-
-    `keys` is None if the player has no tables.
-
-    Raises:
-        OperatorError: A node or another lobby is running in the data directory.
-    """
-    if keys is None:
-        results = ResultStore(data_dir.results, b"")
-    else:
-        with lock_data_dir(data_dir.root):
-            results = load_results(data_dir, keys)
-    games = list_games(data_dir, results)
-    problems = [str(game.error) for game in games if game.is_current and game.error]
-    if data_dir.has_old_layout():
-        problems.append(f"{data_dir.root} {OLD_LAYOUT}")
-    for problem in problems:
-        click.echo(f"Note: {printable_line(problem)}.", err=True)
-    return results, games
-
-
 def _plan_table(
     name: str,
     table_args: TableArguments,
@@ -240,12 +193,12 @@ def _plan_table(
     results: ResultStore,
     *,
     keep_stacks: bool,
-) -> _NewTable:
+) -> NewTable:
     """Return the settings of a group's first game, or of the game after `last`."""
     if last is None:
         params = table_args.encode(seats)
         table_args.check_sound()
-        return _NewTable(name=name, params=params)
+        return NewTable(name=name, params=params)
     chips = "keep their stacks" if keep_stacks else "start with the buy-in"
     notes = [f"This is the next game of {last.name}. Returning players {chips}."]
     if (previous := previous_params(last, results)) is None:
@@ -256,64 +209,39 @@ def _plan_table(
     table_args.check_sound()
     notes.append(f"Rules: {describe_params(*table_args.parse())}.")
     stacks = {
-        identity: entry.stack for identity, entry in _last_entries(results, last.group).items()
+        identity: entry.stack for identity, entry in last_entries(results, last.group).items()
     }
-    return _NewTable(
+    return NewTable(
         name=last.name, params=params, group=last.group,
         stacks=stacks if keep_stacks else None, notes=tuple(notes),
     )  # fmt: skip
 
 
-def _last_entries(results: ResultStore, group: bytes) -> dict[bytes, PlayerResult]:
-    """Return each player's entry in the last game of the group that they played, by identity."""
-    return {
-        player.identity: player
-        for result in results.results(group)
-        for player in result.summary.players
-    }
-
-
-async def _host_lobby(  # noqa: PLR0917  # passes the arguments of `host` through
-    data_dir: DataDir,
-    keys: Keys,
-    config: Config,
-    plan: _NewTable,
+async def _host_in_terminal(
+    player: LocalPlayer,
+    plan: NewTable,
     seat: SeatOptions,
     seats: int,
     read: ReadLine | None,
     *,
     qr: bool,
 ) -> Table:
-    with _lock_for_lobby(data_dir) as set_status:
-        with reserve_port(config.listen, saved_port(data_dir)) as address:
-            pass
-        hosts = await _invite_hosts(address, config.public, seats)
-        for note in plan.notes:
-            click.echo(printable_line(note), err=True)
-        admits_all = seat.admit_all and not seat.bot
-        how = "Type `start`" if read else f"Run {command_text(data_dir, 'start')}"
-        console = _LobbyConsole(set_status, qr=qr, admits_all=admits_all, how_to_start=how)
-        async with (
-            open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth,
-            trio.open_nursery() as nursery,
-        ):
-            nursery.start_soon(
-                serve_lobby_control, data_dir.root, lambda: console.view, console.start
-            )
-            if read is not None:
-                nursery.start_soon(console.read_commands, read)
-            table = await host_lobby(
-                keys, config.nickname, plan.name, plan.params, seats, address,
-                on_change=console.show, save=partial(store_new_table, data_dir),
-                public_hosts=hosts, group=plan.group, stacks=plan.stacks, bluetooth=bluetooth,
-                votes=seat.votes, next_start=console.starts.receive,
-                next_approval=console.approvals.receive if admits_all or read else None,
-            )  # fmt: skip
-            nursery.cancel_scope.cancel()
-    _save_port(data_dir, config, address)
-    if plan.stacks is not None:
-        click.echo(_stacks_text(table.descriptor), err=True)
-    _print_fault_tolerance(table)
+    admits_all = seat.admit_all and not seat.bot
+    how = "Type `start`" if read else f"Run {command_text(player.data_dir, 'start')}"
+    console = _LobbyConsole(qr=qr, admits_all=admits_all, how_to_start=how)
+    run_lobby = partial(
+        host_lobby,
+        next_start=console.starts.receive,
+        next_approval=console.approvals.receive if admits_all or read else None,
+    )
+    async with trio.open_nursery() as nursery:
+        if read is not None:
+            nursery.start_soon(console.read_commands, read)
+        table = await host_table(
+            player, plan, seat,
+            seats=seats, on_change=console.show, start=console.start, run_lobby=run_lobby,
+        )  # fmt: skip
+        nursery.cancel_scope.cancel()
     return table
 
 
@@ -359,14 +287,14 @@ def join(
     with input_validation():
         config = player_config(data_dir, nickname, listen, public, ask=_is_interactive(seat))
         keys = unlock(data_dir) if data_dir.table_ids() else None
-    results, games = _read_games(data_dir, keys)
+    results, games = read_games(data_dir, keys)
     with input_validation():
         current = next((game.unfinished_table for game in games if game.is_current), None)
         target = _choose_table(invite, None if new_game else current, config, seat)
-        stored = target if isinstance(target, Table) else _invited_table(games, target)
+        stored = target if isinstance(target, Table) else invited_table(games, target)
         keys = keys or player_keys(data_dir, config)
     if stored is not None:
-        _make_current(data_dir, stored, target if isinstance(target, Invite) else None, keys)
+        make_current(data_dir, stored, target if isinstance(target, Invite) else None, keys)
 
     async def play(read: ReadLine | None = None) -> int:
         table = stored
@@ -375,7 +303,10 @@ def join(
             async with trio.open_nursery() as nursery:
                 if read is not None:
                     nursery.start_soon(_refuse_commands, read)
-                table = await _join_new_table(data_dir, keys, config, target, seat, results)
+                table = await join_table(
+                    LocalPlayer(data_dir, keys, config), target, seat, results,
+                    on_change=_LobbyConsole().show, on_wait=partial(click.echo, err=True),
+                )  # fmt: skip
                 nursery.cancel_scope.cancel()
         return await run_seat(data_dir, table, keys, config, seat, read=read)
 
@@ -410,204 +341,20 @@ def _choose_table(
         raise
 
 
-def _invited_table(games: Sequence[StoredGame], invite: Invite) -> Table | None:
-    """Return the stored table that an invite is for, or None.
-
-    Raises:
-        OperatorError: The invite is for a new table, and has expired.
-    """
-    for table in (game.table for game in games if game.table is not None):
-        if invite.lobby_id in {table.chain_id, lobby_id_of(invite.host, table.descriptor)}:
-            return table
-    if invite.version == TABLE_INVITE and 1000 * invite.expires_s < wall_clock_ms():
-        raise OperatorError("the invite has expired: ask for a new one")
-    return None
-
-
-def _make_current(
-    data_dir: DataDir, table: Table, invite: Invite | None = None, keys: Keys | None = None
-) -> None:
-    """Make a stored table current, and prefer the addresses in another member's invite."""
-    with lock_data_dir(data_dir.root):
-        if invite is not None and keys is not None and invite.host != keys.identity.public_key:
-            book = load_address_book(data_dir.table_dir(table.chain_id).address_book, table)
-            book.prefer_addresses(invite.host, invite.addresses)
-        if data_dir.current() != data_dir.table_dir(table.chain_id):
-            data_dir.make_current(table.chain_id)
-
-
-async def _join_new_table(  # noqa: PLR0917  # passes the arguments of `join` through
-    data_dir: DataDir,
-    keys: Keys,
-    config: Config,
-    invite: Invite,
-    seat: SeatOptions,
-    results: ResultStore,
-) -> Table:
-    def show_stacks(descriptor: Descriptor) -> None:
-        for line in stack_notices(
-            descriptor, invite.host, _last_entries(results, descriptor.group)
-        ):
-            click.echo(printable_line(line), err=True)
-
-    with (
-        _lock_for_lobby(data_dir) as set_status,
-        reserve_port(config.listen, saved_port(data_dir)) as address,
-    ):
-        addresses = announced_addresses(address, config.public)
-        async with open_bluetooth(keys, enabled=seat.bluetooth) as bluetooth:
-            if invite.version == TABLE_INVITE:
-                table = await _ask_to_join(
-                    data_dir, keys, config.nickname, invite, addresses, bluetooth, set_status
-                )
-            else:
-                table = await join_lobby(
-                    keys, config.nickname, format_invite(invite), addresses,
-                    on_change=_LobbyConsole(set_status).show, on_descriptor=show_stacks,
-                    save=partial(store_new_table, data_dir), votes=seat.votes,
-                    validate_params=validate_offered_params, bluetooth=bluetooth,
-                )  # fmt: skip
-                _print_fault_tolerance(table)
-    _save_port(data_dir, config, address)
-    return table
-
-
-def stack_notices(
-    descriptor: Descriptor, host_identity: bytes, known: Mapping[bytes, PlayerResult]
-) -> list[str]:
-    """Return the opening stacks of a next game, and how they differ from this node's results.
-
-    A difference is not refused, because either side may have missed a game or its last blocks. An
-    opening stack counts as a buy-in, so a wrong one changes nobody's net result.
-
-    Args:
-        descriptor: The table that the host offers.
-        host_identity: The host's identity key.
-        known: Each player's last entry in this node's results of the descriptor's group.
-    """
-    notices = []
-    if known and host_identity not in known:
-        notices.append(
-            "Warning: this game counts toward the standings of one of your groups, but your "
-            "results show no game of that group with this host."
-        )
-    if not descriptor.keeps_stacks:
-        return notices
-    notices.append(_stacks_text(descriptor))
-    buy_in = decode_params(descriptor.params).buy_in
-    differences = [
-        f"{member.nickname} {expected:,}"
-        for member, stack in zip(descriptor.members, descriptor.stacks, strict=True)
-        if stack
-        != (expected := known[member.identity].stack if member.identity in known else buy_in)
-    ]
-    if not known:
-        notices.append("You have no results of this group, so you cannot check these stacks.")
-    elif differences:
-        notices.append(
-            f"Warning: by your own results, the stacks should be {', '.join(differences)}. You or "
-            "the host may have missed some play. Opening stacks do not change the standings."
-        )
-    else:
-        notices.append("These stacks match your own results.")
-    return notices
-
-
-def _stacks_text(descriptor: Descriptor) -> str:
-    stacks = zip(descriptor.members, descriptor.stacks, strict=True)
-    return (
-        f"Stacks: {', '.join(sorted(f'{member.nickname} {stack:,}' for member, stack in stacks))}."
-    )
-
-
-def _save_port(data_dir: DataDir, config: Config, address: Address) -> None:
-    """Save the port if the node picked it, so that the next table can use it too."""
-    if not config.listen.port:
-        write_file(data_dir.port, f"{address.port}\n".encode(), replace=True)
-
-
-async def _ask_to_join(  # noqa: PLR0917  # passes the arguments of `join` through
-    data_dir: DataDir,
-    keys: Keys,
-    nickname: str,
-    invite: Invite,
-    addresses: Sequence[Address],
-    bluetooth: LocalLinkFactory | None,
-    set_status: Callable[[str], None],
-) -> Table:
-    def show(waiting: AwaitingApproval) -> None:
-        approvals = f"{waiting.approvals} of {waiting.needed} approvals"
-        click.echo(f"Waiting to be admitted: {approvals}.", err=True)
-        set_status(f"this node is still waiting to be admitted to the table: it has {approvals}")
-
-    save = partial(store_admitted, data_dir, keys.identity.public_key)
-    admitted = await join_running_table(
-        keys, nickname, invite, tuple(map(str, addresses)),
-        on_wait=show, save=save, validate_params=validate_offered_params, bluetooth=bluetooth,
-    )  # fmt: skip
-    return admitted.table
-
-
-async def _invite_hosts(listen: Address, public: Sequence[str], seats: int) -> list[str]:
-    """Return the hosts to put in the invite, trying UPnP if none is publicly reachable.
-
-    Prints a port-forwarding hint if remote players will be unable to connect.
-    """
-    addresses = announced_addresses(listen, public)
-    hosts = [address.host for address in addresses]
-    if public or seats == 1 or not (warning := unreachable_warning(addresses, "open the table")):
-        return hosts
-    with trio.move_on_after(UPNP_TIMEOUT_SECONDS):
-        if (external := await add_port_mapping(listen.port)) is not None:
-            return [*hosts, external.host]
-    click.echo(warning, err=True)
-    return hosts
-
-
-def _print_fault_tolerance(table: Table) -> None:
-    """Print how many players can go offline before the new table pauses."""
-    members, validators = len(table.descriptor.members), len(table.descriptor.validators)
-    click.echo(fault_tolerance_text(members, faults_tolerated(validators), validators), err=True)
-
-
-@contextmanager
-def _lock_for_lobby(data_dir: DataDir) -> Iterator[Callable[[str], None]]:
-    """Lock the data directory while in a lobby, so that no second command replaces the table.
-
-    Yields a function that sets the status message that other commands show meanwhile.
-    """
-    with lock_data_dir(data_dir.root) as lock:
-        try:
-            with status_file(data_dir.lobby) as set_status:
-                yield set_status
-        finally:
-            if not data_dir.table_ids():
-                # Leave the directory as it was.
-                system.remove_locked(lock, data_dir.root / LOCK_FILE)
-
-
 class _LobbyConsole:
     """Prints a lobby's progress, and collects the host's commands.
 
     Attributes:
-        view: The latest state of the lobby, or None before it is open.
         approvals: Receives each name that the host admits.
         starts: Receives the host's requests to start.
     """
 
     def __init__(
-        self,
-        set_status: Callable[[str], None],
-        *,
-        qr: bool = False,
-        admits_all: bool = False,
-        how_to_start: str = "",
+        self, *, qr: bool = False, admits_all: bool = False, how_to_start: str = ""
     ) -> None:
-        self.view: LobbyView | None = None
         self._invite_printed = False
         self._qr = qr
         self._version_text = ""
-        self._set_status = set_status
         self._admits_all = admits_all
         self._how_to_start = how_to_start
         self._requests: tuple[str, ...] = ()
@@ -635,7 +382,6 @@ class _LobbyConsole:
 
     def show(self, lobby: LobbyView) -> None:
         """Print lobby changes: the invite to standard output, the rest to standard error."""
-        self.view = lobby
         if lobby.invite and lobby.seats > 1 and not self._invite_printed:
             self._invite_printed = True
             print_invite(lobby.invite, qr=self._qr)
@@ -652,34 +398,19 @@ class _LobbyConsole:
             return
         if lobby.awaiting_approval and not lobby.invite:
             click.echo("Seat requested. Waiting for the host to let you in.", err=True)
-            self._set_status(
-                "the table has not started, and the host has not admitted this node yet"
-            )
             return
         if not lobby.seats:
             click.echo("The host is not responding. Retrying...", err=True)
-            self._set_status("the table has not started, and the host is not responding")
             return
         self._show_players(lobby)
 
     def _show_players(self, lobby: LobbyView) -> None:
         names, count = ", ".join(lobby.nicknames), len(lobby.nicknames)
-        missing = lobby.seats - count
-        if missing and lobby.seats == MEMBERS_MAX:
+        if count < lobby.seats == MEMBERS_MAX:
             advice = f"{self._how_to_start} to begin" if lobby.invite else "The host will start"
             click.echo(f"In the lobby: {names}. {advice} when everyone is here.", err=True)
-            status = f"the table has not started: the host must `start` it; joined so far: {names}"
         else:
             click.echo(f"{count} of {lobby.seats} seats taken: {names}", err=True)
-            needed = "1 more player needs" if missing == 1 else f"{missing} more players need"
-            status = (
-                f"the table has not started: {needed} to `join` with the invite; joined so far: "
-                f"{names}"
-                if missing
-                else "the table is about to start: all seats are filled and the players are "
-                "signing its rules"
-            )
-        self._set_status(f"{status}; {lobby.version_text}" if lobby.version_text else status)
 
     def _show_requests(self, names: Sequence[str]) -> None:
         for name in names:

@@ -23,7 +23,7 @@ from node.errors import LeftTableError, OperatorError, printable_line
 _CHECKING_COMMANDS = frozenset({"log", "prove", "receipt", "verify"})
 """Commands whose exit code 2 means "inconclusive", so that usage errors need another code."""
 COMMAND_GROUPS = (
-    ("Playing", ("demo", "host", "join", "start", "play", "status", "standings", "limits")),
+    ("Playing", ("app", "demo", "host", "join", "start", "play", "status", "standings", "limits")),
     (
         "Managing your table and seat",
         (
@@ -57,7 +57,7 @@ _MODULES = MappingProxyType({
     "end": "members", "leave": "members", "export": "seat_export",
     "import": "seat_export", "rules": "rules", "odds": "odds", "simulate": "simulate",
     "fairness": "fairness", "verify": "proofs", "prove": "proofs", "receipt": "proofs",
-    "start": "lobby", "tables": "tables", "standings": "standings",
+    "app": "app", "start": "lobby", "tables": "tables", "standings": "standings",
     "log": "log", "doctor": "doctor", "continue": "next_game", "new-game": "next_game",
 })  # fmt: skip
 """The module of `node.cli` that defines each command."""
@@ -121,14 +121,16 @@ class _SectionedGroup(BrokenPipeGroup):
 def commands() -> None:
     """Play craps with friends, peer to peer, with no central server.
 
-    New here? Try `bitcraps demo`. Run `bitcraps COMMAND --help` for details.
+    Plain `bitcraps` opens the app in your browser. Run `bitcraps COMMAND --help` for details.
     """
 
 
 def run_command(arguments: Sequence[str]) -> int:
     """Run one command line and return its exit code."""
     try:
-        code = commands.main(list(arguments), prog_name="bitcraps", standalone_mode=False)
+        code = commands.main(
+            list(arguments) or ["app"], prog_name="bitcraps", standalone_mode=False
+        )
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message(), err=True)
         return error.exit_code

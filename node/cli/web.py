@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial, wraps
 from io import StringIO
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 import trio
@@ -19,6 +19,11 @@ from node.storage.config import DataDir
 from node.storage.guest_invite import load_guest_invite
 from node.storage.table_file import load_table, params_of, rules_of
 from node.system import has_desktop, is_terminal
+
+if TYPE_CHECKING:
+    from node.client.web.feed import ServedTable, TableFeed
+    from node.client.web.guests import GuestServer
+    from node.client.web.server import OwnerServer
 
 C = TypeVar("C", bound=Callable[..., object])
 R = TypeVar("R")
@@ -60,31 +65,59 @@ async def serve_web_ui(
     player's page is served on `port`, or on any free port.
     """
     # Imported here so that a node without the web UI starts faster.
-    import webbrowser
+    from node.client.web.server import OwnerServer, listen_on_loopback, new_token, page_link
 
-    from node.client.web.feed import ServedTable, TableFeed
-    from node.client.web.guests import GuestServer
-    from node.client.web.server import OwnerServer
+    listener, token = await listen_on_loopback(port or 0, "--page-port"), new_token()
+    link = page_link(listener.socket.getsockname()[1], token)
+    server = OwnerServer(table_feed(data_dir), token)
+    async with trio.open_nursery() as nursery, offer_guests(server, data_dir, guests):
+        nursery.start_soon(server.run, listener)
+        print_link(link)
+        if guests is not None:
+            await invite_guests(server, guests)
+        if is_terminal(sys.stdout) and has_local_browser():
+            await open_browser(link)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+def served_table(data_dir: DataDir) -> "ServedTable":
+    """Load the current table for the web UI. Raises `OperatorError` if there is none."""
+    from node.client.web.feed import ServedTable
     from node.proofs.block_proof import prove_block
     from node.runtime.inspection import find_roll
 
-    def served_table() -> ServedTable:
-        table_dir = data_dir.require_current()
-        table = load_table(table_dir.table)
-        prove = partial(prove_block, table_dir.root, table.descriptor)
-        return ServedTable(
-            rules_of(table), table.chain_id, prove, partial(find_roll, table_dir),
-            table.descriptor.group, rule_settings(params_of(table), rules_of(table)),
-        )  # fmt: skip
-
-    feed = partial(TableFeed, data_dir.root, served_table)
-    notify = partial(click.echo, err=True)
-    load_invite = partial(load_guest_invite, data_dir)
-    guest_server = GuestServer(
-        feed(), _lan_host, data_dir.guest_port, notify, load_invite,
-        allows_address=is_on_local_network,
+    table_dir = data_dir.require_current()
+    table = load_table(table_dir.table)
+    prove = partial(prove_block, table_dir.root, table.descriptor)
+    return ServedTable(
+        rules_of(table), table.chain_id, prove, partial(find_roll, table_dir),
+        table.descriptor.group, rule_settings(params_of(table), rules_of(table)),
     )  # fmt: skip
-    server = OwnerServer(feed(), guest_server)
+
+
+def table_feed(data_dir: DataDir) -> "TableFeed":
+    """Return a new feed from the node in `data_dir`."""
+    from node.client.web.feed import TableFeed
+
+    return TableFeed(data_dir.root, partial(served_table, data_dir))
+
+
+@asynccontextmanager
+async def offer_guests(
+    server: "OwnerServer", data_dir: DataDir, guests: int | None = None
+) -> "AsyncIterator[GuestServer]":
+    """Yield a guest server that `server` can start, and follow this computer's address.
+
+    If `guests` is not None, each new link is printed with that number of seats.
+    """
+    from node.client.web.guests import GuestServer
+
+    notify = partial(click.echo, err=True)
+    guest_server = GuestServer(
+        table_feed(data_dir), _lan_host, data_dir.guest_port, notify,
+        partial(load_guest_invite, data_dir), allows_address=is_on_local_network,
+    )  # fmt: skip
 
     async def follow_address() -> None:
         while True:
@@ -95,17 +128,28 @@ async def serve_web_ui(
                     link = server.feed.guest_address, server.feed.guest_invite
                     notify(_guest_invitation(*link, guests))
 
-    async with trio.open_nursery() as nursery:
-        address = await nursery.start(server.run, port or 0)
+    async with server.offering_guests(guest_server), trio.open_nursery() as nursery:
         nursery.start_soon(follow_address)
-        click.echo(f"Your private link:\n  {address}", err=True)
-        if guests is not None:
-            guest_address = await server.start_guest_server(guests)
-            click.echo(_guest_invitation(guest_address, server.feed.guest_invite, guests), err=True)
-        if _can_show_browser():
-            await trio.to_thread.run_sync(webbrowser.open, address, abandon_on_cancel=True)
-        yield
+        yield guest_server
         nursery.cancel_scope.cancel()
+
+
+async def invite_guests(server: "OwnerServer", seats: int) -> None:
+    """Start the guest server, and print its link and QR code. Raises `OperatorError`."""
+    address = await server.start_guest_server(seats)
+    click.echo(_guest_invitation(address, server.feed.guest_invite, seats), err=True)
+
+
+def print_link(link: str) -> None:
+    """Print the owner's link to standard error."""
+    click.echo(f"Your private link:\n  {link}", err=True)
+
+
+async def open_browser(link: str) -> None:
+    """Open a link in the user's browser."""
+    import webbrowser
+
+    await trio.to_thread.run_sync(webbrowser.open, link, abandon_on_cancel=True)
 
 
 def _lan_host() -> str:
@@ -135,6 +179,6 @@ def _guest_invitation(address: str, invite: str, seats: int) -> str:
     return "\n".join((f"{subject} on your Wi-Fi can join from a phone: {link}", *lines))
 
 
-def _can_show_browser() -> bool:
+def has_local_browser() -> bool:
     """Return True if the user would see a browser that is opened on this computer."""
-    return "SSH_CONNECTION" not in os.environ and is_terminal(sys.stdout) and has_desktop()
+    return "SSH_CONNECTION" not in os.environ and has_desktop()

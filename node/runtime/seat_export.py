@@ -23,6 +23,7 @@ from node.network.address_book import load_address_book
 from node.runtime.personal_limits import PersonalLimits
 from node.storage.archive import ArchiveError, check_index_size, extract
 from node.storage.config import (
+    APP_FILES,
     CHAIN_ID_HEX,
     LOCAL_FILES,
     LOCAL_TABLE_FILES,
@@ -110,7 +111,8 @@ def _is_node_path(data_dir: DataDir, file: Path) -> bool:
 
     Case is ignored, as in the default file systems of macOS and Windows.
     """
-    paths = (data_dir.root / name for name in (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, LOCK_FILE))
+    names = (*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, *APP_FILES, LOCK_FILE)
+    paths = (data_dir.root / name for name in names)
     target = Path(str(file.resolve()).casefold())
     return any(target.is_relative_to(str(path.resolve()).casefold()) for path in paths)
 

@@ -43,6 +43,8 @@ LOCAL_FILES = (
     "moved.txt", "node.log", "node.log.1", "node.log.2", "node.log.3", "bitcraps-import",
 )  # fmt: skip
 """The other names that a node writes or deletes in its data directory, apart from the lock."""
+APP_FILES = ("bitcraps-app.bin", "bitcraps-app.lock")
+"""The files of the app. They do not move with a seat, and may exist before the player does."""
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "steps.bin", "sign.mark",
     "statistics.json",
@@ -137,6 +139,16 @@ class DataDir:
     def guest_invite(self) -> Path:
         """The path of the file with the secret in the guests' QR code, which is private."""
         return self.root / "guests.invite"
+
+    @property
+    def app_settings(self) -> Path:
+        """The path of the file with the app's port and token, which is private."""
+        return self.root / "bitcraps-app.bin"
+
+    @property
+    def app_lock(self) -> Path:
+        """The path of the file that a running app keeps locked."""
+        return self.root / "bitcraps-app.lock"
 
     def table_dir(self, chain_id: bytes) -> TableDir:
         """Return the directory of the table with this chain id, which need not exist."""
@@ -255,7 +267,7 @@ def require_no_links(data_dir: DataDir) -> None:
     never written in place.
     """
     exempt = {data_dir.identity.name, data_dir.config.name, data_dir.import_staging.name}
-    for name in (*SEAT_FILES, *LOCAL_FILES):
+    for name in (*SEAT_FILES, *LOCAL_FILES, *APP_FILES):
         if name not in exempt and not name.endswith(".sock"):
             require_regular(data_dir.root / name)
     table_dirs = [data_dir.table_dir(chain_id) for chain_id in data_dir.table_ids()]

@@ -9,7 +9,7 @@ import secrets
 import stat
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from io import BufferedReader
 from pathlib import Path
 from typing import IO
@@ -269,6 +269,31 @@ def status_file(path: Path) -> Iterator[Callable[[str], None]]:
         yield write_status
     finally:
         system.remove_locked(stream, path)
+
+
+def try_lock_file(path: Path) -> IO[bytes] | None:
+    """Lock a private file until it is closed or the process exits. Return None if it is locked.
+
+    Raises:
+        OperatorError: The file cannot be created or locked.
+    """
+    make_directory(path.parent)
+    try:
+        require_regular(path)
+        with ExitStack() as stack:
+            stream = stack.enter_context(_open_lockable(path))
+            if not _try_lock(stream, PROBE_RETRIES):
+                return None
+            stack.pop_all()
+    except OSError as error:
+        raise OperatorError(f"cannot lock {path}: {error.strerror}") from None
+    stream.truncate(0)
+    return stream
+
+
+def announce_in_lock(lock: IO[bytes], text: str) -> None:
+    """Write `text` to a file from `try_lock_file`, where `read_status_file` finds it."""
+    _write_locked(lock, text)
 
 
 def read_status_file(path: Path) -> str:

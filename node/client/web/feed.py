@@ -218,7 +218,11 @@ class TableFeed:
         again whenever the node has moved to another one.
         """
         self._load_table = load_table
-        self._table = load_table()
+        self._loaded_table: ServedTable | None = None
+        with suppress(OperatorError):  # The app has no table before its first game.
+            self._loaded_table = load_table()
+        self._connection = trio.CancelScope()
+        self._connected = trio.Event()
         self.host = ""
         """The name of the player who runs the node, or "" before the first connection."""
         self.guest_address = ""
@@ -237,6 +241,12 @@ class TableFeed:
         self._proof: BlockReply | None = None
         self._results: dict[int, BlockResult] = {}
         self._result_added = trio.Event()
+
+    @property
+    def _table(self) -> ServedTable:
+        if self._loaded_table is None:
+            raise OperatorError("you are not at a table")
+        return self._loaded_table
 
     @property
     def rules(self) -> GameRules:
@@ -260,13 +270,21 @@ class TableFeed:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._publish_updates)
             while True:
-                try:
-                    await self._watch_node()
-                except OperatorError as error:
-                    self._node, self._node_error = None, str(error)
-                    self.started.set()
-                    self._schedule_update()
-                await trio.sleep(RETRY_SECONDS)
+                with trio.CancelScope() as self._connection:
+                    try:
+                        await self._watch_node()
+                    except OperatorError as error:
+                        self._node, self._node_error = None, str(error)
+                        self.started.set()
+                        self._schedule_update()
+                    await trio.sleep(RETRY_SECONDS)
+
+    async def connect_to(self, data_dir: Path, load_table: Callable[[], ServedTable]) -> None:
+        """Switch a running feed to the node in `data_dir`, and wait until it is connected."""
+        self._data_dir, self._load_table = data_dir, load_table
+        self._node, self._loaded_table, self._connected = None, None, trio.Event()
+        self._connection.cancel()
+        await self._connected.wait()
 
     async def _watch_node(self) -> None:
         """Connect and process the node's events. Raises `OperatorError` on disconnection."""
@@ -294,13 +312,14 @@ class TableFeed:
         if self.guest_seats and not (view.guest_seats and self._was_connected):
             await node.set_guest_seats(self.guest_seats)
         self._node, self._was_connected = node, True
+        self._connected.set()
         self.started.set()
         self._schedule_update()
 
     def _follow_move(self, view: TableView) -> None:
         """Switch tables if `view` shows another one. Raises `OperatorError` during a move."""
-        if view.chain != self.chain_id.hex():
-            self._table = self._load_table()
+        if self._loaded_table is None or view.chain != self.chain_id.hex():
+            self._loaded_table = self._load_table()
             self._view, self._proof, self._results = None, None, {}
         if view.chain != self.chain_id.hex():
             raise OperatorError("the node is moving to the next game")

@@ -21,6 +21,7 @@ import msgspec
 import segno
 import trio
 
+from node.client.web.app_state import AppFeed
 from node.client.web.feed import TableFeed
 from node.client.web.http import WRONG_HOST, EventStream, Request, Response, is_local_host
 from node.errors import OperatorError
@@ -67,6 +68,7 @@ class BaseServer(ABC):
     def __init__(self, feed: TableFeed) -> None:
         """Create a server for the table whose updates `feed` supplies."""
         self.feed = feed
+        self.app = AppFeed()
         self._files = dict(_read_files())
         self._odds_cache: dict[tuple[bytes, str], OddsReply] = {}
         self._proof_cache: dict[str, Response] = {}
@@ -138,8 +140,12 @@ class BaseServer(ABC):
             OperatorError: The node is unreachable, or cannot supply the requested data.
         """
         match request.method, path:
+            case "GET", ["app"]:
+                if _accepts_events(request):
+                    return EventStream(self.app.events())
+                return json_response(self.app.state)
             case "GET", ["table"]:
-                if "text/event-stream" in request.headers.get("accept", ""):
+                if _accepts_events(request):
                     return EventStream(self.feed.events(viewer_key))
                 return json_response(await self.feed.page_state(viewer_key))
             case "GET", ["odds"]:
@@ -158,8 +164,6 @@ class BaseServer(ABC):
                 await self.feed.wait_for_block(block)  # Waiting must not take up a turn.
                 async with self.slow_request_turn(request.address):
                     return await self._cached_proof(height, partial(self.feed.prove, block))
-            case "GET", ["app"]:
-                return Response(200, b'data: {"stage": "table"}\n\n', "text/event-stream")
             case _:
                 target = f"{request.method} {request.path[:80]}"
                 return error_response(404, f"no such route: {target!r}")
@@ -200,6 +204,10 @@ class BaseServer(ABC):
             figures = entry_statistics(rules, offer)
             self._odds_cache[key] = OddsReply(name, _percent(figures.edge), _percent(figures.win))
         return json_response(self._odds_cache[key])
+
+
+def _accepts_events(request: Request) -> bool:
+    return "text/event-stream" in request.headers.get("accept", "")
 
 
 def query_parameter(request: Request, name: str) -> str:

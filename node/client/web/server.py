@@ -1,14 +1,14 @@
 """Web server for the node's owner, the player who runs it.
 
-The server listens on loopback and requires a bearer token that is generated at startup. The token
+The server listens on loopback and requires a random bearer token. The token
 is in the fragment of the URL that `bitcraps` prints, so browsers never send it automatically. The
 web UI uses the same control socket as the terminal and has the same permissions. `docs/api.md`
 lists the routes.
 """
 
 import secrets
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Annotated
@@ -44,35 +44,42 @@ class GuestsReply:
     guest_invite: str
 
 
+def new_token() -> str:
+    """Return a random bearer token of 128 bits, as URL-safe text."""
+    return secrets.token_urlsafe(16)
+
+
+def page_link(port: int, token: str) -> str:
+    """Return the owner's private link."""
+    return f"http://127.0.0.1:{port}/#{token}"
+
+
+async def listen_on_loopback(port: int, option: str) -> trio.SocketListener:
+    """Return a listener for the owner's server. Port 0 selects a free port.
+
+    Raises:
+        OperatorError: `port` is not available. The message names `option` as the way to change it.
+    """
+    try:
+        (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
+    except OSError as error:
+        raise OperatorError(
+            f"cannot serve the page on port {port}: {error.strerror}; choose another with {option}"
+        ) from None
+    return listener
+
+
 class OwnerServer(BaseServer):
     """Serves the web UI for the owner's seat, and starts the guest server on request."""
 
-    def __init__(self, feed: TableFeed, guest_server: GuestServer) -> None:
-        """Create the player's own web server, with table updates from `feed`.
-
-        `guest_server` is not started.
-        """
+    def __init__(self, feed: TableFeed, token: str) -> None:
+        """Create the player's own web server, with table updates from `feed`."""
         super().__init__(feed)
-        self._secret = secrets.token_urlsafe(16)
-        self._guest_server = guest_server
-        self._nursery: trio.Nursery | None = None
+        self._secret = token
+        self._guests: tuple[GuestServer, trio.Nursery] | None = None
 
-    async def run(
-        self, port: int, task_status: "trio.TaskStatus[str]" = trio.TASK_STATUS_IGNORED
-    ) -> None:
-        """Serve until cancelled. Reports the page's URL, with its token, to `task_status`.
-
-        Raises:
-            OperatorError: `port` is not available. Port 0 selects a free one.
-        """
-        try:
-            (listener,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-        except OSError as error:
-            raise OperatorError(
-                f"cannot serve the page on port {port}: {error.strerror}; "
-                "choose another with --page-port"
-            ) from None
-        port = listener.socket.getsockname()[1]
+    async def run(self, listener: trio.SocketListener) -> None:
+        """Serve on a listener from `listen_on_loopback` until cancelled."""
         # All local programs and web sites share the owner's address, so they must not be able to
         # use up its rate limit. Without the token, they get only a file from memory or a refusal.
         server = HttpServer(
@@ -81,29 +88,42 @@ class OwnerServer(BaseServer):
             is_rate_limited=lambda request: self.viewer_key(request) is not None,
         )
         async with trio.open_nursery() as nursery:
-            self._nursery = nursery
             nursery.start_soon(self.feed.run)
             nursery.start_soon(partial(trio.serve_listeners, server.handle, [listener]))
-            task_status.started(f"http://127.0.0.1:{port}/#{self._secret}")
+
+    @asynccontextmanager
+    async def offering_guests(self, guest_server: GuestServer) -> AsyncIterator[None]:
+        """Let the owner start `guest_server` while the context is active, and stop it on exit."""
+        async with trio.open_nursery() as nursery:
+            self._guests = guest_server, nursery
+            try:
+                yield
+            finally:
+                self._guests, self.feed.guest_invite = None, ""
+                self.feed.set_guest_address("")
+            nursery.cancel_scope.cancel()
 
     async def start_guest_server(self, seats: int) -> str:
         """Start the guest server with room for `seats` guests, and return its address.
 
         Raises:
-            OperatorError: This computer has no network address, or no port is available.
+            OperatorError: There is no table, no network address, or no available port.
         """
-        assert self._nursery is not None, "run() must be started first"
-        self.feed.set_guest_address(await self._guest_server.open(seats, self._nursery))
-        self.feed.guest_invite = self._guest_server.feed.guest_invite
+        if self._guests is None:
+            raise OperatorError("you are not at a table: open or join one first")
+        guest_server, nursery = self._guests
+        self.feed.set_guest_address(await guest_server.open(seats, nursery))
+        self.feed.guest_invite = guest_server.feed.guest_invite
         return self.feed.guest_address
 
     async def refresh_guest_address(self) -> bool:
         """Follow a change of this computer's address. Return True if guests now need a new link."""
-        if not self.feed.guest_address:
+        if self._guests is None or not self.feed.guest_address:
             return False
+        guest_server, _ = self._guests
         with suppress(OperatorError):  # The network or the node is down; the next call retries.
-            await self._guest_server.refresh_addresses()
-        address = self._guest_server.feed.guest_address
+            await guest_server.refresh_addresses()
+        address = guest_server.feed.guest_address
         if has_changed := address != self.feed.guest_address:
             self.feed.set_guest_address(address)
         return has_changed

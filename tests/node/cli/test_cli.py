@@ -116,7 +116,7 @@ def test_help_lists_a_complete_summary_of_each_command_in_order_of_use() -> None
 
     text = run("--help").stdout
     listed = re.findall(r"^  ([a-z][a-z-]*) +[A-Z].*[^.]\.$", text, re.MULTILINE)
-    assert listed[:6] == ["demo", "host", "join", "start", "play", "status"]
+    assert listed[:7] == ["app", "demo", "host", "join", "start", "play", "status"]
     assert len(listed) == sum(len(names) for _, names in COMMAND_GROUPS)
 
 
@@ -141,9 +141,7 @@ def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
             continue  # It takes several paths as arguments.
         if name == "rules":
             continue  # It prints the defaults and reads no files.
-        # The demo creates one data directory per node, under --keep.
-        option = "keep" if name == "demo" else "data_dir"
-        assert option in [parameter.name for parameter in command.params], name
+        assert "data_dir" in [parameter.name for parameter in command.params], name
 
 
 @pytest.mark.process

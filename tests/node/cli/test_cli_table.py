@@ -470,8 +470,8 @@ def _spawn(argv: list[str]) -> tuple[int, int]:
 
 
 @pytest.mark.slow
-def test_demo_is_playable_at_a_terminal() -> None:
-    terminal = PseudoTerminal("demo", "--nodes", 3)
+def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
+    terminal = PseudoTerminal("demo", "--nodes", 3, "--data", tmp_path)
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")
     terminal.read_until(r"you bet pass 10")

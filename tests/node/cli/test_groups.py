@@ -11,9 +11,9 @@ import pytest
 from consensus.encoding import encode
 from consensus.protocol.effects import BlockLogged, FinalLogged
 from netsim.cluster.genesis import build_signed_table
-from node.cli.lobby import stack_notices
 from node.cli.main import run_command
 from node.cli.options import command_text
+from node.cli.seating import stack_notices
 from node.cli.table_options import TableArguments
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params

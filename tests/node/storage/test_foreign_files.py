@@ -21,6 +21,7 @@ from node.runtime import control_socket, log_setup, personal_limits, saved_stati
 from node.runtime.seat_export import export_seat, import_seat
 from node.runtime.startup import store_new_table
 from node.storage.config import (
+    APP_FILES,
     LOCAL_FILES,
     LOCAL_TABLE_FILES,
     SEAT_DIRS,
@@ -107,7 +108,7 @@ def test_import_and_init_refuse_a_directory_with_a_file_that_a_node_would_overwr
 def test_lists_of_file_names_are_complete(tmp_path: Path) -> None:
     data_dir = new_seat(tmp_path / "anna")
     properties = (name for name, value in vars(DataDir).items() if isinstance(value, property))
-    assert {*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, LOCK_FILE} >= {
+    assert {*SEAT_FILES, *SEAT_DIRS, *LOCAL_FILES, *APP_FILES, LOCK_FILE} >= {
         *(path.name for path in data_dir.root.iterdir()),
         *(getattr(data_dir, name).name for name in properties),
         personal_limits.LIMITS_FILE, personal_limits.DAY_FILE,

@@ -5,7 +5,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 from urllib.request import Request, urlopen
@@ -19,6 +19,7 @@ from node.game.params import GameParams, encode_params
 from node.runtime.startup import store_new_table
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
+from tests.node.client.web.apps import App, running_app
 from tests.node.tables import free_ports
 
 ROOT = Path(__file__).parents[4]
@@ -254,3 +255,10 @@ def play_one_roll(address: str, *players: Page) -> None:
 def page(visit: Visit, address: str) -> Page:
     """A browser page at Anna's seat."""
     return visit(address)
+
+
+@pytest.fixture
+def start_app(tmp_path: Path) -> Iterator[Callable[[str], App]]:
+    """A function that starts the app of a new player with the given nickname."""
+    with ExitStack() as stack:
+        yield lambda nickname: stack.enter_context(running_app(tmp_path / nickname))

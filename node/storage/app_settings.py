@@ -1,0 +1,45 @@
+"""What the app keeps across restarts, so that an open browser tab continues to work."""
+
+import msgspec
+
+from consensus.encoding import DecodeError, Record, decode_as, encode
+from node.errors import OperatorError
+from node.storage.config import DataDir
+from node.storage.files import read_checksummed, write_atomic
+
+SETTINGS_BYTES_MAX = 1024
+_TAG = "app-settings"
+
+
+class AppSettings(Record, frozen=True):
+    """The app's private settings.
+
+    Attributes:
+        port: The loopback port of the page, or 0 before the first start.
+        token: The bearer token in the page's link.
+        nickname: The name that the player last entered, or "".
+        is_playing: True if the app was at the current table when it stopped.
+        guest_group: The id of the group at whose table the app last served guests.
+    """
+
+    port: int = 0
+    token: str = ""
+    nickname: str = ""
+    is_playing: bool = False
+    guest_group: bytes = b""
+
+
+def load_app_settings(data_dir: DataDir) -> AppSettings:
+    """Return the stored settings. If they are missing or damaged, the app only needs a new link."""
+    try:
+        data = read_checksummed(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX)
+        return decode_as(data, AppSettings)
+    except (OperatorError, DecodeError):
+        return AppSettings()
+
+
+def update_app_settings(data_dir: DataDir, **changes: object) -> None:
+    """Change fields of the stored `AppSettings`, atomically. Raises `OperatorError`."""
+    stored = load_app_settings(data_dir)
+    if (settings := msgspec.structs.replace(stored, **changes)) != stored:
+        write_atomic(data_dir.app_settings, _TAG, encode(settings), replace=True)

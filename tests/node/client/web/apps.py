@@ -1,0 +1,100 @@
+"""Runs `bitcraps app` as a process, and calls its HTTP API."""
+
+import json
+import re
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+from node.storage.config import DataDir, write_config
+
+TIMEOUT_SECONDS = 40
+State = dict[str, Any]
+
+
+class App:
+    """An app process. `link` is the URL of its page, with the token."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self.data_dir = data_dir
+        self.start()
+
+    def start(self) -> None:
+        """Start the process, or start it again after `kill`."""
+        self.process = subprocess.Popen(
+            [sys.executable, "-P", "-m", "node", "app", "--no-browser", "--data", self.data_dir],
+            stdin=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            encoding="utf-8",
+        )
+        output = ""
+        for line in self.process.stderr or ():
+            output += line
+            if match := re.search(r"http://\S+", line):
+                self.link = match[0]
+                return
+        raise AssertionError(output)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.communicate(timeout=TIMEOUT_SECONDS)
+
+    def stop(self) -> None:
+        if self.process.returncode is None:
+            self.process.terminate()
+            _, errors = self.process.communicate(timeout=TIMEOUT_SECONDS)
+            assert "Traceback" not in errors, errors
+
+    def request(self, path: str, body: object = None, **headers: str) -> Request:
+        base, _, token = self.link.partition("#")
+        data = None if body is None else json.dumps(body).encode()
+        return Request(
+            f"{base}api/v1/{path}", data, {"Authorization": f"Bearer {token}", **headers}
+        )
+
+    def call(self, path: str, body: object = None) -> Any:
+        """Return the JSON reply to a GET, or to a POST if there is a body. It may be an error."""
+        try:
+            with urlopen(self.request(path, body), timeout=TIMEOUT_SECONDS) as response:
+                return json.load(response)
+        except HTTPError as error:
+            with error:
+                return json.load(error)
+
+    def wait_for(self, condition: Callable[[State], object]) -> State:
+        """Return the first state of the app that satisfies `condition`."""
+        state: State = {}
+        heartbeats = 0
+        with urlopen(self.request("app", Accept="text/event-stream")) as events:
+            for line in events:
+                if line.startswith(b"data:") and condition(state := json.loads(line[5:])):
+                    return state
+                heartbeats += line.startswith(b":")
+                if heartbeats > 5:
+                    break
+        raise AssertionError(f"the app stays in the state {state}")
+
+    def wait_for_stage(self, stage: str) -> State:
+        return self.wait_for(lambda state: state["stage"] == stage)
+
+    def open_lobby(self, nickname: str = "Anna", **settings: object) -> State:
+        """Create a table, and return the app's state once its lobby is open."""
+        reply = self.call("app/tables", {"nickname": nickname, "name": "Friday", **settings})
+        assert not reply["error"], reply
+        return self.wait_for_stage("lobby")
+
+
+@contextmanager
+def running_app(data_dir: Path) -> Iterator[App]:
+    """Run the app of a new player, whose node listens only on loopback."""
+    write_config(DataDir(data_dir), data_dir.name, "127.0.0.1:0")
+    app = App(data_dir)
+    try:
+        yield app
+    finally:
+        app.stop()
