@@ -1,18 +1,19 @@
 """`bitcraps standings`: who is winning, in this game and in all games of the group."""
 
+from contextlib import AsyncExitStack, suppress
+
 import click
 import msgspec
 import trio
 
 from node.cli.options import data_option, input_validation
 from node.client.standings_text import groups_text, results_text, standings_csv, standings_text
-from node.errors import FORGED_DATA_ERRORS, OperatorError, printable_line
-from node.group.report import StandingsReport, build_report, find_result
-from node.group.result_store import ResultStore
+from node.errors import OperatorError, printable_line
+from node.group.report import StandingsReport
+from node.runtime.control import NodeAccess
 from node.runtime.control_socket import open_control
-from node.runtime.inspection import read_result_summary
+from node.runtime.stored_reports import StoredReports
 from node.storage.config import DataDir
-from node.storage.files import lock_data_dir
 
 
 @click.command()
@@ -73,37 +74,10 @@ async def _fetch_report(
 
     A running node does both. Otherwise they are done in the data directory.
     """
-    try:
-        node = await open_control(data_dir.root)
-    except OperatorError:
-        if counts is not None:
-            result = _decide(data_dir, result, counts=counts)
-        return _read_report(data_dir, group, result)
-    async with node:
+    async with AsyncExitStack() as stack:
+        source: NodeAccess | StoredReports = StoredReports(data_dir)
+        with suppress(OperatorError):
+            source = await stack.enter_async_context(await open_control(data_dir.root))
         if counts is None:
-            return await node.standings(group, result)
-        return await node.decide_result(result, counts=counts)
-
-
-def _decide(data_dir: DataDir, result: str, *, counts: bool) -> str:
-    # Checked first, because taking the lock would create a missing data directory.
-    find_result(_open_results(data_dir).all(), result)
-    with lock_data_dir(data_dir.root):
-        return _open_results(data_dir).decide(result, counts=counts)
-
-
-def _open_results(data_dir: DataDir) -> ResultStore:
-    return ResultStore(data_dir.results, b"")  # Only adding a result needs the player's identity.
-
-
-def _read_report(data_dir: DataDir, group: str, result: str) -> StandingsReport:
-    store = _open_results(data_dir)
-    current, problems = None, list(store.damaged)
-    try:
-        table_dir = data_dir.current()
-        current = None if table_dir is None else read_result_summary(table_dir)
-    except (OperatorError, *FORGED_DATA_ERRORS) as error:
-        problems.append(f"the current table cannot be read: {error}")
-    if problems and current is None and not store.groups():
-        raise OperatorError(problems[0])
-    return build_report(store.all(), current, group=group, result=result, damaged=problems)
+            return await source.standings(group, result)
+        return await source.decide_result(result, counts=counts)

@@ -60,6 +60,8 @@ def _game_to_dict(game: StoredGame) -> dict[str, object]:
 
 
 def _status_text(game: StoredGame) -> str:
+    if game.was_continued and (game.summary is None or game.summary.status == Status.OPEN):
+        return "continued"
     return "no result yet" if game.summary is None else _STATUS_TEXTS[game.summary.status]
 
 

@@ -14,7 +14,12 @@ KEY_CHARS = 8
 """The digits of the identity key that tell apart two players with the same name."""
 TIME_MS_MAX = 253_402_300_799_000
 """The end of the year 9999. Later times can only be forged, and cannot be formatted."""
-_STATUS_TEXTS = {"open": "not ended", "roll_pending": "a roll is pending", "ended": "ended"}
+_STATUS_TEXTS = {
+    "open": "not ended",
+    "continued": "continued at another table",
+    "roll_pending": "a roll is pending",
+    "ended": "ended",
+}
 
 
 def standings_text(report: StandingsReport) -> str:

@@ -1,12 +1,12 @@
 """The standings as the control API, the HTTP API and `bitcraps standings` report them."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal, TypeAlias
 
 from node.errors import OperatorError
 from node.group.standings import Decision, HeldResult, Source, Standings, counted, merge, standings
-from node.group.summary import Result, Summary, summary_id
+from node.group.summary import Result, Status, Summary, summary_id
 
 ID_CHARS = 16
 """The hexadecimal digits that name a result. With fewer, a forger could find a second result with
@@ -26,7 +26,8 @@ class ResultView:
         name: The table's name.
         height: The height of the block that the result describes.
         time_ms: The time of that block, in milliseconds since the Unix epoch, or 0.
-        status: "open", "roll_pending" or "ended".
+        status: "open", "roll_pending" or "ended". It is "continued" instead of "open" if the group
+            has gone on to a later game.
         state: The result counts if this is "played", "verified" or "confirmed".
         verified: False if this node has only another node's word for the result.
         founders: The number of computers that made the dice when the game began.
@@ -62,6 +63,7 @@ class StandingsReport:
         group: The group.
         result: The game that `game` describes.
         game: The standings of that game.
+        slots: The identity keys of that game's players in hexadecimal, in the order of their slots.
         history: The sum of all games of the group that count, including the current one.
         results: The results of the group, whether or not they count, oldest first.
         groups: All groups of this player.
@@ -71,6 +73,7 @@ class StandingsReport:
     group: GroupView
     result: ResultView
     game: Standings
+    slots: tuple[str, ...]
     history: Standings
     results: tuple[ResultView, ...]
     groups: tuple[GroupView, ...]
@@ -91,7 +94,8 @@ def build_report(
         stored: The stored results of all groups.
         current: The latest state of the player's current table, if there is one.
         group: The name of a group, or the start of its id. By default, the current or latest one.
-        result: The id of the result to show. By default, the group's current or latest game.
+        result: The id of the result to show, or the whole id of a table whose result counts. By
+            default, the group's current or latest game.
         damaged: Messages about files that were skipped.
 
     Raises:
@@ -111,7 +115,9 @@ def build_report(
         ),
     )
     latest = {entry.summary.group: entry for entry in games}
-    shown = find_result(held, result) if result else _latest_game(games, latest, group)
+    shown = next((entry for entry in games if entry.summary.chain_id.hex() == result), None) or (
+        find_result(held, result) if result else _latest_game(games, latest, group)
+    )
     group_id = shown.summary.group
 
     def group_view(summary: Summary) -> GroupView:
@@ -124,10 +130,14 @@ def build_report(
         entry.id: _result_view(entry, names.get(entry.sender, ""), counts=entry.id in counting)
         for entry in sorted(by_group[group_id], key=lambda entry: entry.summary.time_ms)
     }
+    for entry in counts[group_id]:
+        if entry.summary.status == Status.OPEN and entry is not latest[group_id]:
+            views[entry.id] = replace(views[entry.id], status="continued")
     return StandingsReport(
         group=group_view(shown.summary),
         result=views[shown.id],
         game=standings([shown.summary]),
+        slots=tuple(player.identity.hex() for player in shown.summary.players),
         history=standings([entry.summary for entry in counts[group_id]]),
         results=tuple(views.values()),
         groups=tuple(group_view(entry.summary) for entry in latest.values()),

@@ -183,7 +183,8 @@ class Replica:
         self._relay = ActionRelay(self._mempool)
         self._timers = TableTimers()
         self._transfer = StateTransfer(self._chain_context, recovered)
-        self._snapshot_height = state.height
+        self.snapshot_height = state.height
+        """The height of the newest snapshot, from which a restart executes the blocks again."""
         self._next_catch_up_ms: dict[int, int] = {}
         self._records: list[LogRecord] = []
         self._deferred: list[LogRecord] = []
@@ -360,7 +361,7 @@ class Replica:
     def is_quiet(self) -> bool:
         """True if the replica is idle and a restart would execute only a few blocks again."""
         is_busy = self.engine.is_active or self.final.closed or self.pending or self._transfer.sync
-        return not is_busy and self.final.height < self._snapshot_height + QUIET_BLOCKS
+        return not is_busy and self.final.height < self.snapshot_height + QUIET_BLOCKS
 
     def pop_replayed(self) -> list[BlockResult]:
         """Return and clear the results of the blocks that were executed again at startup.
@@ -555,8 +556,8 @@ class Replica:
             # the closing block must be durable here before shares are revealed
             self._flush_ms = now.mono_ms
         sealed = state.position.flags == BlockFlag.SEAL
-        if sealed or block.height >= self._snapshot_height + SNAPSHOT_BLOCKS:
-            self._snapshot_height = block.height
+        if sealed or block.height >= self.snapshot_height + SNAPSHOT_BLOCKS:
+            self.snapshot_height = block.height
             snapshot = encode_snapshot(state)
             self._records.append(
                 SnapshotLogged(height=block.height, hash=block.hash, state=snapshot)

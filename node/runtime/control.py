@@ -23,8 +23,9 @@ from node.replica.membership import JOIN_BYTES_MAX
 from node.replica.mempool import AnyOperation
 from node.replica.rate_limit import TokenBucket
 from node.runtime.events import EVENTS, VIEW_EVENTS, BlockFinalized, Event, EventSource
+from node.runtime.game_report import GameReport
 from node.runtime.guest_actions import RELAYED_BYTES_MAX
-from node.runtime.reporting import diagnose, node_status, standings_report, table_view
+from node.runtime.reporting import diagnose, game_report, node_status, standings_report, table_view
 from node.runtime.runtime import ProtocolRuntime
 from node.views.diagnosis import diagnosis_to_dict
 from node.views.next_game import NextGameView
@@ -85,6 +86,12 @@ class GetStandings(_Request, frozen=True, tag="standings"):
     """
 
     group: str = ""
+    result: str = ""
+
+
+class GetReport(_Request, frozen=True, tag="report"):
+    """Request a game's standings and charts. `result` is a result's or a table's id, or ""."""
+
     result: str = ""
 
 
@@ -216,6 +223,12 @@ class StandingsReply(msgspec.Struct, frozen=True):
     standings: StandingsReport
 
 
+class GameReportReply(msgspec.Struct, frozen=True):
+    """Reply to `GetReport`."""
+
+    report: GameReport
+
+
 class SubmitReply(msgspec.Struct, frozen=True):
     """The block height and receipt of each operation. The height is 0 if it was refused locally."""
 
@@ -286,6 +299,7 @@ Request: TypeAlias = (
     | GetStatus
     | GetDiagnosis
     | GetStandings
+    | GetReport
     | DecideResult
     | Submit
     | Relay
@@ -303,6 +317,7 @@ Reply: TypeAlias = (
     | StatusReply
     | DiagnosisReply
     | StandingsReply
+    | GameReportReply
     | SubmitReply
     | GuestJoinReply
     | DeclineReply
@@ -318,6 +333,7 @@ REPLIES: dict[type[Request], type[Reply]] = {
     GetStatus: StatusReply,
     GetDiagnosis: DiagnosisReply,
     GetStandings: StandingsReply,
+    GetReport: GameReportReply,
     DecideResult: StandingsReply,
     Submit: SubmitReply,
     Relay: SubmitReply,
@@ -379,6 +395,10 @@ class NodeAccess(ABC):
         """Return the standings of a game and of its group. See `GetStandings`."""
         request = GetStandings(group=group, result=result)
         return (await self._call_expecting(request, StandingsReply)).standings
+
+    async def game_report(self, result: str = "") -> GameReport:
+        """Return a game's standings and charts. See `GetReport`."""
+        return (await self._call_expecting(GetReport(result=result), GameReportReply)).report
 
     async def decide_result(self, result: str, *, counts: bool) -> StandingsReport:
         """Confirm or reject a result, and return the standings that show it."""
@@ -477,6 +497,8 @@ class Control(NodeAccess):
                 return DiagnosisReply(diagnosis_to_dict(diagnose(runtime)))
             case GetStandings(group=group, result=result):
                 return StandingsReply(await standings_report(runtime, group, result))
+            case GetReport(result=result):
+                return GameReportReply(await game_report(runtime, result))
             case DecideResult(result=result, counts=counts):
                 if runtime.results is None:
                     raise OperatorError("this node does not store results")

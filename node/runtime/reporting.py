@@ -14,12 +14,14 @@ from node.group.report import StandingsReport, build_report
 from node.group.summary import summarize
 from node.replica.effects import PeerId
 from node.replica.membership import member_to_dict
+from node.runtime.game_report import GameReport, build_game_report
 from node.runtime.peer_limits import GOSSIP_PER_SECOND
 from node.runtime.readmission import known_entry
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import RuntimeStatistics
 from node.views.diagnosis import Diagnosis, explain
 from node.views.fairness import fairness_to_dict
+from node.views.history import GameHistory
 from node.views.next_game import NextGameView, OfferView
 from node.views.players import PlayerLink, PlayerSession, replicated_player
 from node.views.table import TableView, build_view, games_of
@@ -133,12 +135,26 @@ def absent_validators(runtime: ProtocolRuntime) -> tuple[int, tuple[str, ...]]:
 async def standings_report(runtime: ProtocolRuntime, group: str, result: str) -> StandingsReport:
     """Return the standings as `build_report` does, with this table at its last final block.
 
-    The cash-out runs in a thread, because the first one with side bets can take over a second.
+    It runs in a thread, because the first cash-out with side bets can take over a second.
     """
     final, store = runtime.replica.final, runtime.results
-    current = await trio.to_thread.run_sync(summarize, runtime.table.descriptor, final)
     stored, damaged = ([], []) if store is None else (store.all(), store.damaged)
-    return build_report(stored, current, group=group, result=result, damaged=damaged)
+
+    def build() -> StandingsReport:
+        current = summarize(runtime.table.descriptor, final)
+        return build_report(stored, current, group=group, result=result, damaged=damaged)
+
+    return await trio.to_thread.run_sync(build)
+
+
+async def game_report(runtime: ProtocolRuntime, result: str) -> GameReport:
+    """Return the report of the game that `result` names, or of this table if it is ""."""
+    history: GameHistory | None = runtime.counters.history.copy()
+    standings = await standings_report(runtime, "", result)
+    if (chain_id := bytes.fromhex(standings.result.chain)) != runtime.table.chain_id:
+        read = runtime.read_history
+        history = None if read is None else await trio.to_thread.run_sync(read, chain_id)
+    return await trio.to_thread.run_sync(build_game_report, standings, history)
 
 
 def node_status(runtime: ProtocolRuntime) -> dict[str, object]:

@@ -67,6 +67,7 @@ from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.runtime.tracing import describe_effect, trace_inputs
 from node.storage.table_file import Table
+from node.views.history import GameHistory
 from node.views.next_game import NextGameView
 from node.views.table import PlayerViews
 from transport.base import Address
@@ -168,6 +169,8 @@ class ProtocolRuntime:
     """The table that replaces this one, once `move_to` has been called."""
     result_keeper: ResultKeeper | None = None
     """Writes this table's result to `results`, and is set together with it."""
+    read_history: Callable[[bytes], GameHistory | None] | None = None
+    """Reads the saved history of another table by its chain id, in any thread."""
     rejoining: OfferHolder | None = None
     """None if the node has no data directory, and thus cannot move to another table."""
 
@@ -237,6 +240,7 @@ class ProtocolRuntime:
         self._wall_ms = wall_ms
         self._limits = limits
         self.counters = counters or RuntimeCounters()
+        self.counters.history.owner = credentials.identity.hex()
         self.peer_limits = PeerLimits(self.mesh, self.events, self.counters)
         self.health = HealthMonitor(self.events)
         self.announcer = AddressAnnouncer(self.book, self.mesh)
@@ -630,6 +634,9 @@ class ProtocolRuntime:
             )
         self.counters.scan_games(self.replica.final.game.sessions, executed.result.time_ms)
         self.rolls.extend(executed.result.rolls)
+        final = self.replica.final
+        game = final.game if final.height == executed.height else None
+        self.counters.history.add(executed.result, game)
         self.sync_members()
         if self.replica.final.membership.has_ended:
             self._guest_actions.fail_all()

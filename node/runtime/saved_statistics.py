@@ -1,4 +1,4 @@
-"""Persistence of a node's counters and most recent rolls across restarts.
+"""Persistence of a node's counters, game history and most recent rolls across restarts.
 
 `DIR/statistics.json` is written periodically and at shutdown. After a crash, the missing part is
 recovered from the journal: from the blocks that are re-executed at startup, and from the settled
@@ -15,15 +15,17 @@ import msgspec
 import trio
 
 from consensus.beacon.block_items import recompute_seed
-from consensus.encoding import DecodeError, digest
+from consensus.encoding import INT_MAX, DecodeError, digest
 from node.errors import OperatorError
 from node.game.receipts import BlockResult, RollResult
 from node.game.rules import GameRules
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import FORMAT_VERSION, LifetimeCounts, RuntimeCounters, SavedStatistics
+from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.store import Store
 from node.views.fairness import FairnessMeter
+from node.views.history import GameHistory
 
 log = logging.getLogger(__name__)
 
@@ -32,6 +34,8 @@ FILE_BYTES_MAX = 16 << 20
 """Size limit of the statistics file; fits 256 rolls at full tables with room to spare."""
 SAVE_INTERVAL_SECONDS = 20
 """Interval between saves, which bounds the counts that are lost if the node is killed."""
+POLL_SECONDS = 1
+"""Interval between checks for a new snapshot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +52,8 @@ def load_statistics(
     """Load the saved statistics and bring them up to date from the journal.
 
     `replayed` holds the results of the blocks re-executed at startup. After a crash, any blocks
-    between the saved file and the latest snapshot are missing from the chip counts. The dice
-    statistics are always complete, because they are read from the journal.
+    between the saved file and the latest snapshot are missing from the chip counts and from the
+    history. The fairness meter is always complete, because its rolls are read from the journal.
 
     Raises:
         OperatorError: The rolls stored in the journal are corrupt.
@@ -59,10 +63,12 @@ def load_statistics(
     meter, meter_height = FairnessMeter.of(rules), 0
     if saved is not None:
         counters.counts, height, rolls = saved.counts, saved.height, saved.rolls
+        counters.history = saved.history
         counters.latencies.restore(saved.latencies)
         if saved.fairness is not None and meter.restore(saved.fairness):
             meter_height = height
     for result in replayed:
+        counters.history.add(result)
         if result.height > height:
             counters.counts.blocks += 1
             counters.counts.actions += len(result.actions)
@@ -91,6 +97,12 @@ def outcomes_above(store: Store, rules: GameRules, height: int) -> list[int]:
             raise OperatorError(f"roll {roll.number} has an invalid proof: {error}") from None
         outcomes.append(rules.outcome(seed)[0])
     return outcomes
+
+
+def read_history(data_dir: DataDir, chain_id: bytes) -> GameHistory | None:
+    """Return the saved history of a table, or None if there is none that can be read."""
+    saved = _read(data_dir.table_dir(chain_id).root / STATISTICS_FILE, chain_id.hex(), INT_MAX)
+    return None if saved is None else saved.history
 
 
 def _read(path: Path, chain_id: str, height: int) -> SavedStatistics | None:
@@ -130,15 +142,23 @@ def _snapshot(runtime: ProtocolRuntime) -> SavedStatistics:
         latencies=counters.latencies.to_dict(),
         fairness=None if counters.fairness is None else counters.fairness.state(),
         rolls=list(runtime.rolls),
+        history=counters.history,
     )
 
 
 async def save_statistics_periodically(runtime: ProtocolRuntime, data_dir: Path) -> None:
-    """Save the node's statistics every 20 s, and once more on shutdown or cancellation."""
+    """Save the node's statistics every 20 s, and once more on shutdown or cancellation.
+
+    They are also saved after each snapshot, because a restart executes only the blocks after it.
+    """
+    height = runtime.replica.snapshot_height
     try:
         while not runtime.ended.is_set():
             with trio.move_on_after(SAVE_INTERVAL_SECONDS):
-                await runtime.ended.wait()
+                while not runtime.ended.is_set() and runtime.replica.snapshot_height <= height:
+                    with trio.move_on_after(POLL_SECONDS):
+                        await runtime.ended.wait()
+            height = runtime.replica.snapshot_height
             encoded = msgspec.json.encode(_snapshot(runtime))
             await trio.to_thread.run_sync(write_statistics, data_dir, encoded)
     finally:

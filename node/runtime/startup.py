@@ -33,7 +33,11 @@ from node.runtime.personal_limits import PersonalLimits
 from node.runtime.rejoining import Rejoining
 from node.runtime.result_keeper import ResultKeeper, is_stored
 from node.runtime.runtime import ProtocolRuntime
-from node.runtime.saved_statistics import load_statistics, save_statistics_periodically
+from node.runtime.saved_statistics import (
+    load_statistics,
+    read_history,
+    save_statistics_periodically,
+)
 from node.runtime.status_log import CLEAN_SHUTDOWN, is_blocked, log_start, run_status_log
 from node.storage.config import Config, DataDir
 from node.storage.encryption import EncryptedJournal, read_own_shares, without_secrets
@@ -158,6 +162,7 @@ def _keep_results(
     """Give the runtime its results, write its own, and return the task that keeps it current."""
     table, load = runtime.table, partial(_own_shares, data_dir, keys)
     runtime.results = results = load_results(data_dir, keys, running=table.chain_id)
+    runtime.read_history = partial(read_history, data_dir)
     runtime.result_keeper = keeper = ResultKeeper(
         results, table, store, lambda: runtime.replica, partial(load, table.chain_id)
     )

@@ -14,6 +14,7 @@ from node.game.receipts import BlockResult, RollResult
 from node.game.session import GameSession
 from node.game.treasury import BANK, LAYOUT
 from node.views.fairness import FairnessMeter, MeterState
+from node.views.history import GameHistory
 
 _SUB_BUCKET_BITS = 4
 """Each power of two is split into 16 buckets, so a quantile is at most 6% too high."""
@@ -160,6 +161,7 @@ class RuntimeCounters:
     counts: LifetimeCounts = field(default_factory=LifetimeCounts)
     latencies: LatencyHistogram = field(default_factory=LatencyHistogram)
     fairness: FairnessMeter | None = None
+    history: GameHistory = field(default_factory=GameHistory)
     baseline: LifetimeCounts = field(default_factory=LifetimeCounts)
     started_ms: int = 0
     steps: int = 0
@@ -226,3 +228,4 @@ class SavedStatistics(msgspec.Struct, kw_only=True):
     fairness: MeterState | None
     rolls: list[RollResult]
     """The most recent settled rolls of all games, oldest first."""
+    history: GameHistory = msgspec.field(default_factory=GameHistory)

@@ -2,7 +2,7 @@
 
 import shutil
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from consensus.encoding import DecodeError, decode_as
 from node import system
@@ -32,6 +32,8 @@ class StoredGame:
         table: The table, or None if it was deleted or cannot be read.
         error: The reason why the table file cannot be read, or None.
         summary: The stored result, or None.
+        was_continued: The game has not ended, but its group has gone on to another table. Playing
+            here again would use the same chips twice.
     """
 
     chain_id: bytes
@@ -43,6 +45,7 @@ class StoredGame:
     table: Table | None
     error: OperatorError | None
     summary: Summary | None
+    was_continued: bool = False
 
     @property
     def has_ended(self) -> bool:
@@ -52,7 +55,7 @@ class StoredGame:
     @property
     def unfinished_table(self) -> Table | None:
         """The table if a node can still play at it, else None."""
-        return None if self.has_ended else self.table
+        return None if self.has_ended or self.was_continued else self.table
 
 
 def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
@@ -87,7 +90,14 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
                 table=table, error=error, summary=summary,
             )
         )  # fmt: skip
-    return sorted(games, key=lambda game: (game.time_ms, game.chain_id))
+    games.sort(key=lambda game: (game.time_ms, game.chain_id))
+    latest = {game.group: game for game in sorted(games, key=lambda game: game.is_current)}
+    return [
+        replace(game, was_continued=not game.has_ended)
+        if game.group and game is not latest[game.group]
+        else game
+        for game in games
+    ]
 
 
 def latest_game(games: list[StoredGame], name: str | None) -> StoredGame | None:

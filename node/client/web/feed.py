@@ -259,6 +259,11 @@ class TableFeed:
         return self._table.chain_id
 
     @property
+    def newest_block(self) -> tuple[bytes, int]:
+        """The table's id, and the height of the last block that has reached the feed or 0."""
+        return self.chain_id, max(self._results, default=0)
+
+    @property
     def node(self) -> NodeAccess:
         """The connection to the node. Raises `OperatorError` while the node is unreachable."""
         if self._node is None:

@@ -28,6 +28,7 @@ from consensus.crypto.signing import verify
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, HttpServer, Request, Response
 from node.client.web.lobby import GuestLobby, LobbyVisit
+from node.client.web.reports import csv_response, report_response
 from node.client.web.routes import (
     BaseServer,
     OperationResult,
@@ -49,6 +50,8 @@ KNOWN_ADDRESSES_MAX = 4
 """How many guest addresses of one member are remembered. An open page keeps its origin when its
 host's address changes, and that is just when it needs to fail over.
 """
+REPORT_LIFETIME_SECONDS = 10
+"""How long the guests' report is reused without a new block. Other games' results can change."""
 KEY_BYTES = 32
 ANONYMOUS = bytes(KEY_BYTES)
 """Viewer key for a request without a valid key. No member can have this key."""
@@ -88,6 +91,9 @@ class GuestServer(BaseServer):
         self._notify = notify
         self._load_invite = load_invite
         self._port = 0
+        self._reports: dict[str, Response] = {}
+        self._reports_block: tuple[bytes, int] | None = None
+        self._reports_expiry = 0.0
         self._slow_request_lock = trio.Lock()
         self._address_locks: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
         self._known_addresses: defaultdict[str, deque[str]] = defaultdict(
@@ -208,11 +214,8 @@ class GuestServer(BaseServer):
                 return await self._join(request)
             case "POST", ["actions"]:
                 return await self._relay(request.body)
-            case "GET", ["standings"]:
-                async with self.slow_request_turn(request.address):
-                    report = await self.feed.node.standings()
-                # The owner's other groups, decisions and files are private.
-                return json_response(replace(report, results=(), groups=(), damaged=()))
+            case "GET", ["report" | "standings" | "standings.csv" as name]:
+                return await self._report(name, request.address)
             case "GET", ["failover-frame"]:
                 sources = " ".join(map(_csp_source, await self._guest_addresses()))
                 policy = f"default-src 'none'; connect-src {sources}; "
@@ -246,6 +249,30 @@ class GuestServer(BaseServer):
             raise OperatorError("no lobby is open on this computer")
         is_invited = self.has_guest_invite(request)
         return json_response(self.lobby.visit(visit, request.address, is_invited=is_invited))
+
+    async def _report(self, name: str, address: str) -> Response:
+        """Return the current game's report or standings. All guests share one computation."""
+        if not self._has_current_reports():
+            async with self.slow_request_turn(address):
+                if not self._has_current_reports():
+                    await self._load_reports()
+        return self._reports[name]
+
+    def _has_current_reports(self) -> bool:
+        is_same_block = self._reports_block == self.feed.newest_block
+        return is_same_block and trio.current_time() < self._reports_expiry
+
+    async def _load_reports(self) -> None:
+        block, report = self.feed.newest_block, await self.feed.node.game_report()
+        # The owner's other groups, decisions and files are private.
+        standings = replace(report.standings, results=(), groups=(), damaged=())
+        self._reports = {
+            "report": report_response(replace(report, standings=standings, owner="")),
+            "standings": json_response(standings),
+            "standings.csv": csv_response(standings),
+        }
+        self._reports_block = block
+        self._reports_expiry = trio.current_time() + REPORT_LIFETIME_SECONDS
 
     async def _relay(self, envelope: bytes) -> Response:
         """Forward a signed action. An invalid one gets status 400, because clients retry a 503."""

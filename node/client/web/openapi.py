@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from node.client.web.feed import BlockReply, PageState, RollReply
+from node.client.web.reports import ReportReply
 from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
 from node.group.report import StandingsReport
@@ -42,9 +43,10 @@ class ErrorReply(msgspec.Struct, frozen=True):
 def openapi() -> dict[str, Any]:
     """Return the OpenAPI document, with schemas derived from the request and reply types."""
     (consent, next_game, decline, declined, *schemas), components = msgspec.json.schema_components(
-        (NextGame, NextGameReply, Decline, DeclineReply, *_TYPES, ErrorReply),
+        (NextGame, NextGameReply, Decline, DeclineReply, *_TYPES, ErrorReply, ReportReply),
         ref_template="#/components/schemas/{name}",
     )
+    report = schemas.pop()
     table, operations, results, invite, leave, guests, odds, roll, block, standings, error = schemas
     bet = {"name": "bet", "in": "query", "required": True, "schema": {"type": "string"}}
     number = {"name": "number", "in": "path", "required": True, "schema": {"type": "integer"}}
@@ -101,7 +103,7 @@ def openapi() -> dict[str, Any]:
             "/guests": {
                 "post": endpoint("Host guests, and get their address.", guests, parameters=[seats])
             },
-            **_standings_paths(partial(endpoint, schema=standings)),
+            **_standings_paths(partial(endpoint, schema=standings), report),
             "/odds": {
                 "get": endpoint("Get a bet's house edge and win rate.", odds, parameters=[bet])
             },
@@ -119,11 +121,19 @@ def openapi() -> dict[str, Any]:
     }
 
 
-def _standings_paths(endpoint: Callable[..., object]) -> dict[str, object]:
+def _standings_paths(endpoint: Callable[..., Any], report: object) -> dict[str, object]:
     text = {"schema": {"type": "string"}}
     query = [{"name": name, "in": "query", **text} for name in ("group", "result")]
     path = [{"name": "id", "in": "path", "required": True, **text}]
+    csv = endpoint("Get the standings as `bitcraps standings --csv` prints them.", parameters=query)
+    csv["responses"]["200"]["content"] = {"text/csv": text}
     return {
+        "/report": {
+            "get": endpoint(
+                "Get a game's standings and charts.", schema=report, parameters=query[1:]
+            )
+        },
+        "/standings.csv": {"get": csv},
         "/standings": {
             "get": endpoint("Get the standings of a game and of its group.", parameters=query)
         },

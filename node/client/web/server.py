@@ -19,6 +19,7 @@ import trio
 from node.client.web.feed import TableFeed
 from node.client.web.guests import GuestServer
 from node.client.web.http import EventStream, HttpServer, Request, Response
+from node.client.web.reports import route_reports
 from node.client.web.routes import BaseServer, error_response, json_response, query_parameter
 from node.errors import OperatorError
 from node.replica.mempool import AnyOperation
@@ -148,12 +149,10 @@ class OwnerServer(BaseServer):
                 except msgspec.DecodeError as error:
                     return error_response(400, f"invalid operations: {error}")
                 return self.results_response(await self.feed.node.submit(operations))
-            case "GET", ["standings"]:
-                group, result = (query_parameter(request, name) for name in ("group", "result"))
-                return json_response(await self.feed.node.standings(group, result))
-            case "POST", ["results", result, "confirm" | "reject" as decision]:
-                counts = decision == "confirm"
-                return json_response(await self.feed.node.decide_result(result, counts=counts))
+            case _, ["report" | "standings" | "standings.csv" | "results", *_] if (
+                response := await route_reports(self.feed.node, request, path)
+            ):
+                return response
             case "POST", ["next-game" | "decline" as name]:
                 kind: type[Decline | NextGame] = Decline if name == "decline" else NextGame
                 try:

@@ -1,0 +1,140 @@
+"""The course of a game as one node saw it: bankrolls, dice totals and the longest hand.
+
+The history is updated with each final block, so a report never executes a block again. Its size
+does not depend on the length of the game: whenever the bankroll samples reach their limit, every
+second one is dropped. It is not replicated, and no result depends on it.
+"""
+
+import msgspec
+
+from node.game.craps.board import POINT
+from node.game.receipts import BlockResult, RollResult
+from node.game.shared_state import SharedState
+
+SAMPLES_MAX = 256
+"""The limit of the bankroll samples: about one for every two pixels of a chart."""
+CHARTED_PLAYERS_MAX = 64
+"""Only the players in this many first slots have their bankroll sampled."""
+MARKS_MAX = 64
+"""The limit of the recorded rebuys, and of the recorded gaps. Later ones are left out."""
+
+
+class Hand(msgspec.Struct, frozen=True, kw_only=True):
+    """The consecutive rolls of one shooter, up to a seven-out.
+
+    Attributes:
+        shooter: The shooter's slot.
+        start: The number of rolls in the history before the hand's first roll.
+        end: That number after the hand's last roll. Other sessions can roll in between.
+        rolls: The rolls of the hand.
+        points: The points that the shooter made.
+    """
+
+    shooter: int
+    start: int
+    end: int = 0
+    rolls: int = 0
+    points: int = 0
+
+
+class GameHistory(msgspec.Struct, kw_only=True):
+    """What a node has recorded about the rolls of one table, in all of its sessions.
+
+    Attributes:
+        owner: The identity key of the node's player, in hexadecimal.
+        height: The last block that was added.
+        rolls: The number of rolls that were added. Positions in the history count these.
+        started_ms: The block time of the first of these rolls, or 0.
+        dice: The number of dice in a roll, or 0 before the first roll.
+        totals: How often each total was rolled.
+        stride: The rolls between two samples, a power of two.
+        samples: Entry i has each slot's net result in chips after `(i + 1) * stride` rolls, with
+            bets at face value. It ends before the slots of players who came later.
+        nets: The net results after the last roll, by slot.
+        rebuys: The slot and position of each rebuy, to the precision of `stride`.
+        rebuy_counts: The number of rebuys of each slot at the last sample.
+        gaps: The positions at which this node skipped blocks, such as by state sync.
+        hands: The unfinished hand of each session slot, with the session's serial number.
+        longest: The first hand with the most rolls, finished or not.
+    """
+
+    owner: str = ""
+    height: int = 0
+    rolls: int = 0
+    started_ms: int = 0
+    dice: int = 0
+    totals: dict[int, int] = {}
+    stride: int = 1
+    samples: list[tuple[int, ...]] = []
+    nets: dict[int, int] = {}
+    rebuys: list[tuple[int, int]] = []
+    rebuy_counts: dict[int, int] = {}
+    gaps: list[int] = []
+    hands: dict[int, tuple[int, Hand]] = {}
+    longest: Hand | None = None
+
+    def add(self, block: BlockResult, game: SharedState | None = None) -> None:
+        """Add a final block, unless it was added before.
+
+        Args:
+            block: The block's result.
+            game: The state after exactly this block. A node that catches up no longer has it. The
+                net results then follow the payouts, which leaves out the result of a banker or a
+                pool until the next sample with a state.
+        """
+        if block.height <= self.height:
+            return
+        self.skip_to(block.height - 1)
+        self.height = block.height
+        for roll in block.rolls:
+            self.started_ms = self.started_ms or block.time_ms
+            self._add_roll(roll)
+            if self.rolls % self.stride == 0:
+                self._sample(game if roll is block.rolls[-1] else None)
+
+    def skip_to(self, height: int) -> None:
+        """Record a gap if blocks up to `height` were not added."""
+        if height > self.height:
+            self.height = height
+            self.hands.clear()
+            if self.rolls not in self.gaps and len(self.gaps) < MARKS_MAX:
+                self.gaps.append(self.rolls)
+
+    def copy(self) -> "GameHistory":
+        """Return a copy that another thread can read while this history changes."""
+        fields = msgspec.structs.asdict(self).items()
+        copies = {name: value.copy() for name, value in fields if isinstance(value, list | dict)}
+        return msgspec.structs.replace(self, **copies)
+
+    def _add_roll(self, roll: RollResult) -> None:
+        total = sum(roll.dice)
+        self.rolls += 1
+        self.dice = len(roll.dice)
+        self.totals[total] = self.totals.get(total, 0) + 1
+        for bet in roll.bets:
+            if bet.player < CHARTED_PLAYERS_MAX:
+                won = bet.profit - bet.lost - bet.vig - bet.rake
+                self.nets[bet.player] = self.nets.get(bet.player, 0) + won
+        serial, hand = self.hands.pop(roll.session, (0, None))
+        if not (roll.shooter and roll.board_before):  # A game without a board has no hands.
+            return
+        if hand is None or (serial, hand.shooter) != (roll.serial, roll.shooter[0]):
+            hand = Hand(shooter=roll.shooter[0], start=self.rolls - 1)
+        points = hand.points + (roll.board_before[POINT] == total)
+        hand = msgspec.structs.replace(hand, end=self.rolls, rolls=hand.rolls + 1, points=points)
+        if self.longest is None or hand.rolls > self.longest.rolls:
+            self.longest = hand
+        if not roll.hand_ended:
+            self.hands[roll.session] = roll.serial, hand
+
+    def _sample(self, game: SharedState | None) -> None:
+        if game is not None:
+            for slot, account in enumerate(game.accounts[:CHARTED_PLAYERS_MAX]):
+                self.nets[slot] = game.chips_of(slot) - account.bought_in
+                if account.rebuys > self.rebuy_counts.get(slot, 0) and len(self.rebuys) < MARKS_MAX:
+                    self.rebuys.append((slot, self.rolls - self.stride))
+                self.rebuy_counts[slot] = account.rebuys
+        slots = range(max(self.nets, default=-1) + 1)
+        self.samples.append(tuple(self.nets.get(slot, 0) for slot in slots))
+        if len(self.samples) == SAMPLES_MAX:
+            self.samples, self.stride = self.samples[1::2], 2 * self.stride
