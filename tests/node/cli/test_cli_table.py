@@ -119,7 +119,7 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     assert "you bet pass 10" in output
     assert re.search(r"field 51: .*50", output)
     output, _ = run_checked("play", "--data", ben, stdin_text="sit\nready\n\nquit\nnever read\n")
-    assert re.search(r"anna +9,990 +ready +pass 10", output)
+    assert re.search(r"anna +9,990 +0 +ready +pass 10", output)
     balances = json.loads(run_checked("status", "--data", ben, "--json")[0])["chips"]
     assert balances == {"anna": 10_000, "ben": 10_000}
 
@@ -484,7 +484,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
     terminal.type("")
     while "pending" in (output := terminal.read_until(r"(?s)stack +net +bets.*?goes offline")):
         terminal.type("")  # the block is final, but its receipt has not arrived yet
-    assert re.search(r"> you +9,990 +pass 10", output)
+    assert re.search(r"> you +9,990 +0 +pass 10", output)
     terminal.type("ready")
     terminal.roll()
     terminal.type("quit")
