@@ -1,6 +1,7 @@
 /** @file Entry point of the web UI. Chooses the screen from the state of the app and the game. */
 
 import { watchApp } from "./lib/api.js";
+import { keepAwake } from "./lib/cues.js";
 import { refreshSheet } from "./lib/dialog.js";
 import { $, onRedraw, patch } from "./lib/dom.js";
 import { app, game, setApp } from "./lib/store.js";
@@ -24,6 +25,7 @@ function draw() {
   }
   patch($("overlay"), manage.renderOverlay(state));
   refreshSheet();
+  keepAwake(app.stage !== "home" && !game?.hasEnded);
 }
 
 function onApp(next) {
