@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
-from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import FloatRect, Locator, Page, ViewportSize, expect
 
+from tests.node.client.web.accessibility import accessibility_problems
 from tests.node.client.web.conftest import Visit, single_node_table
 from tests.node.client.web.test_table import TAP_ALL_JS, sit, stack
 
@@ -31,7 +31,6 @@ ROLLS_MAX = 60
 """Generous limit: about every second come-out roll sets a point, and every fourth roll decides
 it.
 """
-AXE_RULES = ("wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice")
 
 
 def bet_button(page: Page, name: str) -> Locator:
@@ -205,14 +204,6 @@ def bounding_box(page: Page, selector: str) -> FloatRect:
     return bounds
 
 
-def accessibility_violations(page: Page) -> str:
-    """Return axe's report of accessibility violations, or "" if there are none."""
-    # Axe cannot compute contrast on a gradient. The felt is only slightly darker without it.
-    page.evaluate("document.body.style.backgroundImage = 'none'")
-    results = Axe().run(page, options={"runOnly": AXE_RULES, "resultTypes": ["violations"]})
-    return str(results.generate_report()) if results.violations_count else ""
-
-
 def test_main_screens_have_no_accessibility_violations(page: Page) -> None:
     sit(page)
     while page.locator("#history li").count() < 2:
@@ -220,7 +211,7 @@ def test_main_screens_have_no_accessibility_violations(page: Page) -> None:
     problems: list[str] = []
 
     def check(screen: str) -> None:
-        if report := accessibility_violations(page):
+        if report := accessibility_problems(page):
             problems.append(f"{scheme}, {screen}: {report}")
 
     schemes: tuple[Literal["dark", "light"], ...] = ("dark", "light")

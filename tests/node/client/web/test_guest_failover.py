@@ -26,6 +26,7 @@ from node.network.interfaces import is_on_local_network
 from node.replica.mempool import sign_action
 from node.replica.replica import DEFER_MS_MAX
 from node.runtime.runtime import CHECKPOINT_WAITS_SECONDS
+from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.conftest import (
     ROOT,
     TIMEOUT_SECONDS,
@@ -34,7 +35,6 @@ from tests.node.client.web.conftest import (
     Visit,
     play_one_roll,
 )
-from tests.node.client.web.test_felt import accessibility_violations
 from tests.node.client.web.test_guests import fetch, sit_down
 
 
@@ -281,4 +281,4 @@ def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party
     same_name.locator("#name").fill("gina")
     same_name.locator("#primary").click()
     expect(same_name.get_by_role("alert")).to_contain_text("Is this you, Gina? Ask the table")
-    assert accessibility_violations(same_name) == ""
+    assert_accessible(same_name)
