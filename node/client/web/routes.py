@@ -105,7 +105,7 @@ class BaseServer(ABC):
         viewer_key = self.viewer_key(request)
         if viewer_key is None:
             return error_response(
-                401, "this link has expired: open the new link shown in the terminal"
+                401, "this link has expired: start BitCraps again to get a new one"
             )
         try:
             return await self.route(

@@ -66,14 +66,15 @@ def test_guest_sits_down_with_six_tabs_open(visit: Visit, party: Party) -> None:
     join(page, "Tabitha")
 
 
-def test_owner_tab_closes_its_event_stream_while_hidden_or_replaced(
+def test_hidden_guest_tab_and_replaced_owner_tab_close_their_event_streams(
     visit: Visit, party: Party
 ) -> None:
-    page = visit(party.host)
+    page = visit(qr_link(party))
     with page.expect_event("requestfailed", lambda request: "/table" in request.url):
         page.evaluate(SET_HIDDEN_JS, arg=True)
     with page.expect_response("**/api/v1/table*"):
         page.evaluate(SET_HIDDEN_JS, arg=False)
+    page = visit(party.host)
     with page.expect_event("requestfailed", lambda request: "/table" in request.url):
         page.context.new_page().goto(party.host)
     expect(page.locator("#headline")).to_have_text("You’re playing in another tab.")

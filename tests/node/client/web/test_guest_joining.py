@@ -47,9 +47,10 @@ def test_guest_without_the_invite_waits_until_the_host_approves(visit: Visit, pa
     expect(phone.locator("#headline")).to_have_text("Waiting for Anna to let you in.")
     phone.reload()
     phone.wait_for_event("request", lambda request: "/join?" in request.url)  # It asks again.
-    host.get_by_text("1 waiting").click()
+    host.get_by_role("button", name="Invite").click()
     assert GUEST_INVITES[party.guest_url] in str(host.locator("#sheet img").get_attribute("src"))
-    host.get_by_role("button", name="Approve Uma, who didn’t scan the code").click()
+    request = host.get_by_role("group", name="Uma wants to join, without the QR code")
+    request.get_by_role("button", name="Approve").click()
     expect(phone.locator("#players .me")).to_contain_text("You")
 
 

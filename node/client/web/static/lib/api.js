@@ -170,21 +170,26 @@ let controller; // Aborts the event stream.
 /** Open a new event stream, for example because the viewer's identity has changed. */
 export const reconnect = () => controller.abort();
 
-/** Tell this browser's other tabs that this one takes over, and call `onReplaced` when one does. */
+/**
+ * Tell this browser's other tabs that this one takes over, and call `onReplaced` when one does.
+ * Return false if tabs cannot reach each other.
+ */
 function claimSeat(onReplaced) {
   try {
     const tabs = new BroadcastChannel("seat");
     tabs.postMessage("taken");
     tabs.onmessage = onReplaced;
+    return true;
   } catch {
     // Some browsers block the channel along with site data. Hidden tabs still disconnect.
+    return false;
   }
 }
 
 /**
  * Subscribe to the table's state, and reconnect indefinitely.
  *
- * Only the newest tab stays connected, and only while it is visible. A browser opens at most six
+ * Only the newest tab stays connected, a guest's only while visible. A browser opens at most six
  * connections to a server, so six event streams would block every other request. Two tabs that sign
  * with one key would also reuse sequence numbers.
  *
@@ -199,9 +204,10 @@ export async function subscribe(identity, onState, onDisconnect, onReplaced) {
   let chain = "";
   let group = ""; // A fallback address may belong to a different group by now.
   let isReplaced = false;
-  const isInactive = () => chain && (isReplaced || document.hidden); // Every tab gets one state.
+  // Every tab gets one state. The owner's tab shows join requests in its title while it is hidden.
+  const isInactive = () => chain && (isReplaced || (document.hidden && !(isOwner && hasClaim)));
   const disconnectIfInactive = () => isInactive() && controller.abort();
-  claimSeat(() => {
+  const hasClaim = claimSeat(() => {
     isReplaced = true;
     disconnectIfInactive();
     onReplaced();

@@ -6,7 +6,14 @@ import { capitalize } from "./format.js";
 const TOAST_MS = 3500;
 
 let renderSheet = null;
+let drawConfirm = () => {};
+let renderNotices = () => null;
 let toastTimer;
+
+/** Set what every dialog shows below its title, because it hides the rest of the page. */
+export function setDialogNotices(render) {
+  renderNotices = render;
+}
 
 /**
  * Open the sheet, or replace its content. It is drawn again with each `redraw`.
@@ -28,6 +35,7 @@ export const closeSheet = () => $("sheet").close();
 /** Draw the sheet again if it is open. */
 export function refreshSheet() {
   if ($("sheet").open) drawSheet();
+  if ($("confirm").open) drawConfirm();
 }
 
 function drawSheet() {
@@ -36,6 +44,7 @@ function drawSheet() {
   patch(
     $("sheet"),
     h("header", h("h2", { id: "sheet-title" }, title), close),
+    renderNotices(),
     h("div.body", body),
     h("p.toast", { role: "status" }),
   );
@@ -57,19 +66,22 @@ export function confirm({ title, text, action, cancel = "Cancel" }) {
       dialog.close();
     };
     dialog.onclose = () => dialog.open || resolve(false);
-    patch(
-      dialog,
-      h("header", h("h2", { id: "confirm-title" }, title)),
-      h(
-        "div.body",
-        text && h("p", text),
+    drawConfirm = () =>
+      patch(
+        dialog,
+        h("header", h("h2", { id: "confirm-title" }, title)),
+        renderNotices(),
         h(
-          "div.pair",
-          h("button.secondary", { onclick: answer(false) }, cancel),
-          h("button.primary", { onclick: answer(true) }, h("strong", action)),
+          "div.body",
+          text && h("p", text),
+          h(
+            "div.pair",
+            h("button.secondary", { onclick: answer(false), autofocus: true }, cancel),
+            h("button.primary", { onclick: answer(true) }, h("strong", action)),
+          ),
         ),
-      ),
-    );
+      );
+    drawConfirm();
     dialog.showModal();
   });
 }

@@ -10,6 +10,7 @@ import { game } from "./store.js";
 /** The operations in protocol form. `key` is a bet's [kind, number]. */
 export const op = {
   sit: () => [2, Math.max(0, game.session)],
+  leave: () => [3, game.session],
   bet: (key, amount) => [4, game.session, ...key, amount],
   reduce: (key, amount) => [5, game.session, ...key, amount],
   takeDown: (key) => [6, game.session, ...key],
@@ -17,6 +18,10 @@ export const op = {
   roll: () => [9, game.session],
   rebuy: () => [16],
   admit: ({ join, stack, replaces }) => [20, join, stack, replaces],
+  remove: (player) => [23, player],
+  endGame: () => [24],
+  setLocked: (isLocked) => [25, Number(isLocked)],
+  setPaused: (isPaused) => [26, Number(isPaused)],
 };
 
 let outbox = [];

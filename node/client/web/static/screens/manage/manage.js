@@ -1,11 +1,12 @@
 /** @file The top bar, and the sheets that it opens. */
 
-import { isOwner, request } from "../../lib/api.js";
-import { copyText, openSheet, refreshSheet, toast } from "../../lib/dialog.js";
+import { isOwner } from "../../lib/api.js";
+import { muteButton } from "../../lib/cues.js";
+import { copyText, openSheet, refreshSheet, setDialogNotices } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
-import { op, submit } from "../../lib/operations.js";
+import { icon } from "../../lib/icons.js";
 import { localStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
 import { receipt } from "../table/betting.js";
@@ -13,33 +14,55 @@ import { fairnessSection } from "../table/history.js";
 import { describeBet } from "../table/next_step.js";
 import { failoverNotice, pageHost } from "../table/table.js";
 import { TEXT } from "../table/texts.js";
+import { openInvite } from "./invite.js";
+import { promptIfStalled } from "./next_game.js";
+import { announceNotices, noticeList, urgentNotices } from "./notices.js";
+import { openPlayers } from "./players.js";
+import { BAR } from "./texts.js";
 
 /** Return the content of the top bar. */
 export function render({ game }) {
   const [level, values] = trustLevel(game);
-  const waiting = isOwner ? game.joinRequests.length : 0;
-  const idleLabel = game.isLocked ? TEXT.locked : TEXT.invite;
-  const invite = waiting ? fill(TEXT.waitingToJoin, { n: waiting }) : idleLabel;
+  const [long, short] = BAR.trust[level].map((text) => fill(text, values));
+  const invite = game.isLocked ? BAR.locked : BAR.invite;
+  const waiting = urgentNotices().length;
   return [
     h(
       "button.table",
-      { onclick: () => openSheet(inviteSheet), "aria-label": `${game.table}: ${invite}` },
+      { onclick: openInvite, "aria-label": `${game.table}: ${invite}` },
       h("strong", game.table),
-      h("span", { class: waiting ? "waiting" : null }, invite),
+      h("span", invite),
     ),
     // The online count is stale while the page is disconnected, so hide it.
     (!(game.connectionError || game.isInOtherTab) || game.verificationFailed) &&
       h(
         "button",
-        { class: `trust ${level}`, onclick: () => openSheet(trustSheet) },
-        h("i", {}),
-        fill(TEXT.trustBadge[level], values),
+        { id: "trust", class: `trust ${level}`, onclick: () => openSheet(trustSheet) },
+        h("i.dot"),
+        h("span.on-wide", long),
+        h("span.on-narrow", short),
       ),
+    muteButton(),
+    h(
+      "button.icon-button",
+      {
+        id: "open-players",
+        onclick: openPlayers,
+        "aria-label": waiting ? fill(BAR.waiting, { n: waiting }) : BAR.players,
+      },
+      icon("people"),
+      waiting > 0 && h("b.badge", waiting),
+    ),
   ];
 }
 
-/** Return what appears above every screen: the request banner and the stalled dialog. */
-export const renderOverlay = (_state) => null;
+/** Return the notices that appear above every screen. Also sets the title and opens prompts. */
+export function renderOverlay(_state) {
+  setDialogNotices(noticeList);
+  announceNotices();
+  promptIfStalled();
+  return noticeList();
+}
 
 /** Show the guest's rejoin code, and the address of each member that runs a guest server. */
 export function rejoinSheet() {
@@ -59,63 +82,6 @@ export function rejoinSheet() {
     h("p", warning),
     h("p", usage),
     addresses,
-  ];
-}
-
-let invite = ""; // A single-use invite, requested when the sheet first opens.
-
-function inviteSheet() {
-  if (!invite && isOwner && !game.isLocked && !game.hasEnded) {
-    invite = "…";
-    request("POST", "invite").then((reply) => {
-      invite = reply.invite ?? reply.error;
-      refreshSheet();
-    });
-  }
-  const [phoneHeading, scanText, enableLabel] = TEXT.byPhone;
-  const qrCode = game.guestAddress && [h("p", scanText), qrFigure(game)];
-  const closedStatus = game.hasEnded ? TEXT.status.ended : game.isLocked && TEXT.status.locked;
-  const closedNotice = closedStatus && h("p.warning", closedStatus.join(" "));
-  if (!isOwner) return [phoneHeading, closedNotice || qrCode];
-  const startGuestServer = async () => {
-    const reply = await request("POST", "guests");
-    if (reply.error !== undefined) toast(reply.error || TEXT.blocked.disconnected);
-  };
-  const [title, text, requestsHeading, approveLabel, uninvitedLabel, restoreLabel] =
-    TEXT.inviteSheet;
-  const labelOf = ({ replaces, uninvited }) =>
-    replaces.length ? restoreLabel : uninvited ? uninvitedLabel : approveLabel;
-  const otherHosts = game.guestServers
-    .filter(([, address]) => address !== game.guestAddress)
-    .map(([name]) => name);
-  const failoverText = fill(TEXT.failover[otherHosts.length ? 0 : 1], {
-    name: formatList(otherHosts),
-  });
-  const requests = [
-    game.joinRequests.length > 0 && h("h3", requestsHeading),
-    game.joinRequests.map((applicant) =>
-      h(
-        "button.secondary",
-        { onclick: () => submit([op.admit(applicant)]) },
-        fill(labelOf(applicant), { name: applicant.name }),
-      ),
-    ),
-  ];
-  if (closedNotice) return [title, requests, closedNotice];
-  return [
-    title,
-    requests,
-    h("h3", phoneHeading),
-    qrCode || h("button.primary", { onclick: startGuestServer }, h("strong", enableLabel)),
-    !qrCode &&
-      otherHosts.length > 0 &&
-      h("p", fill(TEXT.addFailover, { name: formatList(otherHosts) })),
-    qrCode && h("p", TEXT.sameNetwork),
-    qrCode && game.validators.length > 3 && h("p", failoverText),
-    h("h3", TEXT.byComputer),
-    h("p", text),
-    h("p.line", h("code", { id: "invite" }, invite)),
-    h("button.primary", { onclick: () => copyText("invite") }, h("strong", TEXT.copy[0])),
   ];
 }
 

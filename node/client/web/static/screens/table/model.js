@@ -85,6 +85,8 @@ export function buildGame({
     returningName: view.returning_name,
     cashedOut: view.next_game.cashed_out,
     isRemoved: Boolean(me?.left),
+    isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
+    view,
     rolling: view.session >= 0 && !view.betting && !view.ended,
     point,
     recentDice: view.recent_rolls.map((roll) => roll.dice),

@@ -39,7 +39,7 @@ export const isTurnedAway = (game) =>
 export function blockedReason(game) {
   if (game.isInOtherTab) return TEXT.status.otherTab[0];
   if (game.connectionError) return TEXT.blocked.disconnected;
-  if (game.isRemoved) return TEXT.status.removed[0];
+  if (game.isRemoved) return TEXT.status[game.isReplaced ? "replaced" : "removed"][0];
   if (game.hasEnded) return TEXT.status.ended[0];
   if (game.rolling) return TEXT.blocked.rolling;
   if (game.waitingFor.length)

@@ -9,6 +9,7 @@ import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
 import { follow, join, restoreSeat } from "../lobby/joining.js";
 import { rejoinSheet } from "../manage/manage.js";
+import { openStalled } from "../manage/next_game.js";
 import {
   availableChips,
   CHIPS,
@@ -128,6 +129,8 @@ export function performStep(step) {
       return placeBet(step, stakePerTap(game, step, chip));
     case "repeat":
       return repeatBets();
+    case "paused":
+      return openStalled();
     case "rebuy":
       return submit([op.rebuy()]);
     case "ready":

@@ -96,7 +96,7 @@ function resultText(game) {
 function statusKey(game, shooter, stillBetting) {
   const suffix = shooter?.me ? "Me" : "";
   if (game.isInOtherTab) return "otherTab";
-  if (game.isRemoved) return "removed";
+  if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
   if (game.hasEnded) return "ended";
   if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
   if (game.scene === "join" && game.joinRequests[0]?.replaces.length) return "awaitingRestore";

@@ -16,6 +16,7 @@ import {
   namesake,
   requestSeat,
 } from "../lobby/joining.js";
+import { hasLeft } from "../manage/actions.js";
 import { houseEdges, moreBetsSheet } from "./bet_sheets.js";
 import {
   dropConfirmedChanges,
@@ -131,7 +132,7 @@ export async function connect(onDisconnect) {
         shouldSit = false;
         finishJoining();
         // A fallback must not be able to open the approval dialog without a tap.
-        const maySit = !(game.isSeated || game.hasEnded || game.isRemoved);
+        const maySit = !(game.isSeated || game.hasEnded || game.isRemoved || hasLeft());
         if (maySit && guest.isApproved(game)) performStep("sit");
       }
       // A guest who reloaded the page while waiting must keep repeating the join request.

@@ -1,0 +1,84 @@
+/** @file The sheets that bring a player to a running table: Invite, and Restore seat. */
+
+import { isOwner, request } from "../../lib/api.js";
+import { copyText, openSheet, refreshSheet } from "../../lib/dialog.js";
+import { h } from "../../lib/dom.js";
+import { capitalize, fill, formatList } from "../../lib/format.js";
+import { op, submit } from "../../lib/operations.js";
+import { game } from "../../lib/store.js";
+import { mayModerate, post } from "./actions.js";
+import { qrFigure } from "./manage.js";
+import { TEXT } from "./texts.js";
+
+const WORDS = TEXT.invite;
+
+/** @type {?{invite?: string, error?: string}} The node's reply with an invite for one computer. */
+let reply = null;
+let isCopied = false;
+
+export function openInvite() {
+  if (isCopied || reply?.error !== undefined) [reply, isCopied] = [null, false];
+  openSheet(inviteSheet);
+}
+
+/** Explain how the guest with this name gets their seat on another phone. */
+export function openRestore(name) {
+  const [title, text] = TEXT.restoreSheet.map((part) => fill(part, { name }));
+  openSheet(() => [title, h("p", text), qrCode()]);
+}
+
+const goldButton = (label, onclick) => h("button.primary", { onclick }, h("strong", label));
+const qrCode = () =>
+  game.guestAddress ? qrFigure(game) : goldButton(WORDS.allowPhones, () => post("guests"));
+
+function linkSection() {
+  if (!reply) {
+    reply = {};
+    request("POST", "invite").then((answer) => {
+      reply = answer;
+      refreshSheet();
+    });
+  }
+  if (reply.error !== undefined) return h("p.warning", capitalize(reply.error || TEXT.offline));
+  if (!reply.invite) return null;
+  const { guestAddress, guestInvite } = game;
+  const link = `http://${guestAddress}/#invite=${guestInvite}&table=${reply.invite}`;
+  const copy = () => {
+    isCopied = true;
+    copyText("invite");
+  };
+  return [
+    h("p", guestAddress ? WORDS.link : WORDS.code),
+    h("code", { id: "invite" }, guestAddress ? link : reply.invite),
+    h("button.secondary", { onclick: copy }, WORDS.copy),
+  ];
+}
+
+/** Return advice on what happens to phones if this computer goes offline, or false. */
+function failoverAdvice() {
+  const others = game.guestServers.filter(([, address]) => address !== game.guestAddress);
+  const name = formatList(others.map(([host]) => host));
+  if (!game.guestAddress) return name && fill(WORDS.addFailover, { name });
+  return game.view.tolerated > 0 && fill(name ? WORDS.failover : WORDS.noFailover, { name });
+}
+
+function inviteSheet() {
+  if (game.hasEnded) return [WORDS.title, h("p", WORDS.ended)];
+  if (game.isLocked) {
+    const unlock = goldButton(TEXT.players.unlock, () => submit([op.setLocked(false)]));
+    return [WORDS.title, h("p", WORDS.locked), mayModerate() && unlock];
+  }
+  if (!isOwner) return [WORDS.title, h("p", WORDS.scan), qrFigure(game)];
+  const addSeat = () =>
+    post(`guests?seats=${game.members.filter(({ guest }) => guest).length + 1}`);
+  return [
+    WORDS.title,
+    game.isFull && [h("p.warning", WORDS.full), goldButton(WORDS.addSeat, addSeat)],
+    game.guestAddress && h("p", WORDS.scan),
+    qrCode(),
+    linkSection(),
+    [game.guestAddress && WORDS.sameNetwork, failoverAdvice()].map(
+      (text) => text && h("small", text),
+    ),
+  ];
+}

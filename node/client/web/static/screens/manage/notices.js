@@ -1,0 +1,136 @@
+/** @file Join requests, votes and other notices that appear above every screen and dialog. */
+
+import { isOwner } from "../../lib/api.js";
+import { cue } from "../../lib/cues.js";
+import { h, redraw } from "../../lib/dom.js";
+import { fill, formatList } from "../../lib/format.js";
+import { op, submit } from "../../lib/operations.js";
+import { avatar } from "../../lib/player.js";
+import { game } from "../../lib/store.js";
+import { END_GAME, mayModerate, post, vote } from "./actions.js";
+import { isStalled, openStalled } from "./next_game.js";
+import { TEXT } from "./texts.js";
+
+/**
+ * @typedef {object} Notice
+ * @property {string} key Changes when the notice has to be shown again.
+ * @property {string} subject
+ * @property {string} text Completes the sentence that `subject` begins.
+ * @property {number} [seat] The subject's index for the avatar, or -1 for a newcomer.
+ * @property {string} [count] The state of the vote, such as "1 of 2".
+ * @property {boolean} [isUrgent] Somebody is waiting for the viewer's decision.
+ * @property {[string, () => unknown] | false} [accept] The main button's label and action.
+ * @property {[string, () => unknown] | false} [refuse] Replaces the button that dismisses it.
+ */
+
+const WORDS = TEXT.notices;
+const PAGE_TITLE = document.title;
+
+let dismissed = new Set();
+let announced = new Set();
+
+/** @returns {Notice} */
+function requestNotice(request) {
+  const { name, join, approved, replaces } = request;
+  const device = request.uninvited ? "uninvited" : request.guest ? "phone" : "computer";
+  const label = replaces.length ? WORDS.restoreSeat : WORDS.approve;
+  return {
+    key: `join ${join} ${request.stack} ${approved}`,
+    subject: name,
+    text: WORDS[approved ? "approved" : replaces.length ? "restore" : device],
+    seat: -1,
+    count: request.approvals ? fill(TEXT.count, request) : "",
+    isUrgent: !approved,
+    accept: !approved && mayModerate() && [label, () => submit([op.admit(request)])],
+    refuse: !approved && [WORDS.decline, () => post("decline", { join })],
+  };
+}
+
+/** @returns {Notice} */
+function motionNotice({ removes, approvers, needed }) {
+  const { players, me } = game.view;
+  const isUrgent = !approvers.includes(me);
+  return {
+    key: `motion ${removes} ${approvers}`,
+    subject: formatList(approvers.map((index) => (index === me ? WORDS.you : players[index].name))),
+    text: removes === END_GAME ? WORDS.end : fill(WORDS.remove, players[removes]),
+    seat: approvers[0],
+    count: fill(TEXT.count, { approvals: approvers.length, needed }),
+    isUrgent,
+    accept: isUrgent && [WORDS.agree, () => vote(removes)],
+  };
+}
+
+/** @returns {Generator<Notice>} */
+function* allNotices() {
+  if (!isOwner || !game?.isMember || game.connectionError || game.isInOtherTab) return;
+  const { view } = game;
+  if (isStalled() && !game.waitingFor.length) {
+    const [subject, text] = WORDS.stuck;
+    yield { key: "stuck", subject, text, accept: [WORDS.options, openStalled] };
+  }
+  if (game.hasEnded || game.waitingFor.length) return; // No vote could take effect.
+  // The node approves a returning player by itself.
+  yield* view.join_requests.filter((entry) => entry.returning_stack === null).map(requestNotice);
+  if (!mayModerate()) return;
+  yield* view.motions.map(motionNotice);
+  if (game.pausedBy) {
+    const subject = game.pausedBy === game.myName ? WORDS.you : game.pausedBy;
+    const resume = () => submit([op.setPaused(false)]);
+    yield { key: "paused", subject, text: WORDS.paused, accept: [TEXT.players.resume, resume] };
+  }
+  if (view.next_game.was_locked) {
+    const [subject, text] = WORDS.unlocked;
+    const lock = () => submit([op.setLocked(true)]);
+    yield { key: "unlocked", subject, text, accept: [TEXT.players.lock, lock] };
+  }
+}
+
+/** Return the notices that are not dismissed, starting with those that need a decision. */
+const openNotices = () =>
+  [...allNotices()]
+    .filter(({ key }) => !dismissed.has(key))
+    .sort((a, b) => Number(!a.isUrgent) - Number(!b.isUrgent));
+
+export const urgentNotices = () => openNotices().filter((notice) => notice.isUrgent);
+
+/** Show waiting decisions in the tab's title, and play a sound for each new one. */
+export function announceNotices() {
+  const keys = [...allNotices()].map(({ key }) => key);
+  dismissed = new Set(keys.filter((key) => dismissed.has(key)));
+  const urgent = urgentNotices();
+  if (urgent.some(({ key }) => !announced.has(key))) cue("request");
+  announced = new Set(urgent.map(({ key }) => key));
+  const [text] = urgent.map((notice) => `${notice.subject} ${notice.text}`);
+  const title = text
+    ? fill(WORDS.title, { n: urgent.length, text, title: PAGE_TITLE })
+    : PAGE_TITLE;
+  if (document.title !== title) document.title = title;
+}
+
+/** @param {Notice} notice */
+function noticeRow({ key, subject, text, seat, count, accept, refuse }) {
+  const dismiss = () => {
+    dismissed.add(key);
+    redraw();
+  };
+  // The second click of a double click would decide the notice that has moved up.
+  const button = (style, label, action) =>
+    h(
+      "button",
+      { class: `compact ${style}`, onclick: (event) => void (event.detail > 1 || action()) },
+      label,
+    );
+  return h(
+    "div.request",
+    { role: "group", "aria-label": `${subject} ${text}` },
+    seat !== undefined && avatar(game.view.players[seat]?.name ?? subject, seat),
+    h("p", h("b", subject), ` ${text} `, count && h("span.tag", count)),
+    refuse ? button("plain", refuse[0], refuse[1]) : button("plain", WORDS.dismiss, dismiss),
+    accept && button("yes", accept[0], accept[1]),
+  );
+}
+
+/** Return the notices as a live region. The style sheet decides how many are visible. */
+export const noticeList = () =>
+  h("div.notices", { "aria-live": "polite" }, openNotices().map(noticeRow));

@@ -1,0 +1,122 @@
+/** @file The players sheet: everyone's chips, and the controls that run the table. */
+
+import { isOwner } from "../../lib/api.js";
+import { openSheet } from "../../lib/dialog.js";
+import { h, redraw } from "../../lib/dom.js";
+import { chips, fill, signed } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
+import { op, submit } from "../../lib/operations.js";
+import { avatar } from "../../lib/player.js";
+import { game } from "../../lib/store.js";
+import { END_GAME, leave, mayModerate, rebuy, vote } from "./actions.js";
+import { openRestore } from "./invite.js";
+import { rejoinSheet } from "./manage.js";
+import { TEXT } from "./texts.js";
+
+const WORDS = TEXT.players;
+
+let expanded = -1; // The index of the player whose controls are shown.
+
+export function openPlayers() {
+  expanded = -1;
+  openSheet(playersSheet, "drawer");
+}
+
+/** Return true if the table can decide anything now. */
+const isLive = () => !game.waitingFor.length && !game.connectionError && !game.hasEnded;
+
+/** Return a label followed by the state of its motion, such as "Remove · 1 of 2". */
+function withCount(label, removes) {
+  const motion = game.view.motions.find((open) => open.removes === removes);
+  if (!motion) return label;
+  const count = fill(TEXT.count, { approvals: motion.approvers.length, needed: motion.needed });
+  return [label, " ", h("span.tag", count)];
+}
+
+function playerControls(player, index) {
+  if (player.votes && !game.view.tolerated) return h("small", fill(WORDS.isNeeded, player));
+  return [
+    player.guest && h("button.compact", { onclick: () => openRestore(player.name) }, WORDS.restore),
+    h(
+      "button",
+      { class: "compact danger", disabled: !isLive(), onclick: () => vote(index) },
+      withCount(WORDS.remove, index),
+    ),
+  ];
+}
+
+function playerRow(player, index) {
+  const { view } = game;
+  const isMe = index === view.me;
+  const problem = player.cheated
+    ? WORDS.cheated
+    : view.offline.includes(player.name) && WORDS.offline;
+  const role = index === view.shooter ? WORDS.shooter : !player.seated && WORDS.away;
+  const summary = [
+    avatar(player.name, index),
+    h(
+      "span.who",
+      h("b", isMe ? fill(WORDS.you, player) : player.name),
+      h(
+        "small",
+        icon(player.guest ? "phone" : "laptop"),
+        player.guest ? WORDS.phone : WORDS.computer,
+        problem ? [" · ", h("span.down", problem)] : role && ` · ${role}`,
+      ),
+    ),
+    h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + player.net)),
+    h(
+      "span",
+      { class: `net ${player.net > 0 ? "up" : player.net < 0 ? "down" : ""}` },
+      h("span.visually-hidden", WORDS.net),
+      signed(player.net),
+    ),
+  ];
+  if (isMe || !mayModerate())
+    return h("li", h("div.member", summary, mayModerate() && h("i.icon")));
+  const isOpen = index === expanded;
+  const toggle = () => {
+    expanded = isOpen ? -1 : index;
+    redraw();
+  };
+  return h(
+    "li",
+    { class: isOpen ? "open" : null },
+    h("button.member", { "aria-expanded": String(isOpen), onclick: toggle }, summary, icon("down")),
+    isOpen && h("div.member-controls", playerControls(player, index)),
+  );
+}
+
+function tableControls() {
+  const control = (symbol, label, onclick, isEnabled = isLive()) =>
+    h("button", { onclick, disabled: !isEnabled }, icon(symbol), h("span", label));
+  const { isLocked } = game;
+  const isPaused = Boolean(game.pausedBy);
+  return [
+    mayModerate() && [
+      control("lock", isLocked ? WORDS.unlock : WORDS.lock, () =>
+        submit([op.setLocked(!isLocked)]),
+      ),
+      control("pause", isPaused ? WORDS.resume : WORDS.pause, () =>
+        submit([op.setPaused(!isPaused)]),
+      ),
+    ],
+    !isOwner && control("link", WORDS.rejoinCode, () => openSheet(rejoinSheet), true),
+    control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
+    mayModerate() && control("flag", withCount(WORDS.end, END_GAME), () => vote(END_GAME)),
+  ];
+}
+
+function playersSheet() {
+  const rows = game.view.players.map((player, index) => !player.left && playerRow(player, index));
+  const mayRebuy = game.rebuy > 0 && !game.isRemoved && isLive();
+  return [
+    WORDS.title,
+    h("ul.roster", rows),
+    h(
+      "div.table-controls",
+      mayRebuy && h("button.rebuy", { onclick: rebuy }, fill(WORDS.rebuy, { n: game.rebuy })),
+      (isOwner || game.isMember) && tableControls(),
+    ),
+  ];
+}
