@@ -104,10 +104,10 @@ def load_and_join(address: str, pages: Sequence[Page]) -> None:
     """Load `address` in each page, and join as a guest if the page has no seat yet."""
     for number, page in enumerate(pages):
         page.goto(address)
-        page.locator("#primary").wait_for()
+        page.locator("#primary, #name").wait_for()
         if page.locator("#name").count():
             page.locator("#name").fill(f"phone {number}")
-            page.locator("#primary").click()
+            page.keyboard.press("Enter")
         page.locator("#players .me").wait_for()
 
 

@@ -359,7 +359,7 @@ def open_first_game(season: Season) -> str:
 def join_as_guest(season: Season, name: str, phone: Page) -> None:
     """Anna's node approves the guest, and two more of the four validators do so by hand."""
     phone.locator("#name").fill(name)
-    phone.get_by_role("button", name="Sit down").click()
+    phone.get_by_role("button", name="Take a seat").click()
     for computer in season.present[1:3]:
         computer.admit(name)
     season.tally.buy_in({name: BUY_IN})

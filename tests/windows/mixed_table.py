@@ -157,7 +157,7 @@ def test_windows_host_plays_with_linux_nodes_and_a_guest_and_recovers_from_a_kil
     guest_port = int(DataDir(host.data).guest_port.read_text())
     phone = visit(f"http://{HOST}:{guest_port}/{guest_invite}")
     phone.locator("#name").fill("Gina")
-    phone.get_by_role("button", name="Sit down").click()
+    phone.get_by_role("button", name="Take a seat").click()
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible(
         timeout=TIMEOUT_SECONDS * 1000
     )

@@ -246,7 +246,7 @@ class GuestServer(BaseServer):
         except msgspec.DecodeError as error:
             return error_response(400, f"invalid request: {error}")
         if self.lobby is None:
-            raise OperatorError("no lobby is open on this computer")
+            return json_response(None)  # Pages keep asking until they see that the table runs.
         is_invited = self.has_guest_invite(request)
         return json_response(self.lobby.visit(visit, request.address, is_invited=is_invited))
 

@@ -15,7 +15,7 @@ function draw() {
   if (!app) return;
   if (game) updateModel();
   const state = { app, game };
-  const isHome = app.stage === "home" || app.stage === "joining";
+  const isHome = app.stage === "home" && app.has_home;
   const screen = results.render(state) || (isHome ? home : lobby).render(state);
   patch($("screen"), screen);
   $("table").hidden = Boolean(screen);

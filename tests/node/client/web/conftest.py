@@ -222,7 +222,7 @@ def visit(browser: Browser) -> Iterator[Visit]:
             ),
         )
         page.goto(address)
-        page.locator("#primary").wait_for()
+        page.locator("#primary:visible, #screen > *").wait_for()
         return page
 
     yield open_page

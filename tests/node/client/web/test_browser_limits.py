@@ -9,6 +9,7 @@ from playwright.sync_api import Browser, Page, expect
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.client.web.http import CONNECTIONS_PER_BROWSER
 from tests.node.client.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
+from tests.node.client.web.test_guest_failover import enter_code
 
 SET_HIDDEN_JS = """(value) => {
   Object.defineProperty(document, "hidden", { value, configurable: true });
@@ -23,7 +24,7 @@ def qr_link(party: Party) -> str:
 
 def join(page: Page, name: str) -> None:
     page.locator("#name").fill(name)
-    page.get_by_role("button", name="Sit down").click()
+    page.get_by_role("button", name="Take a seat").click()
     expect(page.locator("#players .me")).to_contain_text("You")
 
 
@@ -38,13 +39,12 @@ def test_page_works_and_warns_when_site_data_is_blocked(
         context.set_default_timeout(TIMEOUT_SECONDS * 1000)
         (page,) = context.pages
         page.goto(qr_link(party))
-        expect(page.locator("#felt")).to_contain_text("This browser blocks site data")
+        expect(page.locator("#lobby")).to_contain_text("This browser blocks site data")
         join(page, "Bo")
         page.get_by_role("button", name="Rejoin code").click()
         code = page.locator("#rejoin-code").inner_text()
         page.reload()
-        page.once("dialog", lambda dialog: dialog.accept(code))
-        page.get_by_role("button", name="Restore my seat").click()
+        enter_code(page, code)
         expect(page.locator("#players .me")).to_contain_text("You")
         page.goto(party.host)
         expect(page.locator(".trust")).to_contain_text("Anna is the house")

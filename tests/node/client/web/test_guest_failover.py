@@ -172,8 +172,9 @@ def bet_on_field(phone: Page, chips: int) -> None:
 
 
 def enter_code(phone: Page, code: str) -> None:
-    phone.once("dialog", lambda dialog: dialog.accept(code))
     phone.get_by_role("button", name="Restore my seat").click()
+    phone.get_by_label("Rejoin code or name").fill(code)
+    phone.keyboard.press("Enter")
 
 
 def test_guest_fails_over_when_serving_node_is_killed(
@@ -181,7 +182,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
 ) -> None:
     phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Ben")
     late = visit(four_nodes.guest_urls["Anna"])
-    expect(late.locator("#headline")).to_have_text("The table is full.")
+    expect(late.get_by_role("heading", level=1)).to_have_text("The table is full.")
     expect(late.locator("#name")).to_have_count(0)
     late.close()
     bet_on_field(phone, 5)
@@ -210,7 +211,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
     )
     expect(phone.locator("#sheet")).to_contain_text(four_nodes.guest_urls["Carl"].split("/")[2])
     rejoined = visit(four_nodes.guest_urls["Carl"])  # A reload would fail.
-    expect(rejoined.locator("#headline")).to_have_text("The table is full.")
+    expect(rejoined.get_by_role("heading", level=1)).to_have_text("The table is full.")
     enter_code(rejoined, phone.locator("#rejoin-code").inner_text())
     expect(rejoined.locator("#players .me")).to_contain_text("You")
 
@@ -279,6 +280,6 @@ def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party
 
     same_name = visit(party.guest_url)
     same_name.locator("#name").fill("gina")
-    same_name.locator("#primary").click()
+    same_name.get_by_role("button", name="Take a seat").click()
     expect(same_name.get_by_role("alert")).to_contain_text("Is this you, Gina? Ask the table")
     assert_accessible(same_name)

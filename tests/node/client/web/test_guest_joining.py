@@ -43,8 +43,8 @@ def test_guest_server_reveals_the_invite_to_nobody(party: Party) -> None:
 def test_guest_without_the_invite_waits_until_the_host_approves(visit: Visit, party: Party) -> None:
     host, phone = visit(party.host), visit(f"{party.guest_url}#invite=wrong")
     phone.locator("#name").fill("Uma")
-    phone.get_by_role("button", name="Sit down").click()
-    expect(phone.locator("#headline")).to_have_text("Waiting for Anna to let you in.")
+    phone.get_by_role("button", name="Take a seat").click()
+    expect(phone.get_by_role("heading", level=1)).to_have_text("Waiting for Anna to let you in.")
     phone.reload()
     phone.wait_for_event("request", lambda request: "/join?" in request.url)  # It asks again.
     host.get_by_role("button", name="Invite").click()
@@ -97,7 +97,7 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
         phone.route("**/join?*", lambda route: route.fulfill(json=[{"refused": ""}]))
         phone.locator("#name").fill("Ben")
         with phone.expect_response("**/join?*"):
-            phone.get_by_role("button", name="Sit down").click()
+            phone.get_by_role("button", name="Take a seat").click()
     phone.unroute("**/join?*")
     with node_with_guests(friday):
         expect(phone.locator("#players .me")).to_contain_text("You", timeout=TIMEOUT_SECONDS * 1000)

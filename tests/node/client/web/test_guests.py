@@ -202,9 +202,9 @@ def send_as_attacker(port: int, data: bytes) -> socket.socket:
 
 def sit_down(visit: Visit, guest_url: str, name: str) -> Page:
     phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
-    expect(phone.locator("#headline")).to_have_text("Anna saved you a seat.")
+    expect(phone.get_by_role("heading", level=1)).to_have_text("Join Anna’s table.")
     phone.locator("#name").fill(name)
-    phone.get_by_role("button", name="Sit down").click()
+    phone.get_by_role("button", name="Take a seat").click()
     expect(phone.locator("#players .me")).to_contain_text("You")
     return phone
 
@@ -221,8 +221,8 @@ def state_root(page: Page) -> str:
 def test_page_refuses_a_name_of_combining_marks_in_words(visit: Visit, party: Party) -> None:
     phone = visit(party.guest_url)
     phone.locator("#name").fill("\u0301" * 24)
-    phone.get_by_role("button", name="Sit down").click()
-    expect(phone.locator(".toast")).to_contain_text("without a visible character before it")
+    phone.get_by_role("button", name="Take a seat").click()
+    expect(phone.get_by_role("alert")).to_contain_text("without a visible character before it")
 
 
 def test_four_browsers_on_one_node_play_and_verify_a_full_hand(visit: Visit, party: Party) -> None:

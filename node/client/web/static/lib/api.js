@@ -19,7 +19,14 @@ if (linkedInvite !== null) {
 } else if (location.hash) sessionStorage.setItem("secret", location.hash.slice(1));
 
 /** The guest invite from the QR code, or "" if the guest typed the address. */
-export const guestInvite = linkedInvite ?? sessionStorage.getItem("invite") ?? "";
+export let guestInvite = linkedInvite ?? sessionStorage.getItem("invite") ?? "";
+
+/** Store the guest invite that a lobby gives to a guest whom its host has approved. */
+export function setGuestInvite(invite) {
+  guestInvite = invite;
+  sessionStorage.setItem("invite", invite);
+}
+
 const secret = sessionStorage.getItem("secret") ?? "";
 /** True if the viewer is the player who runs the node. Every other viewer is a guest. */
 export const isOwner = Boolean(secret);

@@ -1,4 +1,135 @@
-/** @file The lobby, and the screens of a guest who has no seat yet. */
+/** @file The lobby on a computer, and the choice of screen for a guest who has no seat yet. */
+
+import { isOwner, request } from "../../lib/api.js";
+import { cue } from "../../lib/cues.js";
+import { confirm, copyText, toast } from "../../lib/dialog.js";
+import { h } from "../../lib/dom.js";
+import { fill } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
+import { avatar } from "../../lib/player.js";
+import { renderJoining } from "./joining.js";
+import { arrivals, dice, guestScreen, primaryButton, statusText, welcome } from "./parts.js";
+import { TEXT } from "./texts.js";
+import { renderWaiting } from "./waiting.js";
+
+const QR_MARGIN = 4; // In modules, as ISO/IEC 18004 requires.
+const TAP_GUARD_MS = 500;
 
 /** Return the screen, or null to show the table. Also called while the stage is "table". */
-export const render = (_state) => null;
+export function render({ app, game }) {
+  if (app.stage === "table") return isOwner ? null : renderJoining(game);
+  if (!isOwner) return renderWaiting();
+  return app.lobby ? renderLobby(app.lobby) : renderProgress(app);
+}
+
+/** Return the screen of a computer that is opening a lobby, or waiting to be let into one. */
+const renderProgress = ({ progress }) =>
+  guestScreen(
+    "",
+    [dice(), h("div", { role: "status" }, h("h1", progress || TEXT.joining))],
+    h("footer.wood", h("button.secondary", { onclick: () => post("home") }, TEXT.cancel)),
+  );
+
+async function post(path) {
+  const { error } = (await request("POST", `app/${path}`)) ?? {};
+  if (error) toast(error);
+}
+
+function renderLobby(lobby) {
+  const leave = async () => {
+    const affectsOthers = lobby.is_host && lobby.players.length > 1;
+    if (!affectsOthers || (await confirm({ ...TEXT.confirmClose, action: TEXT.close })))
+      await post("home");
+  };
+  return h(
+    "main.split",
+    { id: "lobby" },
+    h(
+      "section.cloth",
+      h(
+        "header",
+        h("strong.title", lobby.table),
+        h("span.rules", lobby.terms),
+        h("button.leave", { onclick: leave }, lobby.is_host ? TEXT.close : TEXT.leave),
+      ),
+      h("div.middle", lobby.is_host ? invitation(lobby) : welcome(lobby)),
+    ),
+    h(
+      "section.wood",
+      h("div.scroll", { tabindex: 0 }, arrivals(lobby.players), requestList(lobby.requests)),
+      h(
+        "footer",
+        lobby.notice && h("p.note", icon("info"), lobby.notice),
+        h("p.note", icon("info"), toleranceText(lobby)),
+        lobby.is_host
+          ? primaryButton(TEXT.start, { onclick: () => post("start") })
+          : h("p.awaiting", fill(TEXT.waitingForStart, lobby)),
+      ),
+    ),
+  );
+}
+
+const invitation = ({ address, link, qr }) => [
+  statusText(address ? "host" : "hostWithoutPhones"),
+  address && qrCode(qr),
+  h(
+    "div.address",
+    address && h("p", h("small", TEXT.typeAddress), h("b", address)),
+    h("button.secondary", { onclick: () => copyText("lobby-link") }, icon("link"), TEXT.copyLink),
+  ),
+  address && h("small.link-help", TEXT.linkHelp),
+  h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),
+];
+
+/** Return the image of a QR code, given as rows of "0" and "1". */
+function qrCode(rows) {
+  const runs = rows.flatMap((row, y) =>
+    [...row.matchAll(/1+/g)].map((run) => `M${run.index} ${y}h${run[0].length}v1H${run.index}z`),
+  );
+  const size = rows.length + 2 * QR_MARGIN;
+  const viewBox = `${-QR_MARGIN} ${-QR_MARGIN} ${size} ${size}`;
+  return h(
+    "svg.qr",
+    { viewBox, role: "img", "aria-label": TEXT.qrCode },
+    h("path", { d: runs.join("") }),
+  );
+}
+
+function toleranceText({ players, tolerated }) {
+  const n = players.filter((player) => player.kind === "computer").length;
+  const key = n === 1 ? "alone" : (["none", "one"][tolerated] ?? "some");
+  return fill(TEXT.tolerance[key], { n, tolerated });
+}
+
+let shownRequests = []; // For each row, the request's id and when it appeared there.
+
+/** Return the join requests. A row ignores Approve just after another request has moved into it. */
+function requestList(requests) {
+  if (requests.some(({ id }) => !shownRequests.some((shown) => shown.id === id))) cue("request");
+  shownRequests = requests.map(({ id }, row) => {
+    const previous = shownRequests[row];
+    if (previous?.id === id) return previous;
+    return { id, enabledAt: previous ? performance.now() + TAP_GUARD_MS : 0 };
+  });
+  const rows = requests.map(({ id, name, kind }, row) => {
+    const { enabledAt } = shownRequests[row];
+    const button = (decision, className, isEnabled) =>
+      h(
+        "button",
+        {
+          class: `compact ${className}`,
+          "aria-label": `${TEXT[decision]} ${name}`,
+          onclick: () => isEnabled() && post(`requests/${id}/${decision}`),
+        },
+        TEXT[decision],
+      );
+    return h(
+      "li.request",
+      avatar(name, -1),
+      h("p.who", h("b", name), h("small", fill(TEXT.wantsToJoin, { kind }))),
+      button("decline", "plain", () => true),
+      button("approve", "yes", () => performance.now() >= enabledAt),
+    );
+  });
+  return h("ul.requests", { "aria-label": TEXT.requests, "aria-live": "polite" }, rows);
+}

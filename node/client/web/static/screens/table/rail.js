@@ -7,7 +7,6 @@ import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
-import { follow, join, restoreSeat } from "../lobby/joining.js";
 import { rejoinSheet } from "../manage/manage.js";
 import { openStalled } from "../manage/next_game.js";
 import {
@@ -112,15 +111,9 @@ export function performStep(step) {
   switch (step) {
     case "playHere":
       return location.reload();
-    case "join":
-      return join();
-    case "follow":
-      return follow();
     case "start":
     case "sit":
       return submit([op.sit()]);
-    case "restore":
-      return restoreSeat();
     case "rejoinCode":
       return openSheet(rejoinSheet);
     case "pass":

@@ -7,15 +7,7 @@ import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { dropOutbox, forgetResults } from "../../lib/operations.js";
 import { game, setGame } from "../../lib/store.js";
-import {
-  finishJoining,
-  follow,
-  forgetNamesake,
-  isJoining,
-  isReturning,
-  namesake,
-  requestSeat,
-} from "../lobby/joining.js";
+import { continueJoining } from "../lobby/joining.js";
 import { hasLeft } from "../manage/actions.js";
 import { houseEdges, moreBetsSheet } from "./bet_sheets.js";
 import {
@@ -53,18 +45,11 @@ export function updateModel() {
   if (remaining.length)
     countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
   game.displayedBets = withPendingBets(game, pending);
-  game.isJoining = isJoining;
-  game.isReturning = isReturning();
 }
 
 export function drawTable() {
   drawStage(game, openRollSheet);
-  drawFelt(
-    game,
-    pending,
-    () => openSheet(moreBetsSheet),
-    () => requestSeat(namesake.name, true),
-  );
+  drawFelt(game, pending, () => openSheet(moreBetsSheet));
   drawRail();
 }
 
@@ -80,7 +65,6 @@ function forgetTable() {
   dropOutbox();
   forgetResults();
   forgetBets();
-  forgetNamesake();
   resetRollValidity();
   houseEdges.clear();
   shouldSit = true;
@@ -106,10 +90,8 @@ export async function connect(onDisconnect) {
         ...buildGame(state),
         isInOtherTab,
         verificationFailed: before?.verificationFailed,
-        namesake,
       });
       if (!isOwner) guest.useTable(game);
-      if (game.returningName) game.changedTerms = guest.changedTerms(game);
       pageHost ||= game.host;
       game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
       if (before?.server.url && before.server !== game.server) {
@@ -130,15 +112,11 @@ export async function connect(onDisconnect) {
       if (hasBetSinceRoll) game.winnings = {};
       if (shouldSit && game.isMember && !game.connectionError) {
         shouldSit = false;
-        finishJoining();
         // A fallback must not be able to open the approval dialog without a tap.
         const maySit = !(game.isSeated || game.hasEnded || game.isRemoved || hasLeft());
         if (maySit && guest.isApproved(game)) performStep("sit");
       }
-      // A guest who reloaded the page while waiting must keep repeating the join request.
-      if (!before && game.scene === "join" && game.joinRequests.length)
-        requestSeat(game.joinRequests[0].name, game.joinRequests[0].replaces.length > 0);
-      if (isReturning() && game.changedTerms?.length === 0 && !isInOtherTab) follow();
+      if (!isOwner) continueJoining();
       redraw();
       verifyRecentRolls();
     },

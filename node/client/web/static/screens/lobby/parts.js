@@ -1,0 +1,121 @@
+/** @file The parts that the lobby's screens share. */
+
+import { h } from "../../lib/dom.js";
+import { capitalize, fill } from "../../lib/format.js";
+import { die, icon } from "../../lib/icons.js";
+import { avatar, initial, seatClass } from "../../lib/player.js";
+import { localStorage } from "../../lib/storage.js";
+import { TEXT } from "./texts.js";
+
+const FACES_SHOWN = 6;
+
+export const playerCount = (n) => fill(TEXT.here[n === 1 ? 0 : 1], { n });
+
+/** Return the headline and hint of a key in `TEXT.status`, as a live region. */
+export function statusText(key, values = {}) {
+  const [headline, hint] = TEXT.status[key].map((text) => fill(text, values));
+  return h("div", { id: "lobby-status", role: "status" }, h("h1", headline), h("p.lead", hint));
+}
+
+/** @type {(texts: string[], properties: object) => any} */
+export const primaryButton = ([label, caption], properties) =>
+  h("button.primary", properties, h("strong", label), h("span", caption));
+
+/** Return the list of those who have arrived. `players` are `LobbyPlayer`s. */
+export const arrivals = (players) => [
+  h("h2", { "aria-live": "polite" }, playerCount(players.length)),
+  h(
+    "ul",
+    { class: "list arrivals" },
+    players.map(({ name, kind, is_you: isYou, is_host: isHost }, index) =>
+      h(
+        "li",
+        avatar(name, index),
+        h("p.who", h("b", isYou ? fill(TEXT.you, { name }) : name)),
+        isHost && h("em.tag", TEXT.hostTag),
+        h("small.device", icon(kind === "phone" ? "phone" : "laptop"), TEXT.kind[kind]),
+      ),
+    ),
+  ),
+];
+
+/** Return the chip and the headline of a player who has a seat in a `LobbyState`. */
+export function welcome({ players, host }) {
+  const index = players.findIndex((player) => player.is_you);
+  const name = players[index]?.name ?? "";
+  return [
+    h("b", { class: `hero ${seatClass(index)}`, "aria-hidden": "true" }, initial(name)),
+    statusText("joined", { name, host }),
+  ];
+}
+
+export const dice = () => h("div.tossed", die(5), die(6));
+
+/** Return two dice, the status, and the avatars of `players`, which are [name, seat index]. */
+export const greeting = (key, values, players = []) => [
+  dice(),
+  statusText(key, values),
+  players.length > 0 &&
+    h(
+      "p.faces",
+      players.slice(0, FACES_SHOWN).map(([name, index]) => avatar(name, index)),
+      h("span", playerCount(players.length)),
+    ),
+];
+
+/** Return a phone's screen: the table's name, the centered `middle`, and what lies `below` it. */
+export const guestScreen = (table, middle, ...below) =>
+  h(
+    "main.guest",
+    { id: "lobby" },
+    h("header", h("strong.title", table)),
+    h("div.middle", middle),
+    below,
+  );
+
+let typedName = localStorage.getItem("name") ?? "";
+
+/** Return a typed name as the table stores it. */
+export const cleanName = (text) => text.normalize("NFC").trim().replace(/\s+/g, " ");
+
+/**
+ * Return the form in which a guest enters a name.
+ *
+ * @param {object} form
+ * @param {(name: string) => void} form.onName Called with the name, which may be empty.
+ * @param {string} form.problem Why the last name was refused, or "".
+ * @param {string} [form.terms] The table's rules in one line.
+ * @param {any} [form.remedy] A button that solves the problem.
+ * @param {any} [form.secondary] A button below the primary one.
+ */
+export function nameForm({ onName, problem, terms, remedy, secondary }) {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    const input = event.target.elements.name;
+    typedName = cleanName(input.value);
+    localStorage.setItem("name", typedName);
+    if (!typedName) input.focus();
+    onName(typedName);
+  };
+  const input = h("input", {
+    id: "name",
+    value: typedName,
+    maxlength: 24,
+    autocomplete: "nickname",
+    enterkeyhint: "go",
+    "aria-describedby": "name-problem",
+  });
+  return h(
+    "form",
+    { onsubmit },
+    h(
+      "div.fields",
+      h("label.input", TEXT.name, input),
+      h("p.problem", { id: "name-problem", role: "alert" }, problem && capitalize(problem)),
+      remedy,
+      localStorage.isTemporary && h("p.problem", TEXT.notSaved),
+      terms && h("p.rules", terms),
+    ),
+    h("footer.wood", primaryButton(TEXT.takeSeat, { type: "submit" }), secondary),
+  );
+}
