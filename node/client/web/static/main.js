@@ -1,6 +1,6 @@
 /** @file Entry point of the web UI. Chooses the screen from the state of the app and the game. */
 
-import { watchApp } from "./lib/api.js";
+import { isBigScreen, watchApp } from "./lib/api.js";
 import { keepAwake } from "./lib/cues.js";
 import { refreshSheet } from "./lib/dialog.js";
 import { $, onRedraw, patch } from "./lib/dom.js";
@@ -9,6 +9,7 @@ import * as home from "./screens/home/home.js";
 import * as lobby from "./screens/lobby/lobby.js";
 import * as manage from "./screens/manage/manage.js";
 import * as results from "./screens/results/results.js";
+import { connectBigScreen } from "./screens/table/big_screen.js";
 import { connect, drawTable, updateModel } from "./screens/table/table.js";
 
 function draw() {
@@ -20,10 +21,10 @@ function draw() {
   patch($("screen"), screen);
   $("table").hidden = Boolean(screen);
   if (game && !screen) {
-    patch($("bar"), manage.render(state));
+    if (!isBigScreen) patch($("bar"), manage.render(state));
     drawTable();
   }
-  patch($("overlay"), manage.renderOverlay(state));
+  if (!isBigScreen) patch($("overlay"), manage.renderOverlay(state));
   refreshSheet();
   keepAwake(app.stage !== "home" && !game?.hasEnded);
 }
@@ -33,7 +34,7 @@ function onApp(next) {
   // A reload drops everything that belongs to the table.
   if (wasAtTable && next.stage !== "table") return location.reload();
   setApp(next);
-  if (!wasAtTable && next.stage === "table") connect(followApp);
+  if (!wasAtTable && next.stage === "table") (isBigScreen ? connectBigScreen : connect)(followApp);
   draw();
 }
 

@@ -23,10 +23,6 @@ COMMON_BETS = (
 )  # fmt: skip
 TOUCH_TARGET_PX = 44
 """Minimum size of a touch target, in pixels."""
-LONGEST_HINT = """() => {
-  document.querySelector("#hint").textContent =
-    "You lost 1,000 chips. You’re sitting out. Bet to rejoin.";
-}"""
 ROLLS_MAX = 60
 """Generous limit: about every second come-out roll sets a point, and every fourth roll decides
 it.
@@ -75,21 +71,24 @@ def test_every_kind_of_bet_can_be_placed_and_undone(page: Page) -> None:
     sit(page)
     roll_until(page, point=False)
     expect(toast_after_tap(page, "come")).to_have_text("Come opens once the point is set.")
+    chips = "#felt [data-bet] .my-chip, #sheet .my-chip"
     tested = {"put"}  # A put bet cannot be taken down.
     for point in (False, True):
         roll_until(page, point=point)
-        before, chip_count = stack(page), page.locator(".my-chip").count()
-        areas = page.locator(".bet:not([aria-disabled])")
+        page.locator("#more").click()
+        before, chip_count = stack(page), page.locator(chips).count()
+        areas = page.locator("[data-bet]:not([aria-disabled])")
         names = areas.evaluate_all("buttons => buttons.map((button) => button.dataset.bet)")
         new = {name.split()[0]: name for name in names if name.split()[0] not in tested}
         tested |= new.keys()
         page.evaluate(TAP_ALL_JS, [f"#bet-{name.replace(' ', '-')}" for name in new.values()])
         expect(page.locator(".my-chip.pending")).to_have_count(0)
-        expect(page.locator(".my-chip")).to_have_count(chip_count + len(new))
+        expect(page.locator(chips)).to_have_count(chip_count + len(new))
         assert stack(page) < before
         page.evaluate(TAP_ALL_JS, ["#tool-undo"] * len(new))
-        expect(page.locator(".my-chip")).to_have_count(chip_count)
+        expect(page.locator(chips)).to_have_count(chip_count)
         expect(page.locator(".stack strong")).to_have_text(f"{before:,}")
+        page.keyboard.press("Escape")
     assert tested >= {
         "pass", "dont", "come", "dontcome", "odds", "place", "buy", "lay", "field", "hard",
         "hop", "any7", "anycraps", "aces", "yo", "fire", "small", "tall", "all",
@@ -113,7 +112,7 @@ def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None
     expect(chip).to_have_count(0)
     page.locator("#tool-undo").click()  # Restores the bet that was taken down.
     expect(chip).to_have_text("6")
-    expect(chip).to_have_class("my-chip")
+    expect(chip).to_have_class("my-chip p0")
     page.locator("#tool-explain").click()
     eight.click()
     sheet = page.locator("#sheet")
@@ -128,7 +127,7 @@ def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None
     page.locator(".c500").click()
     bet_button(page, "odds").click()  # The odds limit for a pass bet of 5 is 15 to 25.
     expect(toast).to_have_text(re.compile(r"instead of 500\. Max bet here is (15|20|25)\."))
-    expect(bet_button(page, "odds").locator(".my-chip")).to_have_class("my-chip")
+    expect(bet_button(page, "odds").locator(".my-chip")).to_have_class("my-chip p0")
     expect(toast_after_tap(page, "odds")).to_have_text(re.compile(r"^Max bet here is (15|20|25)\."))
     page.locator("#tool-down").click()
     expect(toast_after_tap(page, "pass")).to_contain_text("it stays up until it is decided")
@@ -177,7 +176,7 @@ def test_hand_can_be_played_with_keyboard_only(page: Page) -> None:
     roll_until(page, point=False, press=press)
     # The live region announces both the roll and the player's result.
     live_region = page.get_by_role("status").filter(has=page.locator("#headline"))
-    expect(live_region).to_contain_text(re.compile(r"\d+! You made the point\.|Seven out!"))
+    expect(live_region).to_contain_text(re.compile(r"Winner, front line!|Seven out!"))
     expect(live_region).to_contain_text(re.compile(r"You (won|lost|broke even)"))
 
 
@@ -187,7 +186,6 @@ def test_common_bets_are_visible_and_tappable_at_all_screen_sizes(page: Page) ->
         roll_until(page, point=point)
         for size in (SMALL, PHONE, WIDE):
             page.set_viewport_size(size)
-            page.evaluate(LONGEST_HINT)
             assert page.evaluate("document.documentElement.scrollWidth") == size["width"]
             rail = bounding_box(page, "#rail")["y"]
             for name in COMMON_BETS:

@@ -21,7 +21,7 @@ PAGE_TEXTS_JS = """async ([state, overrides]) => {
   const { msUntil } = await import("/lib/api.js");
   const { buildGame, withPendingBets } = await import("/screens/table/model.js");
   const { nextStep } = await import("/screens/table/next_step.js");
-  const { statusTexts } = await import("/screens/table/stickman.js");
+  const { countdownOf, statusOf } = await import("/screens/table/stickman.js");
   const { TEXT } = await import("/screens/table/texts.js");
   const { fill } = await import("/lib/format.js");
   for (const field of ["roll_allowed_ms", "due_ms"])
@@ -29,7 +29,11 @@ PAGE_TEXTS_JS = """async ([state, overrides]) => {
   const game = { ...buildGame(state), ...overrides };
   game.displayedBets = withPendingBets(game, {});
   const [key, values] = nextStep(game, { chip: 5, ...overrides });
-  return [...statusTexts(game), ...TEXT.step[key].map((text) => fill(text, values))];
+  const { headline, result, hint } = statusOf(game);
+  const { kind, seconds } = countdownOf(game) ?? {};
+  const countdown = kind ? fill(TEXT.countdown[kind][1], { s: seconds }) : "";
+  const status = [headline, `${result} ${hint}`.trim(), countdown];
+  return [...status, ...TEXT.step[key].map((text) => fill(text, values))];
 }"""
 """Returns the fields of `PageTexts`. The view's deadlines are milliseconds from now."""
 
@@ -90,14 +94,14 @@ def test_hint_shows_loss_before_sitting_out_notice(texts: GetTexts) -> None:
     assert texts(sitting_out).hint == "You’re sitting out. Bet to rejoin."
     assert (
         texts(replace(sitting_out, recent_rolls=(LOSING_ROLL,))).hint
-        == "You lost 60 chips. You’re sitting out. Bet to rejoin."
+        == "You lost 60. Bet to rejoin."
     )
-    assert texts(replace(TABLE, recent_rolls=(LOSING_ROLL,))).hint == "You lost 60 chips."
+    assert texts(replace(TABLE, recent_rolls=(LOSING_ROLL,))).hint == "You lost 60. The point is 6."
 
 
 def test_disconnected_page_shows_reconnecting_and_no_countdown(texts: GetTexts) -> None:
     soon = replace(TABLE, due_ms=4_500)
-    assert "5s" in texts(soon).countdown
+    assert "5 seconds" in texts(soon).countdown
     lost = texts(soon, connectionError="down", disconnectedAt=10**9)
     assert (lost.countdown, lost.headline, lost.caption) == (
         "", "Reconnecting…", "No need to reload"
@@ -116,13 +120,15 @@ def test_next_shooter_is_not_named_while_it_could_still_change(texts: GetTexts) 
     come_out = replace(TABLE, board=(0, *TABLE.board[1:]), recent_rolls=SEVEN_OUT, shooter=1)
     tentative = replace(come_out, shooter_tentative=True)
     assert texts(tentative)[:2] == ("Seven out!", "Place your bets.")
-    assert texts(come_out)[:2] == ("Seven out!", "You’re the new shooter.")
-    assert texts(replace(tentative, recent_rolls=())).headline == "Come-out roll. Bets up!"
-    assert texts(replace(tentative, board=TABLE.board)).headline == "The point is 6."
+    assert texts(come_out)[:2] == ("Seven out!", "You have the dice.")
+    assert texts(replace(tentative, recent_rolls=())).headline == "Coming out!"
 
 
 def test_countdown_shows_the_automatic_roll_and_a_pause_replaces_it(texts: GetTexts) -> None:
-    assert texts(replace(TABLE, due_ms=4_500)).countdown == "Auto-roll in 5s."
+    assert texts(replace(TABLE, due_ms=4_500)).countdown == "Auto-roll in 5 seconds"
+    betting = replace(TABLE, roll_allowed_ms=14_900, due_ms=29_900)
+    assert texts(betting).countdown == "15 seconds to bet"
+    assert [texts(replace(TABLE, due_ms=ms)).countdown for ms in (61_500, -500)] == ["", ""]
     paused = replace(TABLE, me=0, paused=True, roll_allowed_ms=1_500)
     assert texts(paused)[:3] == (
         "Paused: nobody was playing.",
@@ -147,37 +153,6 @@ def test_come_bet_is_suggested_when_point_is_on_and_layout_is_empty(texts: GetTe
     assert texts(empty)[3:] == ("Bet 5 on Come", "Place a bet to roll")
     # Another player has bet.
     assert texts(replace(empty, roll_allowed_ms=1_500)).step == "You’re ready"
-
-
-PLAYER_STATUSES_JS = """async (state) => {
-  const { drawStage } = await import("/screens/table/stage.js");
-  const { buildGame } = await import("/screens/table/model.js");
-  drawStage({ ...buildGame(state), displayedBets: {}, rollValidity: new Map() }, null);
-  return [...document.querySelectorAll("#players small")].map((label) => {
-    const { x, y, width, height } = label.getBoundingClientRect();
-    const isVisible = document.elementFromPoint(x + width / 2, y + height / 2) === label;
-    return isVisible ? label.textContent : "";
-  });
-}"""
-
-
-def test_phone_shows_status_of_all_eight_players(static_page: Page) -> None:
-    sitting_out = replace(CARLA, sits_out=True)
-    more = tuple(replace(CARLA, name=f"guest {n}") for n in range(4))
-    view = replace(TABLE, players=(ANNA, BEN, replace(CARLA, ready=True), sitting_out, *more))
-    assert static_page.evaluate(PLAYER_STATUSES_JS, page_state(view)) == [
-        "shooter", "betting", "ready", "sits out", *["betting"] * 4
-    ]  # fmt: skip
-    # The shooter is listed first, and a tentative shooter does not change the order.
-    assert static_page.evaluate(PLAYER_STATUSES_JS, page_state(replace(view, shooter=1)))[:2] == [
-        "shooter",
-        "ready",
-    ]
-    tentative = replace(view, shooter_tentative=True)
-    assert static_page.evaluate(PLAYER_STATUSES_JS, page_state(tentative))[:2] == [
-        "betting",
-        "ready",
-    ]
 
 
 TAP_GUARD_JS = """async (changes) => {
@@ -210,7 +185,7 @@ def test_page_shows_the_notice_about_different_versions_only_while_there_is_one(
     script = """async (state) => {
       const { buildGame } = await import("/screens/table/model.js");
       const pageState = { displayedBets: {}, rollValidity: new Map() };
-      (await import("/screens/table/stage.js")).drawStage({ ...buildGame(state), ...pageState }, () => {});
+      (await import("/screens/table/stage.js")).drawStage({ ...buildGame(state), ...pageState });
     }"""
     for text, shown in (("versions differ", "Versions differ."), ("", "")):
         static_page.evaluate(script, page_state(replace(TABLE, version_text=text)))

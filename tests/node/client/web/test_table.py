@@ -54,23 +54,6 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     expect(page.locator(".verify-result")).to_contain_text("The roll checks out.")
 
 
-def test_countdown_appears_only_in_last_seconds_before_automatic_roll(page: Page) -> None:
-    sit(page)
-    script = """async () => {
-      const { msUntil } = await import("/lib/api.js");
-      const { drawStage } = await import("/screens/table/stage.js");
-      const { buildGame } = await import("/screens/table/model.js");
-      const headers = { Authorization: `Bearer ${sessionStorage.getItem("secret")}` };
-      const game = buildGame(await (await fetch("/api/v1/table", { headers })).json());
-      return [61_500, 7_500, -500].map((ms) => {
-        const dueMs = ms - msUntil(0);
-        drawStage({ ...game, dueMs, displayedBets: {}, rollValidity: new Map() }, null);
-        return document.querySelector("#countdown").textContent;
-      });
-    }"""
-    assert page.evaluate(script) == ["", "Auto-roll in 8s.", ""]
-
-
 def test_owner_page_reports_expired_link_when_server_stays_unreachable(page: Page) -> None:
     sit(page)
     expect(page.locator(".trust")).to_contain_text("Anna is the house here")

@@ -15,7 +15,7 @@ export const retryDelay = () => new Promise((resolve) => setTimeout(resolve, RET
 const linkedInvite = new URLSearchParams(location.hash.slice(1)).get("invite");
 if (linkedInvite !== null) {
   sessionStorage.setItem("invite", linkedInvite);
-  history.replaceState(null, "", location.pathname);
+  history.replaceState(null, "", location.pathname + location.search);
 } else if (location.hash) sessionStorage.setItem("secret", location.hash.slice(1));
 
 /** The guest invite from the QR code, or "" if the guest typed the address. */
@@ -30,6 +30,9 @@ export function setGuestInvite(invite) {
 const secret = sessionStorage.getItem("secret") ?? "";
 /** True if the viewer is the player who runs the node. Every other viewer is a guest. */
 export const isOwner = Boolean(secret);
+/** The query with which the page shows the table without controls. */
+export const BIG_SCREEN_QUERY = "?view=big-screen";
+export const isBigScreen = location.search === BIG_SCREEN_QUERY;
 // A new fragment holds a different token or invite, and browsers do not reload for it.
 addEventListener("hashchange", () => location.reload());
 
@@ -182,6 +185,7 @@ export const reconnect = () => controller.abort();
  * Return false if tabs cannot reach each other.
  */
 function claimSeat(onReplaced) {
+  if (isBigScreen) return; // It only watches, so it runs beside the tab that plays.
   try {
     const tabs = new BroadcastChannel("seat");
     tabs.postMessage("taken");

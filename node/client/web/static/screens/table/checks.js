@@ -5,7 +5,7 @@ import { redraw } from "../../lib/dom.js";
 import { game } from "../../lib/store.js";
 import { verifyAccepted, verifyRoll } from "../../verify/verify.js";
 import { receipt } from "./betting.js";
-import { HISTORY_ROLLS } from "./stage.js";
+import { HISTORY_ROLLS } from "./history.js";
 import { TEXT } from "./texts.js";
 
 export let rollValidity = new Map(); // By roll number: true, false, or null if the proof is unavailable.

@@ -1,44 +1,59 @@
-/** @file Draws the betting areas. */
+/** @file Draws the betting areas with everyone's chips. */
 
+import { isBigScreen } from "../../lib/api.js";
 import { $, h, patch } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
-import { initial } from "../../lib/player.js";
+import { die } from "../../lib/icons.js";
 import { localStorage } from "../../lib/storage.js";
 import { qrFigure } from "../manage/manage.js";
 import { moreBetGroups } from "./bet_sheets.js";
-import { areaOf, BOX_NUMBERS, lineOddsBet } from "./model.js";
+import { betsOf, chipRow, describeStakes, stakesOn } from "./chips.js";
+import { areaOf, lineOddsBet } from "./model.js";
 import { blockedReason, closedReason, describeBet, isTurnedAway } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
 export const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
 const FIELD_NUMBERS = [2, 3, 4, 9, 10, 11, 12];
-export const wideScreen = matchMedia("(min-width: 1160px)");
+const HARD_NUMBERS = [4, 6, 8, 10];
+const ONE_ROLL_BETS = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
+const SIDE_COMBINATIONS = ["horn", "ce", "hilo"];
+/** The bets that lie in the lane under a number, each with its odds. */
+const LANE_BETS = { come: "odds", dontcome: "layodds", put: "putodds" };
+/** How many of the bets outside the main felt the big screen shows at a craps table. */
+const BIG_SCREEN_OTHER_BETS = 3;
 
-/** Return the chips on a betting area: the viewer's stakes, then the other players' initials. */
-function areaChips(game, pending, name) {
-  const myChips = Object.entries(game.displayedBets)
-    .filter(([bet]) => areaOf(bet) === name)
-    .map(([bet, chips]) => {
-      const prefix =
-        bet === name ? "" : bet.startsWith("dont") ? "D" : bet.startsWith("come") ? "C" : "+";
-      return h(
-        "b",
-        { class: pending[bet] ? "my-chip pending" : "my-chip" },
-        prefix && h("i", prefix),
-        chips.toLocaleString("en"),
-      );
-    });
-  const others = game.otherBets[name] ?? [];
-  const capacity = /^(place|hard)/.test(name) ? (myChips.length ? 1 : 2) : name === "field" ? 2 : 3;
-  const visible = others.length > capacity ? capacity - 1 : capacity;
-  return h(
-    "span.chips",
-    myChips,
-    others.slice(0, visible).map(([player]) => h("span.other-chip", initial(player))),
-    others.length > visible && h("span.other-chip", `+${others.length - visible}`),
-  );
+export const wideScreen = matchMedia("(min-width: 1160px)");
+export const smallScreen = matchMedia("(max-width: 359px), (max-height: 739px)");
+
+/** How many chips fit on a betting area: [small phone, phone, computer, big screen]. */
+const ROOM = {
+  place: [2, 4, 5, 4],
+  lane: [1, 2, 2, 2],
+  pass: [3, 4, 5, 6],
+  come: [3, 4, 5, 4],
+  dont: [3, 4, 5, 2],
+  dontcome: [1, 2, 3, 2],
+  field: [2, 3, 4, 2],
+  odds: [2, 3, 4, 4],
+  more: [1, 1, 2, 2],
+  other: [1, 2, 2, 2],
+};
+
+function roomOn(kind) {
+  const size = isBigScreen ? 3 : wideScreen.matches ? 2 : smallScreen.matches ? 0 : 1;
+  return (ROOM[kind] ?? ROOM.other)[size];
 }
+
+/** Return a button with a label for screen readers, or a plain box on the big screen. */
+function control(className, attributes, labelParts, ...children) {
+  if (isBigScreen) return h("div", { class: className, id: attributes.id }, children);
+  const label = labelParts.filter(Boolean).join(", ");
+  return h("button", { class: className, "aria-label": label, ...attributes }, children);
+}
+
+const winBadge = (won) =>
+  Boolean(won) && h("span", { class: won < 0 ? "won lost" : "won" }, signed(won));
 
 /** Return the button for a betting area, or null if the table does not offer the bet. */
 export function betButton(game, pending, name, label, extra) {
@@ -46,41 +61,33 @@ export function betButton(game, pending, name, label, extra) {
   if (!area) return null;
   const [title] = describeBet(game, name);
   const reason = closedReason(game, name);
-  const chips = game.displayedBets[name];
   const won = game.rolling ? 0 : game.winnings[name];
-  const isPoint = name === `place ${game.point}`;
   // Use the first ratio of a list such as "1:1 on 3,4,9,10,11, 2:1 on 2, 2:1 on 12".
   const payout = area.pays.split(/[ ,]/)[0];
-  const ariaParts = [
-    title,
-    payout && fill(TEXT.pays, { payout }),
-    chips && fill(TEXT.yourBet, { n: chips }),
-    pending[name] && TEXT.pending,
-    reason,
-    won && signed(won),
-  ];
+  // The felt has one area for line odds. The other side's odds lie with their line bet.
+  const oddsName = { pass: "odds", dont: "lay" }[name];
+  const stakes = stakesOn(game, pending, name, oddsName === lineOddsBet(game) ? "" : oddsName);
   const kind = name === "lay" ? "odds" : name.split(" ")[0];
   const hasMyChips = Object.keys(game.displayedBets).some((bet) => areaOf(bet) === name);
-  const className = ["bet", kind, isPoint && "point", hasMyChips && "has-chips"]
-    .filter(Boolean)
-    .join(" ");
-  return h(
-    "button",
+  return control(
+    `bet ${kind}${hasMyChips ? " has-chips" : ""}`,
     {
-      class: className,
       id: `bet-${name.replaceAll(" ", "-")}`,
       "data-bet": name,
       "aria-disabled": reason ? "true" : null,
-      "aria-label": ariaParts.filter(Boolean).join(", "),
     },
-    isPoint && h("span.puck", TEXT.on),
+    [
+      title,
+      payout && fill(TEXT.pays, { payout }),
+      ...describeStakes(stakes),
+      reason,
+      won && signed(won),
+    ],
     h("span.name", label ?? title),
     extra,
-    !(won && name.startsWith("place")) &&
-      payout &&
-      h("span.pay", payoutLabel(name, payout, area.pays)),
-    areaChips(game, pending, name),
-    won && h("span", { class: won < 0 ? "won lost" : "won" }, signed(won)),
+    payout && h("span.pay", payoutLabel(name, payout, area.pays)),
+    chipRow(stakes, roomOn(kind)),
+    winBadge(won),
   );
 }
 
@@ -89,6 +96,125 @@ function payoutLabel(name, payout, allPayouts) {
   if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
   const bonus = name === "field" && allPayouts.match(/([\d:]+) on 12$/)?.[1];
   return bonus ? fill(TEXT.paysField, { payout, bonus }) : fill(TEXT.pays, { payout });
+}
+
+/** Return a number's box: the Place bet, and below it the lane to which Come bets travel. */
+function numberBox(game, pending, n) {
+  const stakes = Object.entries(LANE_BETS).flatMap(([flat, odds]) =>
+    stakesOn(game, pending, `${flat} ${n}`, `${odds} ${n}`),
+  );
+  const hasMyChips = stakes.some(({ player }) => player.me);
+  // A chip with odds is as wide as two without.
+  const isWide = stakes.some(({ odds, offersOdds, mark }) => odds || offersOdds || mark);
+  const lane = control(
+    "lane",
+    { id: `lane-${n}`, "data-lane": n, tabindex: hasMyChips ? null : -1 },
+    [fill(TEXT.lane[hasMyChips ? 1 : 0], { n }), ...describeStakes(stakes)],
+    stakes.length ? chipRow(stakes, isWide ? 1 : roomOn("lane")) : h("small", TEXT.bets.come[0]),
+  );
+  const isPoint = n === game.point;
+  return h(
+    isPoint ? "div.box point" : "div.box",
+    betButton(game, pending, `place ${n}`, n),
+    lane,
+    isPoint && h("span.puck", { "aria-hidden": "true" }, TEXT.on),
+  );
+}
+
+const FIELD_NUMBERS_ROW = h(
+  "span.field-numbers",
+  FIELD_NUMBERS.map((n) => h(n === 2 || n === 12 ? "span.double" : "span", n)),
+);
+
+/** Return the main felt of a craps table. A crapless table has ten numbers and no Don't bets. */
+function crapsLayout(game, pending, onMoreBets) {
+  const bet = (name, extra) => betButton(game, pending, name, null, extra);
+  const [come, dontCome, dont] = [bet("come"), bet("dontcome"), bet("dont")];
+  const field = bet("field", FIELD_NUMBERS_ROW);
+  const line = [bet("pass"), bet(lineOddsBet(game))];
+  let rows;
+  if (isBigScreen) {
+    const others = otherBetsInAction(game).slice(0, BIG_SCREEN_OTHER_BETS);
+    rows = [[come, dontCome, field], line, [dont, ...others.map((name) => bet(name))]];
+  } else {
+    const more = moreBetsButton(game, pending, onMoreBets);
+    rows = dont ? [[come, dontCome], [field], line, [dont, more]] : [[come, more], [field], line];
+  }
+  return h(
+    "div.layout",
+    h(
+      game.pointNumbers.length > 6 ? "div.numbers ten" : "div.numbers",
+      game.pointNumbers.map((n) => numberBox(game, pending, n)),
+    ),
+    rows.filter((row) => row.some(Boolean)).map((row) => h("div", row)),
+  );
+}
+
+/** Return the names of the bets on the main felt. All others are under "More bets". */
+export const mainFeltBets = (game) =>
+  new Set([...game.pointNumbers.map((n) => `place ${n}`), ...MAIN_BETS, lineOddsBet(game)]);
+
+/** Return the names of the bets that have chips but no area on the main felt, largest first. */
+function otherBetsInAction(game) {
+  const drawn = mainFeltBets(game).add("odds").add("lay");
+  const totals = new Map();
+  for (const player of game.players)
+    for (const [name, chips] of Object.entries(player.stakes))
+      if (!drawn.has(areaOf(name))) totals.set(name, (totals.get(name) ?? 0) + chips);
+  return [...totals].sort(([, a], [, b]) => b - a).map(([name]) => name);
+}
+
+/** Return the "More bets" button, with each player's total on the bets that only it leads to. */
+function moreBetsButton(game, pending, onclick) {
+  const drawn = mainFeltBets(game).add("odds").add("lay");
+  if (wideScreen.matches)
+    for (const name of [...HARD_NUMBERS.map((n) => `hard ${n}`), ...ONE_ROLL_BETS]) drawn.add(name);
+  const isHidden = (name) => !drawn.has(areaOf(name));
+  const sum = (amounts) =>
+    Object.entries(amounts).reduce((total, [name, n]) => total + (isHidden(name) ? n : 0), 0);
+  const isPending = Object.keys(pending).some(isHidden);
+  const stakes = game.players
+    .map((player) => ({
+      player,
+      chips: sum(betsOf(game, player)),
+      isPending: player.me && isPending,
+    }))
+    .filter(({ chips }) => chips);
+  const won = game.rolling ? 0 : sum(game.winnings);
+  return control(
+    blockedReason(game) ? "bet more idle" : "bet more",
+    { id: "more", onclick },
+    [TEXT.moreBets[0], ...describeStakes(stakes), won && signed(won)],
+    h("span.name", TEXT.moreBets[0]),
+    h("span.pay", TEXT.moreBets[wideScreen.matches ? 2 : 1]),
+    chipRow(stakes, roomOn("more")),
+    winBadge(won),
+  );
+}
+
+/** Return the hardways and the one-roll bets, which a computer shows beside the felt. */
+function sideGroups(game, pending) {
+  const combinationButton = ({ name, title, closed_reason: reason }) =>
+    h(
+      "button.bet",
+      { "data-combination": name, "aria-disabled": reason || blockedReason(game) ? "true" : null },
+      h("span.name", title),
+      h("span.pay", TEXT.combinationNumbers[name]),
+    );
+  const groups = {
+    hard: HARD_NUMBERS.map((n) => betButton(game, pending, `hard ${n}`, [die(n / 2), die(n / 2)])),
+    "one-roll": [
+      ...ONE_ROLL_BETS.map((name) => betButton(game, pending, name)),
+      ...(game.combinations ?? [])
+        .filter(({ name }) => SIDE_COMBINATIONS.includes(name))
+        .map(combinationButton),
+    ],
+  };
+  return Object.entries(groups)
+    .filter(([, buttons]) => buttons.some(Boolean))
+    .map(([key, buttons]) =>
+      h(`section.group ${key}`, h("h2", TEXT.groups[key]), h("div", buttons)),
+    );
 }
 
 /** Draw the betting areas, or the join form or QR code that replaces them before play starts. */
@@ -109,66 +235,7 @@ export function drawFelt(game, pending, onMoreBets, onAskRestore) {
     patch($("side"));
     return;
   }
-  if (!game.hasPuck) {
-    patch($("felt"), moreBetGroups(game, pending, "h2"));
-    patch($("side"));
-    return;
-  }
-  const bet = (name, label, extra) => betButton(game, pending, name, label, extra);
-  const odds = bet(lineOddsBet(game));
-  const numbers = BOX_NUMBERS.map((n) => bet(`place ${n}`, n));
-  const fieldNumbers = h(
-    "span.field-numbers",
-    FIELD_NUMBERS.map((n) => h(n === 2 || n === 12 ? "span.double" : "span", n)),
-  );
-  const moreButton = h(
-    "button",
-    { class: blockedReason(game) ? "bet more idle" : "bet more", id: "more", onclick: onMoreBets },
-    h("span.name", TEXT.moreBets[0]),
-    h("span.pay", TEXT.moreBets[1]),
-    moreBetsTotals(game),
-  );
-  patch(
-    $("felt"),
-    wideScreen.matches
-      ? [
-          bet("dontcome"),
-          numbers,
-          bet("come"),
-          bet("field", null, fieldNumbers),
-          bet("dont"),
-          bet("pass"),
-          odds,
-        ]
-      : [
-          numbers,
-          bet("come"),
-          bet("dontcome"),
-          bet("field", null, fieldNumbers),
-          bet("pass"),
-          odds,
-          bet("dont"),
-          moreButton,
-        ],
-  );
-  patch($("side"), wideScreen.matches && moreBetGroups(game, pending, "h2"));
-}
-
-/** Return the names of the bets on the main felt. All others are under "More bets". */
-export const mainFeltBets = (game) =>
-  new Set([...BOX_NUMBERS.map((n) => `place ${n}`), ...MAIN_BETS, lineOddsBet(game)]);
-
-/** Return the badges for the viewer's total stake and winnings under "More bets". */
-function moreBetsTotals(game) {
-  const mainBets = mainFeltBets(game);
-  const sum = (amounts) =>
-    Object.entries(amounts).reduce(
-      (subtotal, [name, n]) => subtotal + (mainBets.has(areaOf(name)) ? 0 : n),
-      0,
-    );
-  const [staked, won] = [sum(game.displayedBets), game.rolling ? 0 : sum(game.winnings)];
-  return [
-    staked > 0 && h("span.chips", h("b.my-chip", staked.toLocaleString("en"))),
-    won !== 0 && h("span", { class: won < 0 ? "won lost" : "won" }, signed(won)),
-  ];
+  const groups = () => h("div.groups", moreBetGroups(game, pending, "h2"));
+  patch($("felt"), game.hasPuck ? crapsLayout(game, pending, onMoreBets) : groups());
+  patch($("side"), game.hasPuck && wideScreen.matches && !isBigScreen && sideGroups(game, pending));
 }

@@ -1,10 +1,11 @@
-/** @file Describes one roll: its payouts, and the secrets from which its dice can be recomputed. */
+/** @file The history of rolls: who won what, and the secrets from which the dice came. */
 
-import { request } from "../../lib/api.js";
+import { isBigScreen, request } from "../../lib/api.js";
 import { openSheet, refreshSheet } from "../../lib/dialog.js";
-import { h } from "../../lib/dom.js";
+import { $, h, patch } from "../../lib/dom.js";
 import { fill, formatList, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
+import { initial, seatClass } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
 import {
   diceFromProof,
@@ -14,9 +15,46 @@ import {
   toHex,
 } from "../../verify/proof.js";
 import { verifyRoll } from "../../verify/verify.js";
-import { total } from "./model.js";
+import { rollCall, total } from "./calls.js";
 import { describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
+
+/** How many rolls the strip above the felt shows. The page verifies each of them. */
+export const HISTORY_ROLLS = isBigScreen ? 12 : 7;
+
+/** Draw the strip of recent rolls. */
+export function drawHistory(game) {
+  const rollItem = ({ number, dice, outcome }) => {
+    const isVerified = game.rollValidity.get(number);
+    const attributes = {
+      class: isVerified ? `${outcome} verified` : outcome,
+      title: isVerified && TEXT.verified,
+      onclick: !isBigScreen && (() => openRollSheet(number)),
+    };
+    if (isBigScreen) return h("li", attributes, smallDice(dice), total(dice));
+    // Only the latest roll is a tab stop. Its sheet has buttons that lead to the other rolls.
+    const label = { "aria-label": fill(TEXT.rollSheet.open, { n: total(dice) }) };
+    return h(
+      "li",
+      attributes,
+      number === game.rolls ? h("button", label, total(dice)) : total(dice),
+    );
+  };
+  patch($("history"), game.recentRolls.slice(-HISTORY_ROLLS).map(rollItem));
+}
+
+const smallDice = (dice) =>
+  h(
+    "span.small-dice",
+    dice.map((n) => die(n)),
+  );
+
+/** Return [player index, net] for each player who won or lost on a roll, largest win first. */
+export function netsOf({ payouts }) {
+  const nets = new Map();
+  for (const { player, chips } of payouts) nets.set(player, (nets.get(player) ?? 0) + chips);
+  return [...nets].filter(([, net]) => net).sort(([, a], [, b]) => b - a);
+}
 
 const proofCache = new Map(); // Keyed by table id and request path.
 
@@ -138,9 +176,34 @@ export function payoutSection(game, number) {
 
 let selectedRoll = 0; // The number of the roll that the roll sheet shows.
 
-export function openRollSheet(number) {
+function openRollSheet(number) {
   selectedRoll = number;
   openSheet(rollSheet);
+}
+
+/** Return the recent rolls with each player's result, newest first. A tap selects a roll. */
+function rollList() {
+  const result = ([index, net]) =>
+    h(
+      "b",
+      { class: `other-chip ${seatClass(index)}`, title: game.names[index] },
+      h("i", { "aria-hidden": "true" }, initial(game.names[index])),
+      h("span.visually-hidden", `${game.names[index]} `),
+      signed(net),
+    );
+  const rollItem = (roll) => {
+    const select = () => {
+      selectedRoll = roll.number;
+      refreshSheet();
+    };
+    const attributes = { onclick: select, "aria-current": roll.number === selectedRoll && "true" };
+    const results = h("span.chips", netsOf(roll).map(result));
+    return h(
+      "li",
+      h("button", attributes, smallDice(roll.dice), h("span", rollCall(roll)), results),
+    );
+  };
+  return [h("h3", TEXT.history), h("ol.roll-list", game.recentRolls.map(rollItem).reverse())];
 }
 
 function rollSheet() {
@@ -160,6 +223,7 @@ function rollSheet() {
   return [
     title,
     payouts,
+    rollList(),
     fairnessSection(game, selectedRoll, refreshSheet),
     h("div.row", navButton("earlier", -1), navButton("later", 1)),
   ];

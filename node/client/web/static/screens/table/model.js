@@ -6,10 +6,9 @@
  */
 
 import { isOwner, guestInvite as linkedInvite } from "../../lib/api.js";
+import { outcomesOf } from "./calls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
-const sum = (values) => values.reduce((a, b) => a + b, 0);
-export const total = (dice) => sum(dice);
 
 /** Return the game model for a `PageState` (docs/openapi.json). */
 export function buildGame({
@@ -32,6 +31,10 @@ export function buildGame({
   const players = view.players
     .map((player, index) => ({
       name: player.name,
+      index,
+      stack: player.bought_in + player.net,
+      net: player.net,
+      stakes: Object.fromEntries(player.bets.map((bet) => [bet.name, bet.stake])),
       me: index === view.me,
       status: playerStatus(
         player,
@@ -48,8 +51,9 @@ export function buildGame({
   const lastRoll = view.recent_rolls.at(-1);
   const hasPuck = game === "craps";
   const pointNumbers = areas
-    .filter((area) => area.name.startsWith("place "))
+    .filter((area) => hasPuck && area.name.startsWith("place "))
     .map((area) => area.number);
+  const outcomes = outcomesOf(view.recent_rolls, pointNumbers, point);
   const bets = me ? me.bets : [];
   return {
     table: view.table,
@@ -89,10 +93,9 @@ export function buildGame({
     view,
     rolling: view.session >= 0 && !view.betting && !view.ended,
     point,
-    recentDice: view.recent_rolls.map((roll) => roll.dice),
-    recentRolls: view.recent_rolls.map((roll) => ({ ...roll, game })),
-    decision:
-      lastRoll && !point && hasPuck ? passLineDecision(view.recent_rolls, pointNumbers) : null,
+    pointNumbers,
+    recentRolls: view.recent_rolls.map((roll, i) => ({ ...roll, game, outcome: outcomes[i] })),
+    decision: lastRoll && !point && hasPuck ? outcomes.at(-1) : null,
     winnings: lastRoll ? winningsByArea(lastRoll, view.me) : {},
     shooter:
       shooterIndex < 0
@@ -182,27 +185,6 @@ export function areaOf(name) {
   return number && ["come", "dontcome", "odds", "layodds", "put", "putodds"].includes(word)
     ? `place ${number}`
     : name;
-}
-
-/**
- * Classify the last roll, given that the puck is off after it.
- *
- * @returns {?string} "sevenOut", "made", "natural" or "craps". Null if `rolls` does not go back far
- *   enough to show whether there was a point.
- */
-function passLineDecision(rolls, pointNumbers) {
-  const totals = rolls.map((roll) => total(roll.dice));
-  const lastTotal = totals.pop();
-  // The puck is off after any 7 and before the first roll, so the point can be traced from there.
-  const lastSeven = totals.lastIndexOf(7);
-  if (lastSeven < 0 && rolls[0].number !== 1) return null;
-  let point = 0;
-  for (const rolled of totals.slice(lastSeven + 1)) {
-    if (!point && pointNumbers.includes(rolled)) point = rolled;
-    else if (rolled === point) point = 0;
-  }
-  if (point) return lastTotal === 7 ? "sevenOut" : "made";
-  return lastTotal === 7 || lastTotal === 11 ? "natural" : "craps";
 }
 
 /**

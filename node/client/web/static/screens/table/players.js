@@ -1,30 +1,57 @@
-/** @file Draws the list of players. */
+/** @file Draws each player's color, status, stack and net result. */
 
-import { $, h, patch } from "../../lib/dom.js";
-import { initial } from "../../lib/player.js";
+import { isBigScreen } from "../../lib/api.js";
+import { $, h, patch, redraw } from "../../lib/dom.js";
+import { chips, signed } from "../../lib/format.js";
+import { die } from "../../lib/icons.js";
+import { avatar, seatClass } from "../../lib/player.js";
 import { TEXT } from "./texts.js";
 
-let firstPlayerName; // The most recent shooter, who is listed first until there is a new one.
+const PLAYERS_WITHOUT_SCROLLING = 8;
 
+/** The index of the player whose bets are highlighted on the felt, or -1. */
+export let highlightedIndex = -1;
+
+function toggleHighlight(index) {
+  highlightedIndex = index === highlightedIndex ? -1 : index;
+  redraw();
+}
+
+/** Draw the players in seat order. The big screen lists them by net result. */
 export function drawPlayers(game) {
-  firstPlayerName =
-    game.players.find((player) => player.status === "shooter")?.name ?? firstPlayerName;
-  const first = Math.max(
-    0,
-    game.players.findIndex((player) => player.name === firstPlayerName),
-  );
-  const seats = [...game.players.slice(first), ...game.players.slice(0, first)];
-  $("players").className = seats.length > 4 ? "many" : "";
-  const seatItem = ({ name, me, status }) =>
+  if (!game.players.some((player) => player.index === highlightedIndex)) highlightedIndex = -1;
+  const isCrowded = game.players.length > PLAYERS_WITHOUT_SCROLLING;
+  const players = [...game.players];
+  if (isBigScreen) players.sort((a, b) => b.net - a.net);
+  else if (isCrowded) players.sort((a, b) => b.me - a.me);
+  $("players").className = isCrowded ? "crowded" : "";
+  patch($("players"), players.map(playerItem));
+}
+
+function playerItem({ name, index, me, status, stack, net }) {
+  const shownName = me ? TEXT.you : name;
+  const statusText = (me && TEXT.myStatus[status]) || TEXT.playerStatus[status];
+  const content = [
+    avatar(name, index),
     h(
-      "li",
-      { class: status + (me ? " me" : "") },
-      h("b", initial(name)),
-      h(
-        "span",
-        me ? TEXT.you : name,
-        h("small", (me && TEXT.myStatus[status]) || TEXT.playerStatus[status]),
-      ),
-    );
-  patch($("players"), seats.map(seatItem));
+      "span.player-name",
+      h("b", shownName),
+      status === "shooter" && die(5),
+      h("small", statusText),
+    ),
+    h("span.player-stack", chips(stack)),
+    h("span", { class: `player-net ${net > 0 ? "up" : net < 0 ? "down" : ""}` }, signed(net)),
+  ];
+  const button = {
+    title: `${name}: ${TEXT.highlightBets}`,
+    "aria-pressed": String(index === highlightedIndex),
+    onclick: () => toggleHighlight(index),
+  };
+  // The stripes of a repeated color would be behind the text, so only the avatar has them.
+  const [color] = seatClass(index).split(" ");
+  return h(
+    "li",
+    { class: `${color} ${status}${me ? " me" : ""}` },
+    isBigScreen ? h("div", content) : h("button", button, content),
+  );
 }

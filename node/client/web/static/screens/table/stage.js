@@ -1,43 +1,84 @@
-/** @file Draws the status, the dice, the puck and the recent rolls. */
+/** @file Draws the stickman's call, the dice and the puck, and plays the cues. */
 
+import { isBigScreen, msUntil } from "../../lib/api.js";
+import { cue } from "../../lib/cues.js";
 import { $, h, patch } from "../../lib/dom.js";
-import { fill, formatList } from "../../lib/format.js";
+import { formatList } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { total } from "./model.js";
+import { drawHistory } from "./history.js";
 import { drawPlayers } from "./players.js";
-import { statusTexts } from "./stickman.js";
+import { countdownOf, statusOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
-export const HISTORY_ROLLS = 7;
 const DICE_ANIMATION_MS = 600;
-let announcedRoll = -1;
+export const LAST_SECONDS = 3;
+
+/** What the previous call of `drawStage` showed. Cues announce the changes. */
+let shown = null;
 let lastRollAt = 0;
 
-/** Draw the stage. `onOpenRoll` is called with the number of a roll when it is tapped. */
-export function drawStage(game, onOpenRoll) {
+/** Draw everything above the felt. */
+export function drawStage(game) {
+  const status = statusOf(game);
+  const before = shown?.chain === game.chain ? shown : null;
+  shown = {
+    chain: game.chain,
+    rolls: game.rolls,
+    turn: turnOf(game),
+    seconds: countdownOf(game)?.seconds,
+  };
+  const isNewRoll = before?.rolls !== game.rolls;
+  document.body.className = game.scene ? `scene ${game.scene}` : "";
+  $("table").classList.toggle("my-turn", Boolean(shown.turn));
+  drawStatus(game, status, isNewRoll);
+  drawDice(game, isNewRoll);
+  drawHistory(game);
+  drawPlayers(game);
+  // The big screen is silent, because it often runs on the same computer as a player's tab.
+  if (before && !isBigScreen) playCues(game, status, before);
+}
+
+/** Return "" if the viewer is not the shooter, "awaited" if the others wait, or else "shooter". */
+function turnOf(game) {
+  if (!game.shooter?.me || game.isShooterTentative || game.hasEnded) return "";
+  const others = game.players.filter((player) => !player.me);
+  const isTimeUp = game.rollAllowedMs > 0 && msUntil(game.rollAllowedMs) <= 0;
+  const isAwaited = others.length > 0 && (isTimeUp || others.every((player) => player.isReady));
+  return isAwaited && !game.rolling && !game.isPaused ? "awaited" : "shooter";
+}
+
+function playCues(game, { net }, before) {
+  if (game.rolls > before.rolls) {
+    cue("roll");
+    const result = net > 0 ? "win" : game.decision === "sevenOut" ? "sevenOut" : "";
+    if (result) setTimeout(() => cue(result), DICE_ANIMATION_MS);
+  }
+  if (shown.turn !== before.turn && (!before.turn || shown.turn === "awaited")) cue("turn");
+  const hasToAct = game.isSeated && (!game.isReady || shown.turn);
+  if (hasToAct && shown.seconds !== before.seconds && shown.seconds <= LAST_SECONDS) cue("tick");
+}
+
+function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   $("versions").hidden = !game.versionNotice;
   $("versions").textContent = `${game.versionNotice}.`.replace(/^./, (c) => c.toUpperCase());
-  const [headline, hint, countdown] = statusTexts(game);
+  $("status").className = isCall ? "call" : "";
   // Screen readers must announce a new roll even if the text is unchanged.
-  const isNewRoll = announcedRoll !== game.rolls;
-  announcedRoll = game.rolls;
+  if (isNewRoll || $("headline").textContent !== headline)
+    $("headline").textContent = document.title = headline;
+  if (!isNewRoll && $("hint").textContent === `${result} ${hint}`) return;
+  const emphasis = document.createElement("b");
+  emphasis.className = net < 0 ? "down" : "";
+  emphasis.textContent = result;
+  $("hint").replaceChildren(emphasis, ` ${hint}`);
+}
+
+function drawDice(game, isNewRoll) {
   if (isNewRoll) {
     // Skip the animation when rolls arrive faster than it can play.
     $("dice").classList.toggle("quick", performance.now() - lastRollAt < DICE_ANIMATION_MS);
     lastRollAt = performance.now();
   }
-  if (isNewRoll || $("headline").textContent !== headline)
-    $("headline").textContent = document.title = headline;
-  if (isNewRoll || $("hint").textContent !== hint) $("hint").textContent = hint;
-  // The countdown replaces the hint only visually. A screen reader would announce every second.
-  $("countdown").textContent = countdown;
-  $("status").className = countdown && "counting-down";
-  document.body.className = game.scene ? `scene ${game.scene}` : game.hasPuck ? "" : "no-puck";
-  document.body.dataset.net = String(
-    game.rolling ? 0 : Math.sign(Object.values(game.winnings).reduce((a, b) => a + b, 0)),
-  );
-  const placeholder = game.scene === "join" ? [5, 2] : game.hasPuck ? [0, 0] : [0, 0, 0];
-  const dice = game.recentDice.at(-1) ?? placeholder;
+  const dice = game.recentRolls.at(-1)?.dice ?? (game.hasPuck ? [0, 0] : [0, 0, 0]);
   // The ids change with each roll, so the elements are recreated and their animation restarts.
   patch(
     $("dice"),
@@ -48,35 +89,9 @@ export function drawStage(game, onOpenRoll) {
   $("puck").className = game.point ? "is-on" : "";
   patch(
     $("puck"),
-    h("b", game.point ? TEXT.on : TEXT.off),
-    h("span", game.point ? `${TEXT.point} ${game.point}` : TEXT.noPoint),
+    game.hasPuck && [
+      h("b", game.point ? TEXT.on : TEXT.off),
+      h("span", game.point ? `${TEXT.point} ${game.point}` : TEXT.noPoint),
+    ],
   );
-  $("history").setAttribute("aria-label", TEXT.history);
-  patch(
-    $("history"),
-    game.recentRolls.slice(-HISTORY_ROLLS).map(({ number, dice }) => {
-      const isVerified = game.rollValidity.get(number);
-      const className = [game.hasPuck && total(dice) === 7 && "seven", isVerified && "verified"]
-        .filter(Boolean)
-        .join(" ");
-      const attributes = {
-        class: className || null,
-        title: isVerified && TEXT.verified,
-        onclick: () => onOpenRoll(number),
-      };
-      // Only the latest roll is a tab stop. Its sheet has buttons that lead to the other rolls.
-      return number === game.rolls
-        ? h(
-            "li",
-            attributes,
-            h(
-              "button",
-              { "aria-label": fill(TEXT.rollSheet.open, { n: total(dice) }) },
-              total(dice),
-            ),
-          )
-        : h("li", attributes, total(dice));
-    }),
-  );
-  drawPlayers(game);
 }

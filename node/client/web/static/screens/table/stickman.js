@@ -1,68 +1,96 @@
-/** @file Chooses the status text from the game model. No DOM access. */
+/** @file Chooses the status text and the countdown from the game model. No DOM access. */
 
-import { msUntil } from "../../lib/api.js";
+import { isBigScreen, msUntil } from "../../lib/api.js";
 import { fill, formatList } from "../../lib/format.js";
-import { total } from "./model.js";
-import { blockedReason, isExpired, isTurnedAway } from "./next_step.js";
+import { stickmanCall } from "./calls.js";
+import { isExpired, isTurnedAway } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
-const COUNTDOWN_SECONDS = 10; // A deadline is shown only during its last seconds.
+const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its last seconds.
 const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name comes first.
 
 const shorten = (terms) =>
   terms.length > TERMS_SHOWN ? [...terms.slice(0, TERMS_SHOWN), "…"] : terms;
 
-/** Return [headline, hint, countdown] for the status area. The last two may be empty. */
-export function statusTexts(game) {
+/**
+ * Return the texts above the felt.
+ *
+ * @returns {{headline: string, result: string, hint: string, net: number, isCall: boolean}}
+ *   `result` states `net`, the viewer's win or loss on the last roll, or is "". `isCall` is true if
+ *   the headline is a stickman's call with a hint that fits on one line.
+ */
+export function statusOf(game) {
+  const amounts = game.rolling || game.connectionError ? [] : Object.values(game.winnings);
+  const net = amounts.reduce((a, b) => a + b, 0);
+  const resultText = TEXT.hint[net > 0 ? "won" : net ? "lost" : "even"];
+  const result = amounts.length ? fill(resultText, { n: Math.abs(net) }) : "";
+  const key = noticeKey(game);
+  const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
+  // These sentences stay until the viewer's first bet or the first roll of the next game.
+  if (game.cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length) {
+    const sentences = game.isSeated ? game.cashedOut : [hint, ...game.cashedOut];
+    return { headline, result: "", hint: sentences.join(" "), net, isCall: false };
+  }
+  return { headline, result: game.isPaused ? "" : result, hint, net, isCall: !key };
+}
+
+const callOf = (game) =>
+  stickmanCall({
+    ...game,
+    lastRoll: game.recentRolls.at(-1),
+    hasNewShooter: Boolean(game.shooterChange),
+  });
+
+/** Return the sentence below the call. It is shorter if it shares its line with a `result`. */
+function hintOf(game, result) {
+  if (game.rolling) return TEXT.hint.noMoreBets;
   // A tentative shooter is not named, because another player's bet may still take the dice.
   const shooter = game.isShooterTentative ? null : game.shooter;
-  const isMyRoll = Boolean(shooter?.me);
-  const stillBetting = playersStillBetting(game);
-  const key = statusKey(game, shooter, stillBetting);
-  const name =
-    key === "paused"
-      ? formatList(game.waitingFor)
-      : key === "ready"
-        ? formatList(stillBetting)
-        : shooter?.name;
-  const last = game.recentDice.length ? total(game.recentDice.at(-1)) : 0;
+  const values = { name: shooter?.name, n: game.point };
+  if (game.sitsOut && !shooter?.me) return TEXT.hint[result ? "betToRejoin" : "sittingOut"];
+  if (game.shooterChange) {
+    const { reason, previous } = game.shooterChange;
+    return fill(TEXT.shooterChange[reason], { previous: previous.me ? TEXT.you : previous.name });
+  }
+  if (game.point) {
+    const lineBet = game.myBets.pass ? "pass" : game.myBets.dont && "dontPass";
+    if (lineBet && !result) return fill(TEXT.hint[lineBet], values);
+    if (game.recentRolls.at(-1)?.outcome !== "pointSet") return fill(TEXT.hint.point, values);
+  }
+  if (!shooter) return TEXT.hint.placeBets;
+  const verb = game.decision && game.decision !== "sevenOut" ? "keepsDice" : "hasDice";
+  return fill(TEXT.hint[shooter.me ? `${verb}Me` : verb], values);
+}
+
+/** Return [headline, hint] for a key in `TEXT.status`. */
+function noticeTexts(game, key) {
   const [request] = game.joinRequests;
   const values = {
     host: game.host,
     pausedBy: game.pausedBy,
     approvals: request?.approvals,
     needed: request?.needed,
-    name: name ?? "",
+    name: formatList(game.waitingFor),
     terms: shorten(game.changedTerms ?? []).join(", "),
     returningName: game.returningName,
-    n: game.decision ? last : game.point,
-    last,
   };
-  let [headline, hint] = TEXT.status[key].map((text) => fill(text, values));
-  const s = Math.ceil(msUntil(key === "ready" ? game.rollAllowedMs : game.dueMs) / 1000);
-  const isPlaying = game.isSeated && !blockedReason(game);
-  const isCountingDown = s > 0 && s <= COUNTDOWN_SECONDS && isPlaying;
-  const countdown = isCountingDown
-    ? fill(TEXT.countdown[key] ?? TEXT.countdown.autoRoll, { s })
-    : "";
-  if (key.startsWith("point")) {
-    if (shooter && last !== game.point) headline = fill(TEXT.pointStillOn, values);
-    if (game.myBets.pass || game.myBets.dont)
-      hint = fill(TEXT.hint[game.myBets.pass ? "pass" : "dontPass"], values);
-  }
-  if (!game.hasPuck && last && key.startsWith("nextRoll"))
-    headline = `${fill(TEXT.rolled, values)} ${headline}`;
-  // These sentences stay until the viewer's first bet or the first roll of the next game.
-  if (game.cashedOut.length && !game.connectionError && !Object.keys(game.myBets).length)
-    return [headline, `${game.isSeated ? "" : hint} ${game.cashedOut.join(" ")}`.trim(), countdown];
-  if (game.isPaused) return [headline, hint, ""];
-  const result = resultText(game);
-  if (isPlaying && game.sitsOut && !isMyRoll) hint = TEXT.hint.sittingOut;
-  else if (isPlaying && game.shooterChange) {
-    const { reason, previous } = game.shooterChange;
-    hint = fill(TEXT.shooterChange[reason], { previous: previous.me ? TEXT.you : previous.name });
-  } else if (result && !game.decision) hint = "";
-  return [headline, `${result} ${hint}`.trim(), countdown];
+  return TEXT.status[key].map((text) => fill(text, values));
+}
+
+/**
+ * Return the running countdown, or null: first the time to bet, then the last seconds before the
+ * automatic roll. `deadline` is in milliseconds on the table's clock.
+ *
+ * @returns {?{kind: "betting" | "autoRoll", seconds: number, deadline: number}}
+ */
+export function countdownOf(game) {
+  const isStopped = game.isPaused || game.rolling || game.hasEnded || game.waitingFor.length;
+  if (isStopped || game.connectionError || game.isInOtherTab) return null;
+  const isBetting = msUntil(game.rollAllowedMs) > 0;
+  const deadline = isBetting ? game.rollAllowedMs : game.dueMs;
+  const seconds = Math.ceil(msUntil(deadline) / 1000);
+  if (!deadline || seconds <= 0 || (!isBetting && seconds > AUTO_ROLL_SECONDS)) return null;
+  return { kind: isBetting ? "betting" : "autoRoll", seconds, deadline };
 }
 
 /** Return the names of the other players who are neither ready, sitting out, nor the shooter. */
@@ -84,17 +112,8 @@ export function rollWaitText(game) {
     : "";
 }
 
-/** Return the text for the viewer's net win or loss on the last roll, or "" if there is none. */
-function resultText(game) {
-  const amounts = Object.values(game.winnings);
-  if (!amounts.length || game.rolling || game.connectionError) return "";
-  const net = amounts.reduce((a, b) => a + b, 0);
-  return fill(TEXT.hint[net > 0 ? "won" : net ? "lost" : "even"], { n: Math.abs(net) });
-}
-
-/** Return the key in `TEXT.status` that describes the table now. */
-function statusKey(game, shooter, stillBetting) {
-  const suffix = shooter?.me ? "Me" : "";
+/** Return the key in `TEXT.status` of the notice that replaces the call, or "" during play. */
+function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
   if (game.hasEnded) return "ended";
@@ -105,16 +124,10 @@ function statusKey(game, shooter, stillBetting) {
   if (isTurnedAway(game)) return game.isLocked ? "locked" : "full";
   if (game.isReturning) return game.changedTerms?.length ? "newRules" : "returning";
   if (game.scene) return game.scene;
-  if (!game.isMember) return "syncing";
+  if (!game.isMember && !isBigScreen) return "syncing";
   if (game.waitingFor.length) return "paused";
   if (game.session < 0) return "empty";
-  if (game.rolling) return "rolling";
+  if (game.rolling) return "";
   if (game.isPaused) return game.pausedBy ? "pausedByPlayer" : "pausedIdle";
-  if (!game.isSeated) return "watching";
-  if (game.decision && shooter) return game.decision + suffix;
-  if (game.decision === "sevenOut") return "sevenOutNoShooter";
-  if (game.isReady && stillBetting.length && msUntil(game.rollAllowedMs) > 0) return "ready";
-  if (!game.hasPuck) return shooter ? `nextRoll${suffix}` : "nextRollNoShooter";
-  if (!shooter) return game.point ? "pointNoShooter" : "comeOutNoShooter";
-  return (game.point ? "point" : "comeOut") + suffix;
+  return game.isSeated || isBigScreen ? "" : "watching";
 }

@@ -1,6 +1,6 @@
 /** @file The table screen: follows the table's state and draws its parts. */
 
-import { hasFailedOver, isOwner, msUntil, subscribe } from "../../lib/api.js";
+import { hasFailedOver, isBigScreen, isOwner, msUntil, subscribe } from "../../lib/api.js";
 import { closeSheet, openSheet, toast } from "../../lib/dialog.js";
 import { $, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
@@ -17,14 +17,14 @@ import {
   pending,
   startBettingRound,
 } from "./betting.js";
+import { drawBigScreen } from "./big_screen.js";
 import {
   cancelVerifiedRedraw,
   resetRollValidity,
   rollValidity,
   verifyRecentRolls,
 } from "./checks.js";
-import { drawFelt, wideScreen } from "./felt.js";
-import { openRollSheet } from "./history.js";
+import { drawFelt, smallScreen, wideScreen } from "./felt.js";
 import { buildGame, detectShooterChange, withPendingBets } from "./model.js";
 import { drawRail, performStep } from "./rail.js";
 import { drawStage } from "./stage.js";
@@ -45,12 +45,14 @@ export function updateModel() {
   if (remaining.length)
     countdownTimer = setTimeout(redraw, Math.min(...remaining.map((ms) => ms % SECOND_MS)) + 1);
   game.displayedBets = withPendingBets(game, pending);
+  game.hasBetSinceRoll = hasBetSinceRoll;
 }
 
 export function drawTable() {
-  drawStage(game, openRollSheet);
+  drawStage(game);
   drawFelt(game, pending, () => openSheet(moreBetsSheet));
-  drawRail();
+  if (isBigScreen) drawBigScreen();
+  else drawRail();
 }
 
 export let pageHost = ""; // The player whose computer served this page.
@@ -73,9 +75,9 @@ function forgetTable() {
 
 /** Follow the table's state until the page closes. `onDisconnect` is called after each failure. */
 export async function connect(onDisconnect) {
-  wideScreen.addEventListener("change", () => game && redraw());
+  for (const size of [smallScreen, wideScreen])
+    size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
-  $("felt").setAttribute("aria-label", TEXT.felt);
   if (!isOwner) await guest.loadSeat((message) => message && ($("hint").textContent = message));
 
   subscribe(

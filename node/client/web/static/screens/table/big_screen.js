@@ -1,0 +1,153 @@
+/**
+ * @file The big screen: the table without controls, for a TV or a computer that everyone can see.
+ *
+ * It only watches. It loads no key, sends no operation, and leaves the seat to the player's tab.
+ */
+
+import { BIG_SCREEN_QUERY, subscribe } from "../../lib/api.js";
+import { $, h, patch, redraw } from "../../lib/dom.js";
+import { fill, signed } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
+import { avatar } from "../../lib/player.js";
+import { game, setGame } from "../../lib/store.js";
+import { resetRollValidity, rollValidity, verifyRecentRolls } from "./checks.js";
+import { netsOf } from "./history.js";
+import { buildGame, detectShooterChange } from "./model.js";
+import { LAST_SECONDS } from "./stage.js";
+import { countdownOf } from "./stickman.js";
+import { TEXT } from "./texts.js";
+
+// The size for which big_screen.css is written.
+const WIDTH_PX = 1280;
+const HEIGHT_PX = 800;
+
+/** Return the button that opens the big screen. The new tab inherits the token or the invite. */
+export const bigScreenButton = () =>
+  h(
+    "button.icon-button",
+    {
+      "aria-label": TEXT.bigScreen.open,
+      title: TEXT.bigScreen.open,
+      onclick: () => window.open(location.pathname + BIG_SCREEN_QUERY),
+    },
+    icon("tv"),
+  );
+
+/** Move the table's parts to their places on the big screen, and remove the controls. */
+function arrangePage() {
+  const create = (tag, id) => Object.assign(document.createElement(tag), { id });
+  const aside = create("aside", "standings");
+  aside.append(create("header", "table-name"), $("players"), create("div", "join-code"));
+  $("status").append(create("ul", "winners"));
+  $("stage").append(Object.assign(create("div", "countdown"), { role: "timer" }));
+  $("table").append($("history"), aside);
+  $("table").classList.add("big-screen");
+  for (const id of ["bar", "recent", "seats", "side", "rail"]) $(id).hidden = true;
+  document.querySelector("meta[name=viewport]").setAttribute("content", `width=${WIDTH_PX}`);
+  const fit = () =>
+    $("table").style.setProperty(
+      "zoom",
+      String(Math.min(innerWidth / WIDTH_PX, innerHeight / HEIGHT_PX)),
+    );
+  addEventListener("resize", fit);
+  fit();
+}
+
+/** Follow the table's state as a spectator. `onDisconnect` is called after each failure. */
+export function connectBigScreen(onDisconnect) {
+  arrangePage();
+  [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
+  subscribe(
+    () => "",
+    (state) => {
+      const before = state.chain === game?.chain ? game : null;
+      const view = { ...state.view, me: -1, join_requests: [] };
+      if (before?.session !== view.session || before.rolls > view.rolls) resetRollValidity();
+      setGame({
+        ...buildGame({ ...state, view }),
+        scene: "",
+        cashedOut: [],
+        rollValidity,
+        verificationFailed: before?.verificationFailed,
+      });
+      game.shooterChange = detectShooterChange(game, before);
+      redraw();
+      verifyRecentRolls();
+    },
+    (message) => {
+      onDisconnect();
+      if (!game) return;
+      game.connectionError = message || TEXT.blocked.disconnected;
+      game.disconnectedAt ??= performance.now();
+      redraw();
+    },
+    () => {},
+  );
+}
+
+/** Draw the parts that only the big screen has: the countdown, the winners and the QR code. */
+export function drawBigScreen() {
+  drawCountdown(countdownOf(game));
+  const lastRoll = game.recentRolls.at(-1);
+  const showsRoll = lastRoll && !game.rolling && $("status").className === "call";
+  const winner = ([index, net]) => h("li", avatar(game.names[index], index), signed(net));
+  patch(
+    $("winners"),
+    showsRoll &&
+      netsOf(lastRoll)
+        .filter(([, net]) => net > 0)
+        .map(winner),
+  );
+  const shooter = game.shooter && !game.isShooterTentative && game.shooter.name;
+  patch(
+    $("table-name"),
+    h("h2", game.table),
+    game.verificationFailed
+      ? h("p.down", { role: "alert" }, TEXT.trust.failed.join(" "))
+      : h(
+          "p.lead",
+          fill(TEXT.bigScreen[shooter ? "shooter" : "rolls"], { name: shooter, n: game.rolls + 1 }),
+        ),
+  );
+  const { guestAddress: address, guestInvite: invite } = game;
+  patch(
+    $("join-code"),
+    address &&
+      !game.isLocked &&
+      h(
+        "figure",
+        h("img", { src: `guests.svg?${new URLSearchParams({ invite, address })}`, alt: "" }),
+        h("figcaption", h("b", TEXT.bigScreen.scan), address),
+      ),
+  );
+}
+
+let ring = { deadline: 0, fullSeconds: 0 };
+
+/** Draw the seconds that are left, in a ring that was full when their deadline first appeared. */
+function drawCountdown(countdown) {
+  const element = $("countdown");
+  element.hidden = !countdown;
+  if (!countdown) return;
+  const { kind, seconds, deadline } = countdown;
+  if (deadline !== ring.deadline) ring = { deadline, fullSeconds: seconds };
+  const [caption, label] = TEXT.countdown[kind];
+  const circle = { cx: 20, cy: 20, r: 18 };
+  element.className = seconds <= LAST_SECONDS ? "last-seconds" : "";
+  element.setAttribute("aria-label", fill(label, { s: seconds }));
+  patch(
+    element,
+    h(
+      "svg",
+      { viewBox: "0 0 40 40", "aria-hidden": "true" },
+      h("circle", circle),
+      h("circle", {
+        ...circle,
+        pathLength: ring.fullSeconds,
+        "stroke-dasharray": `${seconds} 9999`,
+      }),
+    ),
+    h("b", seconds),
+    h("span", caption),
+  );
+}

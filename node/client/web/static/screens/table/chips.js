@@ -1,0 +1,130 @@
+/** @file Draws all players' chips on one betting area. */
+
+import { isBigScreen } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { fill, chips as formatChips } from "../../lib/format.js";
+import { initial, seatClass } from "../../lib/player.js";
+import { highlightedIndex } from "./players.js";
+import { TEXT } from "./texts.js";
+
+const COMPACT = new Intl.NumberFormat("en", { notation: "compact" });
+const STAKES_SPOKEN = 8;
+
+/** Format a stake in at most four characters, such as "250" or "1.2K". */
+const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
+
+/**
+ * One player's chips on a betting area.
+ *
+ * @typedef {object} Stake
+ * @property {{name: string, index: number, me: boolean}} player
+ * @property {number} chips
+ * @property {number} [odds] The odds behind the bet.
+ * @property {string} [mark] A short label, such as "DC" or "OFF".
+ * @property {boolean} [isPending] The table has not confirmed the amount yet.
+ * @property {boolean} [offersOdds] The viewer has no odds on this bet, and could add them.
+ */
+
+/** Return a player's stakes by bet name. The viewer's include the pending changes. */
+export const betsOf = (game, player) => (player.me ? game.displayedBets : player.stakes);
+
+/**
+ * Return every player's stake on the bet `name`, with the bet `oddsName` as its odds.
+ *
+ * @returns {Stake[]}
+ */
+export function stakesOn(game, pending, name, oddsName = "") {
+  return game.players
+    .filter((player) => betsOf(game, player)[name])
+    .map((player) => {
+      const { [name]: chips, [oddsName]: odds } = betsOf(game, player);
+      const mark = name.startsWith("dontcome ") ? TEXT.dontComeMark : "";
+      if (!player.me) return { player, chips, odds, mark };
+      return {
+        player,
+        chips,
+        odds,
+        mark: game.betControls?.get(name)?.is_working === false ? TEXT.off : mark,
+        isPending: Boolean(pending[name] || pending[oddsName]),
+        offersOdds: !odds && name.includes(" ") && game.areas.get(oddsName)?.closed_reason === "",
+      };
+    });
+}
+
+/**
+ * Return the chips for `stakes`: those of the highlighted player, the viewer's, then the others'.
+ *
+ * @param {Stake[]} stakes
+ * @param {number} room How many chips fit. Further chips fold into three dots.
+ */
+export function chipRow(stakes, room) {
+  const rank = ({ player }) => (player.index === highlightedIndex ? 0 : player.me ? 1 : 2);
+  const sorted = [...stakes].sort((a, b) => rank(a) - rank(b));
+  const isCrowded = stakes.length > room;
+  if (isBigScreen) {
+    // Nobody can tap to see the rest, so a crowded area first switches to the smaller tags.
+    const tags = sorted.slice(0, 2 * room).map(tag);
+    return h(
+      "span.chips",
+      isCrowded ? tags : sorted.map(largeChip),
+      stakes.length > 2 * room && DOTS,
+    );
+  }
+  const shown = isCrowded ? sorted.slice(0, Math.max(1, room - 1)) : sorted;
+  return h(
+    "span.chips",
+    shown.map((stake) => (stake.player.me ? largeChip(stake) : tag(stake))),
+    isCrowded && room > 1 && DOTS,
+  );
+}
+
+const DOTS = h("b.folded", "···");
+
+/** Return the classes for a player's color, and for the highlighting of one player's bets. */
+function colorClass({ index }) {
+  const emphasis = index === highlightedIndex ? " highlighted" : " dimmed";
+  return seatClass(index) + (highlightedIndex < 0 ? "" : emphasis);
+}
+
+/** @param {Stake} stake */
+function largeChip({ player, chips, odds, mark, isPending, offersOdds }) {
+  const label = [isBigScreen && initial(player.name), mark].filter(Boolean).join(" ");
+  const chip = h(
+    "b",
+    { class: `my-chip ${isPending ? "pending " : ""}${colorClass(player)}` },
+    label && h("i", label),
+    shortAmount(chips),
+  );
+  if (!odds && !offersOdds) return chip;
+  return h(
+    "span",
+    { class: `with-odds ${odds ? "" : "offer "}${colorClass(player)}` },
+    chip,
+    odds ? `+${shortAmount(odds)}` : TEXT.oddsOffer,
+  );
+}
+
+/** @param {Stake} stake */
+const tag = ({ player, chips, odds, mark }) =>
+  h(
+    "b",
+    { class: `other-chip ${colorClass(player)}`, title: player.name },
+    h("i", initial(player.name)),
+    `${mark ? `${mark} ` : ""}${shortAmount(chips)}${odds ? `+${shortAmount(odds)}` : ""}`,
+  );
+
+/**
+ * Return the stakes as phrases for a screen reader, the viewer's first.
+ *
+ * @param {Stake[]} stakes
+ */
+export const describeStakes = (stakes) =>
+  [...stakes]
+    .sort((a, b) => Number(b.player.me) - Number(a.player.me))
+    .slice(0, STAKES_SPOKEN)
+    .flatMap(({ player, chips, odds, mark, isPending }) => [
+      player.me ? fill(TEXT.yourBet, { n: chips }) : `${player.name}: ${formatChips(chips)}`,
+      mark === TEXT.dontComeMark ? TEXT.bets.dontcome[0] : mark,
+      odds && fill(TEXT.withOdds, { n: odds }),
+      isPending && TEXT.pending,
+    ]);
