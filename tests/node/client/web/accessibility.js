@@ -22,6 +22,23 @@ const focusStyles = (control) =>
     .map((style) => [style.outlineStyle, style.outlineColor, style.boxShadow, style.borderColor])
     .join();
 
+/** Return true if a control has an outline with less than 3:1 contrast to the color behind it. */
+function hasFaintOutline(control) {
+  const { outlineStyle, outlineColor, outlineOffset } = getComputedStyle(control);
+  if (outlineStyle !== "solid") return false;
+  const pixel = canvas(1, 1);
+  const paint = (color) => {
+    Object.assign(pixel, { fillStyle: color }).fillRect(0, 0, 1, 1);
+    return luminance([...pixel.getImageData(0, 0, 1, 1).data.slice(0, 3)]) + 0.05;
+  };
+  const layers = parseFloat(outlineOffset) < 0 ? [control] : [];
+  for (let parent = control.parentElement; parent; parent = parent.parentElement)
+    layers.unshift(parent);
+  const colors = ["white", ...layers.map((layer) => getComputedStyle(layer).backgroundColor)];
+  const ratio = colors.map(paint).at(-1) / paint(outlineColor);
+  return Math.max(ratio, 1 / ratio) < 3;
+}
+
 function checkKeyboard() {
   const problems = [];
   const checked = new Set();
@@ -46,7 +63,7 @@ function checkKeyboard() {
     const isInTabOrder = element.tabIndex >= 0 || element.closest(ARROW_KEY_GROUPS);
     if (document.activeElement !== element || !isInTabOrder)
       problems.push(`keyboard: Tab does not reach ${describe(element)}`);
-    else if (focusStyles(element) === unfocused)
+    else if (focusStyles(element) === unfocused || hasFaintOutline(element))
       problems.push(`keyboard: the focus is invisible on ${describe(element)}`);
     element.blur();
   }

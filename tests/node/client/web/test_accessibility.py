@@ -8,6 +8,7 @@ FAULTY_PAGE = """<!doctype html><html lang="en"><title>Faults</title>
 <style>
   p { background: linear-gradient(#030, #050); color: white }
   button { margin: 20px; padding: 20px }
+  :focus-visible { outline: 3px solid black; outline-offset: 2px }
   @keyframes spin { to { rotate: 1turn } }
 </style>
 <main><h1>Faults</h1><p>Readable</p><button>Usable</button>
@@ -17,6 +18,7 @@ FAULTY_PAGE = """<!doctype html><html lang="en"><title>Faults</title>
 <p id="clickable" onclick="0">Clickable</p>
 <button id="skipped" tabindex="-1">Skipped</button>
 <button id="unmarked" style="outline: none">Unmarked</button>
+<button id="faint" style="outline-color: #eee">Faint</button>
 <button id="unnamed"></button>
 <div style="width: 2000px; height: 1px"></div>
 """
@@ -25,6 +27,7 @@ PROBLEMS = (
     ("keyboard", "clickable"),
     ("keyboard", "skipped"),
     ("keyboard", "unmarked"),
+    ("keyboard", "faint"),
     ("reflow", "wide"),
     ("button-name", "unnamed"),
     ("contrast", "dim"),

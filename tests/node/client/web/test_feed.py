@@ -1,17 +1,19 @@
-"""The table feed at a real node."""
+"""The page state, and the table feed at a real node."""
 
 from contextlib import aclosing
+from dataclasses import replace
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
 
-from node.client.web.feed import ServedTable, TableFeed
+from node.client.web.feed import ServedTable, TableFeed, game_page_state
 from node.errors import OperatorError
 from node.runtime.control_socket import serve_control
 from node.storage.keystore import Keys
 from node.storage.table_file import rules_of
 from tests.node.runtime.test_guest_admission import ask, make_members, running
+from tests.node.view_fixtures import ANNA, BEN, CARLA, RULES, TABLE
 
 
 def no_store(*_args: object) -> NoReturn:
@@ -37,3 +39,22 @@ async def test_new_guest_is_not_shown_a_shared_view_from_before_they_joined(tmp_
         first = await feed.page_state(guest)
         feed._view = shared_view  # The next update is not due yet.
         assert (await feed.page_state(guest, first.view)).view.own.name == "guest 0"
+
+
+def test_only_the_shooter_may_pass_the_dice_before_a_come_out_to_an_active_player() -> None:
+    view = replace(TABLE, shooter=TABLE.me, board=RULES.opening_board())
+    others_sit_out = (replace(ANNA, sits_out=True), BEN, replace(CARLA, seated=False))
+    assert game_page_state(RULES, view).may_pass_dice
+    for refused in (
+        replace(view, shooter=0),
+        replace(view, board=TABLE.board),
+        replace(view, betting=False),
+        replace(view, players=others_sit_out),
+    ):
+        assert not game_page_state(RULES, refused).may_pass_dice
+
+
+def test_viewer_needs_a_line_bet_only_for_a_come_out_roll() -> None:
+    view = replace(TABLE, players=(ANNA, replace(BEN, bets=())))
+    assert game_page_state(RULES, view).has_shooter_bet
+    assert not game_page_state(RULES, replace(view, board=RULES.opening_board())).has_shooter_bet
