@@ -23,7 +23,7 @@ from node.client.web.lobby import (
 )
 from node.client.web.routes import guest_link
 from node.errors import OperatorError
-from node.game.params import decode_params
+from node.game.params import JoinRule, decode_params
 from node.game.registry import rules_of_table
 from node.group.new_table import table_summary
 from node.network.invite import TABLE_INVITE, Invite
@@ -39,6 +39,7 @@ updates that a flood of requests can cause.
 """
 BROWSE_PAUSE_SECONDS = 1
 """Pause between two searches for nearby tables."""
+NO_PHONES = "Phones cannot join, because this table allows no late arrivals."
 NO_NETWORK = "This computer is not on a network, so phones cannot join."
 
 
@@ -86,7 +87,8 @@ class HostedLobby:
         """Return the lobby as the host sees it, or None before it is open."""
         if self._lobby is None or (view := self._view) is None:
             return None
-        address, invite = self._guest_server.feed.guest_address, self._guest_invite
+        address = "" if self._is_closed else self._guest_server.feed.guest_address
+        invite = self._guest_invite
         computers = self._lobby.requests().items()
         phones = self._guests.with_status("waiting")
         return replace(
@@ -101,12 +103,14 @@ class HostedLobby:
                 *(SeatRequest(guest.id, guest.name, "phone") for guest in phones),
             ),
             notice=(view.version_text and as_sentence(view.version_text))
-            or ("" if address else NO_NETWORK),
+            or ("" if address else NO_PHONES if self._is_closed else NO_NETWORK),
         )
 
     def start(self) -> None:
         """Start the game with the players who have arrived. Raises `OperatorError` if too early."""
-        self._require_open()[0].start()
+        lobby, _ = self._require_open()
+        lobby.set_guests(self._seated_names())  # The joiners approve the guests that they saw.
+        lobby.start()
 
     def decide(self, request_id: str, *, approve: bool) -> None:
         """Approve or decline one of `LobbyState.requests`.
@@ -128,6 +132,8 @@ class HostedLobby:
         if not visit.name:
             self._guests.leave(visit.ticket)
             return LobbyVisitReply(self._public_state(""))
+        if self._is_closed:
+            return LobbyVisitReply(self._public_state(""), refused=NO_PHONES)
         arrival = WaitingGuest(normalize_name(visit.name), address, trio.current_time())
         try:
             guest = self._guests.receive(
@@ -138,6 +144,11 @@ class HostedLobby:
         if guest.status != "seated":
             return LobbyVisitReply(self._public_state(""), guest.status)
         return LobbyVisitReply(self._public_state(guest.name), "seated", invite=self._guest_invite)
+
+    @property
+    def _is_closed(self) -> bool:
+        """True if nobody can join after the start, which is when guests do."""
+        return decode_params(self._require_open()[0].params).join_rule == JoinRule.CLOSED
 
     @property
     def _guest_invite(self) -> str:

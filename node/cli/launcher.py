@@ -8,6 +8,7 @@ because an HTTP handler can be canceled at any time.
 import traceback
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import TypeAlias
 
@@ -18,7 +19,7 @@ from node.cli.app_lobby import HostedLobby, NearbyTables, joined_lobby_state, jo
 from node.cli.demo_table import DemoPlan, demo_directory, open_table, practice_plan, prepare
 from node.cli.init import parse_nickname, player_config, player_keys
 from node.cli.lifecycle import unwrap_operator_error
-from node.cli.play import DEFAULT_SEAT, run_seat
+from node.cli.play import DEFAULT_SEAT, SeatOptions, run_seat
 from node.cli.seating import (
     LocalPlayer,
     NewTable,
@@ -243,7 +244,11 @@ class Launcher:
             return await self._play(player, table, guests)
 
     async def _join(self, player: LocalPlayer, invite: Invite) -> str:
+        seat = DEFAULT_SEAT
+
         def show(view: LobbyView) -> None:
+            nonlocal seat
+            seat = replace(seat, lobby_guests=view.guests)
             if (state := joined_lobby_state(view, player.config.nickname)) is None:
                 self._app.update(stage="joining", lobby=None, progress=joining_progress(view))
             else:
@@ -254,7 +259,7 @@ class Launcher:
             on_change=show, on_wait=lambda text: self._app.update(progress=text),
         )  # fmt: skip
         async with offer_guests(self.server, self._data_dir) as guests:
-            return await self._play(player, table, guests)
+            return await self._play(player, table, guests, seat)
 
     async def _return_to(
         self, player: LocalPlayer, table: Table, invite: Invite | None = None
@@ -269,7 +274,13 @@ class Launcher:
         with suppress(OperatorError):  # Without a network, the game goes on without phones.
             await self.server.start_guest_server(DEFAULT_GUEST_SEATS)
 
-    async def _play(self, player: LocalPlayer, table: Table, guests: GuestServer) -> str:
+    async def _play(
+        self,
+        player: LocalPlayer,
+        table: Table,
+        guests: GuestServer,
+        seat: SeatOptions = DEFAULT_SEAT,
+    ) -> str:
         async def show_table() -> None:
             await _connect(self.server.feed, self._data_dir)
             if guests.feed.guest_address:
@@ -283,7 +294,7 @@ class Launcher:
         update_app_settings(self._data_dir, is_playing=True)
         async with trio.open_nursery() as nursery:
             await run_seat(
-                self._data_dir, table, player.keys, player.config, DEFAULT_SEAT,
+                self._data_dir, table, player.keys, player.config, seat,
                 interactive=False, on_started=partial(nursery.start_soon, show_table),
             )  # fmt: skip
             nursery.cancel_scope.cancel()

@@ -65,6 +65,7 @@ class SeatOptions:
         pace: Seconds between the bot's bets and its roll.
         exit_on_eof: Stop the node when standard input closes.
         admit_all: Approve every request to join. Always true for a bot.
+        lobby_guests: Approve the guests with these names, whom the player saw in the lobby.
         votes: Ask for a vote, so that this node is a validator.
         page_port: Serve the web UI on this loopback port, or on any free one if it is 0.
         guests: The number of seats for players who have only a browser.
@@ -78,6 +79,7 @@ class SeatOptions:
     pace: float
     exit_on_eof: bool
     admit_all: bool
+    lobby_guests: tuple[str, ...] = ()
     votes: bool = True
     page_port: int | None = None
     guests: int | None = None
@@ -357,8 +359,9 @@ def _start_table_tasks(
 ) -> None:
     """Start the tasks that end when the node leaves this table."""
     nursery.start_soon(_request_vote, runtime, seat)
-    if seat.admit_all:
-        nursery.start_soon(_run_until_node_stops, AutoApprover(Control(runtime)).run)
+    if seat.admit_all or seat.lobby_guests:
+        approver = AutoApprover(Control(runtime), None if seat.admit_all else seat.lobby_guests)
+        nursery.start_soon(_run_until_node_stops, approver.run)
     if not seat.bot:  # A bot's table is not advertised, because a bot admits everyone.
         nursery.start_soon(_advertise, runtime, nickname)
         return

@@ -7,7 +7,7 @@ poll.
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import TypeAlias
 
 import msgspec
@@ -45,7 +45,7 @@ from node.replica.mempool import AnyOperation
 from node.runtime.control import GetInvite, NextGame, NodeAccess, SetGuestSeats, wait_for_change
 from node.runtime.events import VIEW_EVENTS, EventSource
 from node.views.players import PlayerSession, players_text
-from node.views.table import TableView
+from node.views.table import JoinRequestView, TableView
 
 log = logging.getLogger(__name__)
 
@@ -323,15 +323,26 @@ def _is_busy(view: TableView) -> bool:
 class AutoApprover:
     """Client that approves requests to join the table, except those of uninvited guests."""
 
-    def __init__(self, node: NodeAccess) -> None:
-        """Create an approver that acts through `node`."""
+    def __init__(self, node: NodeAccess, only_guests: Collection[str] | None = None) -> None:
+        """Create an approver that acts through `node`.
+
+        With `only_guests`, it approves only guests with these names, until each name is taken.
+        """
         self._node = node
+        self._only_guests = None if only_guests is None else set(only_guests)
+
+    def _is_expected(self, request: JoinRequestView) -> bool:
+        return self._only_guests is None or (request.guest and request.name in self._only_guests)
 
     async def run(self) -> None:
         """Approve requests to join until cancelled or until the node stops."""
         async with self._node.watch(*VIEW_EVENTS) as events:
             while True:
                 view = await self._node.view()
+                if self._only_guests is not None:
+                    self._only_guests -= {player.name for player in view.players}
+                    if not self._only_guests:
+                        return
                 # Whatever stack another validator proposes, this client approves only the buy-in.
                 approved = {request.join for request in view.join_requests if request.approved}
                 approvals = [
@@ -339,6 +350,7 @@ class AutoApprover:
                     for request in view.join_requests
                     if not (request.join in approved or request.uninvited or request.replaces)
                     and request.returning_stack is None
+                    and self._is_expected(request)
                 ]
                 if approvals and view.own.votes:
                     await _try_submit(self._node, approvals)

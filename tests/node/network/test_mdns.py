@@ -15,7 +15,7 @@ from consensus.encoding import decode_as
 from node.game.params import JoinRule
 from node.network.admission import NEARBY_REQUESTS_MAX
 from node.network.invite import Invite
-from node.network.lobby import AWAITING_APPROVAL_MAX, OpenLobby
+from node.network.lobby import AWAITING_APPROVAL_MAX, DECLINES_PER_ADDRESS, OpenLobby
 from node.network.lobby_messages import (
     REQUEST_LINGER_SECONDS,
     LobbyFrameType,
@@ -111,6 +111,28 @@ async def test_nearby_player_is_seated_only_after_the_host_approves_its_nickname
         await carla.aclose()
         await lobby.wait_for_pending()
         assert lobby.views[-1].nicknames == ("anna", "ben")
+
+
+@in_virtual_time
+async def test_address_whose_requests_keep_being_declined_needs_the_personal_invite() -> None:
+    async with nearby_lobby() as lobby:
+        strangers = NEWCOMERS[: DECLINES_PER_ADDRESS + 1]
+        links = [await lobby.send_request(keys, f"s{n}") for n, keys in enumerate(strangers)]
+        for link in links:
+            await receive_next(link, LobbyFrameType.WAITING)
+        for count, keys in enumerate(strangers[:-1]):
+            assert len(lobby.host.requests()) == len(strangers) - count
+            lobby.host.decide(keys.identity.public_key, approve=False)
+        assert not lobby.host.requests()
+        for link in (*links, await lobby.send_request(KEYS[1], "ben")):
+            assert "anna declined" in refusal_reason(await receive_until_closed(link))
+
+        lobby.host.set_guests(("Gus",))
+        namesake = await lobby.send_request(KEYS[1], "gus", lobby.host.secret)
+        assert "named gus" in refusal_reason(await receive_until_closed(namesake))
+        ben = await lobby.send_request(KEYS[1], "ben", lobby.host.secret)
+        room = decode_as(await receive_next(ben, LobbyFrameType.ROOM), RoomMessage)
+        assert (room.nicknames, room.guests) == (("anna", "ben"), ("Gus",))
 
 
 @in_virtual_time
