@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from consensus.encoding import encode
 from consensus.protocol.effects import BlockLogged, FinalLogged
@@ -30,7 +31,7 @@ from node.storage.config import DataDir, read_config
 from node.storage.files import lock_data_dir, write_atomic
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, load_keys
-from node.storage.table_file import TABLE_TAG, Table, load_table, member_of
+from node.storage.table_file import TABLE_TAG, Table, load_table, member_of, sign_accept
 from node.storage.watermark import SigningWatermark
 from node.system import IS_WINDOWS
 from tests.node.processes import (
@@ -140,6 +141,20 @@ def test_export_moves_all_tables_and_results_and_refuses_an_archive_without_one(
     assert (current_table(new), new.table_ids()) == (newest, anna.table_ids())
     assert len(ResultStore(new.results, b"").groups()) == 2
     assert watermark_of(new, newest).is_original
+
+
+def test_game_that_its_group_has_continued_is_not_unfinished(
+    anna: DataDir, capsys: pytest.CaptureFixture[str]
+) -> None:
+    old = add_table(anna, "friday", Status.OPEN)
+    descriptor = replace(old.descriptor, nonce=bytes(16))
+    new = Table(descriptor, (sign_accept(load_keys(anna.identity), descriptor),), old.addresses)
+    store_new_table(anna, new)
+    other_group = add_table(anna, "monday", Status.OPEN)
+    games = list_games(anna, ResultStore(anna.results, b""))
+    assert [game.unfinished_table for game in games] == [None, other_group, new]
+    assert run_command(["tables", "--data", str(anna.root)]) == 0
+    assert "  continued  " in capsys.readouterr().out
 
 
 # Deleting a table.

@@ -87,6 +87,7 @@ async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after
     old = (data_dir.require_current().root / STATISTICS_FILE).read_bytes()
     async with running_node(data_dir) as client:
         before, status = await play(client, 2), await client.status()
+        charts = (await client.game_report()).charts
         killed = DataDir(data_dir.root.with_name("killed"))
         shutil.copytree(data_dir.root, killed.root, ignore=shutil.ignore_patterns("*.sock"))
     contents = {
@@ -100,6 +101,9 @@ async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after
         (killed.require_current().root / STATISTICS_FILE).unlink()
     async with running_node(killed) as client:
         after, status_after = await client.view(), await client.status()
+        assert (await client.game_report()).charts == charts
+    assert charts is not None
+    assert (charts.rolls, charts.gaps) == (before.rolls, ())
     assert after.recent_rolls == before.recent_rolls
     assert counters_of(status_after) == counters_of(status)
     assert status_after["fairness"] == status["fairness"]

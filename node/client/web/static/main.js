@@ -1,6 +1,6 @@
 /** @file Entry point of the web UI. Chooses the screen from the state of the app and the game. */
 
-import { isBigScreen, watchApp } from "./lib/api.js";
+import { isBigScreen, isOwner, watchApp } from "./lib/api.js";
 import { keepAwake } from "./lib/cues.js";
 import { refreshSheet } from "./lib/dialog.js";
 import { $, onRedraw, patch } from "./lib/dom.js";
@@ -31,6 +31,8 @@ function draw() {
 
 function onApp(next) {
   const wasAtTable = app?.stage === "table";
+  // A guest keeps the result until the host opens another table.
+  if (game?.hasEnded && !isOwner && ["home", "joining"].includes(next.stage)) return;
   // A reload drops everything that belongs to the table.
   if (wasAtTable && next.stage !== "table") return location.reload();
   setApp(next);

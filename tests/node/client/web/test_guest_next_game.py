@@ -45,7 +45,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         bet_on_field(phone, 5)
         code = phone.evaluate("import('/lib/guest.js').then((guest) => guest.rejoinCode())")
         run_cli("end", *data)
-        shows(phone, "#headline", "Game over.")
+        shows(phone, "#results", "Final stack")
         run_cli("continue", *data)
         shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
         expect(phone.locator("#players .me:not(.watching)")).to_be_visible(timeout=TIMEOUT_MS)
@@ -124,4 +124,4 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
 
         run_cli("leave", *data)
         expect(third.locator(".trust")).to_be_hidden(timeout=TIMEOUT_MS)  # It is disconnected.
-        shows(third, "#headline", "Game over.")
+        shows(third, "#results", "Final stack")

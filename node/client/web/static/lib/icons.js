@@ -40,6 +40,7 @@ const ICONS = {
   back: "M15 5l-7 7 7 7",
   down: "M6 9l6 6 6-6",
   download: "M12 4v11M7.5 11l4.5 4.5 4.5-4.5M5 20h14",
+  chart: "M4 4v16h16M8 15l4-5 3 3 5-7",
   tv: "M3 5h18v12H3zM8 21h8",
   info: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18zM12 11v5M12 8v.1",
 };

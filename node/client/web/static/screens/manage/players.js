@@ -8,6 +8,7 @@ import { icon } from "../../lib/icons.js";
 import { op, submit } from "../../lib/operations.js";
 import { avatar } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
+import { openStandings } from "../results/results.js";
 import { END_GAME, leave, mayModerate, rebuy, vote } from "./actions.js";
 import { openRestore } from "./invite.js";
 import { rejoinSheet } from "./manage.js";
@@ -101,6 +102,7 @@ function tableControls() {
         submit([op.setPaused(!isPaused)]),
       ),
     ],
+    control("chart", WORDS.standings, openStandings, true),
     !isOwner && control("link", WORDS.rejoinCode, () => openSheet(rejoinSheet), true),
     control("leave", WORDS.leave, leave, isOwner || (game.isSeated && isLive())),
     mayModerate() && control("flag", withCount(WORDS.end, END_GAME), () => vote(END_GAME)),

@@ -53,6 +53,7 @@ export const TEXT = {
     restore: "Restore seat",
     isNeeded: "The dice need this computer. To play without {name}, end the game first.",
     rebuy: "Rebuy {n}",
+    standings: "Standings",
     lock: "Lock table",
     unlock: "Unlock",
     pause: "Pause",

@@ -1,4 +1,180 @@
-/** @file The result of a game, and the standings of its group. */
+/** @file The result of a game: the screen at its end, and the sheet for standings and earlier games. */
 
-/** Return the screen, or null if there is no result to show. Called first in every stage. */
-export const render = (_state) => null;
+import { isBigScreen, isOwner, request, retryDelay } from "../../lib/api.js";
+import { openSheet, toast } from "../../lib/dialog.js";
+import { h, redraw } from "../../lib/dom.js";
+import { fill } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
+import { game } from "../../lib/store.js";
+import { playAgain } from "../manage/next_game.js";
+import * as panels from "./panels.js";
+import { TEXT } from "./texts.js";
+
+const ATTEMPTS_MAX = 30;
+const WIDE_MIN_WIDTH = 1000; // From here results.css has two columns.
+
+/** A `ReportReply` (docs/openapi.json), which is loaded on demand and kept if the node stops. */
+class Report {
+  data = null;
+  error = "";
+  #version = null;
+  #drawn = { key: "", nodes: null };
+
+  /** @param {string} id The id of a result or of its table. A guest always gets the current game. */
+  constructor(id) {
+    this.id = id;
+  }
+
+  /** Load the report unless that was done for this `version`. Retry if it is older than `height`. */
+  async load(version, height = 0) {
+    if (version === this.#version) return;
+    this.#version = version;
+    for (let attempt = 0; attempt < ATTEMPTS_MAX && version === this.#version; attempt++) {
+      const reply = await request("GET", `report?result=${encodeURIComponent(this.id)}`);
+      if (version !== this.#version) return;
+      const result = reply.standings?.result;
+      if (result?.height >= height && [result.id, result.chain].includes(this.id)) {
+        this.data = reply;
+        this.#drawn.key = "";
+        return redraw();
+      }
+      this.error = result ? "" : reply.error || TEXT.unreachable;
+      redraw();
+      await retryDelay();
+    }
+    if (version === this.#version) this.#version = null; // The next redraw tries again.
+  }
+
+  /** Return the report's panels. They are built again only if the data or the layout changes. */
+  draw() {
+    const { standings, owner } = this.data;
+    const isAtTable = standings.result.chain === game?.chain;
+    const me = isBigScreen ? "" : isAtTable ? standings.slots[game.myIndex] : owner;
+    const key = `${me} ${innerWidth}`;
+    if (key !== this.#drawn.key) this.#drawn = { key, nodes: drawReport(this.data, me) };
+    return this.#drawn.nodes;
+  }
+}
+
+function drawReport({ standings, charts }, me) {
+  const { result } = standings;
+  const phase = ["ended", "continued"].includes(result.status) ? "final" : "open";
+  const ranking = panels.rankingOf(standings.game, standings.slots, me);
+  const allGames = panels.groupStandings(standings, me);
+  const hasThreeColumns = isBigScreen && allGames; // Nobody can scroll a TV.
+  const wideWidth = hasThreeColumns ? 440 : 652;
+  const chartWidth = innerWidth >= WIDE_MIN_WIDTH ? wideWidth : Math.min(innerWidth, 640) - 48;
+  return [
+    panels.summary(result.name, charts, ranking, phase),
+    TEXT.status[result.status] && h("p.note", TEXT.status[result.status]),
+    panels.decision(result, (choice) => decide(result.id, choice)),
+    h(
+      "div",
+      { class: hasThreeColumns ? "columns three" : "columns" },
+      h(
+        "div",
+        panels.ledger(ranking, phase, standings.game.on_hold),
+        panels.longestHand(charts?.longest_hand, ranking),
+        !hasThreeColumns && allGames,
+      ),
+      h(
+        "div",
+        panels.chartPanels(charts, ranking, chartWidth),
+        !isBigScreen && panels.gameList(standings, openResult),
+      ),
+      hasThreeColumns && h("div", allGames),
+    ),
+  ];
+}
+
+/** Return a ledger from the table's last state, in case the node stops before it sends a report. */
+function drawLastState(error) {
+  const ranking = game.view.players
+    .map(({ name, bought_in, net }, slot) => {
+      const isMe = slot === game.myIndex && !isBigScreen;
+      return { name, bought_in, net, stack: bought_in + net, slot, isMe };
+    })
+    .sort((a, b) => b.net - a.net);
+  return [
+    panels.summary(game.table, null, ranking, "final"),
+    h("p.note", error ? TEXT.noReport : TEXT.loading),
+    game.view.layout > 0 && h("p.note", TEXT.faceValue),
+    h("div.columns", h("div", panels.ledger(ranking, "final", 0))),
+  ];
+}
+
+let decisions = 0; // A decision changes the group's standings in every report.
+
+async function decide(id, choice) {
+  const reply = await request("POST", `results/${id}/${choice}`);
+  if (!reply.result) return toast(reply.error || TEXT.unreachable);
+  decisions++;
+  openResult(reply.result.id);
+}
+
+function downloadButton({ data }) {
+  const onclick = () => {
+    const link = document.createElement("a");
+    const name = data.standings.result.name.toLowerCase().match(/[\p{L}\p{N}]+/gu) ?? ["standings"];
+    link.download = `${name.join("-")}.csv`;
+    link.href = `data:text/csv;charset=utf-8,${encodeURIComponent(data.csv)}`;
+    link.click();
+  };
+  return (
+    data && h("button", { class: "secondary download", onclick }, icon("download"), TEXT.download)
+  );
+}
+
+function openReport(title, report, load) {
+  openSheet(() => {
+    load();
+    const body = report.data
+      ? report.draw()
+      : h("p", { role: "status" }, report.error || TEXT.loading);
+    return [title, h("div.result", body, downloadButton(report))];
+  }, "result-sheet");
+}
+
+/** Show a game's result in a sheet. `id` is that of the result or of its table. No node is needed. */
+export function openResult(id) {
+  const report = new Report(id);
+  openReport(TEXT.result, report, () => report.load(decisions));
+}
+
+/** Show the standings of the current game in a sheet, which follows the rolls. */
+export function openStandings() {
+  const report = new Report(game.chain);
+  openReport(TEXT.standings, report, () =>
+    report.load(`${game.rolls} ${game.hasEnded}`, game.height),
+  );
+}
+
+let finalReport = null;
+
+async function goHome() {
+  const { error } = await request("POST", "app/home");
+  if (error) toast(error);
+}
+
+/** Return the screen if the game has ended, otherwise null. */
+export function render(state) {
+  if (!game?.hasEnded) return null;
+  if (finalReport?.id !== game.chain) finalReport = new Report(game.chain);
+  finalReport.load(decisions, game.height);
+  const saved = isOwner ? TEXT.saved : fill(TEXT.savedAtHost, { host: game.host });
+  return h(
+    "div",
+    { id: "results" },
+    h("main.result", finalReport.data ? finalReport.draw() : drawLastState(finalReport.error)),
+    !isBigScreen &&
+      h(
+        "footer.wood",
+        h("p.saved", icon("check"), saved),
+        state.app.has_home && h("button.secondary", { onclick: goHome }, TEXT.home),
+        downloadButton(finalReport),
+        playAgain(state),
+      ),
+  );
+}
+
+addEventListener("resize", () => document.querySelector(".result") && redraw());

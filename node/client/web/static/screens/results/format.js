@@ -1,0 +1,24 @@
+/** @file Formats the counts, places and times of a result. */
+
+import { chips } from "../../lib/format.js";
+
+const ORDINAL_SUFFIXES = { one: "st", two: "nd", few: "rd", other: "th" };
+
+/** Return "1 roll" or "1,000 rolls". */
+export const counted = (count, noun) => `${chips(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+export const ordinal = (n) =>
+  n + ORDINAL_SUFFIXES[new Intl.PluralRules("en", { type: "ordinal" }).select(n)];
+
+/** Return "1 hr 12 min", or "" for less than half a minute. */
+export function duration(ms) {
+  const minutes = Math.round(ms / 60_000);
+  const parts = [
+    minutes >= 60 && `${Math.floor(minutes / 60)} hr`,
+    minutes % 60 && `${minutes % 60} min`,
+  ];
+  return parts.filter(Boolean).join(" ");
+}
+
+export const date = (ms) =>
+  new Date(ms).toLocaleString("en", { dateStyle: "medium", timeStyle: "short" });

@@ -1,0 +1,230 @@
+/** @file The parts of a result: headline, ledger, longest hand, charts and the group's standings. */
+
+import { h } from "../../lib/dom.js";
+import { chips, fill, formatList, signed } from "../../lib/format.js";
+import { avatar } from "../../lib/player.js";
+import { bankrollChart, diceHistogram } from "./charts.js";
+import { counted, date, duration, ordinal } from "./format.js";
+import { TEXT } from "./texts.js";
+
+const WINNERS_NAMED_MAX = 3;
+const KEY_CHARS = 8; // The digits of the identity key that tell apart two players with one name.
+const GAMES_LISTED_MAX = 30;
+
+const net = (value) =>
+  h("b", { class: `net ${value > 0 ? "up" : value < 0 ? "down" : ""}` }, signed(value));
+
+/** Return the players of a `Standings` with their slot in the shown game (or -1) and `isMe`. */
+export function rankingOf({ players }, slots, myIdentity) {
+  const counts = new Map();
+  for (const { name } of players) counts.set(name, (counts.get(name) ?? 0) + 1);
+  return players.map((player) => ({
+    ...player,
+    name:
+      counts.get(player.name) > 1
+        ? `${player.name} (${player.identity.slice(0, KEY_CHARS)})`
+        : player.name,
+    slot: slots.indexOf(player.identity),
+    isMe: player.identity === myIdentity,
+  }));
+}
+
+function headline(ranking, phase) {
+  const best = ranking[0]?.net ?? 0;
+  const names = ranking.filter((player) => player.net === best).map((player) => player.name);
+  const texts = TEXT.headline[phase];
+  if (best <= 0) return ranking.some((player) => player.net) ? texts.house : texts.even;
+  if (names.length > WINNERS_NAMED_MAX) return fill(texts.many, { count: names.length });
+  return fill(names.length > 1 ? texts.several : texts.one, { names: formatList(names) });
+}
+
+/** Return the game's name, its winner and the viewer's place. `phase` is "final" or "open". */
+export function summary(name, charts, ranking, phase) {
+  const me = ranking.find((player) => player.isMe);
+  const facts = [name, charts && counted(charts.rolls, "roll"), duration(charts?.duration_ms ?? 0)];
+  const place = me && ordinal(1 + ranking.findIndex((player) => player.net === me.net));
+  return h(
+    "div.summary",
+    { role: "status" },
+    h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", headline(ranking, phase))),
+    me &&
+      h(
+        "p.mine",
+        h("span", fill(TEXT.place[phase], { place, count: ranking.length })),
+        net(me.net),
+      ),
+  );
+}
+
+/** Return a table of players. Each of `columns` is [heading, field of a player]. */
+function playerTable(label, ranking, columns, onHold) {
+  const sum = (field) => ranking.reduce((total, player) => total + player[field], 0);
+  const row = (player) =>
+    h(
+      "tr",
+      { class: player.isMe && "me" },
+      h(
+        "th",
+        { scope: "row" },
+        h(
+          "div",
+          avatar(player.name, player.slot),
+          h("span", player.name, player.isMe && TEXT.youMark),
+        ),
+      ),
+      columns.map(([, field]) => h("td", chips(player[field]))),
+      h("td", net(player.net)),
+    );
+  const footer = (title, cells, last) =>
+    h(
+      "tr",
+      h("th", { scope: "row" }, title),
+      cells.map((cell) => h("td", cell)),
+      h("td", last),
+    );
+  const headings = [TEXT.player, ...columns.map(([heading]) => heading), TEXT.net];
+  const totals = columns.map(([, field]) => field !== "games" && chips(sum(field)));
+  return h(
+    "table",
+    { "aria-label": label },
+    h(
+      "thead",
+      h(
+        "tr",
+        headings.map((heading) => h("th", { scope: "col" }, heading)),
+      ),
+    ),
+    h("tbody", ranking.map(row)),
+    h(
+      "tfoot",
+      footer(TEXT.total, totals, net(sum("net"))),
+      onHold > 0 &&
+        footer(
+          TEXT.onHold,
+          columns.map(() => ""),
+          chips(onHold),
+        ),
+    ),
+  );
+}
+
+const panel = (className, title, hint, ...body) =>
+  h(
+    "section",
+    { class: `panel ${className}` },
+    title && h("div.heading", h("h2", title), h("small", hint)),
+    body,
+  );
+
+export function ledger(ranking, phase, onHold) {
+  const columns = [
+    [TEXT.buyIns, "bought_in"],
+    [TEXT.stack[phase], "stack"],
+  ];
+  return panel("ledger", "", "", playerTable(TEXT.ledger, ranking, columns, onHold));
+}
+
+export function longestHand(hand, ranking) {
+  const shooter = hand && ranking.find((player) => player.slot === hand.shooter);
+  if (!shooter) return null;
+  const held = fill(TEXT.heldDice, { name: shooter.name, rolls: counted(hand.rolls, "roll") });
+  return h(
+    "section",
+    { class: "panel longest" },
+    avatar(shooter.name, shooter.slot),
+    h("p", h("small", TEXT.longestHand), h("b", held)),
+    h(
+      "p.points",
+      h("b", hand.points),
+      h("small", TEXT.pointsMade[hand.points === 1 ? "one" : "other"]),
+    ),
+  );
+}
+
+/** Return the two charts for `width` pixels, or a note on why there are none. */
+export function chartPanels(charts, ranking, width) {
+  if (!charts?.rolls) {
+    return panel(
+      "",
+      "",
+      "",
+      h("p.note", charts && !charts.gaps.length ? TEXT.noRolls : TEXT.noCharts),
+    );
+  }
+  const key = (className, label) => [h("i", { class: `key ${className}` }), label];
+  const count = charts.bankrolls.length;
+  return [
+    panel(
+      "",
+      TEXT.bankrolls,
+      [TEXT.bankrollsHint, charts.rebuys.length > 0 && key("rebuy", TEXT.rebuy)],
+      bankrollChart(charts, ranking, width),
+      charts.gaps.length > 0 &&
+        h("p.note", fill(TEXT.gaps, { rolls: counted(charts.rolls, "roll") })),
+      count < ranking.length && h("p.note", fill(TEXT.uncharted, { count })),
+    ),
+    panel(
+      "",
+      TEXT.dice,
+      [key("bar", TEXT.rolled), key("expected", TEXT.expected)],
+      diceHistogram(charts.dice, width),
+    ),
+  ];
+}
+
+/** Return the totals of all games of the group, or null if they equal the ledger. */
+export function groupStandings({ group, history, slots, result }, myIdentity) {
+  if (group.games < 2 && !["waiting", "rejected"].includes(result.state)) return null;
+  const columns = [
+    [TEXT.games, "games"],
+    [TEXT.buyIns, "bought_in"],
+  ];
+  const table = playerTable(
+    TEXT.group,
+    rankingOf(history, slots, myIdentity),
+    columns,
+    history.on_hold,
+  );
+  return panel("all-games", TEXT.group, counted(group.games, "game"), table);
+}
+
+/** Return the group's other games: first those that wait for a decision, then the latest. */
+export function gameList({ results, result: shown }, onOpen) {
+  const isWaiting = (result) => Number(result.state === "waiting");
+  const others = results.filter((result) => result.id !== shown.id).reverse();
+  others.sort((a, b) => isWaiting(b) - isWaiting(a));
+  const item = (result) => {
+    const title = `${result.name} · ${result.time_ms ? date(result.time_ms) : TEXT.notBegun}`;
+    const action = isWaiting(result) ? TEXT.review : TEXT.view;
+    // The id of a running game's result changes with each block, but that of its table does not.
+    const onclick = () => onOpen(result.state === "played" ? result.chain : result.id);
+    return h(
+      "li",
+      h("p.who", h("b", title), h("small", TEXT.state[result.state])),
+      h("button.secondary", { "aria-label": `${action} ${title}`, onclick }, action),
+    );
+  };
+  const list = h("ul.list", others.slice(0, GAMES_LISTED_MAX).map(item));
+  return others.length > 0 && panel("", TEXT.gameList, "", list);
+}
+
+/** Return how far a missed game's result can be trusted, with the buttons that decide on it. */
+export function decision(result, onDecide) {
+  if (result.state === "played") return null;
+  const dice =
+    result.founders === 1 ? TEXT.oneFounder : fill(TEXT.founders, { count: result.founders });
+  const sentences = [
+    fill(TEXT.sender, { name: result.sender || TEXT.someone }),
+    result.verified ? dice : TEXT.unverified,
+    TEXT.state[result.state],
+  ];
+  const button = (choice) =>
+    h("button.secondary", { onclick: () => onDecide(choice) }, TEXT[choice]);
+  return h(
+    "section",
+    { class: "panel decision" },
+    h("p", { role: "status" }, sentences.join(" ")),
+    ["waiting", "rejected"].includes(result.state) && button("confirm"),
+    result.state !== "rejected" && button("reject"),
+  );
+}

@@ -1,0 +1,136 @@
+"""The result of a game in the browser: at its end, during play, and from stored files."""
+
+import random
+import subprocess
+from functools import partial
+from pathlib import Path
+from urllib.parse import urlsplit
+from urllib.request import urlopen
+
+import msgspec
+import trio
+from playwright.sync_api import Page, Route, expect
+
+from node.client.web.http import Request
+from node.client.web.reports import route_reports
+from node.group.result_store import ResultStore, Source
+from node.group.summary import Status
+from node.runtime.saved_statistics import write_statistics
+from node.runtime.statistics import LifetimeCounts, SavedStatistics
+from node.runtime.stored_reports import StoredReports
+from node.storage.config import DataDir
+from node.views.history import GameHistory, Hand
+from tests.node.client.web.conftest import (
+    BITCRAPS,
+    ROOT,
+    TIMEOUT_SECONDS,
+    Party,
+    Visit,
+    play_one_roll,
+    run_cli,
+    single_node_table,
+    start_guest_server,
+)
+from tests.node.client.web.test_guests import fetch, sit_down
+from tests.node.group.summaries import key_of, result_of
+
+TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+NAMES = ("Anna", "Ben", "<b>Carla</b>", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
+RESULTS = "import('/screens/results/results.js')"
+
+
+def downloaded_csv(page: Page) -> bytes:
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Download CSV").click()
+    return download.value.path().read_bytes()
+
+
+def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
+    visit: Visit, tmp_path: Path
+) -> None:
+    data_dir = tmp_path / "anna"
+    with single_node_table(data_dir, restart_command="join") as (address, _):
+        guest_url = start_guest_server(address)
+        phone = sit_down(visit, guest_url, "=1+Zoë")
+        play_one_roll(guest_url, phone)
+        phone.locator("#open-players").click()
+        phone.get_by_role("button", name="Standings").click()
+        expect(phone.get_by_role("dialog")).to_contain_text("This game has not ended.")
+        phone.keyboard.press("Escape")
+        host = visit(address)
+        run_cli("end", "--data", data_dir)
+        host.reload()
+        for page in (phone, host):
+            chart = page.get_by_role("main").get_by_role("img", name="Net result of each player")
+            expect(chart).to_be_visible(timeout=TIMEOUT_MS)
+            expect(page.get_by_role("main")).not_to_contain_text("missed part of the game")
+        expect(host.get_by_role("rowheader", name="Anna (you)")).to_be_visible()
+        report = fetch(f"{guest_url}api/v1/report?result=another")[1]
+        assert report["standings"]["results"] == report["standings"]["groups"] == []
+        with urlopen(f"{guest_url}api/v1/standings.csv") as response:
+            served = response.read()
+    command = [*BITCRAPS, "standings", "--csv", "--data", str(data_dir)]
+    printed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+    assert ",'=1+Zoë,".encode() in served
+    assert downloaded_csv(phone) == served == printed
+    expect(phone.get_by_role("rowheader", name="=1+Zoë (you)")).to_be_visible()
+    stored = trio.run(StoredReports(DataDir(data_dir)).game_report)
+    assert msgspec.json.decode(msgspec.json.encode(stored.charts)) == report["charts"]
+
+
+def store_games(data_dir: DataDir) -> bytes:
+    """Store a long game of eight players and a game that Anna missed. Return the first one's id."""
+    dice, history = random.Random(1), GameHistory(owner=key_of("Anna").hex(), height=9, dice=2)
+    nets = (0,) * len(NAMES)
+    for _ in range(169):
+        total = dice.randint(1, 6) + dice.randint(1, 6)
+        nets = tuple(net + dice.randint(-45, 50) for net in nets)
+        history.totals[total] = history.totals.get(total, 0) + 1
+        history.samples.append(nets)
+    history.rolls, history.rebuys, history.gaps = 169, [(5, 93)], [20]
+    history.longest = Hand(shooter=1, start=134, end=169, rolls=35, points=5)
+    game = result_of("Friday Night", dict(zip(NAMES, nets, strict=True)), height=9)
+    summary = msgspec.structs.replace(game.summary, status=Status.ENDED)
+    store = ResultStore(data_dir.results, key_of("Anna"))
+    assert store.add(msgspec.structs.replace(game, summary=summary), Source.OWN)
+    assert store.add(result_of("Monday", {"Ben": 5_000}), Source.VERIFIED, key_of("Ben"))
+    saved = SavedStatistics(
+        chain_id=summary.chain_id.hex(), height=9, counts=LifetimeCounts(), latencies={},
+        fairness=None, rolls=[], history=history,
+    )  # fmt: skip
+    (table_dir := data_dir.table_dir(summary.chain_id).root).mkdir(parents=True)
+    write_statistics(table_dir, msgspec.json.encode(saved))
+    return summary.chain_id
+
+
+def answer_from_files(data_dir: DataDir, route: Route) -> None:
+    url, method = urlsplit(route.request.url), route.request.method
+    request = Request(address="", method=method, path="", query=url.query, headers={}, body=b"")
+    response = trio.run(route_reports, StoredReports(data_dir), request, url.path.split("/")[3:])
+    assert response is not None
+    route.fulfill(body=response.body, content_type=response.content_type)
+
+
+def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
+    visit: Visit, party: Party, tmp_path: Path
+) -> None:
+    chain_id = store_games(data_dir := DataDir(tmp_path))
+    page = visit(party.host)
+    for pattern in ("**/api/v1/report?*", "**/api/v1/results/**"):
+        page.route(pattern, partial(answer_from_files, data_dir))
+    page.set_viewport_size({"width": 320, "height": 640})
+    page.evaluate(f"{RESULTS}.then((results) => results.openResult('{chain_id.hex()}'))")
+    sheet = page.get_by_role("dialog")
+    for text in ("wins the night.", "Ben held the dice for 35 rolls", "missed part", *NAMES):
+        expect(sheet).to_contain_text(text)
+    expect(sheet.get_by_role("img", name="expected 28.2")).to_be_visible()
+    assert sheet.evaluate("(sheet) => sheet.scrollWidth <= sheet.clientWidth")
+    sheet.get_by_role("button", name="Review Monday").click()
+    expect(sheet).to_contain_text("This result came from Ben. One computer made the dice")
+    expect(sheet).to_contain_text("no record of this game's rolls")
+    games = sheet.get_by_role("table", name="All games").get_by_role("row", name="Ben")
+    expect(games.get_by_role("cell").first).to_have_text("1")
+    sheet.get_by_role("button", name="Confirm").click()
+    expect(games.get_by_role("cell").first).to_have_text("2")
+    sheet.get_by_role("button", name="Reject").click()
+    expect(games.get_by_role("cell").first).to_have_text("1")

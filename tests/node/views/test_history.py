@@ -1,0 +1,96 @@
+"""A game's history, and the charts that a report makes of it."""
+
+import msgspec
+from msgspec.structs import replace
+
+from node.game.craps.bets import CrapsBet
+from node.game.operations import Rebuy
+from node.game.params import BankMode
+from node.game.receipts import BlockResult, RollResult
+from node.game.registry import CRAPS
+from node.group.report import build_report
+from node.runtime.game_report import DiceTotal, GameCharts, build_game_report
+from node.views.history import SAMPLES_MAX, GameHistory, Hand
+from tests.node.game.tables import GameHarness
+from tests.node.game.test_craps_table import craps_game, outcome_of
+from tests.node.group.summaries import result_of
+
+
+def block_of(height: int, *rolls: RollResult) -> BlockResult:
+    return BlockResult(height, height * 1_000, (), rolls, ())
+
+
+def roll(game: GameHarness, history: GameHistory, low: int, high: int) -> None:
+    result = game.roll(outcome_of(game, low, high))
+    history.add(block_of(history.height + 1, result), game.state)
+
+
+def charts_of(history: GameHistory, height: int, **nets: int) -> GameCharts:
+    standings = build_report([], result_of("friday", nets, height=height).summary)
+    charts = build_game_report(standings, history.copy()).charts
+    assert charts is not None
+    return charts
+
+
+def winning_roll() -> RollResult:
+    """Return a come-out 7 on which the player in slot 0 wins 10 chips."""
+    game = craps_game().open_session(0, game=CRAPS)
+    game.bet(0, CrapsBet.PASS, 10)
+    return game.roll(outcome_of(game, 3, 4))
+
+
+def test_longest_hand_counts_the_rolls_and_points_up_to_the_seven_out() -> None:
+    game, history = craps_game().open_session(0, 1, game=CRAPS), GameHistory()
+    for shooter, rounds in enumerate(([[(2, 2), (3, 4)]], [[(3, 3), (1, 5)], [(4, 5), (3, 4)]])):
+        for rolls in rounds:
+            game.bet(shooter, CrapsBet.PASS, 10)
+            for dice in rolls:
+                roll(game, history, *dice)
+    game.bet(1, CrapsBet.PASS, 10)  # The same shooter begins another hand.
+    roll(game, history, 5, 6)
+    charts = charts_of(history, 7, anna=-10, bob=10)
+    assert charts.longest_hand == Hand(shooter=1, start=2, end=6, rolls=4, points=1)
+    assert charts.bankrolls == ((0, 0, -10, -10, -10, -10, -10, -10), (0, 0, 0, 0, 10, 10, 0, 10))
+    assert (charts.gaps, charts.dice[5]) == ((), DiceTotal(total=7, count=2, expected=7 / 6))
+
+
+def test_bankroll_shows_a_bankers_result_and_does_not_count_a_rebuy_as_a_win() -> None:
+    game = craps_game(bank_mode=BankMode.BANKER, banker=2, bank=0).open_session(0, game=CRAPS)
+    history = GameHistory()
+    for _ in range(2):
+        game.bet(0, CrapsBet.PASS, 10)
+        roll(game, history, 1, 2)
+        game.expect_ok((0, Rebuy()))
+    assert (history.samples, history.rebuys) == ([(-10, 0, 10), (-20, 0, 20)], [(0, 1)])
+
+
+def test_history_of_ten_thousand_rolls_is_small_and_exact_at_each_sample() -> None:
+    history, win = GameHistory(), winning_roll()
+    for height in range(1, 10_001):
+        history.add(block_of(height, win))
+    history.add(block_of(10_000, win))  # A restart executes some blocks again.
+    charts = charts_of(history, 10_000, anna=100_000, late=0)
+    assert SAMPLES_MAX // 2 <= len(charts.positions) <= SAMPLES_MAX + 1
+    assert charts.positions[-1] == charts.rolls == 10_000
+    assert charts.bankrolls[0] == tuple(10 * position for position in charts.positions)
+    assert set(charts.bankrolls[1]) == {0}
+    assert len(msgspec.json.encode(history)) < 4_000
+
+
+def test_blocks_that_the_node_skipped_are_reported_as_gaps() -> None:
+    history, win = GameHistory(), winning_roll()
+    for height in (5_000, 5_001, 9_000):
+        history.add(block_of(height, win))
+    assert charts_of(history, 9_000, anna=30).gaps == (0, 2)
+    assert charts_of(history, 9_001, anna=30).gaps == (0, 2, 3)  # A peer sent a later result.
+    assert history.longest is not None
+    assert history.longest.rolls == 2
+
+
+def test_game_with_three_dice_has_sixteen_totals_and_no_longest_hand() -> None:
+    history = GameHistory()
+    history.add(block_of(1, replace(winning_roll(), dice=(1, 1, 1), board_before=(), board=())))
+    charts = charts_of(history, 1, anna=10)
+    assert [entry.total for entry in charts.dice] == list(range(3, 19))
+    assert charts.dice[0] == DiceTotal(total=3, count=1, expected=1 / 216)
+    assert charts.longest_hand is None
