@@ -20,6 +20,7 @@ from node.cli.options import data_option, input_validation, unlock
 from node.cli.web import has_local_browser, open_browser, print_link
 from node.client.web.server import listen_on_loopback, new_token, page_link
 from node.errors import OperatorError
+from node.runtime.clock import wall_clock_ms
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.storage.files import announce_in_lock, read_status_file, try_lock_file
@@ -28,7 +29,11 @@ from node.system import is_terminal
 
 POLL_SECONDS = 0.05
 START_TIMEOUT_SECONDS = 10
-"""How long a second command waits for the link of an app that is just starting."""
+"""How long a second command waits for the link of an app that is starting, or for one to stop."""
+TOKEN_IDLE_MS_MAX = 24 * 3_600_000
+"""The token is replaced if neither the app nor a game was started for this long. An open tab has to
+survive a restart during one evening, but a link that has leaked should not work forever.
+"""
 
 
 @click.command()
@@ -75,24 +80,46 @@ def run_app(
     async def serve(lock: IO[bytes], keys: Keys | None) -> None:
         listener, token = await _listen(data_dir, port)
         link = page_link(listener.socket.getsockname()[1], token)
-        announce_in_lock(lock, link)
         launcher = Launcher(data_dir, token, keys)
         async with trio.open_nursery() as nursery:
             activity = first and partial(first, launcher, nursery.cancel_scope.cancel)
             await nursery.start(launcher.run, activity)
             nursery.start_soon(launcher.server.run, listener)
+            nursery.start_soon(_announce, lock, link)
             if first is None:
                 click.echo("Keep this window open while you play. Ctrl-C quits.", err=True)
             await show(link)
 
-    if (lock := try_lock_file(data_dir.app_lock)) is None:
-        if first is not None:
+    match trio.run(_lock_or_find_link, data_dir):
+        case str() if first is not None:
             raise OperatorError("the app is already running: run `bitcraps` to open it")
-        click.echo("BitCraps is already running.", err=True)
-        trio.run(show, trio.run(_running_link, data_dir))
-        return
-    with lock:
-        run_until_ended(partial(serve, lock, _ask_for_passphrase(data_dir)))
+        case str(link):
+            click.echo("BitCraps is already running.", err=True)
+            trio.run(show, link)
+        case lock:
+            with lock:
+                run_until_ended(partial(serve, lock, _ask_for_passphrase(data_dir)))
+
+
+async def _lock_or_find_link(data_dir: DataDir) -> IO[bytes] | str:
+    """Return the app's lock, or the link of the app that holds it."""
+    with trio.move_on_after(START_TIMEOUT_SECONDS):
+        while True:
+            if found := try_lock_file(data_dir.app_lock) or read_status_file(data_dir.app_lock):
+                return found
+            await trio.sleep(POLL_SECONDS)
+    raise OperatorError(
+        "the other BitCraps has not opened its page: see whether its window asks for a passphrase"
+    )
+
+
+async def _announce(lock: IO[bytes], link: str) -> None:
+    """Offer the link to other commands until canceled. The lock outlasts the listener."""
+    announce_in_lock(lock, link)
+    try:
+        await trio.sleep_forever()
+    finally:
+        announce_in_lock(lock, "")
 
 
 def _ask_for_passphrase(data_dir: DataDir) -> Keys | None:
@@ -110,23 +137,15 @@ def _ask_for_passphrase(data_dir: DataDir) -> Keys | None:
 async def _listen(data_dir: DataDir, port: int | None) -> tuple[trio.SocketListener, str]:
     """Return the page's listener and token, which are the previous ones if possible.
 
-    A new port gets a new token, because an open tab has sent the old one to the old port.
+    If the previous port is taken, the token changes too, because an open tab has sent it there.
     """
-    saved = load_app_settings(data_dir)
-    if saved.token and port in {None, saved.port}:
+    saved, listener = load_app_settings(data_dir), None
+    is_recent = 0 <= wall_clock_ms() - saved.used_ms < TOKEN_IDLE_MS_MAX
+    if port in {None, saved.port}:
         with suppress(OperatorError):
-            return await listen_on_loopback(saved.port, "--port"), saved.token
-        update_app_settings(data_dir, token="")
-    listener, token = await listen_on_loopback(port or 0, "--port"), new_token()
-    update_app_settings(data_dir, port=listener.socket.getsockname()[1], token=token)
+            listener = await listen_on_loopback(saved.port, "--port")
+    token = saved.token if saved.token and listener and is_recent else new_token()
+    update_app_settings(data_dir, token=token, used_ms=wall_clock_ms())
+    listener = listener or await listen_on_loopback(port or 0, "--port")
+    update_app_settings(data_dir, port=listener.socket.getsockname()[1])
     return listener, token
-
-
-async def _running_link(data_dir: DataDir) -> str:
-    with trio.move_on_after(START_TIMEOUT_SECONDS):
-        while not (link := read_status_file(data_dir.app_lock)):  # noqa: ASYNC110  # another process
-            await trio.sleep(POLL_SECONDS)
-        return link
-    raise OperatorError(
-        "the other BitCraps has not opened its page: see whether its window asks for a passphrase"
-    )

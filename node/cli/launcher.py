@@ -39,12 +39,17 @@ from node.client.web.server import DEFAULT_GUEST_SEATS
 from node.errors import OperatorError, printable_line
 from node.group.new_table import TableRequest, table_settings
 from node.group.result_store import ResultStore
-from node.network.invite import Invite, parse_invite
+from node.network.invite import Invite, OtherRulesError, parse_invite
+from node.network.join import report_version
 from node.network.lobby import host as host_lobby
 from node.network.lobby_messages import LobbyView
+from node.runtime.clock import wall_clock_ms
+from node.runtime.control_socket import open_control
 from node.runtime.stored_games import StoredGame, latest_game
+from node.runtime.stored_reports import StoredReports
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir, require_no_links, require_not_exported
+from node.storage.files import is_locked
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
 
@@ -53,6 +58,9 @@ Activity: TypeAlias = Callable[[], Awaitable[str]]
 
 GAMES_LISTED = 100
 """Number of earlier games on Home. `bitcraps tables` lists all of them."""
+LOCK_POLL_SECONDS = 0.5
+STOPPED_CHECKS = 4
+"""How often in a row another process's node must be gone. It restarts briefly between games."""
 UNEXPECTED_ERROR = "BitCraps stopped because of a bug; the terminal has the details to report."
 
 
@@ -65,7 +73,9 @@ class Launcher:
         self._unlocked_keys = keys
         self._app = AppFeed()
         self._app.update(stage="joining", has_home=True, nickname=_saved_nickname(data_dir))
-        self.server = AppServer(table_feed(data_dir), token, self._app, self)
+        self.server = AppServer(
+            table_feed(data_dir), token, self._app, self, StoredReports(data_dir)
+        )
         self._nearby = NearbyTables(lambda: self._app.update(nearby=self._nearby.listing()))
         self._lobby: HostedLobby | None = None
         self._results = ResultStore(data_dir.results, b"")
@@ -79,10 +89,16 @@ class Launcher:
         first: Activity | None = None,
         task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Run activities until canceled, starting with `first` or with an interrupted game."""
-        await self._show_home("")
+        """Run activities until canceled, starting with `first` if it is given.
+
+        Otherwise, the app shows a node that is already running, or resumes an interrupted game.
+        """
+        if first is None and await _has_running_node(self._data_dir):
+            first = self._show_other_node
+        else:
+            await self._show_home("")
         if first is not None:
-            self._begin(first, "Seating the bots…")
+            self._begin(first, "Opening the table…")
         elif load_app_settings(self._data_dir).is_playing:
             for game in self._games:
                 if game.is_current and game.unfinished_table is not None:
@@ -171,10 +187,13 @@ class Launcher:
     def join(self, request: JoinTableRequest) -> None:
         """Begin to join a table, or to return to it if the player already has it."""
         self._require_home()
-        if request.nearby:
-            invite = self._nearby.invite(request.nearby)
-        else:
-            invite = parse_invite(request.link)
+        try:
+            invite = (
+                self._nearby.invite(request.nearby) if request.nearby else _parse_link(request.link)
+            )
+        except OtherRulesError as error:
+            self._begin(partial(_refuse_version, parse_nickname(request.nickname), error), "")
+            return
         stored = invited_table(self._games, invite)
         player = self._player(request.nickname)
         if stored is None:
@@ -291,7 +310,7 @@ class Launcher:
             with suppress(OperatorError):
                 update_app_settings(self._data_dir, guest_group=table.descriptor.group)
 
-        update_app_settings(self._data_dir, is_playing=True)
+        update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
         async with trio.open_nursery() as nursery:
             await run_seat(
                 self._data_dir, table, player.keys, player.config, seat,
@@ -299,6 +318,16 @@ class Launcher:
             )  # fmt: skip
             nursery.cancel_scope.cancel()
         return f"You have left {table.descriptor.name}."
+
+    async def _show_other_node(self) -> str:
+        """Show the table of a node that a terminal command runs, until that node stops."""
+        async with offer_guests(self.server, self._data_dir):
+            self._app.update(stage="table", progress="")
+            stopped_checks = 0
+            while stopped_checks < STOPPED_CHECKS:
+                await trio.sleep(LOCK_POLL_SECONDS)
+                stopped_checks = 0 if is_locked(self._data_dir.root) else stopped_checks + 1
+        return "The command that ran your table has stopped."
 
     async def run_practice(
         self, plan: DemoPlan, also_run: Callable[[DataDir], Awaitable[None]] | None = None
@@ -320,6 +349,28 @@ class Launcher:
                 raise OperatorError("the practice table has stopped: open a new one")
             nursery.cancel_scope.cancel()
         return "You have left the practice table."
+
+
+async def _has_running_node(data_dir: DataDir) -> bool:
+    with suppress(OperatorError):
+        async with await open_control(data_dir.root):
+            return True
+    return False
+
+
+def _parse_link(text: str) -> Invite:
+    """Return the invite in a pasted link or message. Raises `OperatorError`."""
+    if "#invite=" in text and "table=" not in text:
+        raise OperatorError(
+            "this link is for phones: open it in a browser, or ask the host to copy the full link"
+        )
+    return parse_invite(text)
+
+
+async def _refuse_version(nickname: str, error: OtherRulesError) -> str:
+    """Let the host know that a player with another version has tried to join, then fail."""
+    await report_version(nickname, error.invite)
+    raise error
 
 
 async def _connect(feed: TableFeed, data_dir: DataDir) -> None:

@@ -17,6 +17,7 @@ class AppSettings(Record, frozen=True):
     Attributes:
         port: The loopback port of the page, or 0 before the first start.
         token: The bearer token in the page's link.
+        used_ms: When the app or a game was last started, in milliseconds since the Unix epoch.
         nickname: The name that the player last entered, or "".
         is_playing: True if the app was at the current table when it stopped.
         guest_group: The id of the group at whose table the app last served guests.
@@ -24,6 +25,7 @@ class AppSettings(Record, frozen=True):
 
     port: int = 0
     token: str = ""
+    used_ms: int = 0
     nickname: str = ""
     is_playing: bool = False
     guest_group: bytes = b""

@@ -10,6 +10,7 @@ import stat
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from io import BufferedReader
 from pathlib import Path
 from typing import IO
@@ -259,10 +260,7 @@ def status_file(path: Path) -> Iterator[Callable[[str], None]]:
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}") from None
 
-    def write_status(text: str) -> None:
-        with suppress(OSError):  # on a full disk, readers just see no status
-            _write_locked(stream, text)
-
+    write_status = partial(announce_in_lock, stream)
     try:
         write_status("")  # a killed process may have left its status
         lock_descriptor(stream.fileno())
@@ -292,8 +290,9 @@ def try_lock_file(path: Path) -> IO[bytes] | None:
 
 
 def announce_in_lock(lock: IO[bytes], text: str) -> None:
-    """Write `text` to a file from `try_lock_file`, where `read_status_file` finds it."""
-    _write_locked(lock, text)
+    """Write `text` to a locked file, where `read_status_file` finds it."""
+    with suppress(OSError):  # on a full disk, readers just see no text
+        _write_locked(lock, text)
 
 
 def read_status_file(path: Path) -> str:

@@ -11,6 +11,7 @@ import msgspec
 from node.client.web.app_state import AppFeed
 from node.client.web.feed import TableFeed
 from node.client.web.http import EventStream, Request, Response
+from node.client.web.reports import ReportSource, route_reports
 from node.client.web.routes import error_response, json_response
 from node.client.web.server import OwnerServer
 from node.errors import OperatorError
@@ -67,11 +68,17 @@ class AppActions(Protocol):
 class AppServer(OwnerServer):
     """Serves the owner's page before, during and after any number of games."""
 
-    def __init__(self, feed: TableFeed, token: str, app: AppFeed, actions: AppActions) -> None:
-        """Create a server that shows the state in `app`, and passes requests to `actions`."""
+    def __init__(
+        self, feed: TableFeed, token: str, app: AppFeed, actions: AppActions, stored: ReportSource
+    ) -> None:
+        """Create a server that shows the state in `app`, and passes requests to `actions`.
+
+        `stored` supplies the results of earlier games while the app is not at a table.
+        """
         super().__init__(feed, token)
         self.app = app
         self._actions = actions
+        self._stored = stored
 
     async def route(  # type: ignore[explicit-override]  # typing.override is 3.12
         self, request: Request, path: Sequence[str], viewer_key: bytes
@@ -85,6 +92,10 @@ class AppServer(OwnerServer):
                     return json_response(self.app.state)
             except OperatorError as error:
                 return error_response(400, str(error))
+        if self.app.state.stage != "table" and (
+            report := await route_reports(self._stored, request, path)
+        ):
+            return report
         return await super().route(request, path, viewer_key)
 
     async def _act(self, action: Sequence[str], body: bytes) -> bool:

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -23,6 +23,12 @@ class App:
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
         self.start()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
 
     def start(self) -> None:
         """Start the process, or start it again after `kill`."""
@@ -93,8 +99,5 @@ class App:
 def running_app(data_dir: Path) -> Iterator[App]:
     """Run the app of a new player, whose node listens only on loopback."""
     write_config(DataDir(data_dir), data_dir.name, "127.0.0.1:0")
-    app = App(data_dir)
-    try:
+    with App(data_dir) as app:
         yield app
-    finally:
-        app.stop()
