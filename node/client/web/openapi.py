@@ -1,15 +1,17 @@
 """Generates the OpenAPI document of the owner's HTTP API from the served types."""
 
-from collections.abc import Callable
-from functools import partial
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
+from node.client.web.app_server import JoinTableRequest, PracticeRequest, ResumeRequest
+from node.client.web.app_state import AppState
 from node.client.web.feed import BlockReply, PageState, RollReply
 from node.client.web.reports import ReportReply
 from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
+from node.group.new_table import TableForm, TableRequest
 from node.group.report import StandingsReport
 from node.runtime.control import (
     Decline,
@@ -20,19 +22,6 @@ from node.runtime.control import (
     NextGameReply,
 )
 
-_TYPES = (
-    PageState,
-    Operations,
-    tuple[OperationResult, ...],
-    InviteReply,
-    LeaveReply,
-    GuestsReply,
-    OddsReply,
-    RollReply,
-    BlockReply,
-    StandingsReport,
-)
-
 
 class ErrorReply(msgspec.Struct, frozen=True):
     """The body of an error response. `error` is a message that can be shown to a player."""
@@ -40,32 +29,108 @@ class ErrorReply(msgspec.Struct, frozen=True):
     error: str
 
 
+@dataclass(frozen=True, slots=True)
+class _Endpoint:
+    """A route with the types of its JSON bodies. A `reply` of None stands for CSV."""
+
+    route: str
+    summary: str
+    reply: object
+    body: object = None
+    parameters: tuple[dict[str, object], ...] = ()
+
+
+def _parameter(name: str, kind: str, place: str = "query", **extra: object) -> dict[str, object]:
+    is_required = place == "path"
+    return {"name": name, "in": place, "required": is_required, "schema": {"type": kind}, **extra}
+
+
+_ID = (_parameter("id", "string", "path"),)
+_GROUP, _RESULT = _parameter("group", "string"), _parameter("result", "string")
+_ENDPOINTS = (
+    _Endpoint("get /app", "Get the app's state, or stream each new state as an event.", AppState),
+    _Endpoint("get /app/rules", "Get the choices for a new table.", TableForm),
+    _Endpoint("post /app/tables", "Open a lobby.", AppState, TableRequest),
+    _Endpoint("post /app/join", "Join a lobby or a running table.", AppState, JoinTableRequest),
+    _Endpoint("post /app/practice", "Open a table with bots.", AppState, PracticeRequest),
+    _Endpoint("post /app/resume", "Return to an unfinished game.", AppState, ResumeRequest),
+    _Endpoint("post /app/home", "Stop the lobby or the node, and keep the seat.", AppState),
+    _Endpoint("post /app/start", "Start the game with the players in the lobby.", AppState),
+    _Endpoint("post /app/requests/{id}/approve", "Let a player in.", AppState, None, _ID),
+    _Endpoint("post /app/requests/{id}/decline", "Keep a player out.", AppState, None, _ID),
+    _Endpoint(
+        "get /table", "Get the table state, or stream it and its changes as events.", PageState
+    ),
+    _Endpoint(
+        "post /operations", "Submit operations and wait until each is final or refused.",
+        tuple[OperationResult, ...], Operations,
+    ),
+    _Endpoint("post /next-game", "Consent to the next game.", NextGameReply, NextGame),
+    _Endpoint("post /decline", "Decline a join request.", DeclineReply, Decline),
+    _Endpoint("post /invite", "Create a single-use invite.", InviteReply),
+    _Endpoint(
+        "post /leave", "Give up the seat and the vote, and stop the node.", LeaveReply,
+        parameters=(_parameter("force", "integer"),),
+    ),
+    _Endpoint(
+        "post /guests", "Host guests, and get their address.", GuestsReply,
+        parameters=(_parameter("seats", "integer"),),
+    ),
+    _Endpoint("get /report", "Get a game's standings and charts.", ReportReply, None, (_RESULT,)),
+    _Endpoint(
+        "get /standings.csv", "Get the standings as `bitcraps standings --csv` prints them.", None,
+        parameters=(_GROUP, _RESULT),
+    ),
+    _Endpoint(
+        "get /standings", "Get the standings of a game and of its group.", StandingsReport,
+        parameters=(_GROUP, _RESULT),
+    ),
+    _Endpoint("post /results/{id}/confirm", "Make a result count.", StandingsReport, None, _ID),
+    _Endpoint(
+        "post /results/{id}/reject", "Stop a result from counting.", StandingsReport, None, _ID
+    ),
+    _Endpoint(
+        "get /odds", "Get a bet's house edge and win rate.", OddsReply,
+        parameters=(_parameter("bet", "string", required=True),),
+    ),
+    _Endpoint(
+        "get /rolls/{number}", "Get a settled roll with its proof.", RollReply,
+        parameters=(_parameter("number", "integer", "path"), _parameter("game", "integer")),
+    ),
+    _Endpoint(
+        "get /blocks/{height}", "Get the proof of a recent final block's results.", BlockReply,
+        parameters=(_parameter("height", "integer", "path"),),
+    ),
+)  # fmt: skip
+
+
 def openapi() -> dict[str, Any]:
     """Return the OpenAPI document, with schemas derived from the request and reply types."""
-    (consent, next_game, decline, declined, *schemas), components = msgspec.json.schema_components(
-        (NextGame, NextGameReply, Decline, DeclineReply, *_TYPES, ErrorReply, ReportReply),
-        ref_template="#/components/schemas/{name}",
+    types = [ErrorReply, *(kind for each in _ENDPOINTS for kind in (each.reply, each.body) if kind)]
+    schemas, components = msgspec.json.schema_components(
+        types, ref_template="#/components/schemas/{name}"
     )
-    report = schemas.pop()
-    table, operations, results, invite, leave, guests, odds, roll, block, standings, error = schemas
-    bet = {"name": "bet", "in": "query", "required": True, "schema": {"type": "string"}}
-    number = {"name": "number", "in": "path", "required": True, "schema": {"type": "integer"}}
 
-    height = {**number, "name": "height"}
-    game = {**number, "name": "game", "in": "query", "required": False}
-    force, seats = ({**game, "name": name} for name in ("force", "seats"))
+    def content(kind: object) -> dict[str, object]:
+        if kind is None:
+            return {"text/csv": {"schema": {"type": "string"}}}
+        return {"application/json": {"schema": schemas[types.index(kind)]}}
 
-    def endpoint(summary: str, schema: object, **extra: object) -> dict[str, object]:
-        failure = {"description": "The request failed.", "content": _json_content(error)}
-        return {
-            "summary": summary,
+    paths = {}
+    for endpoint in _ENDPOINTS:
+        method, path = endpoint.route.split()
+        operation: dict[str, object] = {
+            "summary": endpoint.summary,
             "responses": {
-                "200": {"description": summary, "content": _json_content(schema)},
-                "default": failure,
+                "200": {"description": endpoint.summary, "content": content(endpoint.reply)},
+                "default": {"description": "The request failed.", "content": content(ErrorReply)},
             },
-            **extra,
         }
-
+        if endpoint.body:
+            operation["requestBody"] = {"required": True, "content": content(endpoint.body)}
+        if endpoint.parameters:
+            operation["parameters"] = list(endpoint.parameters)
+        paths[path] = {method: operation}
     return {
         "openapi": "3.1.0",
         "info": {"title": "BitCraps web API", "version": "1"},
@@ -75,76 +140,5 @@ def openapi() -> dict[str, Any]:
             "securitySchemes": {"secret": {"type": "http", "scheme": "bearer"}},
         },
         "security": [{"secret": []}],
-        "paths": {
-            "/table": {
-                "get": endpoint(
-                    "Get the table state, or stream it and its changes as events.", table
-                )
-            },
-            "/operations": {
-                "post": endpoint(
-                    "Submit operations and wait until each is final or refused.",
-                    results,
-                    requestBody=_body(operations),
-                )
-            },
-            "/next-game": {
-                "post": endpoint("Consent to the next game.", next_game, requestBody=_body(consent))
-            },
-            "/decline": {
-                "post": endpoint("Decline a join request.", declined, requestBody=_body(decline))
-            },
-            "/invite": {"post": endpoint("Create a single-use invite.", invite)},
-            "/leave": {
-                "post": endpoint(
-                    "Give up the seat and the vote, and stop the node.", leave, parameters=[force]
-                )
-            },
-            "/guests": {
-                "post": endpoint("Host guests, and get their address.", guests, parameters=[seats])
-            },
-            **_standings_paths(partial(endpoint, schema=standings), report),
-            "/odds": {
-                "get": endpoint("Get a bet's house edge and win rate.", odds, parameters=[bet])
-            },
-            "/rolls/{number}": {
-                "get": endpoint(
-                    "Get a settled roll with its proof.", roll, parameters=[number, game]
-                )
-            },
-            "/blocks/{height}": {
-                "get": endpoint(
-                    "Get the proof of a recent final block's results.", block, parameters=[height]
-                )
-            },
-        },
+        "paths": paths,
     }
-
-
-def _standings_paths(endpoint: Callable[..., Any], report: object) -> dict[str, object]:
-    text = {"schema": {"type": "string"}}
-    query = [{"name": name, "in": "query", **text} for name in ("group", "result")]
-    path = [{"name": "id", "in": "path", "required": True, **text}]
-    csv = endpoint("Get the standings as `bitcraps standings --csv` prints them.", parameters=query)
-    csv["responses"]["200"]["content"] = {"text/csv": text}
-    return {
-        "/report": {
-            "get": endpoint(
-                "Get a game's standings and charts.", schema=report, parameters=query[1:]
-            )
-        },
-        "/standings.csv": {"get": csv},
-        "/standings": {
-            "get": endpoint("Get the standings of a game and of its group.", parameters=query)
-        },
-        "/results/{id}/confirm": {"post": endpoint("Make a result count.", parameters=path)},
-        "/results/{id}/reject": {"post": endpoint("Stop a result from counting.", parameters=path)},
-    }
-
-
-def _body(schema: object) -> dict[str, object]:
-    return {"required": True, "content": _json_content(schema)}
-
-
-def _json_content(schema: object) -> dict[str, object]:
-    return {"application/json": {"schema": schema}}
