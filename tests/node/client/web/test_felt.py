@@ -72,7 +72,7 @@ def test_every_kind_of_bet_can_be_placed_and_undone(page: Page) -> None:
     roll_until(page, point=False)
     expect(toast_after_tap(page, "come")).to_have_text("Come opens once the point is set.")
     chips = "#felt [data-bet] .my-chip, #sheet .my-chip"
-    tested = {"put"}  # A put bet cannot be taken down.
+    tested = {"put", "odds"}  # A put bet cannot be taken down, and odds open a sheet.
     for point in (False, True):
         roll_until(page, point=point)
         page.locator("#more").click()
@@ -124,9 +124,8 @@ def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None
     expect(toast_after_tap(page, "dont")).to_have_text(
         "Don’t Pass opens again on the next come-out roll."
     )
-    page.locator(".c500").click()
     bet_button(page, "odds").click()  # The odds limit for a pass bet of 5 is 15 to 25.
-    expect(toast).to_have_text(re.compile(r"instead of 500\. Max bet here is (15|20|25)\."))
+    sheet.get_by_role("button", name=re.compile("^Max (15|20|25) wins 30$")).click()
     expect(bet_button(page, "odds").locator(".my-chip")).to_have_class("my-chip p0")
     expect(toast_after_tap(page, "odds")).to_have_text(re.compile(r"^Max bet here is (15|20|25)\."))
     page.locator("#tool-down").click()

@@ -51,9 +51,8 @@ class PageTexts(NamedTuple):
 GetTexts = Callable[..., PageTexts]
 
 
-@pytest.fixture(scope="module")
-def static_page(browser: Browser) -> Iterator[Page]:
-    """A phone-sized page that loads the static files without a node."""
+def open_static_page(browser: Browser) -> Page:
+    """Open a phone-sized page that loads the static files without a node."""
     page = browser.new_page(viewport={"width": 390, "height": 760})
     files = resources.files("node.client.web") / "static"
 
@@ -65,6 +64,12 @@ def static_page(browser: Browser) -> Iterator[Page]:
 
     page.route("**", serve)
     page.goto("http://table.example/#secret")  # The token makes this the owner's page.
+    return page
+
+
+@pytest.fixture(scope="module")
+def static_page(browser: Browser) -> Iterator[Page]:
+    page = open_static_page(browser)
     yield page
     page.close()
 
@@ -226,7 +231,7 @@ def test_player_without_chips_is_offered_a_rebuy_and_never_a_bet(static_page: Pa
 
     assert step(bets=(), rebuy=10_000) == "Rebuy 10,000"
     assert step(bets=(), rebuy=0).endswith("out of chips")
-    assert step(bets=TABLE.own.bets[:1], rebuy=9_990).endswith("ready")
+    assert step(bets=TABLE.own.bets[:1], rebuy=9_990) == "Done betting"
 
 
 def test_page_says_that_the_game_is_over_and_not_that_the_dice_are_out(static_page: Page) -> None:

@@ -76,6 +76,8 @@ function patchProperties(element, previous, next) {
     const value = next[key] ?? false;
     if (value === (previous[key] ?? false)) continue;
     if (key.startsWith("on")) element[key] = value || null;
+    else if (key === "checked")
+      element.checked = value; // The attribute is only the default.
     else if (value === false) element.removeAttribute(key);
     else element.setAttribute(key, value === true ? "" : value);
   }

@@ -14,6 +14,10 @@ export const op = {
   bet: (key, amount) => [4, game.session, ...key, amount],
   reduce: (key, amount) => [5, game.session, ...key, amount],
   takeDown: (key) => [6, game.session, ...key],
+  working: (key, isOn) => [7, game.session, ...key, isOn ? 1 : 2],
+  passDice: () => [10, game.session],
+  /** Several bets, all or none. Each part is [kind, number, amount]. */
+  bets: (parts) => [15, game.session, parts],
   ready: () => [8, game.session],
   roll: () => [9, game.session],
   rebuy: () => [16],

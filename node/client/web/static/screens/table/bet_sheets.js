@@ -1,15 +1,25 @@
 /** @file The side bets, and the sheets that list and explain bets. */
 
 import { request } from "../../lib/api.js";
-import { closeSheet, refreshSheet } from "../../lib/dialog.js";
+import { closeSheet, openSheet, refreshSheet } from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, fill } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
+import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
-import { chip, pending, placeBet, selectChip, takeDown } from "./betting.js";
+import { combinationStakes, oddsAmounts, profit, roundStake, totalStake } from "./amounts.js";
+import {
+  callBets,
+  chip,
+  pending,
+  placeBet,
+  placeCombination,
+  selectChip,
+  takeDown,
+} from "./betting.js";
 import { betButton, mainFeltBets } from "./felt.js";
-import { areaOf, BOX_NUMBERS } from "./model.js";
-import { closedReason, describeBet, stakePerTap } from "./next_step.js";
+import { BOX_NUMBERS } from "./model.js";
+import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { chipTray } from "./rail.js";
 import { TEXT } from "./texts.js";
 
@@ -17,18 +27,6 @@ const HOP_BETS = [1, 2, 3, 4, 5, 6].flatMap((a) =>
   [1, 2, 3, 4, 5, 6].filter((b) => b >= a).map((b) => `hop ${a} ${b}`),
 );
 const ONE_ROLL_BETS = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
-
-/** Return the buttons for odds on the bets that have moved to the box number `name`. */
-export function oddsButtons(game, pending, name) {
-  const odds = [...game.areas.keys()].filter((bet) => /odds /.test(bet) && areaOf(bet) === name);
-  return h(
-    "div.group",
-    h(
-      "div",
-      odds.map((bet) => betButton(game, pending, bet)),
-    ),
-  );
-}
 
 /** Return the common craps side bets, grouped as on a casino layout. `bet` creates a button. */
 const standardGroups = (bet) => ({
@@ -70,10 +68,36 @@ export function moreBetGroups(game, pending, heading = "h3") {
     );
 }
 
+const closeThen = (action) => () => {
+  closeSheet();
+  action();
+};
+
+/** Return the button of a combination, which shows what one tap costs. */
+function combinationButton(combination) {
+  const { name, title, rule, closed_reason: reason } = combination;
+  return h(
+    "button",
+    {
+      onclick: () => placeCombination(combination),
+      "aria-disabled": reason || blockedReason(game) ? "true" : null,
+    },
+    h("b", title),
+    " ",
+    h("span", fill(TEXT.placeBet, { n: totalStake(combinationStakes(combination, chip)) })),
+    " ",
+    h("small", TEXT.combinations[name] ?? rule.replace("place ", "")),
+  );
+}
+
 export function moreBetsSheet() {
   return [
     TEXT.moreBets[0],
     h("div.chip-picker", h("span", TEXT.chipValue), chipTray(chip, selectChip, false, "chip2")),
+    game.combinations.length > 0 && [
+      h("h3", TEXT.groups.combinations),
+      h("div.combinations", game.combinations.map(combinationButton)),
+    ],
     moreBetGroups(game, pending),
   ];
 }
@@ -104,22 +128,18 @@ function houseEdgeText(name) {
 export function betSheet(name) {
   const area = game.areas.get(name);
   const [title, rule] = describeBet(game, name);
+  if (!area) return [title, h("p", TEXT.odds.decided)];
   const reason = closedReason(game, name);
   const stake = game.displayedBets[name];
   const others = game.otherBets[name] ?? [];
-  const n = reason ? area.min_bet : stakePerTap(game, name, chip);
-  const [win, per] = area.pays.split(":").map(Number);
-  const closeThen = (action) => () => {
-    closeSheet();
-    action();
-  };
+  const n = reason ? area.min_bet : roundStake(game, name, chip);
   return [
     title,
     area.pays &&
       h(
         "p.big",
         fill(TEXT.pays, { payout: area.pays }),
-        per && h("small", fill(TEXT.payoutExample, { n, won: Math.floor((n * win) / per) })),
+        area.win > 0 && h("small", fill(TEXT.payoutExample, { n, won: profit(area, n) })),
       ),
     h("p", rule),
     h("p.edge", houseEdgeText(name)),
@@ -130,7 +150,6 @@ export function betSheet(name) {
         `${TEXT.otherBets}: ${others.map(([player, chips]) => `${player} ${chips}`).join(", ")}`,
       ),
     reason && h("p.warning", reason),
-    movedBetsSection(name),
     h(
       "div.row",
       stake && h("button.secondary", { onclick: closeThen(() => takeDown(name)) }, TEXT.takeDown),
@@ -144,16 +163,87 @@ export function betSheet(name) {
   ];
 }
 
-/** List the viewer's bets that have moved to a box number, with buttons to add odds to them. */
-function movedBetsSection(name) {
-  const moved = Object.keys(game.myBets).filter((bet) => bet !== name && areaOf(bet) === name);
-  const row = (bet) =>
-    h(
-      "p.row",
-      h("span", `${describeBet(game, bet)[0]}. ${fill(TEXT.yourBet, { n: game.myBets[bet] })}`),
-      h("button.secondary", { onclick: () => takeDown(bet) }, TEXT.takeDown),
+/** Open a sheet that offers amounts for each of the named odds bets. */
+export function openOddsSheet(names) {
+  openSheet(() => {
+    // A roll can decide a bet while the sheet is open.
+    const areas = names.map((name) => game.areas.get(name));
+    const current = areas.filter((area) => area && game.displayedBets[area.flat]);
+    if (!current.length) return [TEXT.odds.title, h("p", TEXT.odds.decided)];
+    const [[title, ...body], ...others] = current.map(oddsSection);
+    return [title, body, others.map(([heading, ...rest]) => [h("h3", heading), rest])];
+  }, "odds-sheet");
+}
+
+/** Return [title, ...elements] with a button for each suggested amount of an odds bet. */
+function oddsSection(area) {
+  const { name, flat } = area;
+  const amounts = oddsAmounts(game, name);
+  const reason = closedReason(game, name) || (!amounts.length && TEXT.notEnoughChips);
+  const stake = game.displayedBets[name];
+  const amountButton = (n) => {
+    const isMax = n === amounts.at(-1);
+    return h(
+      isMax ? "button.primary" : "button.secondary",
+      { onclick: closeThen(() => placeBet(name, n)) },
+      h("strong", fill(isMax ? TEXT.odds.max : "{n}", { n })),
+      " ",
+      h("span", fill(TEXT.odds.wins, { n: profit(area, n) })),
     );
-  return (
-    moved.length > 0 && [h("h3", TEXT.movedBets), moved.map(row), oddsButtons(game, pending, name)]
-  );
+  };
+  return [
+    fill(flat.startsWith("dont") ? TEXT.odds.lay : TEXT.odds.take, {
+      bet: describeBet(game, flat)[0],
+    }),
+    h("p", fill(stake ? TEXT.odds.addTo : TEXT.odds.pays, { payout: area.pays, n: stake })),
+    reason ? h("p.warning", reason) : h("div.amounts", amounts.map(amountButton)),
+    stake && h("button.compact", { onclick: closeThen(() => takeDown(name)) }, TEXT.odds.takeDown),
+  ];
+}
+
+/** List the viewer's bets with what they can ask a dealer to do, and offer to pass the dice. */
+export function myBetsSheet() {
+  const isBlocked = Boolean(blockedReason(game));
+  const controls = [...game.betControls.values()].filter(({ name }) => game.displayedBets[name]);
+  const callAllButton = (isOn) => {
+    const names = controls
+      .filter((control) => control.can_call && control.is_working !== isOn)
+      .map((control) => control.name);
+    return h(
+      "button.secondary",
+      { onclick: closeThen(() => callBets(names, isOn)), disabled: isBlocked || !names.length },
+      isOn ? TEXT.myBets.allOn : TEXT.myBets.allOff,
+    );
+  };
+  const row = ({ name, can_call: canCall, can_take_down: canTakeDown, is_working: isOn }) => {
+    const [bet] = describeBet(game, name);
+    const button = (label, onclick) =>
+      h(
+        "button.compact",
+        { onclick, disabled: isBlocked, "aria-label": `${label}: ${bet}` },
+        label,
+      );
+    const stake = fill(isOn ? "{n}" : TEXT.myBets.off, { n: game.displayedBets[name] });
+    return h(
+      "li",
+      h("p.who", h("b", bet), h("small", stake)),
+      canCall &&
+        button(isOn ? TEXT.myBets.turnOff : TEXT.myBets.turnOn, () => callBets([name], !isOn)),
+      canTakeDown && button(TEXT.tools.down, () => takeDown(name)),
+    );
+  };
+  return [
+    TEXT.myBets.title,
+    controls.length ? h("ul.list", controls.map(row)) : h("p", TEXT.myBets.none),
+    controls.some((control) => control.can_call) && [
+      h("div.pair", callAllButton(false), callAllButton(true)),
+      h("small", TEXT.myBets.offExplained),
+    ],
+    game.mayPassDice &&
+      h(
+        "button.secondary",
+        { onclick: closeThen(() => submit([op.passDice()])), disabled: isBlocked },
+        TEXT.step.passDice[0],
+      ),
+  ];
 }

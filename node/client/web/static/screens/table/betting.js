@@ -1,13 +1,21 @@
 /** @file Turns taps and keys on bets into operations, and tracks changes that are not final yet. */
 
+import { cue } from "../../lib/cues.js";
 import { openSheet, toast } from "../../lib/dialog.js";
 import { $, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
-import { betSheet } from "./bet_sheets.js";
+import {
+  availableChips,
+  combinationStakes,
+  repeatableBets,
+  roundStake,
+  totalStake,
+} from "./amounts.js";
+import { betSheet, myBetsSheet, openOddsSheet } from "./bet_sheets.js";
 import { areaOf } from "./model.js";
-import { closedReason, describeBet, repeatableBets, stakePerTap } from "./next_step.js";
+import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
 export const CHIPS = [1, 5, 25, 100, 500];
@@ -18,7 +26,7 @@ export let tool = null; // The tool that the next tap on a bet applies: "press",
 // Unconfirmed changes by bet name: {chips: new stake, inFlight: request count, height}.
 export let pending = {};
 export let receipt = null; // For the viewer's last bet.
-let undoStack = []; // [bet name, change in stake] for each change since the last roll.
+let undoStack = []; // The `deltas` of each change since the last roll.
 export let hasBetSinceRoll = false; // A new bet clears the last roll's winnings from the felt.
 
 export function selectChip(n) {
@@ -40,25 +48,31 @@ export function forgetBets() {
 }
 
 /**
- * Submit an operation that changes a stake by `chips`, which may be negative. The change is drawn
- * immediately as pending, and is reverted if the table refuses it.
+ * Submit an operation that changes stakes. The changes are drawn immediately as pending, and are
+ * reverted if the table refuses the operation.
+ *
+ * @param {[string, number][]} deltas Each bet's name, and the chips to add, which may be negative.
  */
-async function changeStake(name, chips, operation) {
-  const change = (pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 });
-  change.chips += chips;
-  change.inFlight += 1;
-  const undoEntry = [name, chips];
+async function changeStakes(deltas, operation) {
+  const changes = deltas.map(([name, chips]) => {
+    pending[name] ??= { chips: game.myBets[name] ?? 0, inFlight: 0, height: 0 };
+    pending[name].chips += chips;
+    pending[name].inFlight += 1;
+    return { name, chips, change: pending[name] };
+  });
   const roll = game.rolls + 1;
-  undoStack.push(undoEntry);
+  undoStack.push(deltas);
+  if (totalStake(deltas) > 0) hasBetSinceRoll = true;
+  cue("bet");
   redraw();
   const height = await submit([operation]);
-  change.inFlight -= 1;
-  change.height = Math.max(change.height, height);
-  if (height && chips > 0) receipt = { n: chips, name, roll, height };
-  if (!height) {
-    change.chips -= chips;
-    undoStack = undoStack.filter((entry) => entry !== undoEntry);
+  for (const { name, chips, change } of changes) {
+    change.inFlight -= 1;
+    change.height = Math.max(change.height, height);
+    if (!height) change.chips -= chips;
+    else if (chips > 0) receipt = { n: chips, name, roll, height };
   }
+  if (!height) undoStack = undoStack.filter((entry) => entry !== deltas);
   dropConfirmedChanges();
   redraw();
 }
@@ -75,24 +89,33 @@ export function placeBet(name, amount) {
   if (reason) return toast(reason);
   const area = game.areas.get(name);
   const stake = game.displayedBets[name] ?? 0;
-  const n = Math.min(amount ?? stakePerTap(game, name, chip), area.max_bet - stake);
+  const n = Math.min(amount ?? roundStake(game, name, chip), area.max_bet - stake);
   if (n <= 0) return toast(fill(TEXT.maxBet, { n: area.max_bet }));
-  if (n > availableChips()) return toast(TEXT.notEnoughChips);
-  hasBetSinceRoll = true;
+  if (n > availableChips(game)) return toast(TEXT.notEnoughChips);
   const requested = amount ?? chip;
   const values = { n, chip: requested, max: area.max_bet };
   if (n === requested)
     toast(fill(TEXT.placed, { n: stake + n, bet: describeBet(game, name)[0] }), true);
   else toast(fill(stake + n === area.max_bet ? TEXT.capped : TEXT.rounded, values));
-  return changeStake(name, n, op.bet([area.kind, area.number], n));
+  return changeStakes([[name, n]], op.bet([area.kind, area.number], n));
 }
 
-/** Return the viewer's stack after the pending changes. */
-export function availableChips() {
-  const deltas = Object.entries(pending).map(
-    ([name, change]) => change.chips - (game.myBets[name] ?? 0),
-  );
-  return game.stack - deltas.reduce((a, b) => a + b, 0);
+/** Bet the selected chip on a combination such as the horn. */
+export function placeCombination(combination) {
+  const stakes = combinationStakes(combination, chip);
+  const n = totalStake(stakes);
+  const reason = blockedReason(game) || combination.closed_reason;
+  if (reason) return toast(reason);
+  if (n > availableChips(game)) return toast(TEXT.notEnoughChips);
+  toast(fill(TEXT.placed, { n, bet: combination.title }));
+  const parts = stakes.map(([name, chips]) => [...game.betKeys.get(name), chips]);
+  return changeStakes(stakes, op.bets(parts));
+}
+
+/** Turn the named bets on or off for the coming rolls. */
+export async function callBets(names, isOn) {
+  if (await submit(names.map((name) => op.working(game.betKeys.get(name), isOn))))
+    toast(isOn ? TEXT.myBets.turnedOn : TEXT.myBets.turnedOff, true);
 }
 
 /** Take `amount` chips off a bet. The default is the whole bet. */
@@ -102,11 +125,12 @@ export function takeDown(name, amount = Infinity) {
   const key = game.betKeys.get(name);
   toast(TEXT.takenDown, true);
   return amount < stake
-    ? changeStake(name, -amount, op.reduce(key, amount))
-    : changeStake(name, -stake, op.takeDown(key));
+    ? changeStakes([[name, -amount]], op.reduce(key, amount))
+    : changeStakes([[name, -stake]], op.takeDown(key));
 }
 
 export function repeatBets() {
+  if (blockedReason(game)) return toast(blockedReason(game));
   const bets = repeatableBets(game);
   if (!bets.length) toast(TEXT.nothingToRepeat);
   for (const [name, n] of bets) placeBet(name, n);
@@ -116,7 +140,19 @@ function onBetTap(name) {
   const selected = tool;
   if (selected) selectTool(null);
   if (selected) return applyTool(selected, name);
-  return placeBet(name);
+  const hasOdds = game.areas.get(name).flat && !closedReason(game, name) && !$("sheet").open;
+  return hasOdds ? openOddsSheet([name]) : placeBet(name);
+}
+
+/** Offer odds on the viewer's bets that have traveled to a number. */
+function onLaneTap(number) {
+  if (tool) selectTool(null);
+  const odds = [...game.areas.values()].filter(
+    (area) => area.number === number && game.myBets[area.flat],
+  );
+  if (odds.length) return openOddsSheet(odds.map((area) => area.name));
+  const hasMovedBet = [`come ${number}`, `dontcome ${number}`].some((bet) => game.myBets[bet]);
+  return hasMovedBet ? openSheet(myBetsSheet) : toast(fill(TEXT.odds.emptyLane, { n: number }));
 }
 
 /** Apply a tool to a betting area. If it holds only bets that moved there, list them instead. */
@@ -125,7 +161,7 @@ function applyTool(toolName, name) {
   if (toolName === "explain") return openSheet(() => betSheet(name));
   if (stakes[name]) return toolName === "press" ? placeBet(name, stakes[name]) : takeDown(name);
   return Object.keys(stakes).some((bet) => areaOf(bet) === name)
-    ? openSheet(() => betSheet(name))
+    ? openSheet(myBetsSheet)
     : toast(TEXT.noBetHere);
 }
 
@@ -144,16 +180,17 @@ export function onToolButton(name) {
   const last = undoStack.pop();
   if (!last) return toast(TEXT.nothingToUndo);
   const depth = undoStack.length;
-  const [bet, chips] = last;
-  if (chips > 0) takeDown(bet, chips);
-  else placeBet(bet, -chips);
-  undoStack.length = depth; // Drop the entry that the undo itself has just pushed.
+  for (const [bet, chips] of last)
+    if (chips > 0) takeDown(bet, chips);
+    else placeBet(bet, -chips);
+  undoStack.length = depth; // Drop the entries that the undo itself has just pushed.
   return undefined;
 }
 
 /* ---- Pointer and keyboard input ---- */
 
 const targetBet = (event) => event.target.closest?.("[data-bet]")?.dataset.bet;
+const targetLane = (event) => event.target.closest?.("[data-lane]")?.dataset.lane;
 let isLongPress = false;
 let longPressTimer;
 
@@ -183,7 +220,9 @@ addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefa
 addEventListener("click", (event) => isLongPress && event.stopPropagation(), true);
 document.addEventListener("click", (event) => {
   const name = targetBet(event);
-  if (name) onBetTap(name);
+  const lane = targetLane(event);
+  if (lane) onLaneTap(Number(lane));
+  else if (name) onBetTap(name);
 });
 
 const TOOL_KEYS = { i: "explain", p: "press", Delete: "down" };
@@ -192,13 +231,13 @@ const ARROW_KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], A
 document.addEventListener("keydown", (event) => {
   if (event.key === "Escape" && tool) selectTool(null);
   const name = targetBet(event);
-  if (!name || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (!(name || targetLane(event)) || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key in ARROW_KEYS) {
     nearestBet(event.target, ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
   } else if (/^[1-5]$/.test(event.key)) selectChip(CHIPS[Number(event.key) - 1]);
   else if (event.key === "u") onToolButton("undo");
-  else if (event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
+  else if (name && event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
 });
 
 /** Return the bet button nearest to `current` in the direction [x, y], or null if there is none. */
@@ -219,7 +258,7 @@ function nearestBet(current, [x, y]) {
       : Math.max(0, to.left - from.right, from.left - to.right);
     return forward < -3 ? Infinity : forward + 3 * sideways + Math.abs(to.left - from.left) / 1000;
   };
-  const nearest = [...scope.querySelectorAll(".bet")]
+  const nearest = [...scope.querySelectorAll(".bet, [data-lane]")]
     .filter((button) => button !== current && button.offsetParent)
     .map((button) => ({ button, distance: distance(button) }))
     .sort((a, b) => a.distance - b.distance)[0];

@@ -2,6 +2,7 @@
 
 import { isOwner, msUntil } from "../../lib/api.js";
 import { capitalize, fill, formatList } from "../../lib/format.js";
+import { availableChips, repeatableBets, suggestedStake } from "./amounts.js";
 import { rollWaitText } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
@@ -55,20 +56,14 @@ export function closedReason(game, name) {
   return reason && (TEXT.betClosed[name] ?? `${capitalize(reason)}.`);
 }
 
-/**
- * Return the stake that one tap adds to a bet: the chip value, rounded down to an amount that pays
- * in whole chips, but at least the minimum bet.
- */
-export function stakePerTap(game, name, chip) {
-  const { min_bet: min, step } = game.areas.get(name);
-  return Math.max(min, min + Math.floor((chip - min) / step) * step);
+/** Return true if the viewer's bets allow a roll. Pending changes to a line bet count. */
+function hasBetToRoll({ hasPuck, point, hasShooterBet, rollAllowedMs, myBets, displayedBets }) {
+  const hasBets = Object.keys(displayedBets).length > 0;
+  if (!hasPuck) return hasBets;
+  if (point) return hasBets || rollAllowedMs > 0; // Nobody can roll for an empty layout.
+  const { pass, dont } = displayedBets;
+  return pass === myBets.pass && dont === myBets.dont ? hasShooterBet : Boolean(pass || dont);
 }
-
-/** Return [name, stake] for each of the viewer's last resolved bets that can be placed again. */
-export const repeatableBets = (game) =>
-  Object.entries(game.resolvedBets).filter(
-    ([name]) => game.areas.has(name) && !closedReason(game, name),
-  );
 
 /**
  * Choose what the primary button, and possibly the secondary button, should offer.
@@ -81,14 +76,8 @@ export const repeatableBets = (game) =>
  * @param {?string} ui.rejoinStep "rejoinCode" while that step should be offered, otherwise null.
  * @returns {Array} [key in `TEXT.step`, placeholder values, key of the secondary step].
  */
-export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
-  const myBets = game.displayedBets;
-  const isShooter = game.shooter?.me;
-  const allReady = game.players.every((player) => player.isReady || player.me);
-  const isRollAllowed = game.rollAllowedMs > 0 && msUntil(game.rollAllowedMs) <= 0;
-  // A player who declines the suggested bet needs a way to continue, or the others have to wait.
-  const skipStep = isShooter ? isRollAllowed && "rollAnyway" : game.isReady ? null : "ready";
-  if (tool) return ["tool", { prompt: TEXT.toolPrompt[tool] }];
+export function nextStep(game, ui) {
+  if (ui.tool) return ["tool", { prompt: TEXT.toolPrompt[ui.tool] }];
   if (game.isInOtherTab) return ["playHere"];
   if (game.isRemoved && !isExpired(game)) return ["removed"];
   if (game.hasEnded && !isExpired(game)) return ["ended"];
@@ -103,41 +92,53 @@ export function nextStep(game, { chip, tool, hasBetSinceRoll, rejoinStep }) {
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
   if (!game.isSeated) return game.scene ? ["start"] : ["sit", { n: game.stack }];
+  return bettingStep(game, ui);
+}
+
+/** Like `nextStep`, for a seated player while betting is open. */
+function bettingStep(game, { chip, hasBetSinceRoll, rejoinStep }) {
+  const myBets = game.displayedBets;
   const hasBets = Object.keys(myBets).length > 0;
-  const canBet = [...game.areas.values()].some(
-    ({ min_bet: min }) => Math.max(min, 1) <= game.stack,
-  );
-  if (!canBet && !hasBets) return game.rebuy ? ["rebuy", { n: game.rebuy }] : ["outOfChips"];
+  const stake = (name) => suggestedStake(game, name, chip);
+  const canBet = [...game.areas.keys()].some(stake);
+  const isShort =
+    !canBet || (game.hasPuck && availableChips(game) < game.areas.get("pass").min_bet);
+  if (!hasBets && isShort && game.rebuy) return ["rebuy", { n: game.rebuy }];
+  if (!hasBets && !canBet) return ["outOfChips"];
   if (game.pausedBy) return ["pausedByPlayer"];
-  const isOpen = (name) => canBet && !closedReason(game, name);
-  const repeatable = canBet ? repeatableBets(game) : [];
+
+  const isShooter = game.shooter?.me && hasBetToRoll(game);
+  const allReady = game.players.every((player) => player.isReady || player.me);
+  const isRollAllowed = game.rollAllowedMs > 0 && msUntil(game.rollAllowedMs) <= 0;
+  // A player who declines the suggested bet needs a way to continue, or the others have to wait.
+  const declineStep = game.mayPassDice ? "passDice" : game.isReady ? null : "ready";
+  const skipStep = isShooter ? isRollAllowed && "rollAnyway" : declineStep;
+
+  const repeatable = repeatableBets(game);
   if ((game.decision || !game.hasPuck) && !hasBetSinceRoll && repeatable.length) {
-    return [
-      "repeat",
-      {
-        bets: repeatable
-          .map(([name, n]) => fill(TEXT.placed, { n, bet: describeBet(game, name)[0] }))
-          .join(", "),
-      },
-    ];
+    const text = ([name, n]) => fill(TEXT.placed, { n, bet: describeBet(game, name)[0] });
+    return ["repeat", { bets: repeatable.map(text).join(", ") }, skipStep];
   }
-  if (!game.hasPuck && !hasBets) return ["tapBet", {}, rejoinStep];
-  if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && isOpen("pass"))
-    return ["pass", { n: stakePerTap(game, "pass", chip) }, (!hasBets && rejoinStep) || skipStep];
+  if (!game.hasPuck && !hasBets) return ["tapBet", {}, rejoinStep || skipStep];
+  if (game.hasPuck && !game.point && !myBets.pass && !myBets.dont && stake("pass"))
+    return ["pass", { n: stake("pass") }, (!hasBets && rejoinStep) || skipStep];
   // With no bets on the layout, the betting timer is stopped and the shooter cannot roll.
-  if (game.point && !game.rollAllowedMs && !hasBets && isOpen("come"))
-    return ["come", { n: stakePerTap(game, "come", chip) }, rejoinStep || skipStep];
+  if (game.point && !game.rollAllowedMs && !hasBets && stake("come"))
+    return ["come", { n: stake("come") }, rejoinStep || skipStep];
   if (isShooter && allReady) return ["roll"];
-  if (game.point && myBets.pass && !myBets.odds && !game.isReady && isOpen("odds")) {
-    return ["odds", { n: stakePerTap(game, "odds", chip) }, skipStep];
-  }
+  if (game.point && myBets.pass && !myBets.odds && !game.isReady && stake("odds"))
+    return ["odds", { n: stake("odds") }, skipStep];
   if (isShooter && isRollAllowed) return ["rollAnyway"];
   if (isShooter)
     return [game.isShooterTentative ? "mayRollSoon" : "rollSoon", { wait: rollWaitText(game) }];
-  return [game.isReady ? "waiting" : "ready", {}, rejoinStep];
+  if (game.mayPassDice) return ["passDice"];
+  if (game.isReady) return ["waiting", {}, rejoinStep];
+  const isKnown = game.shooter && !game.shooter.me && !game.isShooterTentative;
+  return ["ready", { shooter: isKnown ? fill(TEXT.isShooter, game.shooter) : "" }, rejoinStep];
 }
 
-const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon"]; // All submit a roll.
+// A tap that was meant for one of these steps is also right for the others.
+const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon"];
 const TAP_GUARD_MS = 500;
 
 /**

@@ -3,14 +3,15 @@
 import { isOwner } from "../../lib/api.js";
 import { openSheet } from "../../lib/dialog.js";
 import { $, h, patch } from "../../lib/dom.js";
-import { fill } from "../../lib/format.js";
+import { chips, fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { op, submit } from "../../lib/operations.js";
 import { game } from "../../lib/store.js";
 import { rejoinSheet } from "../manage/manage.js";
 import { openStalled } from "../manage/next_game.js";
+import { availableChips, chipsInPlay, suggestedStake } from "./amounts.js";
+import { myBetsSheet } from "./bet_sheets.js";
 import {
-  availableChips,
   CHIPS,
   chip,
   hasBetSinceRoll,
@@ -21,7 +22,8 @@ import {
   selectTool,
   tool,
 } from "./betting.js";
-import { blockedReason, nextStep, stakePerTap, updateTapGuard } from "./next_step.js";
+import { blockedReason, nextStep, updateTapGuard } from "./next_step.js";
+import { countdownOf } from "./stickman.js";
 import { TEXT } from "./texts.js";
 
 let tapGuard = { actions: "", enabledAt: 0 }; // See `updateTapGuard`.
@@ -38,6 +40,7 @@ function onStepButton(step) {
 // For these steps the primary button is only outlined, because it does not prompt for a tap.
 const PASSIVE_STEPS = [
   "tapBet",
+  "outOfChips",
   "joining",
   "full",
   "locked",
@@ -75,13 +78,32 @@ export function drawRail() {
       },
       TEXT.tools[name],
     );
-  const stack = h("p", h("strong", availableChips().toLocaleString("en")), h("span", TEXT.chips));
+  const inPlay = chipsInPlay(game);
+  const stack = h(
+    "p",
+    h("strong", chips(availableChips(game))),
+    h("span", inPlay ? fill(TEXT.inPlay, { n: inPlay }) : TEXT.chips),
+  );
+  const isBroke = step === "rebuy" && !availableChips(game);
+  const countdown = !isBlocked && !tool && countdownOf(game);
+  const ring = countdown && countdownRing(countdown);
+  $("rail").className = isBroke ? "broke" : "";
   patch(
     $("rail"),
-    !game.scene && h("div.stack", stack, chipTray(chip, selectChip, isBlocked)),
-    !game.scene && h("div.tools", { inert: isBlocked }, Object.keys(TEXT.tools).map(toolButton)),
+    isBroke && h("div", h("h2", TEXT.broke[0]), h("p", TEXT.broke[1])),
+    !(game.scene || isBroke) && [
+      h("div.stack", stack, chipTray(chip, selectChip, isBlocked)),
+      h("div.tools", { inert: isBlocked }, Object.keys(TEXT.tools).map(toolButton)),
+    ],
     h(
       "div.actions",
+      game.isSeated &&
+        !isBroke &&
+        h(
+          "button.secondary",
+          { id: "my-bets", onclick: () => openSheet(myBetsSheet) },
+          TEXT.myBets.title,
+        ),
       secondaryStep &&
         h(
           "button.secondary",
@@ -95,15 +117,33 @@ export function drawRail() {
       h(
         "button",
         {
-          class: PASSIVE_STEPS.includes(step) ? "primary passive" : "primary",
+          class: `primary${PASSIVE_STEPS.includes(step) ? " passive" : ""}${ring ? " timed" : ""}`,
           id: "primary",
           "aria-disabled": ariaDisabled,
           onclick: () => onStepButton(step),
         },
         h("strong", label),
         caption && h("span", caption),
+        ring,
       ),
     ),
+  );
+}
+
+let ringStart = { deadline: 0, seconds: 0 }; // The ring is full when a deadline first appears.
+
+/** Return the ring of a countdown. Screen readers get the countdown from the status area. */
+function countdownRing({ deadline, seconds }) {
+  if (deadline !== ringStart.deadline) ringStart = { deadline, seconds };
+  const circle = { cx: 20, cy: 20, r: 18 };
+  const arc = {
+    pathLength: ringStart.seconds,
+    "stroke-dasharray": `${seconds} ${ringStart.seconds}`,
+  };
+  return h(
+    "i.ring",
+    { "aria-hidden": "true", "data-seconds": seconds },
+    h("svg", { viewBox: "0 0 40 40" }, h("circle", circle), h("circle", { ...circle, ...arc })),
   );
 }
 
@@ -119,7 +159,7 @@ export function performStep(step) {
     case "pass":
     case "come":
     case "odds":
-      return placeBet(step, stakePerTap(game, step, chip));
+      return placeBet(step, suggestedStake(game, step, chip));
     case "repeat":
       return repeatBets();
     case "paused":
@@ -130,9 +170,9 @@ export function performStep(step) {
       return submit([op.ready()]);
     case "roll":
     case "rollAnyway":
-    case "rollSoon":
-    case "mayRollSoon":
       return submit([op.roll()]);
+    case "passDice":
+      return submit([op.passDice()]);
     case "tool":
       return selectTool(null);
     default:

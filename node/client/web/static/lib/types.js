@@ -1,0 +1,49 @@
+/** @file Types of the state that screens receive. docs/openapi.json describes the node's fields. */
+
+/**
+ * @typedef {object} BettingArea One bet on the layout, with its limits for the viewer.
+ * @property {string} name
+ * @property {number} kind
+ * @property {number} number
+ * @property {string} group
+ * @property {string} pays
+ * @property {string} rule
+ * @property {string} closed_reason Empty if the bet is open.
+ * @property {number} min_bet The least that the viewer can add.
+ * @property {number} max_bet The largest total.
+ * @property {number} step
+ * @property {number} win The profit on `step` chips, or 0 if it depends on the roll.
+ * @property {string} flat For odds, the name of the bet that they go behind.
+ */
+
+/**
+ * @typedef {object} Combination Several bets that are made together, such as the horn.
+ * @property {string} name
+ * @property {string} title
+ * @property {string} rule
+ * @property {string} closed_reason Empty if the bet is open.
+ * @property {number} min_units
+ * @property {number} max_units
+ * @property {{name: string, kind: number, number: number, chips: number}[]} parts One unit.
+ */
+
+/**
+ * @typedef {object} BetControl What the viewer can do with one of their bets.
+ * @property {string} name
+ * @property {boolean} can_take_down
+ * @property {boolean} can_call Whether it can be turned off and on.
+ * @property {boolean} is_working
+ */
+
+/**
+ * @typedef {object} Bets The part of the game model that describes the viewer's bets.
+ * @property {Map<string, BettingArea>} areas
+ * @property {Combination[]} combinations
+ * @property {Map<string, BetControl>} betControls
+ * @property {Record<string, number>} myBets The final stakes by bet name.
+ * @property {Record<string, number>} displayedBets The same with the pending changes.
+ */
+
+/** @typedef {Bets & Record<string, any>} Game The game model: see `buildGame`. */
+
+export {};

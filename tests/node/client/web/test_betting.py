@@ -1,0 +1,147 @@
+"""Tests of the rail and the bet sheets on chosen table states, in a browser without a node."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from msgspec import Struct
+from playwright.sync_api import Browser, Locator, Page, expect
+
+from node.game.craps.bet_names import bet_name
+from node.game.craps.bets import CrapsBet, bet_key
+from node.game.operations import PassDice, PlaceBet, PlaceBets, Working
+from node.views.table import BetView, PayoutView, RollView, TableView
+from tests.node.client.web.test_next_step import open_static_page, page_state
+from tests.node.view_fixtures import ANNA, BEN, CARLA, TABLE
+
+SHOW_JS = """async (state) => {
+  const { msUntil } = await import("/lib/api.js");
+  const { closeSheet, refreshSheet } = await import("/lib/dialog.js");
+  const { onRedraw, redraw } = await import("/lib/dom.js");
+  const { setGame } = await import("/lib/store.js");
+  const { forgetBets } = await import("/screens/table/betting.js");
+  const { buildGame } = await import("/screens/table/model.js");
+  const { drawTable, updateModel } = await import("/screens/table/table.js");
+  if (state.view.roll_allowed_ms) state.view.roll_allowed_ms -= msUntil(0);
+  closeSheet();
+  forgetBets();
+  setGame({ ...buildGame({ ...state, server: { url: "" } }), rollValidity: new Map() });
+  onRedraw(() => [updateModel(), drawTable(), refreshSheet()]);
+  redraw();
+}"""
+"""Draws the table for a page state, whose betting deadline is in milliseconds from now."""
+
+Show = Callable[[TableView], Page]
+
+
+@pytest.fixture(scope="module")
+def show(browser: Browser) -> Iterator[Show]:
+    """Return a function that draws a view on a small phone. Operations are never accepted."""
+    page = open_static_page(browser)
+    page.set_viewport_size({"width": 320, "height": 640})
+    page.set_default_timeout(5_000)
+    page.route("**/api/v1/operations", lambda route: route.fulfill(json={"error": "refused"}))
+
+    def draw(view: TableView) -> Page:
+        page.evaluate(SHOW_JS, page_state(view))
+        return page
+
+    yield draw
+    page.close()
+
+
+def bet(kind: CrapsBet, stake: int, number: int = 0) -> BetView:
+    return BetView(kind=kind, number=number, name=bet_name(bet_key(kind, number)), stake=stake)
+
+
+def table(*bets: BetView, point: int, rack: int = 1_000, rebuy: int = 0) -> TableView:
+    """Return Ben's view while Anna is the shooter."""
+    ben = replace(BEN, bets=bets, rack=rack, rebuy=rebuy)
+    return replace(
+        TABLE, players=(ANNA, ben, CARLA), board=(point, *TABLE.board[1:]), recent_rolls=()
+    )
+
+
+def button(page: Page, name: str) -> Locator:
+    return page.get_by_role("button", name=name)
+
+
+def sent_by(target: Locator) -> Any:
+    """Tap a button, and return the operations that the page submits."""
+    with target.page.expect_request("**/api/v1/operations") as request:
+        target.click()
+    request.value.response()
+    return request.value.post_data_json
+
+
+def operation(record: type[Struct], *fields: object) -> list[object]:
+    return [record.__struct_config__.tag, TABLE.session, *fields]
+
+
+def test_tap_on_a_traveled_bet_offers_odds_and_the_second_tap_bets_the_maximum(show: Show) -> None:
+    page = show(table(bet(CrapsBet.COME, 10, 8), bet(CrapsBet.DONT_COME, 10, 4), point=6))
+    page.locator('[data-lane="8"]').click()
+    expect(page.get_by_role("dialog", name="Take odds on your Come 8")).to_be_visible()
+    expect(page.locator(".amounts button")).to_have_text(
+        ["10 wins 12", "25 wins 30", "Max 50 wins 60"]
+    )
+    assert sent_by(button(page, "Max 50")) == [operation(PlaceBet, CrapsBet.COME_ODDS, 8, 50)]
+    page.locator('[data-lane="4"]').click()
+    expect(page.get_by_role("dialog", name="Lay odds on your Don’t Come 4")).to_be_visible()
+    assert sent_by(button(page, "Max")) == [operation(PlaceBet, CrapsBet.DONT_COME_ODDS, 4, 60)]
+
+
+def test_suggested_odds_pay_in_full_and_are_affordable(show: Show) -> None:
+    line = bet(CrapsBet.PASS, 5)
+    expect(show(table(line, point=9)).locator("#primary strong")).to_have_text("Take odds: 6")
+    expect(show(table(line, point=9, rack=1)).locator("#primary strong")).to_have_text(
+        "Done betting"
+    )
+    page = show(table(line, point=9, rack=15))
+    page.locator("#bet-odds").click()
+    expect(page.locator(".amounts .primary")).to_have_text("Max 14 wins 21")
+
+
+def test_shooter_without_a_line_bet_is_not_offered_the_roll(show: Show) -> None:
+    def as_shooter(rack: int) -> TableView:
+        view = table(bet(CrapsBet.PLACE, 12, 8), point=0, rack=rack)
+        return replace(view, shooter=view.me, roll_allowed_ms=-1_000)
+
+    page = show(as_shooter(rack=100))
+    expect(page.locator("#primary strong")).to_have_text("Bet 5 on Pass")
+    expect(page.locator("#secondary")).to_have_text("Pass the dice")
+    expect(show(as_shooter(rack=0)).locator("#primary strong")).to_have_text("Pass the dice")
+    assert sent_by(page.locator("#primary")) == [operation(PassDice)]
+
+
+def test_same_bets_leaves_out_what_the_player_cannot_afford(show: Show) -> None:
+    losses = tuple(
+        PayoutView(player=1, name=name, chips=-30, stake=30) for name in ("pass", "field")
+    )
+    craps = RollView(serial=0, number=1, dice=(3, 4), payouts=losses)
+    page = show(replace(table(point=0, rack=40), recent_rolls=(craps,)))
+    expect(page.locator("#primary span")).to_have_text("30 on Pass line")
+
+
+def test_combination_is_one_operation_with_the_amount_on_its_button(show: Show) -> None:
+    page = show(table(bet(CrapsBet.PASS, 5), point=6))
+    button(page, "More bets").click()
+    parts = [[CrapsBet.PLACE, 5, 5], [CrapsBet.PLACE, 8, 6], [CrapsBet.PLACE, 9, 5]]
+    assert sent_by(button(page, "Inside Bet 16")) == [operation(PlaceBets, parts)]
+    for name in ("Horn", "C & E", "Hi-Lo", "Across"):
+        expect(button(page, f"{name} Bet")).to_be_enabled()
+
+
+def test_bets_off_turns_off_only_the_bets_that_allow_it(show: Show) -> None:
+    page = show(table(bet(CrapsBet.PASS, 5), bet(CrapsBet.PLACE, 12, 8), point=6))
+    button(page, "My bets").click()
+    expect(button(page, "Bets on")).to_be_disabled()
+    assert sent_by(button(page, "Bets off")) == [operation(Working, CrapsBet.PLACE, 8, 2)]
+
+
+def test_gold_button_has_a_countdown_and_room_for_its_label(show: Show) -> None:
+    page = show(replace(table(bet(CrapsBet.PASS, 5), point=9), roll_allowed_ms=90_000))
+    expect(page.locator("#primary .ring")).to_be_visible()
+    label = page.locator("#primary strong")
+    assert label.evaluate("label => label.scrollWidth <= label.clientWidth")
