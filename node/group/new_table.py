@@ -101,6 +101,7 @@ class RuleField:
     meaning: str
     default: str
     choices: Mapping[int, str]
+    is_limit: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,9 +130,12 @@ def _fields(game: str) -> tuple[RuleField, ...]:
         for name in names:
             value, rule = getattr(record, name), rules[name]
             text = format_rule_value(name, value, OPTION_FORMATS[number])
-            default = "" if isinstance(value, StakeLimits) else text
+            is_limit = isinstance(value, StakeLimits)
+            default = "" if is_limit else text
             meaning = _RULE_REFERENCE.sub("", rule.meaning)
-            fields.append(RuleField(name, rule.label, meaning, default, rule.choices))
+            if rule.unit == "to 1":
+                meaning = f"{meaning.removesuffix('.')} (to 1)."
+            fields.append(RuleField(name, rule.label, meaning, default, rule.choices, is_limit))
     return tuple(fields)
 
 

@@ -1,0 +1,51 @@
+/** @file Sends the requests that leave the home screen, one at a time, and keeps their error. */
+
+import { request } from "../../lib/api.js";
+import { h, redraw } from "../../lib/dom.js";
+import { capitalize } from "../../lib/format.js";
+import { HOME } from "./texts.js";
+
+/** True while a request is waiting for its reply. */
+export let isBusy = false;
+let error = { place: "", text: "" };
+
+/**
+ * Show an error beside the controls that caused it. Without arguments, remove it.
+ *
+ * @param {string} [place] The argument of the `errorLine` that shows it.
+ * @param {string} [text]
+ */
+export function showError(place = "", text = "") {
+  error = { place, text };
+  redraw();
+}
+
+/**
+ * Return the element for the errors of one part of the screen.
+ *
+ * @param {string} place
+ * @param {string} [fallback] Shown if no part has an error.
+ */
+export function errorLine(place, fallback = "") {
+  const text = error.place === place ? error.text : error.text ? "" : fallback;
+  return h("p.error", { role: "alert" }, text && capitalize(text).replace(/[^.?!]$/, "$&."));
+}
+
+/**
+ * Send a request to the app. Resolves to its reply, or to null after showing its error at `place`.
+ *
+ * @param {string} place
+ * @param {string} path The route below `app/`.
+ * @param {object} [body] Makes it a POST request.
+ */
+export async function send(place, path, body) {
+  if (isBusy) return null;
+  isBusy = true;
+  showError();
+  const reply = await request(body ? "POST" : "GET", `app/${path}`, body);
+  isBusy = false;
+  // A successful reply may be the app's state, whose `error` is empty like that of a network error.
+  const hasFailed = "error" in reply && !("stage" in reply);
+  showError(place, hasFailed ? reply.error || HOME.offline : "");
+  return hasFailed ? null : reply;
+}

@@ -1,0 +1,177 @@
+/** @file The New table form. Its presets, paces and rules come from `GET /api/v1/app/rules`. */
+
+import { $, h, redraw } from "../../lib/dom.js";
+import { chips, fill } from "../../lib/format.js";
+import { icon } from "../../lib/icons.js";
+import { errorLine, isBusy, send, showError } from "./actions.js";
+import { NEW_TABLE as TEXTS } from "./texts.js";
+
+/** @type {any} The node's description of the form, or null until it has been requested. */
+let form = null;
+/** @type {any} The values in the form, with amounts as typed, or null while it is closed. */
+let values = null;
+
+/** Show the form, filled in so that it can be sent as it is. */
+export async function openForm(nickname) {
+  form ??= await send("start", "rules");
+  if (!form) return;
+  const host = [...nickname].slice(0, form.name_chars_max - form.name_suffix.length).join("");
+  values = { ...form.defaults, nickname, name: host + form.name_suffix, rules: {} };
+  for (const key of Object.keys(TEXTS.amounts)) values[key] = chips(values[key]);
+  showError();
+  $("new-table-title").focus();
+}
+
+function closeForm() {
+  values = null;
+  showError();
+  $("open-form").focus();
+}
+
+function update(changes) {
+  values = { ...values, ...changes };
+  redraw();
+}
+
+/** Parse an amount with optional thousands separators. Returns null if it is not a whole number. */
+function parseAmount(text) {
+  const isValid = /^(\d{1,15}|\d{1,3}([,. ]\d{3}){1,4})$/.test(text.trim());
+  return isValid ? Number(text.replace(/\D/g, "")) : null;
+}
+
+async function create(event) {
+  event.preventDefault();
+  const entered = Object.entries(values.rules).map(([name, text]) => [
+    name,
+    text.replace(/ /g, ""),
+  ]);
+  // An empty limit follows the table's. For other rules, empty is a value, such as no buy numbers.
+  const isSet = ([name, text]) => text || !gameRules().find((rule) => rule.name === name).is_limit;
+  const body = { ...values, rules: Object.fromEntries(entered.filter(isSet)) };
+  for (const [key, label] of Object.entries(TEXTS.amounts)) {
+    body[key] = parseAmount(values[key]);
+    if (body[key] !== null) continue;
+    $(`table-${key}`).focus();
+    return showError("create", fill(TEXTS.notANumber, { label }));
+  }
+  // The app's next state draws the lobby. Whoever cancels that returns to Home, not to the form.
+  if (await send("create", "tables", body)) values = null;
+}
+
+const chosenPreset = () => form.presets.find(({ id }) => id === values.preset);
+const gameRules = () => form.rules[chosenPreset().game];
+const seconds = (pace) => pace.betting_min_ms / 1000;
+
+/** Return a rule's value as text, or undefined if the chosen game has no such rule. */
+const ruleValue = (name) =>
+  values.rules[name] ??
+  chosenPreset().rules[name] ??
+  gameRules().find((rule) => rule.name === name)?.default;
+
+/** Return the form's screen, or null if it is closed. */
+export function renderForm(app) {
+  if (!values) return null;
+  const back = h("button.back", { onclick: closeForm }, icon("back"), TEXTS.back);
+  const presets = form.presets.map(({ id, label, summary }) => [id, label, summary]);
+  const paces = form.paces.map((pace) => [
+    pace.id,
+    pace.label,
+    fill(TEXTS.paceTime, { seconds: seconds(pace) }),
+  ]);
+  const amounts = Object.entries(TEXTS.amounts).map(([key, label]) =>
+    textField(key, label, { inputmode: "numeric" }),
+  );
+  return h(
+    "main",
+    { id: "new-table", class: "split" },
+    h("section.cloth", h("header", back), h("div.middle", sign(), h("p.lead", TEXTS.signNote))),
+    h(
+      "form.wood",
+      { onsubmit: create },
+      h(
+        "div.scroll",
+        h("h1", { id: "new-table-title", tabindex: "-1" }, TEXTS.title),
+        textField("name", TEXTS.name, { maxlength: form.name_chars_max }),
+        radioGroup("preset", TEXTS.game, presets, (preset) => update({ preset, rules: {} })),
+        h("div.amounts", amounts),
+        radioGroup("pace", TEXTS.pace, paces, (pace) => update({ pace })),
+        h(
+          "details",
+          h("summary", h("b", TEXTS.advanced), h("small", TEXTS.advancedHint), icon("down")),
+          // A new id replaces the fields, so that they show the values of another preset.
+          h("ul.list", { id: `rules-${values.preset}` }, gameRules().map(ruleField)),
+        ),
+      ),
+      h(
+        "footer",
+        errorLine("create", app.error),
+        h("button.primary", h("strong", isBusy ? TEXTS.creating : TEXTS.create)),
+      ),
+    ),
+  );
+}
+
+/** Return the table's sign, which repeats the form's main values. */
+function sign() {
+  const amount = (key) => {
+    const value = parseAmount(values[key]);
+    return value === null ? "?" : chips(value);
+  };
+  const limit = (label, key) => h("div", h("dt", label), h("dd", amount(key)));
+  const game = ruleValue("crapless") === "1" ? "crapless" : chosenPreset().game;
+  const odds = ruleValue("odds");
+  const pace = form.paces.find(({ id }) => id === values.pace);
+  return h(
+    "div.sign",
+    h("p.name", values.name),
+    h("p.game", TEXTS.games[game]),
+    h(
+      "dl",
+      { class: amount("max_bet").length > 4 && "long" },
+      limit(TEXTS.minimum, "min_bet"),
+      limit(TEXTS.maximum, "max_bet"),
+    ),
+    odds && h("p.game", fill(TEXTS.odds, { odds })),
+    h("p", fill(TEXTS.terms, { buyIn: amount("buy_in"), seconds: seconds(pace) })),
+  );
+}
+
+function textField(key, label, attributes) {
+  const oninput = (event) => update({ [key]: event.target.value });
+  const field = { id: `table-${key}`, value: values[key], autocomplete: "off", oninput };
+  return h("label.input", label, h("input", { ...field, ...attributes }));
+}
+
+function radioGroup(key, legend, options, choose) {
+  const option = ([id, title, detail]) => {
+    const onchange = () => choose(id);
+    return h(
+      "label",
+      h("input", { type: "radio", name: key, checked: id === values[key], onchange }),
+      h("span", h("b", title), h("small", detail)),
+    );
+  };
+  const choices = h("div", { class: `choice ${key}` }, options.map(option));
+  return h("fieldset", h("legend", legend), choices);
+}
+
+function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
+  const id = `rule-${name}`;
+  const value = ruleValue(name);
+  const oninput = (event) => update({ rules: { ...values.rules, [name]: event.target.value } });
+  const field = { id, "aria-describedby": `${id}-meaning`, oninput };
+  const options = Object.entries(choices).map(([key, text]) =>
+    h("option", { value: key, selected: key === value }, text),
+  );
+  const placeholder = isLimit && TEXTS.followsLimits;
+  return h(
+    "li",
+    h("p.who", h("label", { for: id }, label), h("small", { id: `${id}-meaning` }, meaning)),
+    h(
+      "div.input",
+      options.length
+        ? [h("select", field, options), icon("down")]
+        : h("input", { ...field, value, placeholder, autocomplete: "off" }),
+    ),
+  );
+}

@@ -1,0 +1,92 @@
+"""Browser tests of the app's home screen and its New table form."""
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.node.client.web.accessibility import assert_accessible
+from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
+
+TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+
+
+@pytest.fixture(scope="module")
+def app(tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
+    with running_app(tmp_path_factory.mktemp("home") / "Anna") as running:
+        yield running
+
+
+@pytest.fixture
+def home(browser: Browser, app: App) -> Iterator[Page]:
+    """Anna's home screen. A JavaScript error fails the test."""
+    errors: list[str] = []
+    with browser.new_context(viewport={"width": 1280, "height": 800}) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        page = context.new_page()
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.goto(app.link)
+        page.get_by_role("button", name="New table").wait_for()
+        yield page
+    app.call("app/home", {})
+    assert errors == []
+
+
+def press(page: Page, name: str) -> None:
+    page.get_by_role("button", name=name, exact=True).click()
+
+
+def expect_alert(page: Page, text: str) -> None:
+    expect(page.get_by_role("alert").filter(has_text=text)).to_be_visible(timeout=TIMEOUT_MS)
+
+
+def test_home_explains_a_missing_name_and_an_invalid_link(home: Page) -> None:
+    home.get_by_label("Your name").fill(" ")
+    press(home, "New table")
+    expect_alert(home, "Enter your name first.")
+    expect(home.get_by_label("Your name")).to_be_focused()
+    home.get_by_label("Your name").fill("Anna")
+    home.get_by_label("Invite link").fill("https://example.org/")
+    press(home, "Join")
+    expect_alert(home, "invite")
+    expect(home.get_by_label("Invite link")).to_have_value("https://example.org/")
+    assert_accessible(home)
+
+
+def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App) -> None:
+    press(home, "New table")
+    home.get_by_role("radio", name="Friendly").check()
+    home.get_by_text("Advanced rules").click()
+    odds = home.get_by_label("Max odds")
+    expect(odds).to_have_value("10x")
+    odds.fill("lots")
+    home.get_by_label("Buy-in").fill("2.5")
+    press(home, "Create table")
+    expect_alert(home, "Buy-in must be a whole number")
+    home.get_by_label("Buy-in").fill("2,500")
+    press(home, "Create table")
+    expect_alert(home, "Max odds: 'lots' is not an odds multiple")
+    assert_accessible(home)
+
+    odds.fill("5x")
+    home.get_by_label("Crapless", exact=True).select_option("Yes")
+    home.get_by_label("Min bet").fill("10")
+    press(home, "Create table")
+    lobby = app.wait_for_stage("lobby")["lobby"]
+    assert lobby["table"] == "Anna's table"
+    assert lobby["terms"] == "Crapless · 5x odds · Bets 10-500 · Buy-in 2,500"
+
+
+def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None:
+    press(home, "New table")
+    home.get_by_label("Table name").fill("<b>Friday</b>")
+    home.get_by_text("Advanced rules").click()
+    home.get_by_label("Max odds").fill("2x")  # A rule of craps, which sic bo would refuse.
+    home.get_by_role("radio", name="Sic bo").check()
+    press(home, "Create table")
+    assert app.wait_for_stage("lobby")["lobby"]["terms"].startswith("Sic bo")
+    app.call("app/start", {})
+    home.get_by_role("button", name="Players").wait_for()
+    app.call("app/home", {})
+    press(home, "Resume <b>Friday</b>")
+    home.get_by_role("button", name="Players").wait_for()
