@@ -224,7 +224,8 @@ class NearbyTables:
         self._latest: dict[str, DiscoveredTable] = {}
 
     async def run(self) -> None:
-        """Search again and again, until cancelled."""
+        """Search again and again, until cancelled. The list starts empty."""
+        self._tables, self._latest = {}, {}
         while True:
             try:
                 self.update(await browse_tables())

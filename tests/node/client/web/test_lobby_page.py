@@ -48,7 +48,7 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
     expect(host.get_by_text("2 computers: play pauses if one drops.")).to_be_visible()
 
     host.get_by_role("button", name="Start now").click()
-    for phone in (scanned, typed):
-        phone.locator("#table:visible #rail .stack").wait_for()
+    for page in (host, joiner, scanned, typed):
+        page.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).wait_for()
     players = ben.call("table")["view"]["players"]
     assert {player["name"] for player in players} == {"Anna", "Ben", "Elena", "Gus"}

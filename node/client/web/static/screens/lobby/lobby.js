@@ -15,6 +15,9 @@ import { renderWaiting } from "./waiting.js";
 const QR_MARGIN = 4; // In modules, as ISO/IEC 18004 requires.
 const TAP_GUARD_MS = 500;
 
+/** True if the owner has waited in a lobby on this page, and so wants a seat at the start. */
+export let hasShownLobby = false;
+
 /** Return the screen, or null to show the table. Also called while the stage is "table". */
 export function render({ app, game }) {
   if (app.stage === "table") return isOwner ? null : renderJoining(game);
@@ -36,6 +39,7 @@ async function post(path) {
 }
 
 function renderLobby(lobby) {
+  hasShownLobby = true;
   const leave = async () => {
     const affectsOthers = lobby.is_host && lobby.players.length > 1;
     if (!affectsOthers || (await confirm({ ...TEXT.confirmClose, action: TEXT.close })))

@@ -4,12 +4,11 @@ import { isBigScreen } from "../../lib/api.js";
 import { $, h, patch } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { localStorage } from "../../lib/storage.js";
 import { qrFigure } from "../manage/manage.js";
 import { moreBetGroups } from "./bet_sheets.js";
 import { betsOf, chipRow, describeStakes, stakesOn } from "./chips.js";
 import { areaOf, lineOddsBet } from "./model.js";
-import { blockedReason, closedReason, describeBet, isTurnedAway } from "./next_step.js";
+import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
 export const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
@@ -217,21 +216,10 @@ function sideGroups(game, pending) {
     );
 }
 
-/** Draw the betting areas, or the join form or QR code that replaces them before play starts. */
-export function drawFelt(game, pending, onMoreBets, onAskRestore) {
+/** Draw the betting areas, or the QR code that replaces them before play starts. */
+export function drawFelt(game, pending, onMoreBets) {
   if (game.scene) {
-    const input = { id: "name", maxlength: 24, autocomplete: "nickname", enterkeyhint: "go" };
-    const { namesake } = game;
-    const taken = namesake && fill(namesake.guest ? TEXT.isThisYou : TEXT.nameTaken, namesake);
-    const warning = taken && h("p.warning", { role: "alert" }, taken);
-    const notSaved = localStorage.isTemporary && h("p.warning", TEXT.seat.notSaved);
-    const fields = [
-      warning || notSaved || h("p", TEXT.hint.firstBet),
-      h("label", TEXT.name, h("input", input)),
-      namesake?.guest && h("button.secondary", { onclick: onAskRestore }, TEXT.askRestore),
-    ];
-    const form = !isTurnedAway(game) && !game.isReturning && fields;
-    patch($("felt"), game.scene === "join" ? form : qrFigure(game));
+    patch($("felt"), qrFigure(game));
     patch($("side"));
     return;
   }

@@ -6,6 +6,7 @@
  */
 
 import { isOwner, guestInvite as linkedInvite } from "../../lib/api.js";
+import { app } from "../../lib/store.js";
 import { outcomesOf } from "./calls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
@@ -137,7 +138,8 @@ export function buildGame({
 function chooseScene(view, guestAddress) {
   if (view.me < 0) return isOwner ? "" : "join";
   const isWaitingForGuests = guestAddress && !view.players[view.me].seated && !view.rolls;
-  return isOwner && isWaitingForGuests ? "invite" : "";
+  // The app has shown the QR code in its lobby.
+  return isOwner && isWaitingForGuests && !app?.has_home ? "invite" : "";
 }
 
 /** Return a key of `TEXT.playerStatus`, which is also the player's CSS class. */

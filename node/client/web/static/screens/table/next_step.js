@@ -29,13 +29,6 @@ export const isExpired = ({ connectionError, disconnectedAt }) =>
   disconnectedAt !== undefined &&
   performance.now() - disconnectedAt > EXPIRED_AFTER_MS;
 
-/** Return true if the viewer cannot join because the table is full, locked or has ended. */
-export const isTurnedAway = (game) =>
-  game.scene === "join" &&
-  (game.hasEnded || game.isLocked || (game.isFull && !game.returningName)) &&
-  !game.isJoining &&
-  !game.joinRequests.length;
-
 /** Return why the viewer cannot place any bet now, or "" if betting is open. */
 export function blockedReason(game) {
   if (game.isInOtherTab) return TEXT.status.otherTab[0];
@@ -81,12 +74,6 @@ export function nextStep(game, ui) {
   if (game.isInOtherTab) return ["playHere"];
   if (game.isRemoved && !isExpired(game)) return ["removed"];
   if (game.hasEnded && !isExpired(game)) return ["ended"];
-  if (isTurnedAway(game) && !game.connectionError)
-    return [game.isLocked ? "locked" : "full", { host: game.host }, "restore"];
-  if (game.isReturning && !game.isJoining && !game.connectionError)
-    return ["follow", { name: game.returningName }];
-  if (game.scene === "join" && !game.connectionError)
-    return game.isJoining || game.joinRequests.length ? ["joining"] : ["join", {}, "restore"];
   if (isExpired(game)) return ["expired"];
   if (game.connectionError || !game.isMember) return ["reconnecting"];
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];

@@ -3,14 +3,10 @@
 import { isBigScreen, msUntil } from "../../lib/api.js";
 import { fill, formatList } from "../../lib/format.js";
 import { stickmanCall } from "./calls.js";
-import { isExpired, isTurnedAway } from "./next_step.js";
+import { isExpired } from "./next_step.js";
 import { TEXT } from "./texts.js";
 
 const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its last seconds.
-const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name comes first.
-
-const shorten = (terms) =>
-  terms.length > TERMS_SHOWN ? [...terms.slice(0, TERMS_SHOWN), "…"] : terms;
 
 /**
  * Return the texts above the felt.
@@ -64,15 +60,10 @@ function hintOf(game, result) {
 
 /** Return [headline, hint] for a key in `TEXT.status`. */
 function noticeTexts(game, key) {
-  const [request] = game.joinRequests;
   const values = {
     host: game.host,
     pausedBy: game.pausedBy,
-    approvals: request?.approvals,
-    needed: request?.needed,
     name: formatList(game.waitingFor),
-    terms: shorten(game.changedTerms ?? []).join(", "),
-    returningName: game.returningName,
   };
   return TEXT.status[key].map((text) => fill(text, values));
 }
@@ -118,11 +109,6 @@ function noticeKey(game) {
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
   if (game.hasEnded) return "ended";
   if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
-  if (game.scene === "join" && game.joinRequests[0]?.replaces.length) return "awaitingRestore";
-  if (game.scene === "join" && game.joinRequests.length)
-    return game.joinRequests[0].uninvited ? "awaitingHost" : "awaitingApproval";
-  if (isTurnedAway(game)) return game.isLocked ? "locked" : "full";
-  if (game.isReturning) return game.changedTerms?.length ? "newRules" : "returning";
   if (game.scene) return game.scene;
   if (!game.isMember && !isBigScreen) return "syncing";
   if (game.waitingFor.length) return "paused";

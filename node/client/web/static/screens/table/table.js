@@ -8,6 +8,7 @@ import * as guest from "../../lib/guest.js";
 import { dropOutbox, forgetResults } from "../../lib/operations.js";
 import { game, setGame } from "../../lib/store.js";
 import { continueJoining } from "../lobby/joining.js";
+import { hasShownLobby } from "../lobby/lobby.js";
 import { hasLeft } from "../manage/actions.js";
 import { houseEdges, moreBetsSheet } from "./bet_sheets.js";
 import {
@@ -75,6 +76,7 @@ function forgetTable() {
 
 /** Follow the table's state until the page closes. `onDisconnect` is called after each failure. */
 export async function connect(onDisconnect) {
+  shouldSit ||= hasShownLobby;
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;

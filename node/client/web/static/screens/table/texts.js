@@ -3,14 +3,6 @@
 export const TEXT = {
   // [headline, hint] for each notice that replaces the stickman's call (see calls.js).
   status: {
-    join: ["{host} saved you a seat.", "Play money only. No app, no account."],
-    awaitingApproval: ["Waiting for approval.", "{approvals} of {needed} approvals so far."],
-    awaitingHost: ["Waiting for {host} to let you in.", "To skip the wait, scan {host}’s QR code."],
-    full: ["The table is full.", "You can sit down as soon as a seat opens."],
-    locked: ["The table is locked.", "No new players can join until it is unlocked."],
-    awaitingRestore: ["Waiting for the table to restore your seat.", "Tell the players it’s you."],
-    returning: ["Welcome back, {returningName}.", "Your group has started its next game."],
-    newRules: ["The next game has different rules.", "Changed: {terms}."],
     invite: ["Scan to join the table.", "Use the same Wi-Fi. No app, no account."],
     loading: ["Connecting…", ""],
     syncing: ["Almost there.", "Your computer is catching up with the table."],
@@ -27,7 +19,6 @@ export const TEXT = {
     expired: ["This link has expired.", "Start BitCraps again to get a new one."],
   },
   hint: {
-    firstBet: "New to craps? Start with one bet on the Pass line: you win when the shooter wins.",
     pass: "Pass wins on {n} and loses on 7.",
     dontPass: "Don’t Pass wins on 7, loses on {n}.",
     point: "The point is {n}.",
@@ -66,12 +57,7 @@ export const TEXT = {
   },
   // [label, caption] of the primary button for each result of `nextStep`.
   step: {
-    join: ["Sit down", "You start with free chips"],
-    full: ["The table is full", "Ask {host} to add a seat"],
-    locked: ["The table is locked", "Ask {host} to unlock it"],
-    follow: ["Join the next game", "Play on as {name}"],
     tapBet: ["Tap a bet", "That puts your chip on it"],
-    joining: ["Joining…", "Waiting for the other players to approve"],
     pausedByPlayer: ["Paused", "You can still change your bets"],
     playHere: ["Play here", "This takes over from the other tab"],
     start: ["Start the game", "Friends can join later"],
@@ -84,7 +70,6 @@ export const TEXT = {
     roll: ["Roll the dice", "Everyone is ready"],
     rollAnyway: ["Roll the dice", "Everyone has had time to bet"],
     rejoinCode: ["Rejoin code"],
-    restore: ["Restore my seat"],
     ready: ["Done betting", "{shooter}"],
     passDice: ["Pass the dice", "The next player shoots"],
     waiting: ["You’re ready", "Changed your mind? Just bet."],
@@ -126,12 +111,7 @@ export const TEXT = {
   verified: "Verified on this device: the table signed these dice and payouts",
   moreBets: ["More bets", "Hardways", "Buy, lay, hops, Fire Bet"],
   chipValue: "Chip value",
-  name: "Your name",
   typeAddress: "or ask to join at this address",
-  nameMissing: "Enter your name first. The other players will see it.",
-  nameTaken: "The name {name} is taken. Pick another name.",
-  isThisYou: "Is this you, {name}? Ask the table to restore your seat. If not, pick another name.",
-  askRestore: "It’s me: ask the table",
   outcomeUnknown: "Connection lost. Check whether your bet went through.",
   pays: "pays {payout}",
   paysField: "pays {payout}, ○ {bonus}",
@@ -320,7 +300,6 @@ export const TEXT = {
       "Your seat is saved in this browser only. This code restores your seat, chips and bets in any browser. Save it in case this phone goes down. It works while {host}’s computer is running.",
     notSaved:
       "This browser blocks site data, so it forgets your seat when you reload. Allow site data for this page, or save your rejoin code.",
-    enterCode: "Paste your rejoin code, or type your name to ask the table to restore your seat.",
     unknownCode: "No seat at this table has that code or name. Check that you entered all of it.",
     approveFallback:
       "Play through {name}’s computer until your host is back? It could change which bets you place and for how many chips. Choose OK only if you trust {name}.",
