@@ -38,8 +38,8 @@ OPERATIONS_PER_SECOND = 2_000
 """Sustained rate limit per client: more than any player needs, less than a table can finalize."""
 OPERATIONS_BURST = 8_192
 ERROR_CHARS_MAX = 400
-GAME_OVER_NOTICE_SECONDS = 1
-"""How long a node that ends the game by leaving keeps running, so that its guests see the end."""
+GAME_OVER_NOTICE_SECONDS = 2
+"""How long a node that ends the game by leaving keeps running, so that guests get the result."""
 RULES_MAX = 128
 """Maximum changes to the rules in one request; more than any game has rules."""
 

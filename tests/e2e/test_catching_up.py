@@ -108,6 +108,11 @@ async def test_node_that_missed_many_blocks_catches_up_by_state_sync_and_votes_a
                 await at_height(lagging, reference_view.height)
                 lagging_view, reference_view = await lagging.view(), await nodes[0].view()
             assert lagging_view.state_root == reference_view.state_root
+            for node, has_gaps in ((lagging, True), (nodes[0], False)):
+                async with await node.client() as client:
+                    charts = (await client.game_report()).charts
+                assert charts is not None
+                assert bool(charts.gaps) == has_gaps
             nursery.cancel_scope.cancel()
     with open_store(lagging.data_dir.require_current()) as store:
         assert store.final(height + LAG_BLOCKS) is None  # state sync skipped these blocks

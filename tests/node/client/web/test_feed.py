@@ -8,6 +8,8 @@ from typing import NoReturn
 import pytest
 
 from node.client.web.feed import ServedTable, TableFeed, game_page_state
+from node.client.web.guests import GuestServer
+from node.client.web.http import Request
 from node.errors import OperatorError
 from node.runtime.control_socket import serve_control
 from node.storage.keystore import Keys
@@ -58,3 +60,28 @@ def test_viewer_needs_a_line_bet_only_for_a_come_out_roll() -> None:
     view = replace(TABLE, players=(ANNA, replace(BEN, bets=())))
     assert game_page_state(RULES, view).has_shooter_bet
     assert not game_page_state(RULES, replace(view, board=RULES.opening_board())).has_shooter_bet
+
+
+@pytest.mark.slow
+async def test_guests_share_one_report_until_the_next_block(tmp_path: Path) -> None:
+    members = (anna,) = make_members(tmp_path, 1)
+    feed = TableFeed(
+        anna.data_dir,
+        lambda: ServedTable(rules_of(anna.table), anna.table.chain_id, no_store, no_store),
+    )
+    server = GuestServer(feed, str, tmp_path / "port", print, str, allows_address=bool)
+
+    async def report(address: str) -> object:
+        request = Request(address=address, method="GET", path="", query="", headers={}, body=b"")
+        return await server.route(request, ["report"], b"")
+
+    async with running(members) as nursery:
+        await nursery.start(serve_control, anna.runtime, anna.data_dir)
+        nursery.start_soon(feed.run)
+        await feed.started.wait()
+        for guest in range(2):
+            assert await ask(anna, guest) == ""
+            await feed.wait_for_block(anna.runtime.replica.final.height)
+            block, reply = feed.newest_block, await report("10.0.0.1")
+            assert f"guest {guest}" in repr(reply)
+            assert await report("10.0.0.2") is reply or feed.newest_block != block

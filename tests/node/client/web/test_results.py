@@ -20,6 +20,7 @@ from node.runtime.statistics import LifetimeCounts, SavedStatistics
 from node.runtime.stored_reports import StoredReports
 from node.storage.config import DataDir
 from node.views.history import GameHistory, Hand
+from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.conftest import (
     BITCRAPS,
     ROOT,
@@ -65,6 +66,7 @@ def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
             expect(chart).to_be_visible(timeout=TIMEOUT_MS)
             expect(page.get_by_role("main")).not_to_contain_text("missed part of the game")
         expect(host.get_by_role("rowheader", name="Anna (you)")).to_be_visible()
+        assert_accessible(host)
         report = fetch(f"{guest_url}api/v1/report?result=another")[1]
         assert report["standings"]["results"] == report["standings"]["groups"] == []
         with urlopen(f"{guest_url}api/v1/standings.csv") as response:
@@ -124,12 +126,13 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
     for text in ("wins the night.", "Ben held the dice for 35 rolls", "missed part", *NAMES):
         expect(sheet).to_contain_text(text)
     expect(sheet.get_by_role("img", name="expected 28.2")).to_be_visible()
-    assert sheet.evaluate("(sheet) => sheet.scrollWidth <= sheet.clientWidth")
+    assert_accessible(page)
     sheet.get_by_role("button", name="Review Monday").click()
     expect(sheet).to_contain_text("This result came from Ben. One computer made the dice")
     expect(sheet).to_contain_text("no record of this game's rolls")
     games = sheet.get_by_role("table", name="All games").get_by_role("row", name="Ben")
     expect(games.get_by_role("cell").first).to_have_text("1")
+    assert_accessible(page)
     sheet.get_by_role("button", name="Confirm").click()
     expect(games.get_by_role("cell").first).to_have_text("2")
     sheet.get_by_role("button", name="Reject").click()
