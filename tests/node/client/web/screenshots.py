@@ -1,88 +1,146 @@
-"""`make screenshots`: capture the web UI during a four-player game, for visual review.
+"""`make screenshots`: capture the web UI at a table of eight players, for visual review.
 
-The script runs `bitcraps demo` in a pseudo-terminal and plays the user's seat in a browser.
+The script runs one node with seven scripted guests, and shows the owner's seat in a browser.
 """
 
-import os
-import re
 import sys
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+import tempfile
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
+import trio
 from playwright.sync_api import Page, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
+from bench.web import ScriptedGuest, serve_web_ui, start_guest_server
+from node.cli.demo_table import DemoPlan, open_table, prepare
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit
+from node.game.registry import CRAPS
+from node.replica.effects import BlockExecuted
+from node.replica.membership import Admit
+from node.runtime.control import NodeAccess
+from node.runtime.control_socket import open_control
+from node.storage.table_file import load_table
 
-PHONE, LAPTOP = (390, 760), (1280, 800)
-TIMEOUT_SECONDS = 120
-
-
-@contextmanager
-def demo() -> Iterator[str]:
-    """Run `bitcraps demo` in a pseudo-terminal and yield the URL of its web UI."""
-    if sys.platform == "win32":
-        sys.exit("Taking screenshots needs a pseudo-terminal, which Windows lacks.")
-    import pty
-
-    pid, terminal = pty.fork()
-    if pid == 0:
-        os.environ["SSH_CONNECTION"] = "no desktop"  # Keeps the demo from opening a browser window.
-        os.execv(sys.executable, [sys.executable, "-m", "node", "demo"])
-    output = ""
-    while not (match := re.search(r"http://\S+", output)):
-        output += os.read(terminal, 1 << 16).decode(errors="replace")
-    try:
-        yield match[0]
-    finally:
-        os.write(terminal, b"quit\n")
-        os.waitpid(pid, 0)
-
-
-def play_until(page: Page, pattern: str) -> None:
-    """Tap the primary button until the headline matches `pattern` or the time runs out."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while (
-        not re.search(pattern, page.locator("#headline").inner_text())
-        and time.monotonic() < deadline
-    ):
-        primary = page.locator("#primary:not(.passive)")
-        if primary.count():
-            primary.click()
-        page.wait_for_timeout(400)
+SIZES = {"laptop": (1280, 800), "phone": (390, 844), "small-phone": (320, 640)}
+GUESTS = ("Ben", "Carla", "Dev", "Elena", "Gus", "Maximilian Featherstone", "Priya")
+RULES = ("betting_min_ms=60000", "betting_max_ms=120000")
+"""Long enough that the countdown runs in every screenshot."""
+EXTRA_BETS = (
+    (CrapsBet.PLACE, 8, 12),
+    (CrapsBet.PLACE, 8, 30),
+    (CrapsBet.PLACE, 6, 18),
+    (CrapsBet.PLACE, 9, 25),
+    (CrapsBet.FIELD, 0, 25),
+    (CrapsBet.HARD, 6, 5),
+    (CrapsBet.PLACE, 4, 10),
+    (CrapsBet.FIELD, 0, 15),
+)
+"""The kind, number and stake that each player bets before each roll, besides Pass or Come."""
+ROLLS_MIN = 5
+ANIMATION_MS = 700
 
 
-def capture_all(directory: Path) -> None:
-    """Write a screenshot of each main screen to `directory`."""
-    with demo() as address, sync_playwright() as playwright:
+class Players:
+    """Plays for the owner, in slot 0, and for the guests."""
+
+    def __init__(self, node: NodeAccess, guests: Sequence[ScriptedGuest]) -> None:
+        self._node = node
+        self._guests = guests
+
+    async def _submit(self, slot: int, *operations: Operation) -> None:
+        if slot:
+            await self._guests[slot - 1].submit(self._node, *operations)
+        else:
+            await self._node.submit(operations)
+
+    async def _bet(self) -> None:
+        """Have everyone bet on Pass, or some on Come, and keep their extra bet up."""
+        view = await self._node.view()
+        line = CrapsBet.COME if view.board[0] else CrapsBet.PASS
+        for slot, (kind, number, stake) in enumerate(EXTRA_BETS):
+            if slot < 3 or line == CrapsBet.PASS:
+                await self._submit(slot, PlaceBet(0, line, 0, 5 * (1 + slot % 3)))
+            if all((bet.kind, bet.number) != (kind, number) for bet in view.players[slot].bets):
+                await self._submit(slot, PlaceBet(0, kind, number, stake))
+
+    async def play_until(self, *, has_point: bool) -> None:
+        """Roll until the puck is on or off. If it is on, place the bets for the next roll."""
+        view = await self._node.view()
+        while view.rolls < ROLLS_MIN or bool(view.board[0]) != has_point:
+            await self._bet()
+            for slot in range(len(EXTRA_BETS)):
+                await self._submit(slot, Ready(0))
+            rolls = view.rolls
+            async with self._node.watch(BlockExecuted) as blocks:
+                await self._submit((await self._node.view()).shooter, Roll(0))
+                while (view := await self._node.view()).rolls == rolls:
+                    await blocks.receive()
+        if has_point:
+            await self._bet()
+
+
+def capture_all(directory: Path, address: str, players: Players) -> None:
+    """Write a screenshot of each main screen to `directory`. Runs in a worker thread."""
+
+    def capture(page: Page, name: str, *sizes: str) -> None:
+        for size in sizes:
+            width, height = SIZES[size]
+            page.set_viewport_size({"width": width, "height": height})
+            page.wait_for_timeout(ANIMATION_MS)
+            page.screenshot(path=directory / f"{name}-{size}.png", scale="css")
+
+    with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
-        page = browser.new_page(color_scheme="dark")
-
-        def capture(name: str, size: tuple[int, int]) -> None:
-            page.set_viewport_size({"width": size[0], "height": size[1]})
-            page.wait_for_timeout(700)
-            page.screenshot(path=directory / f"{name}.png", scale="css")
-
+        context = browser.new_context(color_scheme="dark")
+        page, big_screen = context.new_page(), context.new_page()
+        trio.from_thread.run(partial(players.play_until, has_point=True))
         page.goto(address)
-        page.locator("#primary").wait_for()
-        capture("come-out", PHONE)
-        play_until(page, "[Pp]oint is ")
-        for bet in ("place-8", "field", "hard-6"):
-            page.set_viewport_size({"width": LAPTOP[0], "height": LAPTOP[1]})
-            page.locator(f"#bet-{bet}").click()
-        capture("point", LAPTOP)
-        capture("point-phone", PHONE)
-        for name, opener in (("bets", "#more"), ("trust", ".trust"), ("invite", "#bar .table")):
+        page.locator("#players .me").wait_for()
+        capture(page, "point", *SIZES)
+        big_screen.goto(address.replace("#", "?view=big-screen#"))
+        big_screen.locator("#players .shooter").wait_for()
+        capture(big_screen, "big-screen", "laptop")
+        big_screen.close()
+        openers = {
+            "bets": "#more",
+            "history": "#history button",
+            "players": "#open-players",
+            "trust": "#trust",
+            "invite": "#bar .table",
+        }
+        for name, opener in openers.items():
             page.locator(opener).click()
-            capture(name, PHONE)
-            page.locator("#sheet .close").click()
-        play_until(page, "Seven out|made the point")
-        capture("result", PHONE)
+            capture(page, name, "phone")
+            page.keyboard.press("Escape")
+        page.locator("#headline").click()  # Removes the focus outline.
+        trio.from_thread.run(partial(players.play_until, has_point=False))
+        capture(page, "result", *SIZES)
         browser.close()
+
+
+async def main(directory: Path, root: Path) -> None:
+    """Run the table with its data in `root`, and write the screenshots to `directory`."""
+    plan = DemoPlan(root=root, names=("Anna",), you="Anna", rolls=None, rules=RULES)
+    nodes = prepare(plan)
+    data_dir = nodes[0].data_dir
+    async with open_table(plan, nodes), await open_control(data_dir.root) as node:
+        chain_id = load_table(data_dir.require_current().table).chain_id
+        guests = [ScriptedGuest(number, chain_id) for number in range(len(GUESTS))]
+        await node.submit((CreateSession(CRAPS), Sit(0)))
+        for guest, name in zip(guests, GUESTS, strict=True):
+            guest.name = name
+            await node.submit((Admit(guest.join, (await node.view()).buy_in),))
+            await guest.submit(node, Sit(0))
+        with serve_web_ui(data_dir.root) as (address, _):
+            start_guest_server(address)
+            await trio.to_thread.run_sync(capture_all, directory, address, Players(node, guests))
 
 
 if __name__ == "__main__":
     target = Path(sys.argv[1])
     target.mkdir(parents=True, exist_ok=True)
-    capture_all(target)
+    with tempfile.TemporaryDirectory(prefix="bitcraps-") as temp_dir:
+        trio.run(main, target, Path(temp_dir))

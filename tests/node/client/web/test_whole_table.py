@@ -19,6 +19,7 @@ from node.game.craps.rules import CrapsRules
 from node.game.registry import SICBO, encode_choice, rules_of_table
 from node.game.rules import GameRules
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
+from tests.node.client.web.accessibility import assert_accessible
 from tests.node.client.web.test_table import sit
 from tests.node.view_fixtures import RULES, TABLE
 
@@ -193,7 +194,7 @@ def test_table_shows_every_players_stack_net_and_chips(show: Open) -> None:
     expect(players.get_by_role("button", name="Maximilian")).to_contain_text("shooter")
     expect(page.get_by_role("button", name="Place 9").locator(".chips")).to_have_text("B1.5K")
     expect(page.get_by_role("button", name="Don\u2019t Pass")).to_contain_text("C25+60")
-    expect(page.get_by_role("button", name="Come bets on 4")).to_have_text("CDC 25")
+    expect(page.get_by_role("img", name="Come bets on 4")).to_have_text("CDC 25")
     expect(page.get_by_role("button", name="Odds on your Come 9")).to_have_text("10Odds")
     expect(page.get_by_role("button", name="More bets")).to_contain_text("P20")
 
@@ -202,6 +203,7 @@ def test_table_shows_every_players_stack_net_and_chips(show: Open) -> None:
     expect(pass_line.locator(".chips")).to_have_text("10B25···")
     players.get_by_role("button", name="Priya").click()
     expect(pass_line.locator(".highlighted")).to_have_text("P35")
+    assert_accessible(page)
     players.get_by_role("button", name="Priya").click()
     expect(page.locator(".highlighted, .dimmed")).to_have_count(0)
 
@@ -210,6 +212,22 @@ def test_table_shows_every_players_stack_net_and_chips(show: Open) -> None:
     expect(history.get_by_role("button", name="Hard eight! Anna +59 Ben +35 Gus")).to_be_visible()
     history.get_by_role("button", name="Seven out!").click()
     expect(history.get_by_role("heading", level=2)).to_contain_text("Roll 2")
+
+
+def test_rolls_results_and_the_viewers_turn_have_a_cue_and_a_text(show: Open) -> None:
+    page = show(FULL_TABLE)
+    page.get_by_role("heading", level=1).click()  # A page may vibrate only after a tap.
+    # The cues are identified by the length of their first vibration.
+    roll, win, seven_out, turn = 30, 20, 200, 80
+    won = (PayoutView(player=0, name="field", chips=5),)
+    send(page, replace(FULL_TABLE, rolls=8, recent_rolls=rolls(*DICE, (1, 2), payouts=won)))
+    expect(page.locator("#status")).to_contain_text("Ace-deuce! You won 5.")
+    page.wait_for_function("vibrations.length === 2")
+    recent = rolls(*DICE, (1, 2), (3, 4))
+    send(page, replace(FULL_TABLE, rolls=9, recent_rolls=recent, board=(0,) * 21, shooter=0))
+    expect(page.locator("#status")).to_contain_text("Seven out! You have the dice.")
+    page.wait_for_function("vibrations.length === 5")
+    assert page.evaluate("vibrations") == [roll, win, roll, turn, seven_out]
 
 
 HIDDEN_JS = """() => {
@@ -260,6 +278,9 @@ def test_sic_bo_shows_the_call_and_everyones_chips_above_the_rail(show: Open) ->
     last.scroll_into_view_if_needed()
     last.click(trial=True)
     expect(page.locator("#primary")).to_be_in_viewport(ratio=1)
+    big_screen = show(view, rules, query="?view=big-screen")
+    expect(big_screen.locator("#bet-small")).to_contain_text("B15")
+    assert big_screen.evaluate(HIDDEN_JS) == []
 
 
 def test_big_screen_has_no_controls_and_ranks_the_players(show: Open) -> None:
@@ -271,13 +292,15 @@ def test_big_screen_has_no_controls_and_ranks_the_players(show: Open) -> None:
     expect(page.locator("#bet-buy-10")).to_contain_text("P20")
     expect(page.get_by_role("button")).to_have_count(0)
     assert page.evaluate(HIDDEN_JS) == []
+    assert_accessible(page)
 
 
 def test_big_screen_follows_the_game_beside_the_players_tab(page: Page) -> None:
     page.set_viewport_size(WIDE)
     sit(page)
-    screen = page.context.new_page()
-    screen.goto(page.url.replace("#", "?view=big-screen#"))
+    with page.expect_popup() as opened:
+        page.get_by_role("button", name="Open the big screen").click()
+    screen = opened.value
     expect(screen.locator("#players")).to_contain_text("Anna")
     page.locator("#bet-field").click()
     expect(screen.locator("#bet-field .chips")).to_have_text("A5")

@@ -10,6 +10,8 @@ import { icon } from "../../lib/icons.js";
 import { localStorage } from "../../lib/storage.js";
 import { game } from "../../lib/store.js";
 import { receipt } from "../table/betting.js";
+import { bigScreenButton } from "../table/big_screen.js";
+import { wideScreen } from "../table/felt.js";
 import { fairnessSection } from "../table/history.js";
 import { describeBet } from "../table/next_step.js";
 import { failoverNotice, pageHost } from "../table/table.js";
@@ -42,6 +44,7 @@ export function render({ game }) {
         h("span.on-wide", long),
         h("span.on-narrow", short),
       ),
+    wideScreen.matches && bigScreenButton(),
     muteButton(),
     h(
       "button.icon-button",

@@ -40,7 +40,9 @@ function arrangePage() {
   aside.append(create("header", "table-name"), $("players"), create("div", "join-code"));
   $("status").append(create("ul", "winners"));
   $("stage").append(Object.assign(create("div", "countdown"), { role: "timer" }));
-  $("table").append($("history"), aside);
+  const footer = create("footer", "rolls");
+  footer.append($("history"));
+  $("table").append(footer, aside);
   $("table").classList.add("big-screen");
   for (const id of ["bar", "recent", "seats", "side", "rail"]) $(id).hidden = true;
   document.querySelector("meta[name=viewport]").setAttribute("content", `width=${WIDTH_PX}`);

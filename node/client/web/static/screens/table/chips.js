@@ -44,7 +44,7 @@ export function stakesOn(game, pending, name, oddsName = "") {
         player,
         chips,
         odds,
-        mark: game.betControls?.get(name)?.is_working === false ? TEXT.off : mark,
+        mark: game.betControls.get(name)?.is_working === false ? TEXT.off : mark,
         isPending: Boolean(pending[name] || pending[oddsName]),
         offersOdds: !odds && name.includes(" ") && game.areas.get(oddsName)?.closed_reason === "",
       };

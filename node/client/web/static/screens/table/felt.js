@@ -4,7 +4,6 @@ import { isBigScreen } from "../../lib/api.js";
 import { $, h, patch } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
-import { qrFigure } from "../manage/manage.js";
 import { moreBetGroups } from "./bet_sheets.js";
 import { betsOf, chipRow, describeStakes, stakesOn } from "./chips.js";
 import { areaOf, lineOddsBet } from "./model.js";
@@ -21,6 +20,8 @@ const SIDE_COMBINATIONS = ["horn", "ce", "hilo"];
 const LANE_BETS = { come: "odds", dontcome: "layodds", put: "putodds" };
 /** How many of the bets outside the main felt the big screen shows at a craps table. */
 const BIG_SCREEN_OTHER_BETS = 3;
+/** How many bets it shows at a game without a puck. Those with the most chips have priority. */
+const BIG_SCREEN_GROUP_BETS = 16;
 
 export const wideScreen = matchMedia("(min-width: 1160px)");
 export const smallScreen = matchMedia("(max-width: 359px), (max-height: 739px)");
@@ -30,9 +31,9 @@ const ROOM = {
   place: [2, 4, 5, 4],
   lane: [1, 2, 2, 2],
   pass: [3, 4, 5, 6],
-  come: [3, 4, 5, 4],
+  come: [3, 4, 5, 3],
   dont: [3, 4, 5, 2],
-  dontcome: [1, 2, 3, 2],
+  dontcome: [1, 2, 3, 1],
   field: [2, 3, 4, 2],
   odds: [2, 3, 4, 4],
   more: [1, 1, 2, 2],
@@ -84,7 +85,11 @@ export function betButton(game, pending, name, label, extra) {
     ],
     h("span.name", label ?? title),
     extra,
-    payout && h("span.pay", payoutLabel(name, payout, area.pays)),
+    payout &&
+      h(
+        won && kind === "place" ? "span.pay covered" : "span.pay",
+        payoutLabel(name, payout, area.pays),
+      ),
     chipRow(stakes, roomOn(kind)),
     winBadge(won),
   );
@@ -105,10 +110,15 @@ function numberBox(game, pending, n) {
   const hasMyChips = stakes.some(({ player }) => player.me);
   // A chip with odds is as wide as two without.
   const isWide = stakes.some(({ odds, offersOdds, mark }) => odds || offersOdds || mark);
-  const lane = control(
-    "lane",
-    { id: `lane-${n}`, "data-lane": n, tabindex: hasMyChips ? null : -1 },
-    [fill(TEXT.lane[hasMyChips ? 1 : 0], { n }), ...describeStakes(stakes)],
+  const label = [fill(TEXT.lane[hasMyChips ? 1 : 0], { n }), ...describeStakes(stakes)];
+  const lane = h(
+    hasMyChips ? "button.lane" : "div.lane",
+    {
+      id: `lane-${n}`,
+      "data-lane": hasMyChips && n,
+      role: !hasMyChips && "img",
+      "aria-label": label.filter(Boolean).join(", "),
+    },
     stakes.length ? chipRow(stakes, isWide ? 1 : roomOn("lane")) : h("small", TEXT.bets.come[0]),
   );
   const isPoint = n === game.point;
@@ -204,7 +214,7 @@ function sideGroups(game, pending) {
     hard: HARD_NUMBERS.map((n) => betButton(game, pending, `hard ${n}`, [die(n / 2), die(n / 2)])),
     "one-roll": [
       ...ONE_ROLL_BETS.map((name) => betButton(game, pending, name)),
-      ...(game.combinations ?? [])
+      ...game.combinations
         .filter(({ name }) => SIDE_COMBINATIONS.includes(name))
         .map(combinationButton),
     ],
@@ -216,14 +226,23 @@ function sideGroups(game, pending) {
     );
 }
 
-/** Draw the betting areas, or the QR code that replaces them before play starts. */
+/** Return the felt of a game without a puck. The big screen cannot scroll, so it selects bets. */
+function groupLayout(game, pending) {
+  if (!isBigScreen) return h("div.groups", moreBetGroups(game, pending, "h2"));
+  const names = [...game.areas.keys()];
+  const preferred = [...new Set([...otherBetsInAction(game), ...names])];
+  const shown = names.filter((name) => preferred.indexOf(name) < BIG_SCREEN_GROUP_BETS);
+  return h(
+    "div.group",
+    h(
+      "div",
+      shown.map((name) => betButton(game, pending, name)),
+    ),
+  );
+}
+
+/** Draw the betting areas. */
 export function drawFelt(game, pending, onMoreBets) {
-  if (game.scene) {
-    patch($("felt"), qrFigure(game));
-    patch($("side"));
-    return;
-  }
-  const groups = () => h("div.groups", moreBetGroups(game, pending, "h2"));
-  patch($("felt"), game.hasPuck ? crapsLayout(game, pending, onMoreBets) : groups());
+  patch($("felt"), (game.hasPuck ? crapsLayout : groupLayout)(game, pending, onMoreBets));
   patch($("side"), game.hasPuck && wideScreen.matches && !isBigScreen && sideGroups(game, pending));
 }

@@ -6,7 +6,6 @@
  */
 
 import { isOwner, guestInvite as linkedInvite } from "../../lib/api.js";
-import { app } from "../../lib/store.js";
 import { outcomesOf } from "./calls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
@@ -73,7 +72,7 @@ export function buildGame({
     guestServers: view.guest_servers,
     seq: view.seq,
     height: view.height,
-    scene: chooseScene(view, guestAddress),
+    scene: view.me < 0 && !isOwner ? "join" : "",
     myName: me?.name,
     myIndex: view.me,
     stack: me ? me.rack : 0,
@@ -129,17 +128,6 @@ export function buildGame({
       view.me < 0 ? view.join_requests : view.join_requests.filter((request) => !request.approved),
     resolvedBets: lastResolvedBets(view, bets),
   };
-}
-
-/**
- * Return the screen that replaces the table: "join" for a guest who is not yet a member, "invite"
- * for an owner who is waiting for guests, or "" to show the table.
- */
-function chooseScene(view, guestAddress) {
-  if (view.me < 0) return isOwner ? "" : "join";
-  const isWaitingForGuests = guestAddress && !view.players[view.me].seated && !view.rolls;
-  // The app has shown the QR code in its lobby.
-  return isOwner && isWaitingForGuests && !app?.has_home ? "invite" : "";
 }
 
 /** Return a key of `TEXT.playerStatus`, which is also the player's CSS class. */

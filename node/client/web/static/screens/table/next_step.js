@@ -78,7 +78,7 @@ export function nextStep(game, ui) {
   if (game.connectionError || !game.isMember) return ["reconnecting"];
   if (game.waitingFor.length) return ["paused", { name: formatList(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
-  if (!game.isSeated) return game.scene ? ["start"] : ["sit", { n: game.stack }];
+  if (!game.isSeated) return ["sit", { n: game.stack }];
   return bettingStep(game, ui);
 }
 

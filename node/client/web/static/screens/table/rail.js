@@ -91,7 +91,7 @@ export function drawRail() {
   patch(
     $("rail"),
     isBroke && h("div", h("h2", TEXT.broke[0]), h("p", TEXT.broke[1])),
-    !(game.scene || isBroke) && [
+    !isBroke && [
       h("div.stack", stack, chipTray(chip, selectChip, isBlocked)),
       h("div.tools", { inert: isBlocked }, Object.keys(TEXT.tools).map(toolButton)),
     ],
@@ -151,7 +151,6 @@ export function performStep(step) {
   switch (step) {
     case "playHere":
       return location.reload();
-    case "start":
     case "sit":
       return submit([op.sit()]);
     case "rejoinCode":

@@ -28,7 +28,6 @@ export function drawStage(game) {
     seconds: countdownOf(game)?.seconds,
   };
   const isNewRoll = before?.rolls !== game.rolls;
-  document.body.className = game.scene ? `scene ${game.scene}` : "";
   $("table").classList.toggle("my-turn", Boolean(shown.turn));
   drawStatus(game, status, isNewRoll);
   drawDice(game, isNewRoll);

@@ -60,11 +60,7 @@ function hintOf(game, result) {
 
 /** Return [headline, hint] for a key in `TEXT.status`. */
 function noticeTexts(game, key) {
-  const values = {
-    host: game.host,
-    pausedBy: game.pausedBy,
-    name: formatList(game.waitingFor),
-  };
+  const values = { pausedBy: game.pausedBy, name: formatList(game.waitingFor) };
   return TEXT.status[key].map((text) => fill(text, values));
 }
 
@@ -109,7 +105,6 @@ function noticeKey(game) {
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
   if (game.hasEnded) return "ended";
   if (game.connectionError) return isExpired(game) ? "expired" : "reconnecting";
-  if (game.scene) return game.scene;
   if (!game.isMember && !isBigScreen) return "syncing";
   if (game.waitingFor.length) return "paused";
   if (game.session < 0) return "empty";

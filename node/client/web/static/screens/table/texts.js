@@ -3,7 +3,6 @@
 export const TEXT = {
   // [headline, hint] for each notice that replaces the stickman's call (see calls.js).
   status: {
-    invite: ["Scan to join the table.", "Use the same Wi-Fi. No app, no account."],
     loading: ["Connecting…", ""],
     syncing: ["Almost there.", "Your computer is catching up with the table."],
     empty: ["The table is open.", "Sit down to start the game."],
@@ -60,7 +59,6 @@ export const TEXT = {
     tapBet: ["Tap a bet", "That puts your chip on it"],
     pausedByPlayer: ["Paused", "You can still change your bets"],
     playHere: ["Play here", "This takes over from the other tab"],
-    start: ["Start the game", "Friends can join later"],
     sit: ["Sit down", "Your stack is {n} chips"],
     rebuy: ["Rebuy {n}", "Back in for the next roll"],
     outOfChips: ["You’re out of chips", "You can’t rebuy in this game"],
