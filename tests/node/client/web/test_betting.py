@@ -1,5 +1,6 @@
 """Tests of the rail and the bet sheets on chosen table states, in a browser without a node."""
 
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
@@ -64,7 +65,7 @@ def table(*bets: BetView, point: int, rack: int = 1_000, rebuy: int = 0) -> Tabl
 
 
 def button(page: Page, name: str) -> Locator:
-    return page.get_by_role("button", name=name)
+    return page.get_by_role("button", name=re.compile(f"^{name}"))
 
 
 def sent_by(target: Locator) -> Any:
