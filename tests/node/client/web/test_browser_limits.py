@@ -3,11 +3,12 @@
 import json
 from contextlib import closing
 from pathlib import Path
+from urllib.request import urlopen
 
 from playwright.sync_api import Browser, Page, expect
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
-from node.client.web.http import CONNECTIONS_PER_BROWSER
+from node.client.web.http import CONNECTIONS_PER_BROWSER, REQUESTS_BURST
 from tests.node.client.web.conftest import GUEST_INVITES, TIMEOUT_SECONDS, Party, Visit
 from tests.node.client.web.test_guest_failover import enter_code
 
@@ -78,3 +79,9 @@ def test_hidden_guest_tab_and_replaced_owner_tab_close_their_event_streams(
     with page.expect_event("requestfailed", lambda request: "/table" in request.url):
         page.context.new_page().goto(party.host)
     expect(page.locator("#headline")).to_have_text("You’re playing in another tab.")
+
+
+def test_static_files_do_not_use_up_a_guests_request_limit(party: Party) -> None:
+    for path in ["lib/dom.js"] * 2 * REQUESTS_BURST + ["api/v1/table"]:
+        with urlopen(party.guest_url + path) as response:
+            assert response.status == 200

@@ -1,8 +1,8 @@
 /** @file The latest state from the node, for event handlers and sheets. */
 
-/** The reply to `GET /api/v1/app`, or null until it has arrived. */
+/** @type {?import("./types.js").App} Null until the server has sent it. */
 export let app = null;
-/** The game model, or null until the table has sent its state. */
+/** @type {?import("./types.js").Game} The game model, once the table has sent its state. */
 export let game = null;
 
 export function setApp(value) {

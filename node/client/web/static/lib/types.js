@@ -44,6 +44,30 @@
  * @property {Record<string, number>} displayedBets The same with the pending changes.
  */
 
-/** @typedef {Bets & Record<string, any>} Game The game model: see `buildGame`. */
+/**
+ * @typedef {object} PageFields What the page adds to the game model.
+ * @property {boolean} [isInOtherTab]
+ * @property {boolean} [hasBetSinceRoll]
+ * @property {boolean} [verificationFailed]
+ * @property {Map<number, ?boolean>} [rollValidity] By roll number; null if there is no proof.
+ * @property {?{reason: string, previous: any}} [shooterChange]
+ * @property {number} [disconnectedAt] In `performance.now()` time.
+ */
+
+/** @typedef {ReturnType<typeof import("../screens/table/model.js").buildGame>} NodeFields */
+/** @typedef {Omit<NodeFields, keyof Bets> & Bets & PageFields} Game The game model. */
+
+/**
+ * @typedef {object} App The reply to `GET /api/v1/app`.
+ * @property {"home" | "joining" | "lobby" | "table"} stage
+ * @property {boolean} has_home False for guests and for `--page`.
+ * @property {string} nickname
+ * @property {boolean} practice
+ * @property {string} error
+ * @property {string} progress
+ * @property {any} lobby
+ * @property {any[]} nearby
+ * @property {any[]} games
+ */
 
 export {};

@@ -201,8 +201,10 @@ function oddsSection(area) {
   ];
 }
 
+export const openMyBets = () => openSheet(myBetsSheet, "my-bets");
+
 /** List the viewer's bets with what they can ask a dealer to do, and offer to pass the dice. */
-export function myBetsSheet() {
+function myBetsSheet() {
   const isBlocked = Boolean(blockedReason(game));
   const controls = [...game.betControls.values()].filter(({ name }) => game.displayedBets[name]);
   const callAllButton = (isOn) => {

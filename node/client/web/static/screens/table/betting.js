@@ -13,7 +13,7 @@ import {
   roundStake,
   totalStake,
 } from "./amounts.js";
-import { betSheet, myBetsSheet, openOddsSheet } from "./bet_sheets.js";
+import { betSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
 import { areaOf } from "./model.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
 import { TEXT } from "./texts.js";
@@ -152,7 +152,7 @@ function onLaneTap(number) {
   );
   if (odds.length) return openOddsSheet(odds.map((area) => area.name));
   const hasMovedBet = [`come ${number}`, `dontcome ${number}`].some((bet) => game.myBets[bet]);
-  return hasMovedBet ? openSheet(myBetsSheet) : toast(fill(TEXT.odds.emptyLane, { n: number }));
+  return hasMovedBet ? openMyBets() : toast(fill(TEXT.odds.emptyLane, { n: number }));
 }
 
 /** Apply a tool to a betting area. If it holds only bets that moved there, list them instead. */
@@ -161,7 +161,7 @@ function applyTool(toolName, name) {
   if (toolName === "explain") return openSheet(() => betSheet(name));
   if (stakes[name]) return toolName === "press" ? placeBet(name, stakes[name]) : takeDown(name);
   return Object.keys(stakes).some((bet) => areaOf(bet) === name)
-    ? openSheet(myBetsSheet)
+    ? openMyBets()
     : toast(TEXT.noBetHere);
 }
 

@@ -10,7 +10,7 @@ import { game } from "../../lib/store.js";
 import { rejoinSheet } from "../manage/manage.js";
 import { openStalled } from "../manage/next_game.js";
 import { availableChips, chipsInPlay, suggestedStake } from "./amounts.js";
-import { myBetsSheet } from "./bet_sheets.js";
+import { openMyBets } from "./bet_sheets.js";
 import {
   CHIPS,
   chip,
@@ -99,11 +99,7 @@ export function drawRail() {
       "div.actions",
       game.isSeated &&
         !isBroke &&
-        h(
-          "button.secondary",
-          { id: "my-bets", onclick: () => openSheet(myBetsSheet) },
-          TEXT.myBets.title,
-        ),
+        h("button.secondary", { id: "my-bets", onclick: openMyBets }, TEXT.myBets.title),
       secondaryStep &&
         h(
           "button.secondary",
