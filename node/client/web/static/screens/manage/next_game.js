@@ -13,6 +13,7 @@ const { next: NEXT, stalled: STALLED } = TEXT;
 const SHEET_CLASS = "stalled";
 
 let promptedFor = ""; // The situation for which the dialog has opened by itself.
+let isRequested = false; // The player has asked for the dialog before the node allows continuing.
 
 const consent = (body) => () => post("next-game", body);
 const goldButton = (onclick, label, caption = "") =>
@@ -121,7 +122,9 @@ function stalledSheet() {
   return [...intro, progress() ?? [proposal(), choices, terms]];
 }
 
+/** Open the dialog. The node offers to continue up to a second after it reports a lost quorum. */
 export function openStalled() {
+  isRequested = !isStalled();
   if (isStalled()) openSheet(stalledSheet, SHEET_CLASS);
 }
 
@@ -132,9 +135,11 @@ export function openStalled() {
 export function promptIfStalled() {
   if (!isStalled()) {
     if (!game?.connectionError) promptedFor = "";
+    if (!game?.waitingFor.length) isRequested = false;
     if ($("sheet").classList.contains(SHEET_CLASS)) closeSheet();
     return;
   }
+  if (isRequested) openStalled();
   const { next_game: next, offer } = game.view;
   const situation =
     isOwner && offer ? "moved" : next.text && `stalled ${isOwner ? next.offer : ""}`;
