@@ -63,7 +63,7 @@ MAIN_THREAD_MS_MAX = 16
 frame.
 """
 WIDE = ViewportSize(width=1280, height=800)
-"""The most expensive viewport to draw, because all bets are visible."""
+"""The most expensive viewport to draw, because it shows the most bets and chips."""
 
 
 @contextmanager

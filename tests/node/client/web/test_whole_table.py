@@ -63,7 +63,7 @@ FULL_TABLE = replace(
         player("Ben", 30_001, {"pass": 25, "odds": 125, "place 8": 30, "place 9": 1_500}),
         player("Carla", -125, {"dont": 25, "lay": 60, "dontcome 4": 25}),
         player("Dev", 90, {"pass": 10, "odds": 20, "come": 5, "come 5": 5, "place 4": 10}),
-        player("Elena", -38, {"pass": 5, "place 6": 12, "place 8": 6}),
+        player("Elena", -38, {"pass": 5, "place 6": 12, "come 9": 5, "place 8": 6}),
         replace(player("Gus", -9_915, {"field": 25, "place 8": 30}), sits_out=True),
         player("Maximilian Featherstone", -210, {"pass": 15, "place 8": 18, "yo": 5}),
         replace(player("Priya", 0, {"pass": 35, "odds": 25, "buy 10": 20}), ready=True),
@@ -195,7 +195,7 @@ def test_table_shows_every_players_stack_net_and_chips(show: Open) -> None:
     expect(page.get_by_role("button", name="Place 9").locator(".chips")).to_have_text("B1.5K")
     expect(page.get_by_role("button", name="Don\u2019t Pass")).to_contain_text("C25+60")
     expect(page.get_by_role("img", name="Come bets on 4")).to_have_text("CDC 25")
-    expect(page.get_by_role("button", name="Odds on your Come 9")).to_have_text("10Odds")
+    expect(page.get_by_role("button", name="Odds on your Come 9")).to_have_text("10Odds···")
     expect(page.get_by_role("button", name="More bets")).to_contain_text("P20")
 
     page.set_viewport_size(SMALL)
@@ -255,8 +255,9 @@ HIDDEN_JS = """() => {
 def test_nothing_is_hidden_with_eight_players_and_a_long_name(show: Open, rules: GameRules) -> None:
     payouts = (PayoutView(player=0, name="pass", chips=1_000),)
     made = rolls(*DICE, (3, 3), payouts=payouts)
+    come_out = replace(FULL_TABLE, board=(0,) * 21, rolls=8, recent_rolls=made, shooter=0)
     page = show(FULL_TABLE, rules)
-    for view in (FULL_TABLE, replace(FULL_TABLE, board=(0,) * 21, rolls=8, recent_rolls=made)):
+    for view in (FULL_TABLE, come_out):
         for size in (SMALL, PHONE, WIDE):
             page.set_viewport_size(size)
             page.evaluate("new Promise(requestAnimationFrame)")

@@ -74,7 +74,7 @@ export function chipRow(stakes, room) {
   return h(
     "span.chips",
     shown.map((stake) => (stake.player.me ? largeChip(stake) : tag(stake))),
-    isCrowded && room > 1 && DOTS,
+    isCrowded && (room > 1 ? DOTS : h("b.folded corner", "···")),
   );
 }
 
