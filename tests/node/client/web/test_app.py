@@ -1,4 +1,4 @@
-"""The app process, through its HTTP API."""
+"""The app process: opening and leaving tables, restarts, and the protection of its token."""
 
 import os
 import socket
@@ -12,6 +12,7 @@ from urllib.request import urlopen
 
 import psutil
 import pytest
+from playwright.sync_api import expect
 
 from node.cli.app import TOKEN_IDLE_MS_MAX
 from node.runtime.clock import wall_clock_ms
@@ -19,12 +20,13 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, saved_port
 from node.storage.keystore import create_keys
 from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
-from tests.node.client.web.conftest import single_node_table, wait_for_table
+from tests.node.client.web.conftest import Visit, single_node_table, wait_for_table
+from tests.node.client.web.test_table import sit
 
-pytestmark = pytest.mark.process
 StartApp = Callable[[str], App]
 
 
+@pytest.mark.process
 def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -> None:
     anna, ben = start_app("Anna"), start_app("Ben")
     link = anna.open_lobby()["lobby"]["link"]
@@ -75,6 +77,7 @@ def start_alone(app: App) -> str:
     ],
 )
 @pytest.mark.parametrize(("path", "body"), [("app", None), ("app/tables", {"nickname": "Eve"})])
+@pytest.mark.process
 def test_app_routes_need_the_token_a_local_host_and_the_same_origin(
     idle_app: App, *, path: str, body: object, header: str, value: str, status: int
 ) -> None:
@@ -98,6 +101,7 @@ def test_app_routes_need_the_token_a_local_host_and_the_same_origin(
         ("unknown", {}, "no such route"),
     ],
 )
+@pytest.mark.process
 def test_invalid_request_is_refused_and_changes_nothing(
     idle_app: App, path: str, body: object, message: str
 ) -> None:
@@ -107,6 +111,7 @@ def test_invalid_request_is_refused_and_changes_nothing(
     assert not DataDir(idle_app.data_dir).identity.exists()
 
 
+@pytest.mark.process
 def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> None:
     second = subprocess.run(
         [sys.executable, "-P", "-m", "node"],
@@ -117,12 +122,14 @@ def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> 
 
 
 @pytest.mark.posix("file modes")
+@pytest.mark.process
 def test_only_the_owner_can_read_the_token(idle_app: App) -> None:
     data_dir = DataDir(idle_app.data_dir)
     for path in (data_dir.app_settings, data_dir.app_lock):
         assert path.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.process
 def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp) -> None:
     app = start_app("Anna")
     chain, link = start_alone(app), app.link
@@ -147,6 +154,7 @@ def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp)
     assert app.wait_for_stage("table")["error"] == ""
 
 
+@pytest.mark.process
 def test_token_changes_if_its_port_was_taken_or_it_was_not_used_for_a_day(tmp_path: Path) -> None:
     with App(tmp_path) as app:
         first = urlsplit(app.link)
@@ -171,12 +179,14 @@ def test_token_changes_if_its_port_was_taken_or_it_was_not_used_for_a_day(tmp_pa
         assert DataDir(tmp_path).identity.exists()
 
 
+@pytest.mark.process
 def test_settings_that_were_deleted_during_a_game_yield_a_new_token(tmp_path: Path) -> None:
     update_app_settings(DataDir(tmp_path), used_ms=wall_clock_ms())
     with App(tmp_path) as app:
         assert urlsplit(app.link).fragment
 
 
+@pytest.mark.process
 def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: StartApp) -> None:
     app = start_app("Anna")
     create_keys(DataDir(app.data_dir).identity, "open sesame")
@@ -191,8 +201,23 @@ def test_encrypted_key_without_a_terminal_still_allows_practice(start_app: Start
     assert not psutil.Process(app.process.pid).children()
 
 
+@pytest.mark.process
 def test_app_shows_the_table_of_a_node_that_a_terminal_runs(tmp_path: Path) -> None:
     with single_node_table(tmp_path / "anna"), App(tmp_path / "anna") as app:
         app.wait_for_stage("table")
         wait_for_table(app.link)
         assert app.call("table")["host"] == "Anna"
+
+
+def test_open_tab_plays_on_after_the_app_is_killed(start_app: StartApp, visit: Visit) -> None:
+    app = start_app("Anna")
+    start_alone(app)
+    tab = visit(app.link)
+    app.kill()
+    expect(tab.locator("#headline")).to_contain_text("Reconnecting")
+    app.start()
+    app.wait_for_stage("table")
+    expect(tab.locator("#primary")).to_contain_text("Sit down")
+    sit(tab)
+    app.call("app/home", {})
+    expect(tab.get_by_role("button", name="Resume Friday")).to_be_visible()
