@@ -218,7 +218,14 @@ def test_main_screens_have_no_accessibility_violations(page: Page) -> None:
         check("wide")
         page.set_viewport_size(PHONE)
         check("phone")
-        for opener in ("#more", ".trust", "#bar .table", "#history button"):
+        for opener in (
+            "#more",
+            "#my-bets",
+            "#open-players",
+            ".trust",
+            "#bar .table",
+            "#history button",
+        ):
             page.locator(opener).click()
             check(opener)
             page.keyboard.press("Escape")
