@@ -1,0 +1,202 @@
+"""A whole game night by clicks alone, with three app processes and three phones.
+
+Nothing here depends on the dice. Apart from the clicks, the test only starts and kills processes,
+carries the host's link to the other devices, and runs `bitcraps standings` for comparison.
+"""
+
+import re
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, Locator, Page, ViewportSize, expect
+
+from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
+
+TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+CLICKS_MAX = 3
+"""The most clicks from opening the app to a QR code, or to a seat in somebody's lobby."""
+LAPTOP = ViewportSize(width=1280, height=800)
+PHONE = ViewportSize(width=390, height=844)
+COUNT_CLICKS = "window.clicks = 0; addEventListener('pointerdown', () => window.clicks++, true)"
+
+
+@dataclass(frozen=True)
+class Player:
+    name: str
+    page: Page
+
+    def button(self, start: str) -> Locator:
+        """Return the button whose name starts with `start`, in the top dialog if one is open."""
+        dialogs = self.page.locator("dialog[open]")
+        scope = dialogs.last if dialogs.count() else self.page
+        return scope.get_by_role("button", name=re.compile(f"^{start}"))
+
+    def press(self, *names: str) -> None:
+        for name in names:
+            self.button(name).click()
+
+    def sees(self, text: str | re.Pattern[str]) -> None:
+        self.page.get_by_text(text).locator("visible=true").first.wait_for()
+
+    def type_into(self, label: str, text: str) -> None:
+        field = self.page.get_by_label(label)
+        field.click()
+        field.fill(text)
+
+    def clicks(self) -> int:
+        return int(self.page.evaluate("window.clicks"))
+
+
+class Room:
+    """Starts the players' devices. A JavaScript error on any of them is added to `errors`."""
+
+    def __init__(self, browser: Browser, root: Path, stack: ExitStack) -> None:
+        self._browser, self._root, self._stack = browser, root, stack
+        self.apps: dict[str, App] = {}
+        self.errors: list[str] = []
+
+    def computer(self, name: str) -> Player:
+        self.apps[name] = self._stack.enter_context(running_app(self._root / name))
+        return self._open(name, self.apps[name].link, LAPTOP)
+
+    def phone(self, name: str, link: str) -> Player:
+        return self._open(name, re.sub(r"//[^:]+", "//127.0.0.1", link, count=1), PHONE)
+
+    def _open(self, name: str, link: str, viewport: ViewportSize) -> Player:
+        context = self._browser.new_context(viewport=viewport, reduced_motion="reduce")
+        self._stack.enter_context(context)
+        context.set_default_timeout(TIMEOUT_MS)
+        context.add_init_script(COUNT_CLICKS)
+        page = context.new_page()
+        page.on("pageerror", lambda error: self.errors.append(f"{name}: {error}"))
+        page.goto(link)
+        return Player(name, page)
+
+
+@pytest.fixture
+def room(browser: Browser, tmp_path: Path) -> Iterator[Room]:
+    with ExitStack() as stack:
+        yield Room(browser, tmp_path, stack)
+
+
+def create_table(host: Player) -> str:
+    """Open a lobby on the app's first run, and return its link."""
+    host.press("New table")
+    host.page.get_by_role("radio", name="Relaxed").check()  # No automatic roll on a slow machine.
+    host.press("Create table")
+    host.page.get_by_role("img", name="QR code").wait_for()
+    assert host.clicks() <= CLICKS_MAX
+    return host.page.locator("#lobby-link").text_content() or ""
+
+
+def join_from_computer(player: Player, link: str) -> None:
+    player.type_into("Your name", player.name)
+    player.type_into("Invite link", link)
+    player.page.get_by_role("button", name="Join", exact=True).click()
+    player.sees(f"You\N{RIGHT SINGLE QUOTATION MARK}re in, {player.name}.")
+    assert player.clicks() <= CLICKS_MAX
+
+
+def join_from_phone(player: Player) -> None:
+    player.type_into("Your name", player.name)
+    player.press("Take a seat")
+
+
+def bet(player: Player, name: str) -> None:
+    """Put the selected chip on a bet, and wait until it lies on the felt."""
+    player.page.locator(f'[data-bet="{name}"]:visible').click()
+    player.page.locator(f'[data-bet="{name}"].has-chips:visible').wait_for()
+
+
+def play_one_roll(players: Sequence[Player]) -> None:
+    """Everyone presses the gold button for the first roll of a game. All have a Pass bet."""
+    shooters = []
+    for player in players:
+        label = player.page.locator("#primary strong", has_text=re.compile("Done|[Rr]oll"))
+        if "Done" in label.inner_text():
+            player.press("Done betting")
+        else:
+            shooters.append(player)
+    (shooter,) = shooters
+    shooter.press("Roll the dice.*Everyone is ready")
+    for player in players:
+        player.page.locator("#history button").first.wait_for()
+
+
+def rebuy_one_of(first: Player, second: Player) -> None:
+    """Rebuy for the first player if they have lost chips, and otherwise for the second."""
+    first.press("Players")
+    loser = first
+    if not first.button("Rebuy").count():
+        first.press("Close")
+        loser = second
+        loser.press("Players")
+    loser.press("Rebuy", "Rebuy")
+    expect(loser.button("Rebuy")).to_have_count(0, timeout=TIMEOUT_MS)
+    loser.press("Close")
+
+
+def standings_csv(app: App) -> bytes:
+    command = [sys.executable, "-P", "-m", "node", "standings", "--csv", f"--data={app.data_dir}"]
+    return subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS).stdout
+
+
+def downloaded_csv(player: Player) -> bytes:
+    with player.page.expect_download() as download:
+        player.press("Download CSV")
+    return download.value.path().read_bytes()
+
+
+def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
+    anna, ben, carla = computers = [room.computer(name) for name in ("Anna", "Ben", "Carla")]
+    link = create_table(anna)
+    for player in (ben, carla):
+        join_from_computer(player, link)
+    dev, eve, finn = phones = [room.phone(name, link) for name in ("Dev", "Eve", "Finn")]
+    for player in phones:
+        join_from_phone(player)
+    anna.sees("6 players are here")
+    anna.press("Start now")
+
+    # No roll wins both the Field and Any 7, so one of these two players can rebuy afterwards.
+    for player in (*computers, *phones):
+        bet(player, "pass")
+    for player, name in ((anna, "any7"), (dev, "field")):
+        bet(player, name)
+        bet(player, name)
+    play_one_roll([*computers, *phones])
+    rebuy_one_of(anna, dev)
+
+    anna.press("Players", ".*Finn", "Remove", "Remove", "Close")
+    ben.press("Agree", "Remove")
+    finn.sees("removed you")
+
+    room.apps["Carla"].kill()
+    carla.page.close()
+    anna.press("Waiting for Carla", "Continue without Carla")
+    ben.press("Continue without Carla")
+    remaining = [anna, ben, dev, eve]
+    for player in remaining:
+        bet(player, "field")
+
+    anna.press("Players", "End game", "End game")
+    ben.press("Agree", "End game")
+    for player in remaining:
+        player.sees("Final stack")
+    csv = standings_csv(room.apps["Anna"])
+    assert all(player.name.encode() in csv for player in (*computers, *phones))
+    assert downloaded_csv(anna) == csv
+    assert downloaded_csv(eve) == csv
+
+    anna.press("Play again")
+    ben.sees("Anna proposed the next game")
+    ben.press("Play again")
+    for player in remaining:
+        bet(player, "pass")
+        expect(player.page.locator("#rail .stack strong")).to_have_text("995", timeout=TIMEOUT_MS)
+    assert room.errors == []
