@@ -2,7 +2,13 @@
 
 import { isOwner } from "../../lib/api.js";
 import { muteButton } from "../../lib/cues.js";
-import { copyText, openSheet, refreshSheet, setDialogNotices } from "../../lib/dialog.js";
+import {
+  closeSheet,
+  copyText,
+  openSheet,
+  refreshSheet,
+  setDialogNotices,
+} from "../../lib/dialog.js";
 import { h } from "../../lib/dom.js";
 import { fill, formatList } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
@@ -59,8 +65,13 @@ export function render({ game }) {
   ];
 }
 
+let wasRunning = false;
+
 /** Return the notices that appear above every screen. Also sets the title and opens prompts. */
 export function renderOverlay(_state) {
+  // A sheet that was open during the game would cover its result.
+  if (wasRunning && game?.hasEnded) closeSheet();
+  wasRunning = Boolean(game) && !game.hasEnded;
   setDialogNotices(noticeList);
   announceNotices();
   promptIfStalled();
