@@ -50,6 +50,7 @@ STORE_RETRIES = round(2 * sum(CHECKPOINT_WAITS_SECONDS) * 1_000 / DEFER_MS_MAX)
 """Retries when reading a final block from the store. Together they last twice as long as a busy
 node can take to write the block.
 """
+NODE_STOPPED = "the table is not running on this computer: wait, or start BitCraps there again"
 RECENT_ROLLS = 24
 """Number of recent rolls sent to a browser."""
 
@@ -278,8 +279,10 @@ class TableFeed:
                 with trio.CancelScope() as self._connection:
                     try:
                         await self._watch_node()
-                    except OperatorError as error:
-                        self._node, self._node_error = None, str(error)
+                    except (
+                        OperatorError
+                    ):  # Its text names terminal commands and local paths.
+                        self._node, self._node_error = None, NODE_STOPPED
                         self.started.set()
                         self._schedule_update()
                     await trio.sleep(RETRY_SECONDS)

@@ -24,7 +24,9 @@ const isConnectedMember = () =>
 
 /** Return true if the game has not ended, but the players may continue at a new table. */
 export const isStalled = () =>
-  Boolean(isConnectedMember()) && !game.hasEnded && game.view.next_game.is_possible;
+  Boolean(isConnectedMember()) &&
+  !game.hasEnded &&
+  (game.waitingFor.length > 0 || game.view.next_game.is_possible);
 
 /** Return the controls for a player who has consented or has an offer to rejoin, otherwise null. */
 function progress() {
@@ -53,10 +55,10 @@ function progress() {
 /** Return who has proposed which game, and why the group's other table cannot be joined. */
 function proposal() {
   const { next_game: next, offer_text: problem } = game.view;
-  const values = { name: formatList(next.supporters), terms: next.terms || NEXT.sameStacks };
+  const values = { name: formatList(next.supporters), terms: next.terms };
   return [
     isOwner && problem && h("p", problem),
-    next.offer && statusLine(fill(NEXT.proposed, values)),
+    next.offer && statusLine(fill(next.terms ? NEXT.proposed : NEXT.proposedSame, values)),
   ];
 }
 
@@ -99,7 +101,11 @@ function stalledSheet() {
   const name = formatList(offline);
   const count = game.validators.length;
   const [title, why, label] = shortfall
-    ? [STALLED.title[Number(offline.length > 1)], STALLED.why, STALLED.without]
+    ? [
+        STALLED.title[Number(offline.length > 1)],
+        STALLED[game.view.tolerated ? "why" : "whyAll"],
+        STALLED.without,
+      ]
     : [STALLED.stuckTitle, STALLED.stuckWhy, STALLED.atNewTable];
   const intro = [
     fill(title, { name }),

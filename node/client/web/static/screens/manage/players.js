@@ -61,8 +61,8 @@ function playerRow(player, index) {
       h(
         "small",
         icon(player.guest ? "phone" : "laptop"),
-        player.guest ? WORDS.phone : WORDS.computer,
-        problem ? [" · ", h("span.down", problem)] : role && ` · ${role}`,
+        h(problem || role ? "span.device" : "span", player.guest ? WORDS.phone : WORDS.computer),
+        problem ? h("span.down", problem) : role,
       ),
     ),
     h("span.amount", h("span.visually-hidden", WORDS.stack), chips(player.bought_in + player.net)),

@@ -30,7 +30,7 @@ export const TEXT = {
     you: "You",
     paused: "paused the game",
     stuck: ["The game", "can’t go on here"],
-    unlocked: ["The new table", "is unlocked, so that everyone can return"],
+    unlocked: ["The new table", "is not locked"],
     approve: "Approve",
     restoreSeat: "Restore seat",
     decline: "Decline",
@@ -107,6 +107,8 @@ export const TEXT = {
     offline: "Offline",
     title: ["{name} is offline", "{name} are offline"],
     why: "This table needs {needed} of its {count} computers to roll. Your chips are safe, and play resumes as soon as enough are back.",
+    whyAll:
+      "This table needs all {count} computers to roll. Your chips are safe, and play resumes as soon as everyone is back.",
     stuckTitle: "The game is stuck",
     stuckWhy: "The computers can’t finish this roll or bet. Your chips are safe.",
     wait: "Wait",
@@ -122,7 +124,7 @@ export const TEXT = {
   next: {
     playAgain: ["Play again", "Everyone starts with the buy-in"],
     keepStacks: "Keep stacks and continue",
-    sameStacks: "the same stacks, the same rules",
+    proposedSame: "{name} chose to continue with the same stacks.",
     proposed: "{name} proposed the next game: {terms}.",
     agreed: "{n} of {count} agreed. Waiting for {name}.",
     startWithout: "Start without {name}",
