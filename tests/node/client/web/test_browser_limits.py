@@ -63,7 +63,7 @@ def test_guest_sits_down_with_six_tabs_open(visit: Visit, party: Party) -> None:
     for _ in range(CONNECTIONS_PER_BROWSER - 1):
         page = page.context.new_page()
         page.goto(qr_link(party))
-        page.locator("#primary").wait_for()
+        page.locator("#name").wait_for()
     join(page, "Tabitha")
 
 
