@@ -11,7 +11,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from node.game.craps.bet_names import bet_name
 from node.game.craps.bets import CrapsBet, bet_key
-from node.game.operations import PassDice, PlaceBet, PlaceBets, Working
+from node.game.operations import PassDice, PlaceBet, PlaceBets, TakeDown, Working
 from node.views.table import BetView, PayoutView, RollView, TableView
 from tests.node.client.web.test_next_step import open_static_page, page_state
 from tests.node.view_fixtures import ANNA, BEN, CARLA, TABLE
@@ -146,3 +146,30 @@ def test_gold_button_has_a_countdown_and_room_for_its_label(show: Show) -> None:
     expect(page.locator("#primary .ring")).to_be_visible()
     label = page.locator("#primary strong")
     assert label.evaluate("label => label.scrollWidth <= label.clientWidth")
+
+
+def tap_twice(first: Locator, second: Locator) -> None:
+    """Double-tap, where the first tap makes `second` appear under the finger."""
+    first.click()
+    second.dispatch_event("click", {"detail": 2})
+
+
+def test_double_tap_does_not_bet_on_what_a_sheet_covers_or_uncovers(show: Show) -> None:
+    page = show(table(bet(CrapsBet.PASS, 5), point=9))
+    tap_twice(page.locator("#bet-odds"), page.locator(".amounts .primary"))
+    expect(page.get_by_role("dialog")).to_be_visible()
+    sent: list[Any] = []
+    page.on("request", lambda request: sent.extend(request.post_data_json or ()))
+    tap_twice(button(page, "Max"), page.locator("#bet-field"))
+    expect(page.locator(".my-chip.pending")).to_have_count(0)
+    assert sent == [operation(PlaceBet, CrapsBet.PASS_ODDS, 0, 20)]
+
+
+def test_double_tap_takes_down_only_one_bet(show: Show) -> None:
+    page = show(table(bet(CrapsBet.PLACE, 12, 6), bet(CrapsBet.PLACE, 12, 8), point=9))
+    button(page, "My bets").click()
+    sent: list[Any] = []
+    page.on("request", lambda request: sent.extend(request.post_data_json or ()))
+    tap_twice(button(page, "Take down: Place 6"), button(page, "Take down: Place 8"))
+    expect(button(page, "Take down:")).to_have_count(2)  # The refusal has arrived.
+    assert sent == [operation(TakeDown, CrapsBet.PLACE, 6)]

@@ -231,7 +231,8 @@ function myBetsSheet() {
       h("p.who", h("b", bet), h("small", stake)),
       canCall &&
         button(isOn ? TEXT.myBets.turnOff : TEXT.myBets.turnOn, () => callBets([name], !isOn)),
-      canTakeDown && button(TEXT.tools.down, () => takeDown(name)),
+      // The second tap of a double tap would take down the bet that has moved into this row.
+      canTakeDown && button(TEXT.tools.down, (event) => void (event.detail > 1 || takeDown(name))),
     );
   };
   return [

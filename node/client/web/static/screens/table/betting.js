@@ -218,6 +218,16 @@ for (const type of ["pointerup", "pointercancel", "scroll"]) {
 addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
 // Ignore the click that ends a long press. It would hit the sheet that has just opened.
 addEventListener("click", (event) => isLongPress && event.stopPropagation(), true);
+// If the first tap of a double tap opens or closes the sheet, the second hits another button.
+let wasSheetOpen = false;
+addEventListener(
+  "click",
+  (event) => {
+    if (event.detail > 1 && $("sheet").open !== wasSheetOpen) event.stopPropagation();
+    else wasSheetOpen = $("sheet").open;
+  },
+  true,
+);
 document.addEventListener("click", (event) => {
   const name = targetBet(event);
   const lane = targetLane(event);
