@@ -23,7 +23,8 @@ TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 
 
 def shows(page: Page, selector: str, text: str) -> None:
-    expect(page.locator(selector)).to_contain_text(text, timeout=TIMEOUT_MS)
+    """Wait for a text. The table keeps its last texts while another screen hides it."""
+    expect(page.locator(f"{selector}:visible")).to_contain_text(text, timeout=TIMEOUT_MS)
 
 
 def guest_stacks(guest_url: str) -> list[int]:
@@ -85,6 +86,7 @@ def test_guest_of_an_absent_host_follows_through_a_fallback(
         list(pool.map(lambda data_dir: run_cli("continue", "--data", data_dir), data_dirs))
     shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
     shows(phone, "#primary", "Your stack is 10,000 chips")
+    expect(phone.locator("#players .me.watching")).to_be_visible()
     phone.once("dialog", lambda dialog: dialog.accept())
     phone.locator("#primary").click()
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible(timeout=TIMEOUT_MS)
@@ -120,8 +122,11 @@ def test_host_adds_seats_restores_a_guest_locks_the_table_and_leaves(
         enter_code(third, "Bob")
         host = visit(address)
         host.get_by_role("button", name="Restore seat").click()
+        question = host.get_by_role("alertdialog", name="chips to the new device?")
+        question.get_by_role("button", name="Move chips").click()
         shows(third, "#players .me", "You")
 
         run_cli("leave", *data)
-        expect(third.locator(".trust")).to_be_hidden(timeout=TIMEOUT_MS)  # It is disconnected.
+        store = third.evaluate_handle("import('/lib/store.js')")
+        third.wait_for_function("(store) => store.game.connectionError", arg=store)
         shows(third, "#results", "Final stack")

@@ -37,6 +37,11 @@ export async function rebuy() {
   if (await ask("rebuy", { n: game.rebuy })) submit([op.rebuy()]);
 }
 
+/** Approve a join request. Anyone on the network can make a request for a guest's chips appear. */
+export async function approve(request) {
+  if (!request.replaces.length || (await ask("restore", request))) submit([op.admit(request)]);
+}
+
 /** Vote to remove the player with this index, or for `END_GAME`. */
 export async function vote(removes) {
   const votes = game.validators.length > 1 ? TEXT.confirm.votes : "";

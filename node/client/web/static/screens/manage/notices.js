@@ -7,7 +7,7 @@ import { fill, formatList } from "../../lib/format.js";
 import { op, submit } from "../../lib/operations.js";
 import { avatar } from "../../lib/player.js";
 import { game } from "../../lib/store.js";
-import { END_GAME, mayModerate, post, vote } from "./actions.js";
+import { approve, END_GAME, mayModerate, post, vote } from "./actions.js";
 import { isStalled, openStalled } from "./next_game.js";
 import { TEXT } from "./texts.js";
 
@@ -41,7 +41,7 @@ function requestNotice(request) {
     seat: -1,
     count: request.approvals ? fill(TEXT.count, request) : "",
     isUrgent: !approved,
-    accept: !approved && mayModerate() && [label, () => submit([op.admit(request)])],
+    accept: !approved && mayModerate() && [label, () => approve(request)],
     refuse: !approved && [WORDS.decline, () => post("decline", { join })],
   };
 }

@@ -69,6 +69,11 @@ export const TEXT = {
       "This tops you up to the buy-in. Your net result stays the same, and rebuys are limited.",
       "Rebuy",
     ],
+    restore: [
+      "Move {name}’s chips to the new device?",
+      "Anyone on your Wi-Fi can ask for this, so check with {name} first. The old device loses the seat.",
+      "Move chips",
+    ],
     remove: [
       "Remove {name}?",
       "{name} can’t come back to this game. Their result stays in the standings. {votes}",
