@@ -1,4 +1,4 @@
-"""Generates the OpenAPI document of the owner's HTTP API from the served types."""
+"""Generates the OpenAPI document of the HTTP API's JSON routes from the served types."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -8,6 +8,7 @@ import msgspec
 from node.client.web.app_server import JoinTableRequest, PracticeRequest, ResumeRequest
 from node.client.web.app_state import AppState
 from node.client.web.feed import BlockReply, PageState, RollReply
+from node.client.web.lobby import LobbyVisit, LobbyVisitReply
 from node.client.web.reports import ReportReply
 from node.client.web.routes import API, OddsReply, OperationResult
 from node.client.web.server import GuestsReply, Operations
@@ -38,6 +39,7 @@ class _Endpoint:
     reply: object
     body: object = None
     parameters: tuple[dict[str, object], ...] = ()
+    needs_token: bool = True
 
 
 def _parameter(name: str, kind: str, place: str = "query", **extra: object) -> dict[str, object]:
@@ -58,6 +60,10 @@ _ENDPOINTS = (
     _Endpoint("post /app/start", "Start the game with the players in the lobby.", AppState),
     _Endpoint("post /app/requests/{id}/approve", "Let a player in.", AppState, None, _ID),
     _Endpoint("post /app/requests/{id}/decline", "Keep a player out.", AppState, None, _ID),
+    _Endpoint(
+        "post /lobby", "On a guest server: wait in the lobby. The reply is null if none is open.",
+        LobbyVisitReply | None, LobbyVisit, (_parameter("invite", "string"),), needs_token=False,
+    ),
     _Endpoint(
         "get /table", "Get the table state, or stream it and its changes as events.", PageState
     ),
@@ -130,6 +136,8 @@ def openapi() -> dict[str, Any]:
             operation["requestBody"] = {"required": True, "content": content(endpoint.body)}
         if endpoint.parameters:
             operation["parameters"] = list(endpoint.parameters)
+        if not endpoint.needs_token:
+            operation["security"] = []
         paths[path] = {method: operation}
     return {
         "openapi": "3.1.0",
