@@ -340,6 +340,7 @@ async def run_seat(
             if runtime.next_table is None:
                 break
             previous, table = runtime, runtime.next_table
+            seat = replace(seat, lobby_guests=())  # At the next table, anyone can take these names.
         services.cancel_scope.cancel()
     return 0
 

@@ -210,6 +210,9 @@ class GuestServer(BaseServer):
         match request.method, path:
             case "POST", ["lobby"]:
                 return self._visit_lobby(request)
+            case _ if self.app.state.stage == "lobby" and list(path) != ["app"]:
+                # The feed still reads the owner's previous table, which may be another group's.
+                raise OperatorError("the game has not started: wait for the host")
             case "POST", ["join"]:
                 return await self._join(request)
             case "POST", ["actions"]:

@@ -88,6 +88,21 @@ class App:
     def wait_for_stage(self, stage: str) -> State:
         return self.wait_for(lambda state: state["stage"] == stage)
 
+    def wait_for_view(self, condition: Callable[[State], object]) -> State:
+        """Return the first view of the table that satisfies `condition`."""
+        view: State = {}
+        heartbeats = 0
+        with urlopen(self.request("table", Accept="text/event-stream")) as events:
+            for line in events:
+                if line.startswith(b"data:"):
+                    view |= json.loads(line[5:]).get("view", {})
+                    if condition(view):
+                        return view
+                heartbeats += line.startswith(b":")
+                if heartbeats > 5:
+                    break
+        raise AssertionError(f"the table stays in the state {view}")
+
     def open_lobby(self, nickname: str = "Anna", **settings: object) -> State:
         """Create a table, and return the app's state once its lobby is open."""
         reply = self.call("app/tables", {"nickname": nickname, "name": "Friday", **settings})

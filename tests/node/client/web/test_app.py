@@ -1,5 +1,6 @@
 """The app process: opening and leaving tables, restarts, and the protection of its token."""
 
+import json
 import os
 import socket
 import subprocess
@@ -8,19 +9,24 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.parse import urlsplit
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 import psutil
 import pytest
+from msgspec import to_builtins
 from playwright.sync_api import expect
 
 from node.cli.app import TOKEN_IDLE_MS_MAX
+from node.game.operations import Sit
+from node.replica.genesis import NO_INVITE, Join
+from node.replica.membership import EndGame
 from node.runtime.clock import wall_clock_ms
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, saved_port
-from node.storage.keystore import create_keys
+from node.storage.keystore import Keys, create_keys
+from node.storage.table_file import member_of, sign_join
 from tests.node.client.web.apps import TIMEOUT_SECONDS, App, running_app
-from tests.node.client.web.conftest import Visit, single_node_table, wait_for_table
+from tests.node.client.web.conftest import Visit, play_one_roll, single_node_table, wait_for_table
 from tests.node.client.web.test_table import sit
 
 StartApp = Callable[[str], App]
@@ -46,6 +52,35 @@ def test_two_apps_meet_in_a_lobby_and_one_leaves_the_game(start_app: StartApp) -
     assert [(game["name"], game["players"]) for game in home["games"]] == [("Friday", 2)]
     report = ben.call(f"report?result={home['games'][0]['id']}")
     assert "Benny" in report["csv"]
+
+
+@pytest.mark.process
+def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartApp) -> None:
+    apps = anna, ben = start_app("Anna"), start_app("Ben")
+    link = anna.open_lobby()["lobby"]["link"]
+    api, query = f"http://127.0.0.1:{urlsplit(link).port}/api/v1/", urlsplit(link).fragment
+    urlopen(f"{api}lobby?{query}", json.dumps({"ticket": "t" * 16, "name": "Gus"}).encode()).close()
+    ben.call("app/join", {"nickname": "Ben", "link": link})
+    ben.wait_for_stage("lobby")
+    anna.call("app/start", {})
+    for app in apps:
+        app.wait_for_stage("table")
+        app.call("operations", to_builtins([EndGame()]))
+    first = anna.call("table")["chain"]
+    for app in apps:
+        app.wait_for_view(lambda view: view["ended"])
+        app.call("next-game", {})
+    for app in apps:
+        chain = app.wait_for_view(lambda view: view["chain"] != first)["chain"]
+
+    keys = Keys(bytes(32))
+    join = sign_join(keys, bytes.fromhex(chain), Join(NO_INVITE, member_of(keys, "Gus"), ()))
+    with urlopen(Request(f"{api}table", headers={"Accept": "text/event-stream"})) as events:
+        assert any(chain.encode() in line for line in events)  # The guest server has moved too.
+    urlopen(f"{api}join?{query}", join, timeout=TIMEOUT_SECONDS).close()
+    ben.wait_for_view(lambda view: view["join_requests"] or len(view["players"]) > 2)
+    ben.call("operations", to_builtins([Sit(0)]))  # An approval would be final before this.
+    assert [request["approvals"] for request in ben.call("table")["view"]["join_requests"]] == [1]
 
 
 @pytest.fixture(scope="module")
@@ -152,6 +187,28 @@ def test_killed_app_returns_to_its_game_under_the_same_link(start_app: StartApp)
         assert "Cannot listen" in app.wait_for_stage("home")["error"]
     app.call("app/resume", {"id": chain})
     assert app.wait_for_stage("table")["error"] == ""
+
+
+def test_stranger_in_a_lobby_gets_neither_the_previous_game_nor_the_hosts_routes(
+    visit: Visit, start_app: StartApp
+) -> None:
+    app = start_app("Anna")
+    start_alone(app)
+    page = visit(app.link)
+    sit(page)
+    play_one_roll(app.link, page)
+    page.close()
+    app.call("app/home", {})
+    port = app.open_lobby(name="Office")["lobby"]["address"].rpartition(":")[2]
+    api = f"http://127.0.0.1:{port}/api/v1/"
+    with urlopen(f"{api}app") as response:
+        state = json.load(response)
+    assert (state["lobby"], state["games"], state["has_home"]) == (None, [], False)
+    for path, body in (("rolls/1", None), ("odds?bet=pass", None), ("app/start", b"{}")):
+        with pytest.raises(HTTPError) as refusal, urlopen(api + path, body) as response:
+            pytest.fail(f"{path}: {response.read()!r}")
+        with refusal.value:
+            assert "has not started" in json.load(refusal.value)["error"]
 
 
 @pytest.mark.process
