@@ -70,8 +70,8 @@ def test_name_from_the_lobby_is_not_approved_in_the_next_game(start_app: StartAp
     for app in apps:
         app.wait_for_view(lambda view: view["ended"])
         app.call("next-game", {})
-    for app in apps:
-        chain = app.wait_for_view(lambda view: view["chain"] != first)["chain"]
+    chain = anna.wait_for_view(lambda view: view["chain"] != first)["chain"]
+    ben.wait_for_view(lambda view: view["chain"] == chain)
 
     keys = Keys(bytes(32))
     join = sign_join(keys, bytes.fromhex(chain), Join(NO_INVITE, member_of(keys, "Gus"), ()))
