@@ -279,9 +279,7 @@ class TableFeed:
                 with trio.CancelScope() as self._connection:
                     try:
                         await self._watch_node()
-                    except (
-                        OperatorError
-                    ):  # Its text names terminal commands and local paths.
+                    except OperatorError:  # Its text names terminal commands and local paths.
                         self._node, self._node_error = None, NODE_STOPPED
                         self.started.set()
                         self._schedule_update()
