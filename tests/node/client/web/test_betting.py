@@ -173,3 +173,25 @@ def test_double_tap_takes_down_only_one_bet(show: Show) -> None:
     tap_twice(button(page, "Take down: Place 6"), button(page, "Take down: Place 8"))
     expect(button(page, "Take down:")).to_have_count(2)  # The refusal has arrived.
     assert sent == [operation(TakeDown, CrapsBet.PLACE, 6)]
+
+
+def test_horn_beside_the_felt_places_the_bet(show: Show) -> None:
+    page = show(table(point=0))
+    page.set_viewport_size({"width": 1280, "height": 800})
+    try:
+        [(tag, _, parts)] = sent_by(button(show(table(point=0)), "Horn"))
+    finally:
+        page.set_viewport_size({"width": 320, "height": 640})
+    assert (tag, len(parts)) == (PlaceBets.__struct_config__.tag, 4)
+
+
+def test_tap_on_the_players_line_bet_offers_odds_once_the_point_is_set(show: Show) -> None:
+    page = show(table(bet(CrapsBet.DONT_PASS, 10), point=4))
+    page.locator("#bet-dont").click(force=True)
+    expect(page.get_by_role("dialog", name="Lay odds on your Don’t Pass")).to_be_visible()
+
+
+def test_come_odds_are_marked_off_on_the_come_out_roll(show: Show) -> None:
+    bets = bet(CrapsBet.COME, 10, 8), bet(CrapsBet.COME_ODDS, 50, 8)
+    expect(show(table(*bets, point=0)).locator("#lane-8")).to_have_text("10OFF+50")
+    expect(show(table(*bets, point=6)).locator("#lane-8")).to_have_text("10+50")

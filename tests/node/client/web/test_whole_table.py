@@ -308,3 +308,9 @@ def test_big_screen_follows_the_game_beside_the_players_tab(page: Page) -> None:
     page.reload()  # A tab that takes the seat must not disconnect the big screen either.
     page.locator("#bet-field").click()
     expect(screen.locator("#bet-field .chips")).to_have_text("A10")
+
+
+def test_field_shows_the_payouts_of_2_and_12_when_they_differ(show: Open) -> None:
+    page = show(TABLE)
+    send(page, TABLE, CrapsRules(CrapsParams(field_2=2, field_12=3)))
+    expect(page.locator("#bet-field .pay")).to_have_text("2 pays 2:1 12 pays 3:1")

@@ -81,7 +81,7 @@ export const TEXT = {
     ],
     end: [
       "End the game for everyone?",
-      "Open bets are cashed out, and everyone sees the results. {votes}",
+      "Open bets are cashed out at their expected value, and everyone sees the results. {votes}",
       "End game",
     ],
     leave: [

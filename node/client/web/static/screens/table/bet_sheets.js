@@ -38,6 +38,16 @@ const standardGroups = (bet) => ({
   bonus: ["fire", "small", "tall", "all"].map((name) => bet(name)),
 });
 
+/** How often a sic bo bet's label shows each of its numbers as a die. */
+const DICE_PER_NUMBER = { single: 1, pair: 1, double: 2, triple: 3 };
+
+/** Return the label of a bet below its group's heading: its numbers, as dice or as text. */
+function labelInGroup(name) {
+  const [word, ...numbers] = name.split(" ");
+  const length = DICE_PER_NUMBER[word];
+  return length ? numbers.map((n) => Array.from({ length }, () => die(+n))) : numbers.join(" ");
+}
+
 /** Return a section for each group of bets that are not on the main felt. */
 export function moreBetGroups(game, pending, heading = "h3") {
   const bet = (name, label) => betButton(game, pending, name, label);
@@ -52,7 +62,7 @@ export function moreBetGroups(game, pending, heading = "h3") {
   const miscKey = game.hasPuck ? "misc" : "simple";
   for (const [group, names] of remaining) {
     if (names.length === 1) (groups[miscKey] ??= []).push(bet(names[0]));
-    else groups[group] = names.map((name) => bet(name, name.split(" ").slice(1).join(" ")));
+    else groups[group] = names.map((name) => bet(name, labelInGroup(name)));
   }
   return Object.entries(groups)
     .filter(([, buttons]) => buttons.some(Boolean))
@@ -237,7 +247,6 @@ function myBetsSheet() {
   };
   return [
     TEXT.myBets.title,
-    controls.length ? h("ul.list", controls.map(row)) : h("p", TEXT.myBets.none),
     controls.some((control) => control.can_call) && [
       h("div.pair", callAllButton(false), callAllButton(true)),
       h("small", TEXT.myBets.offExplained),
@@ -248,5 +257,6 @@ function myBetsSheet() {
         { onclick: closeThen(() => submit([op.passDice()])), disabled: isBlocked },
         TEXT.step.passDice[0],
       ),
+    controls.length ? h("ul.list", controls.map(row)) : h("p", TEXT.myBets.none),
   ];
 }

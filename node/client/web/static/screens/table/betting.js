@@ -140,6 +140,9 @@ function onBetTap(name) {
   const selected = tool;
   if (selected) selectTool(null);
   if (selected) return applyTool(selected, name);
+  // A line bet cannot grow once the point is set, so a tap on it asks for its odds.
+  const lineOdds = game.point && game.myBets[name] && { pass: "odds", dont: "lay" }[name];
+  if (lineOdds && game.areas.has(lineOdds)) return openOddsSheet([lineOdds]);
   const hasOdds = game.areas.get(name).flat && !closedReason(game, name) && !$("sheet").open;
   return hasOdds ? openOddsSheet([name]) : placeBet(name);
 }

@@ -20,6 +20,7 @@ const shortAmount = (n) => (n < 1000 ? n : COMPACT.format(n));
  * @property {{name: string, index: number, me: boolean}} player
  * @property {number} chips
  * @property {number} [odds] The odds behind the bet.
+ * @property {boolean} [areOddsOff] The odds do not work on the next roll.
  * @property {string} [mark] A short label, such as "DC" or "OFF".
  * @property {boolean} [isPending] The table has not confirmed the amount yet.
  * @property {boolean} [offersOdds] The viewer has no odds on this bet, and could add them.
@@ -45,6 +46,7 @@ export function stakesOn(game, pending, name, oddsName = "") {
         chips,
         odds,
         mark: game.betControls.get(name)?.is_working === false ? TEXT.off : mark,
+        areOddsOff: game.betControls.get(oddsName)?.is_working === false,
         isPending: Boolean(pending[name] || pending[oddsName]),
         offersOdds: !odds && name.includes(" ") && game.areas.get(oddsName)?.closed_reason === "",
       };
@@ -87,7 +89,7 @@ function colorClass({ index }) {
 }
 
 /** @param {Stake} stake */
-function largeChip({ player, chips, odds, mark, isPending, offersOdds }) {
+function largeChip({ player, chips, odds, areOddsOff, mark, isPending, offersOdds }) {
   const label = [isBigScreen && initial(player.name), mark].filter(Boolean).join(" ");
   const chip = h(
     "b",
@@ -100,7 +102,7 @@ function largeChip({ player, chips, odds, mark, isPending, offersOdds }) {
     "span",
     { class: `with-odds ${odds ? "" : "offer "}${colorClass(player)}` },
     chip,
-    odds ? `+${shortAmount(odds)}` : TEXT.oddsOffer,
+    odds ? h("span", areOddsOff && h("i", TEXT.off), `+${shortAmount(odds)}`) : TEXT.oddsOffer,
   );
 }
 
@@ -122,9 +124,9 @@ export const describeStakes = (stakes) =>
   [...stakes]
     .sort((a, b) => Number(b.player.me) - Number(a.player.me))
     .slice(0, STAKES_SPOKEN)
-    .flatMap(({ player, chips, odds, mark, isPending }) => [
+    .flatMap(({ player, chips, odds, areOddsOff, mark, isPending }) => [
       player.me ? fill(TEXT.yourBet, { n: chips }) : `${player.name}: ${formatChips(chips)}`,
       mark === TEXT.dontComeMark ? TEXT.bets.dontcome[0] : mark,
-      odds && fill(TEXT.withOdds, { n: odds }),
+      odds && fill(areOddsOff ? TEXT.withOddsOff : TEXT.withOdds, { n: odds }),
       isPending && TEXT.pending,
     ]);

@@ -5,6 +5,7 @@ import { $, h, patch } from "../../lib/dom.js";
 import { fill, signed } from "../../lib/format.js";
 import { die } from "../../lib/icons.js";
 import { moreBetGroups } from "./bet_sheets.js";
+import { placeCombination } from "./betting.js";
 import { betsOf, chipRow, describeStakes, stakesOn } from "./chips.js";
 import { areaOf, lineOddsBet } from "./model.js";
 import { blockedReason, closedReason, describeBet } from "./next_step.js";
@@ -98,8 +99,11 @@ export function betButton(game, pending, name, label, extra) {
 /** Return the payout printed on a betting area. The field adds that of its circled numbers. */
 function payoutLabel(name, payout, allPayouts) {
   if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
-  const bonus = name === "field" && allPayouts.match(/([\d:]+) on 12$/)?.[1];
-  return bonus ? fill(TEXT.paysField, { payout, bonus }) : fill(TEXT.pays, { payout });
+  if (name !== "field") return fill(TEXT.pays, { payout });
+  const [two, twelve] = [2, 12].map(
+    (n) => allPayouts.match(new RegExp(`([\\d:]+) on ${n}(, |$)`))?.[1] ?? payout,
+  );
+  return fill(two === twelve ? TEXT.paysField : TEXT.paysFieldEach, { payout, two, twelve });
 }
 
 /** Return a number's box: the Place bet, and below it the lane to which Come bets travel. */
@@ -203,12 +207,15 @@ function moreBetsButton(game, pending, onclick) {
 
 /** Return the hardways and the one-roll bets, which a computer shows beside the felt. */
 function sideGroups(game, pending) {
-  const combinationButton = ({ name, title, closed_reason: reason }) =>
+  const combinationButton = (combination) =>
     h(
       "button.bet",
-      { "data-combination": name, "aria-disabled": reason || blockedReason(game) ? "true" : null },
-      h("span.name", title),
-      h("span.pay", TEXT.combinationNumbers[name]),
+      {
+        onclick: () => placeCombination(combination),
+        "aria-disabled": combination.closed_reason || blockedReason(game) ? "true" : null,
+      },
+      h("span.name", combination.title),
+      h("span.pay", TEXT.combinationNumbers[combination.name]),
     );
   const groups = {
     hard: HARD_NUMBERS.map((n) => betButton(game, pending, `hard ${n}`, [die(n / 2), die(n / 2)])),

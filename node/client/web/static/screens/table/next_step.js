@@ -10,9 +10,12 @@ import { TEXT } from "./texts.js";
 const EXPIRED_AFTER_MS = 5_000;
 
 /** Return [label, rule] of a bet. Falls back to the node's wording if `TEXT` has none. */
-export function describeBet({ hasPuck, areas }, name) {
+export function describeBet({ hasPuck, areas, pointNumbers }, name) {
   const [word, ...numbers] = name.split(" ");
-  const key = word === "lay" && !numbers.length ? "layodds" : word;
+  const aliases = numbers.length
+    ? { odds: "comeodds", layodds: "dontcomeodds" }
+    : { lay: "layodds", pass: pointNumbers.includes(11) && "craplessPass" };
+  const key = aliases[word] || word;
   const n = numbers.join(" ");
   const texts = hasPuck && TEXT.bets[key];
   const area = areas.get(name);

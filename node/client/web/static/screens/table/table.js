@@ -6,7 +6,7 @@ import { $, redraw } from "../../lib/dom.js";
 import { fill } from "../../lib/format.js";
 import * as guest from "../../lib/guest.js";
 import { dropOutbox, forgetResults } from "../../lib/operations.js";
-import { game, setGame } from "../../lib/store.js";
+import { app, game, setGame } from "../../lib/store.js";
 import { continueJoining } from "../lobby/joining.js";
 import { hasShownLobby } from "../lobby/lobby.js";
 import { hasLeft } from "../manage/actions.js";
@@ -76,7 +76,7 @@ function forgetTable() {
 
 /** Follow the table's state until the page closes. `onDisconnect` is called after each failure. */
 export async function connect(onDisconnect) {
-  shouldSit ||= hasShownLobby;
+  shouldSit ||= hasShownLobby || app.practice;
   for (const size of [smallScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   [$("headline").textContent, $("hint").textContent] = TEXT.status.loading;
