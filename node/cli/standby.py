@@ -53,11 +53,12 @@ class Heartbeat:
 
     async def beat(self) -> None:
         """Send heartbeats to the standby until cancelled."""
+        self._send(_HEARTBEAT)  # The log line below means that the next standby is watching.
         if self._failure:
             log.warning("standby took over reason=%s", f"the previous process {self._failure}")
         while True:
-            self._send(_HEARTBEAT)
             await trio.sleep(HEARTBEAT_SECONDS)
+            self._send(_HEARTBEAT)
 
     @contextmanager
     def running(self) -> Iterator[None]:

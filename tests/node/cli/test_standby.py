@@ -25,6 +25,11 @@ def lock_holder(data_dir: Path) -> int:
     return int((data_dir / LOCK_FILE).read_text() or 0)
 
 
+def takeover_reasons(data_dir: Path) -> list[str]:
+    log = (data_dir / LOG_FILE).read_text()
+    return re.findall("standby took over reason=the previous process (.*)", log)
+
+
 @pytest.mark.slow
 def test_standby_takes_over_after_a_crash_or_hang_but_not_after_sigterm(tmp_path: Path) -> None:
     if sys.platform == "win32":
@@ -42,8 +47,8 @@ def test_standby_takes_over_after_a_crash_or_hang_but_not_after_sigterm(tmp_path
         assert player.stdout.readline()  # the terminal has connected to the first process
         for failure in (signal.SIGKILL, signal.SIGSTOP):
             os.kill(holders[-1], failure)
-            wait_until(lambda: lock_holder(anna) not in {0, *holders})
-            wait_until(lambda: is_node_running(anna))
+            # A node that hangs before it has logged its takeover is not being watched yet.
+            wait_until(lambda: len(takeover_reasons(anna)) == len(holders))
             holders.append(lock_holder(anna))
         output, _ = player.communicate("sit\nquit\n")
         assert "The node has stopped. Reconnecting..." in output
@@ -55,10 +60,7 @@ def test_standby_takes_over_after_a_crash_or_hang_but_not_after_sigterm(tmp_path
     assert f"died; process {holders[1]} is taking over" in errors
     assert f"hung; process {holders[2]} is taking over" in errors
     assert errors.count("is taking over") == 2
-    logged = re.findall(
-        "standby took over reason=the previous process (.*)", (anna / LOG_FILE).read_text()
-    )
-    assert logged == ["died", "hung"]
+    assert takeover_reasons(anna) == ["died", "hung"]
 
 
 @pytest.mark.slow
