@@ -270,7 +270,10 @@ def test_rejoin_code_restores_seat_in_another_browser(visit: Visit, party: Party
     other.on("framenavigated", lambda frame: urls.append(frame.url))
     other.on("request", lambda request: urls.append(request.url))
     enter_code(other, "ab" * 32)  # Such as the code for another table.
-    expect(other.locator(".toast")).to_contain_text("No seat at this table has that code or name")
+    expect(other.get_by_role("dialog")).to_contain_text(
+        "No seat at this table has that code or name"
+    )
+    other.keyboard.press("Escape")
     enter_code(other, f" {code.upper()} ")
     expect(other.locator("#bet-field .my-chip")).to_have_text("5")
     assert code not in " ".join(urls).lower()

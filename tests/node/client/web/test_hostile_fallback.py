@@ -197,7 +197,7 @@ def test_fallback_does_not_get_the_guest_invite(visit: Visit, hostile: HostileSe
     lose_host(phone, hostile)
     phone.locator("#name").fill("Dan")
     phone.get_by_role("button", name="Take a seat").click()
-    expect(phone.locator("body > .toast")).to_have_text("No")
+    expect(phone.get_by_role("alert")).to_contain_text("No")
     assert invite not in hostile.posts.get_nowait()
 
 

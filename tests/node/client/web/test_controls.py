@@ -1,0 +1,155 @@
+"""Running a table from the page: requests, votes, pausing, continuing and leaving."""
+
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from netsim.cluster.genesis import build_signed_table
+from node.game.params import GameParams, encode_params
+from node.runtime.startup import store_new_table
+from node.storage.config import DataDir, write_config
+from node.storage.keystore import create_keys
+from tests.node.client.web.conftest import (
+    BITCRAPS,
+    GUEST_INVITES,
+    ROOT,
+    TIMEOUT_SECONDS,
+    Visit,
+    start_guest_server,
+    wait_for_table,
+)
+from tests.node.client.web.test_browser_limits import SET_HIDDEN_JS
+from tests.node.tables import free_ports
+
+TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+Computers = dict[str, tuple[subprocess.Popen[str], str]]
+
+
+@pytest.fixture
+def computers(tmp_path: Path) -> Iterator[Computers]:
+    """Run three validators. Yield the process and the page's URL of each, by name."""
+    keys = {}
+    for name in ("Anna", "Ben", "Carla"):
+        write_config(DataDir(tmp_path / name), name, "127.0.0.1:0")
+        keys[name] = create_keys(DataDir(tmp_path / name).identity)
+    names = sorted(keys, key=lambda name: keys[name].consensus.public_key)
+    table = build_signed_table(
+        [keys[name] for name in names],
+        encode_params(GameParams()),
+        name="Friday Night",
+        nicknames=names,
+        addresses=[(f"127.0.0.1:{port}",) for port in free_ports(len(names))],
+    )
+    nodes, urls = {}, {}
+    for name in names:
+        store_new_table(DataDir(tmp_path / name), table)
+        nodes[name] = subprocess.Popen(
+            [*BITCRAPS, "play", "--page", "--data", tmp_path / name],
+            cwd=ROOT,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            encoding="utf-8",
+        )
+    for name, node in nodes.items():
+        matches = (re.search(r"http://\S+", line) for line in node.stderr or ())
+        urls[name] = next(match[0] for match in matches if match)
+        wait_for_table(urls[name])
+    yield {name: (nodes[name], urls[name]) for name in names}
+    for node in nodes.values():
+        node.terminate()
+        node.communicate(timeout=TIMEOUT_SECONDS)
+
+
+def press(scope: Page | Locator, name: str) -> None:
+    scope.get_by_role("button", name=re.compile(rf"^{name}\b")).click()
+
+
+def open_players(page: Page) -> None:
+    press(page.locator("#bar"), "Players")
+
+
+def confirm(page: Page, action: str) -> None:
+    press(page.get_by_role("alertdialog"), action)
+
+
+def shows(page: Page, text: str) -> None:
+    expect(page.get_by_text(text).locator("visible=true").first).to_be_visible(timeout=TIMEOUT_MS)
+
+
+def ask_to_join(visit: Visit, link: str, name: str) -> Page:
+    phone = visit(link)
+    phone.locator("#name").fill(name)
+    phone.get_by_role("button", name="Take a seat").click()
+    return phone
+
+
+def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> None:
+    anna, ben = (visit(computers[name][1]) for name in ("Anna", "Ben"))
+    anna.set_viewport_size({"width": 1280, "height": 800})
+    press(anna, "Sit down")
+    guest_url = start_guest_server(computers["Anna"][1])
+
+    anna.evaluate(SET_HIDDEN_JS, arg=True)
+    stranger = ask_to_join(visit, guest_url, "Sam")
+    expect(anna).to_have_title(re.compile(r"\(1\) Sam wants to join"), timeout=TIMEOUT_MS)
+    anna.evaluate(SET_HIDDEN_JS, arg=False)
+    press(anna, "Decline")
+    shows(stranger, "Anna declined your request")
+    expect(anna).to_have_title("BitCraps")
+    stranger.close()
+
+    open_players(ben)
+    press(ben, "End game")  # The request has to be reachable above two dialogs.
+    phone = ask_to_join(visit, f"{guest_url}#invite={GUEST_INVITES[guest_url]}", "Dev")
+    shows(anna, "1 of 2")
+    confirm(ben, "Approve")
+    confirm(ben, "Cancel")
+    open_players(phone)
+    expect(phone.get_by_role("button", name="Leave")).to_be_enabled(timeout=TIMEOUT_MS)
+    expect(phone.get_by_role("button", name=re.compile("^(Lock|Pause|End game)"))).to_have_count(0)
+    press(phone, "Leave")
+    confirm(phone, "Leave")
+    expect(phone.locator("#primary")).to_contain_text("Sit down", timeout=TIMEOUT_MS)
+
+    press(ben, "Pause")
+    shows(phone, "Ben paused the game")
+    press(anna, "Resume")
+    press(ben, "Lock table")
+    shows(anna, "Locked")
+    press(ben.get_by_role("dialog"), "Dev")
+    press(ben, "Remove")
+    confirm(ben, "Remove")
+    shows(anna, "Ben voted to remove Dev 1 of 2")
+    press(anna, "Agree")
+    confirm(anna, "Remove")
+    shows(phone, "removed you")
+
+    computers["Carla"][0].kill()
+    shows(anna, "2 of 3 computers online")
+    press(anna, "Waiting for Carla")
+    press(anna, "Continue without Carla")
+    shows(anna, "1 of 2 agreed. Waiting for Ben.")
+    shows(ben, "Anna chose to continue")
+    press(ben, "Continue without Carla")
+    shows(anna, "2 of 2 computers online")
+    shows(anna, "The new table is not locked")
+
+    open_players(anna)
+    press(anna, "End game")
+    confirm(anna, "End game")
+    press(ben, "Agree")
+    confirm(ben, "End game")
+    press(ben, "Play again")
+    shows(anna, "Ben proposed the next game: fresh stacks")
+    press(anna, "Play again")
+    shows(anna, "2 of 2 computers online")
+    open_players(anna)
+    press(anna, "Leave")
+    shows(anna, "Leave and end the game?")
+    confirm(anna, "Leave")
+    shows(ben, "Play again")
