@@ -11,6 +11,8 @@ from typing import NamedTuple, Protocol
 RECORD_BYTES_MAX = 65_535
 """Maximum size of a carrier frame, which holds one Noise message (Noise spec, section 3)."""
 HOST_CHARS_MAX = 64
+BROKER_PATH = "broker"
+"""The `PathInfo.name` of a connection through an MQTT broker."""
 
 
 class LinkFault(enum.StrEnum):

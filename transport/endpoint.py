@@ -62,6 +62,8 @@ The limit allows all nodes of a table to dial from one machine at the same time.
 """
 BLUETOOTH_NETWORK = "bluetooth"
 """Pseudo source network under which all incoming Bluetooth connections are counted."""
+BROKER_NETWORK = "broker"
+"""Pseudo source network of all non-members that call through a broker. Each member has its own."""
 
 
 async def dial(
@@ -361,6 +363,11 @@ class LinkListener:
         """Handle an incoming Bluetooth connection until it closes."""
         await self._handle(carrier, BLUETOOTH_NETWORK)
 
+    async def accept_brokered(self, carrier: StreamCarrier, caller: bytes) -> None:
+        """Handle a connection through a broker until it closes. `caller` is a verified key."""
+        suffix = f" {caller.hex()}" if self._is_member(caller) else ""
+        await self._handle(carrier, BROKER_NETWORK + suffix)
+
     async def _accept_tcp(self, stream: trio.SocketStream) -> None:
         try:
             host, port = stream.socket.getpeername()[:2]
@@ -455,7 +462,7 @@ class LinkListener:
 
 def network_prefix(host: str) -> str:
     """Return the /24 or /64 prefix of `host`, since one attacker may control a whole prefix."""
-    if host == BLUETOOTH_NETWORK:
+    if host.startswith((BLUETOOTH_NETWORK, BROKER_NETWORK)):
         return host
     address = ipaddress.ip_address(host.partition("%")[0])
     return str(

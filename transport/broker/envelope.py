@@ -1,0 +1,109 @@
+"""Format of a publish: signed by its sender and encrypted for the group (PROTOCOL 14.6).
+
+The encryption hides everything but the size from the broker, and lets a node discard a stranger's
+message cheaply. The signature keeps those who know the group's secret from forging each other's
+messages. This module does no I/O.
+"""
+
+import hmac
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass
+from hashlib import sha256
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+
+from transport.link import Credentials
+
+SECRET_BYTES = 16
+NONCE_BYTES = 12
+STREAM_ID_BYTES = 8
+SEGMENTS_MAX = 512
+"""Maximum number of segments in a publish. It exceeds the number of streams that a node keeps."""
+
+OPEN, RESEND, CLOSE = 1, 2, 4
+"""Flags of a segment: it requests a stream, requests a retransmission, or is the last one."""
+
+_HEADER = struct.Struct(">64s32sQ")
+"""Signature, the sender's identity key, and the sender's count of publishes."""
+_SEGMENT = struct.Struct(">B8s8sQQH")
+_SIGNATURE_BYTES = 64
+
+
+@dataclass(frozen=True, slots=True)
+class Segment:
+    """The state of one stream at its sender, with the next bytes of the stream."""
+
+    flags: int
+    destination: bytes
+    """The recipient's id for the stream. With `OPEN`, the start of its identity key instead."""
+    source: bytes
+    """The sender's id for the stream."""
+    offset: int
+    """The position of `data` in the stream."""
+    acknowledged: int
+    """The number of bytes that the sender has read from the opposite direction."""
+    data: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class Publish:
+    """A decrypted publish. Its sender is only a claim until `GroupCipher.is_authentic` passes."""
+
+    sender: bytes
+    number: int
+    segments: tuple[Segment, ...]
+    plaintext: bytes
+
+
+class GroupCipher:
+    """Derives a group's topic and key from its secret, and encodes and decodes its publishes."""
+
+    def __init__(self, secret: bytes, credentials: Credentials) -> None:
+        """Use the group's rendezvous `secret`, and sign with `credentials`."""
+        assert len(secret) == SECRET_BYTES, f"secret has {len(secret)} bytes"
+        self.topic = hmac.digest(secret, b"bitcraps/1 broker topic", "sha256")[:16].hex()
+        self._cipher = ChaCha20Poly1305(hmac.digest(secret, b"bitcraps/1 broker key", "sha256"))
+        self._credentials = credentials
+
+    def encrypt(self, nonce: bytes, number: int, segments: Sequence[Segment]) -> bytes:
+        """Return the payload of this node's publish `number`. `nonce` must be random."""
+        parts = [_HEADER.pack(b"", self._credentials.identity, number)[_SIGNATURE_BYTES:]]
+        for segment in segments:
+            ids, data = (segment.destination, segment.source), segment.data
+            positions = segment.offset, segment.acknowledged
+            parts += _SEGMENT.pack(segment.flags, *ids, *positions, len(data)), data
+        signed = b"".join(parts)
+        signature = self._credentials.sign(self._digest(signed))
+        return nonce + self._cipher.encrypt(nonce, signature + signed, None)
+
+    def decrypt(self, payload: bytes) -> Publish | None:
+        """Return the publish in `payload`, or None if it is malformed or not from the group."""
+        segments: list[Segment] = []
+        try:
+            plaintext = self._cipher.decrypt(payload[:NONCE_BYTES], payload[NONCE_BYTES:], None)
+            _, sender, number = _HEADER.unpack_from(plaintext)
+            end = _HEADER.size
+            while end < len(plaintext) and len(segments) < SEGMENTS_MAX:
+                flags, destination, source, offset, read, size = _SEGMENT.unpack_from(
+                    plaintext, end
+                )
+                end += _SEGMENT.size + size
+                data = plaintext[end - size : end]
+                segments.append(Segment(flags, destination, source, offset, read, data))
+        except (InvalidTag, ValueError, struct.error):  # ValueError: the nonce is incomplete.
+            return None
+        if end != len(plaintext):
+            return None
+        return Publish(sender, number, tuple(segments), plaintext)
+
+    def is_authentic(self, publish: Publish) -> bool:
+        """Return True if `publish` has a valid signature of its sender."""
+        plaintext = publish.plaintext
+        digest = self._digest(plaintext[_SIGNATURE_BYTES:])
+        return self._credentials.verify(publish.sender, digest, plaintext[:_SIGNATURE_BYTES])
+
+    def _digest(self, signed: bytes) -> bytes:
+        """Return the hash to sign. Its prefix separates it from the hash of a Noise handshake."""
+        return sha256(b"bitcraps/1 broker publish" + self.topic.encode() + signed).digest()

@@ -1,0 +1,351 @@
+"""MQTT 3.1.1 client over WebSocket, limited to QoS 0 and clean sessions (PROTOCOL 14.6).
+
+The broker is not trusted. The client never buffers more than one packet of `PACKET_BYTES_MAX`, and
+it pauses reading when the broker sends too much. `wsproto` handles the WebSocket protocol.
+"""
+
+import functools
+import os
+import socket
+import ssl
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, suppress
+
+import certifi
+import trio
+from wsproto import ConnectionType, WSConnection, events
+from wsproto.utilities import ProtocolError
+
+from transport.broker.session import (
+    PAYLOAD_BYTES_MAX,
+    BrokerError,
+    BrokerSession,
+    BrokerUrl,
+    TokenBucket,
+)
+
+PACKET_BYTES_MAX = PAYLOAD_BYTES_MAX + 256
+"""Maximum size of a received packet's body: a payload and its topic."""
+SEND_QUEUE_BYTES_MAX = 1 << 20
+RECEIVE_QUEUE_MESSAGES_MAX = 16
+"""Reading pauses while this many messages wait for `receive`."""
+READ_BYTES_PER_SECOND = 4 << 20
+ITEM_COST_BYTES = 1 << 10
+"""Charge for each read, WebSocket frame and MQTT packet, so that tiny ones are limited too."""
+RESPONSE_TIMEOUT_SECONDS = 5
+"""Time limit for connecting, and for the response to a subscription or a ping."""
+PING_SECONDS = 15
+"""Interval between pings. It is short enough to keep a NAT's mapping."""
+ADDRESS_POLL_SECONDS = 1
+"""Interval between checks that the connection's local address is still the one in use."""
+CLOSE_TIMEOUT_SECONDS = 0.2
+"""Time limit for sending queued messages when the session ends."""
+
+# The first byte of each packet type (MQTT 3.1.1, section 2.2).
+_CONNECT, _CONNACK, _PUBLISH, _SUBSCRIBE, _SUBACK = 0x10, 0x20, 0x30, 0x82, 0x90
+_PINGREQ, _PINGRESP, _DISCONNECT = 0xC0, 0xD0, 0xE0
+_RETAIN = 0x01
+_CLEAN_SESSION, _HAS_PASSWORD, _HAS_USER = 0x02, 0x40, 0x80
+_BAD_LOGIN, _NOT_AUTHORIZED = b"\x04", b"\x05"
+_STREAM_ERRORS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError, ProtocolError)
+
+
+def encode_packet(first_byte: int, body: bytes = b"") -> bytes:
+    """Return an MQTT packet: its first byte, the variable-length size of `body`, and `body`."""
+    header, size = bytearray((first_byte,)), len(body)
+    while size > 127:
+        header.append(size & 127 | 128)
+        size >>= 7
+    return bytes((*header, size)) + body
+
+
+def _encode_string(text: str) -> bytes:
+    data = text.encode()
+    return len(data).to_bytes(2, "big") + data
+
+
+def _connect_packet(url: BrokerUrl) -> bytes:
+    """Return a CONNECT packet with a random client id, which links no two connections."""
+    flags = _CLEAN_SESSION | (_HAS_USER if url.user else 0) | (_HAS_PASSWORD if url.password else 0)
+    header = _encode_string("MQTT") + bytes((4, flags)) + (4 * PING_SECONDS).to_bytes(2, "big")
+    fields = filter(None, (os.urandom(11).hex(), url.user, url.password))
+    return encode_packet(_CONNECT, header + b"".join(map(_encode_string, fields)))
+
+
+class PacketReader:
+    """Incremental parser of MQTT packets. It skips those above `PACKET_BYTES_MAX`."""
+
+    def __init__(self) -> None:
+        """Start at a packet boundary."""
+        self._buffer = bytearray()
+        self._skip_bytes = 0
+
+    def feed(self, data: bytes) -> Iterator[tuple[int, bytes]]:
+        """Yield the first byte and the body of each packet that `data` completes.
+
+        Raises:
+            BrokerError: A packet's size is malformed.
+        """
+        buffer = self._buffer
+        buffer += data
+        while True:
+            skipped = min(self._skip_bytes, len(buffer))
+            del buffer[:skipped]
+            self._skip_bytes -= skipped
+            size = 0
+            for index, byte in enumerate(buffer[1:5]):
+                size |= (byte & 127) << 7 * index
+                if byte < 128:
+                    start = index + 2
+                    break
+            else:
+                if len(buffer) >= 5:
+                    raise BrokerError("it sent a malformed MQTT packet")
+                return
+            if size > PACKET_BYTES_MAX:
+                self._skip_bytes = start + size
+            elif len(buffer) < start + size:
+                return
+            else:
+                self._skip_bytes = start + size
+                yield buffer[0], bytes(buffer[start : start + size])
+
+
+@functools.lru_cache(1)
+def _tls_context(ca_file: str | None) -> ssl.SSLContext:
+    """Trust the system's authorities, and those in `ca_file` or else Mozilla's.
+
+    Some Python builds for macOS find no authorities on the system.
+    """
+    context = ssl.create_default_context()
+    context.load_verify_locations(ca_file or certifi.where())
+    return context
+
+
+def _describe(error: BaseException) -> str:
+    """Return the reason for a failure of the network, TLS or WebSocket layer."""
+    while error.__cause__ is not None:
+        error = error.__cause__
+    match error:
+        case BaseExceptionGroup():
+            return _describe(error.exceptions[0])
+        case ssl.SSLCertVerificationError():
+            return f"its certificate is not trusted ({error.verify_message})"
+        case socket.gaierror() | UnicodeError():
+            return "its name was not found"
+        case ConnectionRefusedError():
+            return "it refused the connection"
+        case ProtocolError():
+            return "it does not follow the WebSocket protocol"
+        case OSError(strerror=str(reason)):
+            return f"the connection failed ({reason})"
+        case _:
+            return "the connection was lost"
+
+
+class _MqttSession:
+    """`BrokerSession` on a connected socket. Its tasks store the first failure and never raise."""
+
+    def __init__(self, url: BrokerUrl, tcp: trio.SocketStream, tls: ssl.SSLContext | None) -> None:
+        self._url, self._socket = url, tcp.socket
+        self._stream: trio.abc.Stream = tcp
+        if tls is not None:
+            self._stream = trio.SSLStream(tcp, tls, server_hostname=url.host, https_compatible=True)
+        self._websocket = WSConnection(ConnectionType.CLIENT)
+        self._packets = PacketReader()
+        self._read_limit = TokenBucket(READ_BYTES_PER_SECOND, READ_BYTES_PER_SECOND / 16)
+        self._unsent = bytearray()
+        self._has_unsent = trio.Event()
+        self._is_closing = False
+        self._write_ended = trio.Event()
+        self._deliver, self._messages = trio.open_memory_channel[tuple[str, bytes]](
+            RECEIVE_QUEUE_MESSAGES_MAX
+        )
+        self._responses: dict[int, bytes] = {}  # The latest body of each type of response.
+        self._changed = trio.Event()
+        self._subscribing = trio.Lock()
+        self._error = ""
+
+    async def open(self, nursery: trio.Nursery) -> None:
+        """Start the tasks, and complete the WebSocket and MQTT handshakes. Raises `BrokerError`."""
+        self._send(events.Request(self._url.authority, self._url.path, subprotocols=["mqtt"]))
+        nursery.start_soon(self._write)
+        nursery.start_soon(self._read)
+        code = (await self._response(_CONNACK))[1:]
+        if code in {_BAD_LOGIN, _NOT_AUTHORIZED}:
+            raise BrokerError("it refused the user name or password")
+        if code != b"\0":
+            raise BrokerError(f"it refused the connection with MQTT code {code[:1].hex()}")
+        nursery.start_soon(self._ping)
+        nursery.start_soon(self._watch_address)
+
+    async def close(self) -> None:
+        """Send the queued messages and a DISCONNECT, within `CLOSE_TIMEOUT_SECONDS`."""
+        if _CONNACK in self._responses and not self._error:
+            self._send(events.BytesMessage(encode_packet(_DISCONNECT)))
+            self._is_closing = True
+            with trio.move_on_after(CLOSE_TIMEOUT_SECONDS, shield=True):
+                await self._write_ended.wait()
+
+    async def subscribe(self, topic: str) -> None:
+        async with self._subscribing:
+            self._responses.pop(_SUBACK, None)
+            body = b"\0\1" + _encode_string(topic) + b"\0"  # Packet id 1, QoS 0.
+            self._send(events.BytesMessage(encode_packet(_SUBSCRIBE, body)))
+            if (await self._response(_SUBACK))[2:] != b"\0":
+                raise BrokerError("it refused the subscription")
+
+    def publish(self, topic: str, payload: bytes) -> None:
+        assert len(payload) <= PAYLOAD_BYTES_MAX, f"payload has {len(payload)} bytes"
+        self._send(events.BytesMessage(encode_packet(_PUBLISH, _encode_string(topic) + payload)))
+
+    async def receive(self) -> tuple[str, bytes]:
+        try:
+            return await self._messages.receive()
+        except trio.EndOfChannel:
+            raise BrokerError(self._error) from None
+
+    def _send(self, event: events.Event) -> None:
+        if not self._error and len(self._unsent) < SEND_QUEUE_BYTES_MAX:
+            with suppress(ProtocolError):  # The broker has closed, which `_read` reports.
+                self._unsent += self._websocket.send(event)
+            self._has_unsent.set()
+
+    def _fail(self, reason: str) -> None:
+        self._error = self._error or reason
+        self._deliver.close()
+        self._changed.set()
+
+    async def _response(self, first_byte: int) -> bytes:
+        with trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
+            while first_byte not in self._responses and not self._error:
+                await self._changed.wait()
+        if first_byte not in self._responses:
+            self._fail(f"it did not respond within {RESPONSE_TIMEOUT_SECONDS} s")
+            raise BrokerError(self._error)
+        return self._responses[first_byte]
+
+    async def _write(self) -> None:
+        try:
+            while self._unsent or not self._is_closing:
+                await self._has_unsent.wait()
+                data, self._unsent, self._has_unsent = self._unsent, bytearray(), trio.Event()
+                await self._stream.send_all(data)
+        except _STREAM_ERRORS as error:
+            self._fail(_describe(error))
+        self._write_ended.set()
+
+    async def _read(self) -> None:
+        try:
+            while data := await self._stream.receive_some():
+                await self._read_limit.take(len(data) + ITEM_COST_BYTES)
+                self._websocket.receive_data(bytes(data))
+                for event in self._websocket.events():
+                    await self._read_limit.take(ITEM_COST_BYTES)
+                    await self._handle_event(event)
+            self._fail("it closed the connection")
+        except BrokerError as error:
+            self._fail(str(error))
+        except (*_STREAM_ERRORS, ValueError) as error:  # ValueError: a header is not ASCII.
+            self._fail(_describe(error))
+
+    async def _handle_event(self, event: events.Event) -> None:
+        match event:
+            case events.AcceptConnection():
+                self._send(events.BytesMessage(_connect_packet(self._url)))
+            case events.BytesMessage():
+                for first_byte, body in self._packets.feed(bytes(event.data)):
+                    await self._read_limit.take(ITEM_COST_BYTES)
+                    await self._handle_packet(first_byte, body)
+            case events.Ping():
+                self._send(event.response())
+            case events.Pong():
+                pass
+            case events.RejectConnection():
+                raise BrokerError(f"it answered with HTTP status {event.status_code}")
+            case _:
+                raise BrokerError("it closed the connection")
+
+    async def _handle_packet(self, first_byte: int, body: bytes) -> None:
+        if first_byte & ~_RETAIN == _PUBLISH:
+            start = 2 + int.from_bytes(body[:2], "big")
+            if 0 <= len(body) - start <= PAYLOAD_BYTES_MAX:
+                await self._deliver.send((body[2:start].decode(errors="replace"), body[start:]))
+        elif first_byte in {_CONNACK, _SUBACK, _PINGRESP}:
+            self._responses[first_byte] = body
+            self._changed.set()
+            self._changed = trio.Event()
+        else:
+            raise BrokerError(f"it sent an unexpected MQTT packet of type {first_byte >> 4}")
+
+    async def _ping(self) -> None:
+        with suppress(BrokerError):
+            while True:
+                await trio.sleep(PING_SECONDS)
+                self._responses.pop(_PINGRESP, None)
+                self._send(events.BytesMessage(encode_packet(_PINGREQ)))
+                await self._response(_PINGRESP)
+
+    async def _watch_address(self) -> None:
+        """Fail when the system would reach the broker from another address, or not at all.
+
+        TCP does not report this for minutes. Connecting a UDP socket only looks up the route.
+        """
+
+        def source_host() -> str:
+            with socket.socket(self._socket.family, socket.SOCK_DGRAM) as probe:
+                probe.connect(self._socket.getpeername())
+                return str(probe.getsockname()[0])
+
+        try:
+            first = source_host()
+        except OSError:  # This system does not allow the lookup, so only pings detect a change.
+            return
+        with suppress(OSError):
+            while source_host() == first:  # noqa: ASYNC110  (there is no portable notification)
+                await trio.sleep(ADDRESS_POLL_SECONDS)
+        self._fail("this computer's address changed")
+
+
+@asynccontextmanager
+async def connect_broker(url: BrokerUrl) -> AsyncIterator[BrokerSession]:
+    """Connect to a broker. The environment variable `SSL_CERT_FILE` names a private authority.
+
+    Raises:
+        BrokerError: The broker cannot be reached, is not trusted, or refuses the connection.
+    """
+    try:
+        tls = _tls_context(os.environ.get("SSL_CERT_FILE")) if url.is_secure else None
+    except OSError as error:
+        raise BrokerError(f"SSL_CERT_FILE cannot be read ({error.strerror})") from None
+    try:
+        with trio.fail_after(RESPONSE_TIMEOUT_SECONDS):
+            tcp = await trio.open_tcp_stream(url.host, url.port)
+    except trio.TooSlowError:
+        raise BrokerError(f"it did not respond within {RESPONSE_TIMEOUT_SECONDS} s") from None
+    except (OSError, UnicodeError) as error:
+        raise BrokerError(_describe(error)) from None
+    failure: Exception | None = None
+    with tcp.socket:
+        session = _MqttSession(url, tcp, tls)
+        async with trio.open_nursery() as nursery:
+            # The tasks outlive a cancellation, so that `close` can send the last messages.
+            tasks = await nursery.start(_run_shielded_nursery)
+            assert isinstance(tasks, trio.Nursery)
+            try:
+                await session.open(tasks)
+                yield session
+            except Exception as error:  # noqa: BLE001  (raised below, without an ExceptionGroup)
+                failure = error
+            finally:
+                await session.close()
+                tasks.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
+
+
+async def _run_shielded_nursery(task_status: "trio.TaskStatus[trio.Nursery]") -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.cancel_scope.shield = True
+        task_status.started(nursery)
+        await trio.sleep_forever()

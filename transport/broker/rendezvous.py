@@ -1,0 +1,467 @@
+"""Streams between the nodes of a group, multiplexed on one topic of its brokers (PROTOCOL 14.6).
+
+A node subscribes on all of the group's brokers, so nodes need not agree on which one works. It
+publishes on the broker that failed least recently, among those that reach its peers. Requests for
+a stream and retransmissions go to all brokers, so a stream survives the loss of any but the last.
+
+A broker returns a node's own publishes to it. This echo shows that the broker works, and limits
+how much data the node queues there.
+"""
+
+import logging
+import math
+import os
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple, NoReturn
+
+import trio
+
+from transport.base import LinkFault, LinkRefused
+from transport.broker.envelope import (
+    NONCE_BYTES,
+    OPEN,
+    SECRET_BYTES,
+    STREAM_ID_BYTES,
+    GroupCipher,
+    Publish,
+    Segment,
+)
+from transport.broker.mqtt import connect_broker
+from transport.broker.session import (
+    BrokerError,
+    BrokerSession,
+    BrokerUrl,
+    ConnectBroker,
+    TokenBucket,
+)
+from transport.broker.stream import HEARTBEAT_SECONDS, OPEN_TIMEOUT_SECONDS, BrokeredStream
+from transport.link import Credentials
+from transport.stream_carrier import StreamCarrier
+
+__all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous"]
+
+log = logging.getLogger(__name__)
+
+PUBLISHES_PER_SECOND, PUBLISH_BURST = 14, 8
+"""Pacing. No second has more than 22 publishes on one broker, and some brokers allow only 25."""
+COALESCE_SECONDS = 0.004
+"""Delay before a publish, so that the copies of a broadcast for all peers share it."""
+PUBLISH_DATA_BYTES_MAX = 32 << 10
+"""Stream data in one publish. With the headers of all segments, it fits into a payload."""
+UNECHOED_BYTES_MAX = 128 << 10
+"""No stream data is sent to a broker that has not yet echoed this much."""
+ECHO_SECONDS = 1
+"""A broker whose echo is this late is replaced. With a heartbeat, that takes under 3 s."""
+ECHO_TIMEOUT_SECONDS = 4
+"""A connection whose echo is this late is closed and opened again."""
+SWITCH_SECONDS = 2
+"""Minimum interval between changes of broker for loss, which several peers report at once."""
+RECONNECT_SECONDS_MIN, RECONNECT_SECONDS_MAX = 0.25, 30
+"""Bounds of the backoff between connections to one broker."""
+OFFLINE_RECONNECT_SECONDS = 2
+"""Upper bound of that backoff while no broker is connected."""
+RECEIVED_PER_SECOND, RECEIVED_BURST = 2_000, 200
+"""Reading from a broker pauses above this rate of messages. A table of 8 sends at most 176."""
+SIGNATURE_COST, SEGMENT_COST = 3, 1 / 16
+"""Further charges against that rate, for verifying a signature and for parsing a segment."""
+STREAMS_PER_PEER_MAX = 3
+"""Incoming streams of one identity. A new one ends the oldest, which a restart left behind."""
+NON_MEMBER_STREAMS_MAX = 48
+"""Incoming streams of all non-members together. Further ones are refused."""
+REQUESTS_MAX = 64
+"""Unconfirmed requests from members, and as many from others. A new one replaces the oldest."""
+SEEN_REQUESTS_MAX = 4_096
+"""Number of past requests that are stored, so that their replays cause no publish."""
+
+
+class BrokerStatus(NamedTuple):
+    """The state of a node's connection to one broker."""
+
+    url: BrokerUrl
+    is_connected: bool
+    is_in_use: bool
+    """True if the node publishes there, or would if it had a stream."""
+    error: str
+    """Why the latest connection failed. It is empty while connected, and before any failure."""
+
+
+@dataclass(eq=False, slots=True)
+class _Broker:
+    """One broker, with the publishes that it has not echoed yet."""
+
+    index: int
+    url: BrokerUrl
+    session: BrokerSession | None = None
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    error: str = ""
+    failed_at: float = -math.inf
+    unechoed: deque[bytes] = field(default_factory=deque)
+    waiting_since: float = math.inf
+    """When the latest echo arrived or the oldest of `unechoed` was sent, whichever is later."""
+    echo_seconds: float = 0
+    is_late: bool = False
+
+    @property
+    def late_at(self) -> float:
+        """When the next echo becomes late. A slow network gets twice its usual time."""
+        patience = max(ECHO_SECONDS, 2 * self.echo_seconds)
+        return math.inf if self.is_late else self.waiting_since + patience
+
+    @property
+    def has_room(self) -> bool:
+        return sum(map(len, self.unechoed)) < UNECHOED_BYTES_MAX
+
+    def publish(self, topic: str, payload: bytes) -> None:
+        assert self.session is not None, "the broker is not connected"
+        self.session.publish(topic, payload)
+        if not self.unechoed:
+            self._wait_from(trio.current_time())
+        self.unechoed.append(payload)
+
+    def accept_echo(self, payload: bytes) -> bool:
+        """Return True if `payload` is an awaited echo. Earlier ones are then no longer awaited."""
+        if payload not in self.unechoed:
+            return False
+        while self.unechoed.popleft() != payload:
+            pass
+        now = trio.current_time()
+        self.echo_seconds, self.is_late = now - self.waiting_since, False
+        self._wait_from(now if self.unechoed else math.inf)
+        return True
+
+    def disconnect(self) -> None:
+        self.session, self.is_late, self.waiting_since = None, False, math.inf
+        self.unechoed.clear()
+
+    def _wait_from(self, time: float) -> None:
+        self.waiting_since, self.scope.deadline = time, time + ECHO_TIMEOUT_SECONDS
+
+
+class Rendezvous:
+    """A node's connections to the brokers of one group, and its streams through them."""
+
+    def __init__(
+        self,
+        urls: Sequence[BrokerUrl],
+        secret: bytes,
+        credentials: Credentials,
+        connect: ConnectBroker = connect_broker,
+        is_member: Callable[[bytes], bool] = lambda _: False,
+    ) -> None:
+        """Prepare the connections. No broker is contacted before `run`.
+
+        Args:
+            urls: The brokers, in order of preference.
+            secret: The group's rendezvous secret, of `SECRET_BYTES` random bytes.
+            credentials: The identity under which this node publishes and can be dialed.
+            connect: Opens a connection to a broker.
+            is_member: Returns True for identity keys that are exempt from the limits that
+                non-members share.
+        """
+        self.is_member = is_member
+        self.publishes = 0
+        """The number of messages published so far, on all brokers together."""
+        self._brokers = [_Broker(index, url) for index, url in enumerate(urls)]
+        self._cipher = GroupCipher(secret, credentials)
+        self._identity, self._connect = credentials.identity, connect
+        self._streams: dict[bytes, BrokeredStream] = {}  # By local id, oldest first.
+        self._seen_requests: dict[bytes, bytes] = {}  # Peer and its id -> local id, oldest first.
+        self._number = 0
+        self._published_at = self._switched_at = -math.inf
+        self._sleep = trio.CancelScope()
+
+    @property
+    def status(self) -> tuple[BrokerStatus, ...]:
+        """The state of each broker, in the order of the URLs."""
+        in_use = {self._route(stream) for stream in self._streams.values()} - {None}
+        in_use = in_use or {self._route(None)}
+        return tuple(
+            BrokerStatus(broker.url, broker.session is not None, broker in in_use, broker.error)
+            for broker in self._brokers
+        )
+
+    @property
+    def stream_count(self) -> int:
+        """The number of streams, including those that are being opened or closed."""
+        return len(self._streams)
+
+    async def run(self, on_incoming: Callable[[StreamCarrier, bytes], Awaitable[None]]) -> None:
+        """Stay connected to the brokers until cancelled, which ends all streams.
+
+        Args:
+            on_incoming: Runs in a new task for each incoming stream, with the verified identity key
+                of the caller. The stream is closed when it returns.
+        """
+
+        async def serve(stream: BrokeredStream) -> None:
+            try:
+                await on_incoming(self._carrier(stream), stream.peer)
+            finally:
+                stream.close()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._send)
+            for broker in self._brokers:
+                nursery.start_soon(
+                    self._stay_connected, broker, lambda stream: nursery.start_soon(serve, stream)
+                )
+
+    async def dial(self, identity: bytes) -> StreamCarrier:
+        """Open a stream to the node with this identity key. `run` must be running.
+
+        Raises:
+            LinkRefused: The node did not answer within `OPEN_TIMEOUT_SECONDS`.
+        """
+        stream = BrokeredStream(identity, self._wake, None)
+        self._streams[stream.local_id] = stream
+        self._wake()
+        try:
+            with trio.move_on_at(stream.expires_at):
+                await stream.wait_established()
+        except BaseException:
+            stream.close()
+            raise
+        if stream.is_established:
+            return self._carrier(stream)
+        self._remove(stream)
+        if any(broker.session is not None for broker in self._brokers):
+            reason = f"no answer through the relay within {OPEN_TIMEOUT_SECONDS} s"
+        else:
+            errors = (f"{b.url.host}: {b.error or 'it did not respond'}" for b in self._brokers)
+            reason = f"no relay can be reached ({'; '.join(errors)})"
+        raise LinkRefused(LinkFault.BROKEN, reason)
+
+    def _carrier(self, stream: BrokeredStream) -> StreamCarrier:
+        route = self._route(stream) or self._brokers[0]
+        return StreamCarrier(stream, f"through relay {route.url.host}")
+
+    def _remove(self, stream: BrokeredStream) -> None:
+        stream.end()
+        self._streams.pop(stream.local_id, None)
+
+    def _route(self, stream: BrokeredStream | None) -> _Broker | None:
+        """Return the best working broker that reaches the peer of `stream`, if there is one."""
+        usable = [
+            broker
+            for broker in self._brokers
+            if broker.session is not None
+            and not broker.is_late
+            and (stream is None or broker.index in stream.brokers)
+        ]
+        return min(usable, key=lambda broker: broker.failed_at, default=None)
+
+    def _fail_over(self, broker: _Broker) -> None:
+        """Prefer all other brokers to `broker`, and repeat what may have been lost there."""
+        for stream in self._streams.values():
+            if self._route(stream) is broker:
+                stream.resend()
+        broker.failed_at = trio.current_time()
+
+    async def _stay_connected(
+        self, broker: _Broker, accept: Callable[[BrokeredStream], None]
+    ) -> NoReturn:
+        backoff = RECONNECT_SECONDS_MIN
+        while True:
+            started_at = trio.current_time()
+            try:
+                async with self._connect(broker.url) as session:
+                    await session.subscribe(self._cipher.topic)
+                    await self._use_session(broker, session, accept)
+                reason = f"it delivered nothing for {ECHO_TIMEOUT_SECONDS} s"
+            except BrokerError as error:
+                reason = str(error)
+            if reason != broker.error:
+                log.info("relay unavailable url=%s reason=%s", broker.url, reason)
+            broker.error, failed_at = reason, trio.current_time()
+            if failed_at - started_at > RECONNECT_SECONDS_MAX:
+                backoff = RECONNECT_SECONDS_MIN
+            while (left := failed_at + backoff - trio.current_time()) > 0.001:
+                await trio.sleep(min(left, OFFLINE_RECONNECT_SECONDS))
+                if self._route(None) is None:
+                    break
+            backoff = min(2 * backoff, RECONNECT_SECONDS_MAX)
+
+    async def _use_session(
+        self, broker: _Broker, session: BrokerSession, accept: Callable[[BrokeredStream], None]
+    ) -> None:
+        """Receive until the echo times out. Raises `BrokerError` if the connection is lost."""
+        log.info("relay connected url=%s", broker.url)
+        broker.session, broker.error, broker.scope = session, "", trio.CancelScope()
+        for stream in self._streams.values():
+            if self._route(stream) in {None, broker}:
+                stream.resend()
+            stream.needs_all_brokers = True
+        limit = TokenBucket(RECEIVED_PER_SECOND, RECEIVED_BURST)
+        try:
+            with broker.scope:
+                while True:
+                    _, payload = await session.receive()
+                    await limit.take(1 + self._handle_payload(broker, payload, accept))
+        except trio.Cancelled:  # `run` is ending. Tell the peers, so that they need no timeout.
+            for stream in self._streams.values():
+                stream.close()
+            self._publish()
+            for stream in list(self._streams.values()):
+                self._remove(stream)
+            raise
+        finally:
+            self._fail_over(broker)
+            broker.disconnect()
+
+    def _handle_payload(
+        self, broker: _Broker, payload: bytes, accept: Callable[[BrokeredStream], None]
+    ) -> float:
+        """Process a received message, and return its further cost against the rate limit."""
+        if broker.accept_echo(payload):
+            self._wake()
+            return 0
+        publish = self._cipher.decrypt(payload)
+        if publish is None:
+            return len(payload) / 2_048  # An insider's malformed message is parsed to its end.
+        cost = len(publish.segments) * SEGMENT_COST
+        # Only one segment for each stream, and one request, so that a publish has a bounded effect.
+        segments = {s.destination: s for s in publish.segments if self._is_for_me(publish, s)}
+        if not segments:
+            return cost
+        if self._cipher.is_authentic(publish):
+            for segment in segments.values():
+                self._handle_segment(broker, publish, segment, accept)
+        return cost + SIGNATURE_COST
+
+    def _is_for_me(self, publish: Publish, segment: Segment) -> bool:
+        if segment.flags & OPEN:
+            return segment.destination == self._identity[:STREAM_ID_BYTES]
+        stream = self._streams.get(segment.destination)
+        return stream is not None and stream.peer == publish.sender
+
+    def _handle_segment(
+        self,
+        broker: _Broker,
+        publish: Publish,
+        segment: Segment,
+        accept: Callable[[BrokeredStream], None],
+    ) -> None:
+        if segment.flags & OPEN:
+            stream = self._stream_for_request(publish.sender, segment.source)
+        else:
+            stream = self._streams.get(segment.destination)
+        if stream is None:
+            return
+        was_established, route = stream.is_established, self._route(stream)
+        has_lost = stream.handle_segment(segment, publish.number, broker.index)
+        now = trio.current_time()
+        if has_lost and route is not None and now - self._switched_at >= SWITCH_SECONDS:
+            route.failed_at = self._switched_at = now
+        if stream.is_incoming and stream.is_established and not was_established:
+            if self._make_room_for(stream):
+                accept(stream)
+            else:
+                self._remove(stream)
+
+    def _stream_for_request(self, peer: bytes, remote_id: bytes) -> BrokeredStream | None:
+        """Return the stream for a request, which may be new. Return None for a finished one."""
+        if (local_id := self._seen_requests.get(peer + remote_id)) is not None:
+            return self._streams.get(local_id)
+        is_member = self.is_member(peer)
+        requests = [
+            stream
+            for stream in self._streams.values()
+            if stream.is_incoming
+            and not stream.is_established
+            and self.is_member(stream.peer) == is_member
+        ]
+        own = [stream for stream in requests if stream.peer == peer]
+        if len(own) >= STREAMS_PER_PEER_MAX:
+            self._remove(own[0])
+        elif len(requests) >= REQUESTS_MAX:
+            self._remove(requests[0])
+        stream = BrokeredStream(peer, self._wake, remote_id)
+        self._streams[stream.local_id] = stream
+        self._seen_requests[peer + remote_id] = stream.local_id
+        if len(self._seen_requests) > SEEN_REQUESTS_MAX:
+            del self._seen_requests[next(iter(self._seen_requests))]
+        return stream
+
+    def _make_room_for(self, new: BrokeredStream) -> bool:
+        """Return True if an incoming stream that was just established is within the limits."""
+        peers = [s for s in self._streams.values() if s.is_incoming and s.is_established]
+        own = [stream for stream in peers if stream.peer == new.peer and stream is not new]
+        if len(own) >= STREAMS_PER_PEER_MAX:
+            self._remove(own[0])
+            return True
+        non_members = sum(not self.is_member(stream.peer) for stream in peers)
+        return self.is_member(new.peer) or non_members <= NON_MEMBER_STREAMS_MAX
+
+    def _wake(self) -> None:
+        self._sleep.cancel()
+
+    async def _send(self) -> NoReturn:
+        """Publish whenever a stream or the heartbeat is due, and run all timers."""
+        pacing = TokenBucket(PUBLISHES_PER_SECOND, PUBLISH_BURST)
+        while True:
+            now = trio.current_time()
+            for broker in self._brokers:
+                if now >= broker.late_at:
+                    self._fail_over(broker)
+                    broker.is_late = True
+            for stream in [s for s in self._streams.values() if now >= s.expires_at]:
+                self._remove(stream)
+            if (due_at := self._due_at()) <= now:
+                await pacing.take()
+                await trio.sleep(COALESCE_SECONDS)
+                self._publish()
+                continue
+            timers = [broker.late_at for broker in self._brokers]
+            timers += [stream.expires_at for stream in self._streams.values()]
+            with trio.move_on_at(min([due_at, *timers])) as self._sleep:
+                await trio.sleep_forever()
+
+    def _targets(self) -> list[_Broker]:
+        """Return the brokers that can take a publish."""
+        return [b for b in self._brokers if b.session is not None and b.has_room]
+
+    def _due_at(self) -> float:
+        """Return the time of the next publish."""
+        due_at = math.inf
+        if targets := self._targets():
+            for stream in self._streams.values():
+                can_send_data = self._route(stream) in {None, *targets}
+                due_at = min(due_at, stream.due_at(can_send_data=can_send_data))
+                if stream.is_established:
+                    due_at = min(due_at, self._published_at + HEARTBEAT_SECONDS)
+        return due_at
+
+    def _publish(self) -> None:
+        """Publish one message with a segment for each stream, on the brokers that they need."""
+        targets = self._targets()
+        streams = [
+            stream
+            for stream in self._streams.values()
+            if stream.expires_at > trio.current_time()
+            and (stream.is_established or not stream.is_incoming or stream.needs_all_brokers)
+        ]
+        if not targets or not streams:
+            return
+        # Streams with little data go first, and the others share the rest equally.
+        streams.sort(key=lambda stream: stream.sendable_bytes)
+        room, segments = PUBLISH_DATA_BYTES_MAX, list[Segment]()
+        brokers: set[_Broker] = set()
+        for stream in streams:
+            route = self._route(stream)
+            share = room // (len(streams) - len(segments)) if route in {None, *targets} else 0
+            segments.append(stream.next_segment(share))
+            room -= len(segments[-1].data)
+            if stream.needs_all_brokers or (route is None and stream.is_established):
+                brokers.update(targets)
+            elif route is not None:
+                brokers.add(route)
+            stream.needs_all_brokers = False
+        self._number += 1
+        self._published_at = trio.current_time()
+        payload = self._cipher.encrypt(os.urandom(NONCE_BYTES), self._number, segments)
+        for broker in targets:
+            if broker in brokers:
+                broker.publish(self._cipher.topic, payload)
+                self.publishes += 1
