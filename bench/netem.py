@@ -19,7 +19,7 @@ import struct
 import sys
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 LOCAL_HOST, REMOTE_HOST = "10.9.0.1", "10.9.0.2"
 MTU_BYTES = 1280
@@ -68,14 +68,33 @@ def _bring_up(device: bytes, address: str = "") -> None:
 @contextlib.contextmanager
 def emulated_path(one_way_seconds: float, loss: float) -> Iterator[None]:
     """Route `REMOTE_HOST` back to `LOCAL_HOST` with a fixed delay and random packet loss."""
+    rng = random.Random(1)
+
+    def reflect(packet: bytes) -> bytes | None:
+        swapped = packet[:12] + packet[16:20] + packet[12:16] + packet[20:]
+        return swapped if rng.random() >= loss else None
+
+    with delay_device("netem", one_way_seconds, reflect):
+        _bring_up(b"lo")
+        _bring_up(b"netem", LOCAL_HOST)
+        yield
+
+
+@contextlib.contextmanager
+def delay_device(
+    name: str, seconds: float, rewrite: Callable[[bytes], bytes | None] = bytes
+) -> Iterator[None]:
+    """Create a TUN device that passes each IPv4 packet back to the kernel after `seconds`.
+
+    `rewrite` may change a packet, or return None to drop it.
+    """
     tun = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK)
-    _ioctl(tun, _TUNSETIFF, struct.pack("=16sH22x", b"netem", _IFF_TUN_NO_PI))
-    _bring_up(b"lo")
-    _bring_up(b"netem", LOCAL_HOST)
+    _ioctl(tun, _TUNSETIFF, struct.pack("=16sH22x", name.encode(), _IFF_TUN_NO_PI))
+    _bring_up(name.encode())
     child = os.fork()
     if not child:
         try:
-            _reflect_packets(tun, one_way_seconds, loss)
+            _delay_packets(tun, seconds, rewrite)
         finally:
             os._exit(0)
     try:
@@ -86,20 +105,18 @@ def emulated_path(one_way_seconds: float, loss: float) -> Iterator[None]:
         os.close(tun)
 
 
-def _reflect_packets(tun: int, one_way_seconds: float, loss: float) -> None:
-    """Delay, drop and reflect the packets of the TUN device until the process is killed."""
-    rng = random.Random(1)
+def _delay_packets(tun: int, seconds: float, rewrite: Callable[[bytes], bytes | None]) -> None:
+    """Delay and rewrite the packets of the TUN device until the process is killed."""
     delayed: deque[tuple[float, bytes]] = deque()
     while True:
         timeout = max(0.0, delayed[0][0] - time.monotonic()) if delayed else None
         if select.select([tun], [], [], timeout)[0]:
-            arrives_at = time.monotonic() + one_way_seconds
+            arrives_at = time.monotonic() + seconds
             with contextlib.suppress(BlockingIOError):
                 while True:
                     packet = os.read(tun, PACKET_BYTES_MAX)
-                    if packet[0] >> 4 == 4 and rng.random() >= loss:
-                        reflected = packet[:12] + packet[16:20] + packet[12:16] + packet[20:]
-                        delayed.append((arrives_at, reflected))
+                    if packet[0] >> 4 == 4 and (rewritten := rewrite(packet)):
+                        delayed.append((arrives_at, rewritten))
         now = time.monotonic()
         while delayed and delayed[0][0] <= now:
             os.write(tun, delayed.popleft()[1])

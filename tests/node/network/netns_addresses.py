@@ -20,12 +20,12 @@ from typing import IO, Any
 
 import trio
 
+from bench.homes import ip, new_namespace, run_in_namespace
 from node.network import upnp
 from node.network.diagnostics import run_diagnostics
 from node.network.interfaces import INTERFACE_ADDRESSES_MAX, announced_addresses
 from node.storage.config import Config, DataDir, write_config
 from node.storage.keystore import create_keys
-from tests.node.network.netns_nat import new_namespace, run_in_namespace
 from tests.node.processes import start
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.roaming import echo
@@ -45,10 +45,6 @@ from transport.udp.sockets import UdpSocket
 PORT = 7700
 WILDCARD = Address("0.0.0.0", PORT)
 TIMEOUT_SECONDS = 20
-
-
-def ip(*commands: str, pid: int = 0) -> None:
-    run_in_namespace(pid, "ip -batch -", "\n".join(commands))
 
 
 def connect_wifi(friend: int, *friend_addresses: str) -> None:

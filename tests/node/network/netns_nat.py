@@ -8,8 +8,7 @@ Run `python -m tests.node.network.netns_nat MODE` in a new network namespace. Th
 - `symmetric`: both NATs are symmetric. Prints the path by which each of the two players finally
   reaches the other.
 
-The NATs use Linux masquerading. A cone NAT maps a local port to the same external address for all
-destinations. A symmetric NAT uses a different one for each destination.
+`bench/homes.py` describes the network.
 """
 
 import contextlib
@@ -23,6 +22,7 @@ from typing import IO, Any
 
 import trio
 
+from bench.homes import SERVER_IPS, Nat, emulated_internet
 from node.cli.status import link_text
 from node.network import backoff
 from node.network.invite import parse_invite
@@ -35,52 +35,8 @@ from transport.link import Link
 PORT = 7777
 POLL_SECONDS = 0.5
 """Pause between polling commands; about as long as one command takes to run."""
-PUBLIC_IP = "11.0.0.1"
+PUBLIC_IP = SERVER_IPS[0]
 LAN_IPS = ("192.168.1.2", "192.168.2.2")
-NAT_RULES = """
-table ip home {{
-  chain out {{ type nat hook postrouting priority srcnat; oifname "out" masquerade {flags}; }}
-  chain in {{ type filter hook input priority filter; iifname "out" ct state new drop; }}
-}}
-"""
-MASQUERADE_FLAGS = {"cone": "", "symmetric": "random,fully-random"}
-
-
-def run_in_namespace(pid: int, command: str, stdin: str | None = None) -> None:
-    """Run a command in the network namespace of process `pid`, or in this one if `pid` is 0."""
-    enter = ["nsenter", "-t", str(pid), "-n"] if pid else []
-    subprocess.run([*enter, *command.split()], check=True, input=stdin, text=True)
-
-
-@contextlib.contextmanager
-def new_namespace() -> Iterator[int]:
-    """Create a network namespace and yield the ID of the process that keeps it alive."""
-    command = ["unshare", "-n", "sh", "-c", "echo; exec sleep 60"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as holder:
-        assert holder.stdout is not None
-        try:
-            holder.stdout.readline()
-            yield holder.pid
-        finally:
-            holder.kill()
-
-
-def build_lan(number: int, host_pid: int, router_pid: int, nat_type: str) -> None:
-    """Connect the namespace of a host to its NAT router, and the router to the public network."""
-    run_in_namespace(0, f"ip link add name home{number} type veth peer name out netns {router_pid}")
-    run_in_namespace(0, f"ip addr add {PUBLIC_IP} peer 10.0.0.{number} dev home{number}")
-    run_in_namespace(0, f"ip link set home{number} up")
-    run_in_namespace(router_pid, f"ip link add name in type veth peer name out netns {host_pid}")
-    run_in_namespace(router_pid, f"ip addr add 10.0.0.{number} peer {PUBLIC_IP} dev out")
-    run_in_namespace(router_pid, f"ip addr add 192.168.{number}.1/24 dev in")
-    run_in_namespace(host_pid, f"ip addr add {LAN_IPS[number - 1]}/24 dev out")
-    for pid, devices in ((router_pid, ("in", "out")), (host_pid, ("lo", "out"))):
-        for device in devices:
-            run_in_namespace(pid, f"ip link set {device} up")
-    run_in_namespace(router_pid, f"ip route add default via {PUBLIC_IP}")
-    run_in_namespace(host_pid, f"ip route add default via 192.168.{number}.1")
-    run_in_namespace(router_pid, "sysctl -qw net.ipv4.ip_forward=1")
-    run_in_namespace(router_pid, "nft -f -", NAT_RULES.format(flags=MASQUERADE_FLAGS[nat_type]))
 
 
 async def run_member(index: int) -> None:
@@ -119,20 +75,13 @@ async def run_member(index: int) -> None:
 
 
 @contextlib.contextmanager
-def nat_topology(nat_type: str) -> Iterator[list[list[str]]]:
+def nat_topology(nat: Nat) -> Iterator[list[tuple[str, ...]]]:
     """Build two LANs behind NAT routers, and yield three command prefixes.
 
     The first prefix runs a command on the public host, and the others run it in one of the LANs.
     """
-    run_in_namespace(0, "ip link set lo up")
-    run_in_namespace(0, "sysctl -qw net.ipv4.ip_forward=1")
-    with contextlib.ExitStack() as stack:
-        prefixes: list[list[str]] = [[]]
-        for number in (1, 2):
-            host_pid, router_pid = (stack.enter_context(new_namespace()) for _ in range(2))
-            build_lan(number, host_pid, router_pid, nat_type)
-            prefixes.append(["nsenter", "-t", str(host_pid), "-n"])
-        yield prefixes
+    with emulated_internet(Path()) as internet:
+        yield [(), *(internet.add_home(nat).prefix for _ in LAN_IPS)]
 
 
 def run_symmetric() -> None:

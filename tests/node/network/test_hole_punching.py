@@ -44,7 +44,7 @@ def test_member_behind_nat_invites_player_behind_nat_and_they_connect_directly(
 ) -> None:
     status = run_nat_script("invite", str(tmp_path))
     assert "link    ben via UDP at 11.0.0.1:7777" in status
-    assert "link    anna via UDP (NAT hole punching) at 10.0.0.1:7777" in status
+    assert "link    anna via UDP (NAT hole punching) at 12.0.0.1:7777" in status
 
 
 @pytest.mark.namespace
