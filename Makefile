@@ -9,7 +9,7 @@ PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
 
-test: check $(VENV)/.browser $(VENV)/.router
+test: check $(VENV)/.browser $(VENV)/.router $(VENV)/.servers
 	$(BIN)/python -m pytest -q -n auto --dist worksteal
 
 # Unit and simulation tests that are not marked slow. They are CPU-bound, so use one worker per core.
@@ -103,6 +103,17 @@ $(VENV)/.browser $(VENV)/.router $(VENV)/.wine: | $(VENV)/bin/python
 	@command -v $(PROGRAM) >/dev/null || { [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && \
 	  apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y $(PACKAGE) >/dev/null; } || \
 	  echo "$(PROGRAM) is not installed, so the tests that need it cannot run. On Debian or Ubuntu: apt install $(PACKAGE)"
+	@touch $@
+
+# Tests of internet play start their own servers. Installing these packages would also start system
+# services, now and at every boot, so the services of the packages that are new here are masked first.
+$(VENV)/.servers: | $(VENV)/bin/python
+	@missing=$$(for pair in mosquitto:mosquitto nats-server:nats-server turnserver:coturn; do \
+	  PATH="$$PATH:/usr/sbin" command -v $${pair%:*} >/dev/null || printf ' %s' $${pair#*:}; done); \
+	[ -z "$$missing" ] || { [ "$$(id -u)" = 0 ] && command -v apt-get >/dev/null && \
+	  { [ ! -d /run/systemd/system ] || systemctl --quiet mask $$missing; } && \
+	  apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install -y $$missing >/dev/null; } || \
+	  echo "The tests of internet play need servers that are not installed. On Debian or Ubuntu: apt install$$missing"
 	@touch $@
 
 $(VENV)/bin/python:

@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, sync_playwright
 
 from bench.browser import CHROMIUM, CHROMIUM_ARGS
 from node.network import upnp
+from tests.servers import authority, coturn, each_broker, mosquitto  # noqa: F401  (fixtures)
 
 KINDS = frozenset({"unit", "simulation", "process", "browser", "namespace"})
 """The marks of which every test has exactly one. They are described in `pyproject.toml`."""
